@@ -1,4 +1,4 @@
-//! The files below the data directory: services, checks, and what was said of checks.
+//! The agent's persisted services, checks and check states.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| agent::fuzzing::read_file(bytes));

@@ -1,4 +1,5 @@
-//! The tar inside of an archive: the gzip layer is put around it here, because no mutation would get past its checksum.
+//! The tar layer of an archive. The target adds the gzip layer, whose checksum would reject mutated
+//! input.
 #![no_main]
 
 use std::io::Write;

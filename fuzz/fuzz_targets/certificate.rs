@@ -1,4 +1,4 @@
-//! What certificates say of themselves, which whoever answers a connection may have written.
+//! X.509 certificates from an untrusted peer.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

@@ -1,5 +1,5 @@
-//! A checkpoint: what a server boots from. The frames are put around the input here, because no mutation would get past
-//! their checksums; `frames` is the target for those.
+//! The checkpoint that a server starts from. The target adds the framing, whose checksums would
+//! reject mutated input; the `frames` target covers that layer.
 #![no_main]
 
 use store::{Store, checkpoint};
@@ -7,13 +7,11 @@ use wire::frame::FrameWriter;
 
 libfuzzer_sys::fuzz_target!(|content: &[u8]| {
     let mut frames = FrameWriter::new(Vec::new());
-    frames
-        .write_frame(content)
-        .expect("an input is shorter than a frame may be");
-    match written_again(&frames.into_inner()) {
+    frames.write_frame(content).expect("the input fits into one frame");
+    match round_trip(&frames.into_inner()) {
         Ok(written) => {
-            let again = written_again(&written).expect("what was written can be read");
-            assert_eq!(again, written, "out and in changes nothing");
+            let again = round_trip(&written).expect("the encoded value decodes");
+            assert_eq!(again, written, "a round trip preserves the bytes");
         }
         Err(error) => {
             let _ = error.to_string();
@@ -21,7 +19,7 @@ libfuzzer_sys::fuzz_target!(|content: &[u8]| {
     }
 });
 
-fn written_again(bytes: &[u8]) -> Result<Vec<u8>, store::LoadError> {
+fn round_trip(bytes: &[u8]) -> Result<Vec<u8>, store::LoadError> {
     let mut store = Store::new();
     store.install(&mut &*bytes)?;
     let mut written = Vec::new();

@@ -1,13 +1,13 @@
-//! A configuration file, down to the settings and the definitions it makes, and what a reload would change.
+//! A configuration file: decoding, validation and the comparison for a reload.
 #![no_main]
 
 use std::net::Ipv4Addr;
 
-use consul::config::host::{Host, Interface};
-use consul::config::{decode, reload, settings};
+use daemon::config::host::{Host, Interface};
+use daemon::config::{decode, reload, settings};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    // A machine that leaves nothing open, so that the configuration alone decides how far it comes.
+    // A host with a name and one private address, so that only the input can fail validation.
     let host = Host {
         name: "n1".to_owned(),
         interfaces: vec![Interface {
@@ -15,9 +15,9 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
             address: Ipv4Addr::new(10, 0, 0, 1).into(),
         }],
     };
-    let made =
+    let validated =
         (decode(bytes).ok()).and_then(|document| settings::validate(&document, true, &host).ok());
-    if let Some(made) = made {
-        reload::differences(&made, &made);
+    if let Some(validated) = validated {
+        reload::differences(&validated, &validated);
     }
 });

@@ -1,4 +1,4 @@
-//! DNS messages, as clients send them and as recursors answer.
+//! DNS queries from clients and responses from recursors.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| dns::fuzzing::read_message(bytes));

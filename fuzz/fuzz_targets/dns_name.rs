@@ -1,4 +1,4 @@
-//! Names that are looked up, and what they ask for.
+//! The parser of query names.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| dns::fuzzing::read_name(bytes));

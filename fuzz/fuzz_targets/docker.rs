@@ -1,4 +1,4 @@
-//! What a Docker engine answers to a check that runs inside a container.
+//! Responses of the Docker Engine API to a Docker check.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| agent::fuzzing::read_docker(bytes));

@@ -1,4 +1,4 @@
-//! User events as gossip carries them, from its name to whom it is for, and what remote exec reads from one.
+//! User events from gossip: name, filters and the remote exec payload.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

@@ -1,4 +1,4 @@
-//! Checksummed frames, as a checkpoint has them on disk. What the reader gives out, written again, is what it read.
+//! The checksummed frames of a checkpoint. Re-encoding the decoded frames must reproduce the input.
 #![no_main]
 
 use wire::frame::{FrameReader, FrameWriter};

@@ -1,4 +1,4 @@
-//! What is inside of a gossip datagram, and datagrams with their frame.
+//! Gossip datagrams, with and without their framing.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

@@ -1,4 +1,4 @@
-//! What members ask each other over gossip's connections, and what they answer.
+//! Requests and responses on gossip TCP streams.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

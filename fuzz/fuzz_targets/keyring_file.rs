@@ -1,4 +1,4 @@
-//! The file of a keyring, and a key as the configuration gives it.
+//! The keyring file, and a gossip key from the configuration.
 #![no_main]
 
 use gossip::Keyring;
@@ -8,7 +8,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     if let Ok(text) = std::str::from_utf8(bytes) {
         match parse_key(text) {
             Ok(key) => {
-                let again = parse_key(&encode_key(&key)).expect("what was encoded can be parsed");
+                let again = parse_key(&encode_key(&key)).expect("an encoded key parses");
                 assert_eq!(again, key);
             }
             Err(error) => {
@@ -18,7 +18,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     }
     match decode_keys(bytes) {
         Ok(keys) if !keys.is_empty() => {
-            let ring = Keyring::in_memory(keys.clone()).expect("every key was looked at");
+            let ring = Keyring::in_memory(keys.clone()).expect("decoding validated every key");
             assert!(ring.list().len() <= KEYS_MAX);
             assert_eq!(ring.primary(), encode_key(&keys[0]));
         }

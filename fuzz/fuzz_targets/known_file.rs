@@ -1,26 +1,26 @@
-//! The file of known members: what is read from it can be written, and reads back as the same.
+//! The gossip member file. Its decoded state must survive a rewrite.
 #![no_main]
 
 use std::sync::Arc;
 
-use gossip::known::{AfterLeave, KnownFile, Medium, MemoryMedium, decode};
+use gossip::member_file::{MemberFile, MemoryStorage, RejoinAfterLeave, Storage, decode};
 use tokio::time::Instant;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    decode(bytes, AfterLeave::Rejoin);
+    decode(bytes, RejoinAfterLeave::Yes);
 
-    // An unfinished line at the end makes it written anew.
+    // A torn last line forces a rewrite.
     let torn = [bytes, b"\nclock: "].concat();
-    let medium: Arc<dyn Medium> = Arc::new(MemoryMedium::new(torn));
+    let storage: Arc<dyn Storage> = Arc::new(MemoryStorage::new(torn));
     let now = Instant::now();
-    let (mut file, known) =
-        KnownFile::open(Arc::clone(&medium), AfterLeave::Forget, now).expect("memory can be read");
+    let (mut file, saved) = MemberFile::open(Arc::clone(&storage), RejoinAfterLeave::No, now)
+        .expect("memory can be read");
     assert!(file.flush(now).is_none());
-    let written = medium.read(usize::MAX).expect("memory can be read").bytes;
-    let again = decode(&written, AfterLeave::Forget);
+    let written = storage.read(usize::MAX).expect("memory can be read").bytes;
+    let again = decode(&written, RejoinAfterLeave::No);
     assert_eq!(again.skipped, 0);
-    assert_eq!(again.members, known.members);
-    assert_eq!(again.clocks, known.clocks);
-    // Its numbers may differ in their last digit.
-    assert_eq!(again.coordinate.is_some(), known.coordinate.is_some());
+    assert_eq!(again.members, saved.members);
+    assert_eq!(again.clocks, saved.clocks);
+    // The floating-point values may differ in the last digit.
+    assert_eq!(again.coordinate.is_some(), saved.coordinate.is_some());
 });

@@ -1,13 +1,13 @@
-//! A command as it stands in the log.
+//! A command in a Raft log entry.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    match wire::compact::from_slice::<model::Entry>(bytes) {
+    match wire::compact::from_slice::<model::LogEntry>(bytes) {
         Ok(entry) => {
-            // Not every spelling of a value is the one we write, but what we write reads back as the same.
-            let written = wire::compact::to_vec(&entry).expect("what was read can be written");
-            let again: model::Entry =
-                wire::compact::from_slice(&written).expect("what was written can be read");
+            // The input may not be canonical, so compare values instead of bytes.
+            let written = wire::compact::to_vec(&entry).expect("a decoded entry encodes");
+            let again: model::LogEntry =
+                wire::compact::from_slice(&written).expect("the encoded value decodes");
             assert_eq!(format!("{again:?}"), format!("{entry:?}"));
         }
         Err(error) => {

@@ -1,32 +1,31 @@
-//! A file of the log, as it lies on disk after whatever happened to it.
+//! A Raft log segment with arbitrary corruption.
 #![no_main]
 
-/// Bytes of a segment's header, and of a record before its payload; `docs/log.md`.
+/// The sizes of the segment and record headers in bytes; see `docs/data-directory.md`.
 const SEGMENT_HEADER: usize = 64;
 const RECORD_HEADER: usize = 32;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     consensus::decode_segment(bytes);
     consensus::decode_records(bytes);
-    // No mutation would get past the checksums, so the second time they are made right, as far as the records go.
-    let mut mended = bytes.to_vec();
-    if mend(&mut mended).is_some() {
-        consensus::decode_segment(&mended);
+    // The checksums reject mutated input, so decode it again with corrected checksums.
+    let mut fixed = bytes.to_vec();
+    if fix_checksums(&mut fixed).is_some() {
+        consensus::decode_segment(&fixed);
     }
 });
 
-/// Makes the checksums of the header and of all records right; nothing if there is no room for a header.
-fn mend(bytes: &mut [u8]) -> Option<()> {
+/// Recomputes the checksums of the header and all records. Returns `None` if the header is
+/// incomplete.
+fn fix_checksums(bytes: &mut [u8]) -> Option<()> {
     let (header, mut rest) = bytes.split_first_chunk_mut::<SEGMENT_HEADER>()?;
-    let (sealed, checksum) = header.split_at_mut(SEGMENT_HEADER - 4);
-    checksum.copy_from_slice(&crc32fast::hash(sealed).to_le_bytes());
-    let sequence: [u8; 8] = sealed[8..16].try_into().ok()?;
+    let (covered, checksum) = header.split_at_mut(SEGMENT_HEADER - 4);
+    checksum.copy_from_slice(&crc32fast::hash(covered).to_le_bytes());
+    let sequence: [u8; 8] = covered[8..16].try_into().ok()?;
     while rest.len() >= RECORD_HEADER {
         let length = u32::from_le_bytes(rest[4..8].try_into().ok()?) as usize;
-        let end = RECORD_HEADER
-            .checked_add(length)
-            .filter(|end| *end <= rest.len());
-        // A record that is cut off stays as it is: that is one more case.
+        let end = RECORD_HEADER.checked_add(length).filter(|end| *end <= rest.len());
+        // Leave a truncated record unchanged, to cover torn writes.
         let Some(end) = end else { break };
         let mut checksum = crc32fast::Hasher::new();
         checksum.update(&sequence);

@@ -1,14 +1,16 @@
-//! A template of prepared queries and the names that it is asked for, a line each: its name, its regular expression, its service, a tag, and then the names.
+//! Prepared query templates. The input lines are the template's name, regular expression, service
+//! and tag, followed by names to look up.
 //!
-//! What is accepted can be filled in from its own name, and is never refused at a restore; no name does more than fail.
+//! An accepted template must render for its own name and pass the validation of a restore. No
+//! lookup may panic.
 #![no_main]
 
 use model::{
-    Command, Entry, Execution, Explained, Portion, PreparedQuery, QueryExecute, QueryExplain,
-    QueryService, QuerySet, QuerySource, QueryTemplate, Text, Uuid,
+    Command, ExecuteOptions, ExplainedQuery, LogEntry, PreparedQuery, QueryExecute, QueryExplain,
+    QueryService, QuerySet, QuerySource, QueryTemplate, ResultDetail, Text, Uuid,
 };
-use store::archive::{Unknown, verify};
-use store::{Read, Store, Watch};
+use store::archive::{UnknownRecords, verify};
+use store::{Read, Store, WatchSet};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let mut lines = bytes.split(|byte| *byte == b'\n');
@@ -16,10 +18,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let query = PreparedQuery {
         id: Uuid::from_u128(1),
         name: line(),
-        template: QueryTemplate {
-            kind: Text::from("name_prefix_match"),
-            regexp: line(),
-        },
+        template: QueryTemplate { kind: Text::from("name_prefix_match"), regexp: line() },
         service: QueryService {
             service: line(),
             tags: Some(vec![line()]),
@@ -27,48 +26,45 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
         },
         ..PreparedQuery::default()
     };
-    let own = query.name.clone();
+    let own_name = query.name.clone();
     let mut store = Store::new();
-    let command = Command::QuerySet(Box::new(QuerySet {
-        query,
-        create: true,
-    }));
-    let applied = store.apply(1, 1, Entry { at_ms: 0, command });
+    let command = Command::QuerySet(Box::new(QuerySet { query, create: true }));
+    let applied = store.apply(1, 1, LogEntry { at_ms: 0, command });
     if let Err(error) = applied.result {
         let _ = error.to_string();
         return;
     }
     store.publish();
-    let view = store.shared().view();
+    let view = store.reader().view();
     let explain = |query: &Text| {
-        let question = QueryExplain {
-            query: query.clone(),
-        };
-        question.read(&view, &mut Watch::off()).answer
+        let request = QueryExplain { query: query.clone() };
+        request.read(&view, &mut WatchSet::disabled()).response
     };
-    if !own.is_empty() {
-        explain(&own).expect("it was filled in from its own name before");
+    if !own_name.is_empty() {
+        explain(&own_name).expect("an accepted template renders for its own name");
     }
-    // The time that one name takes must not depend on how many there are.
+    // Limit the number of names, so that a timeout indicates one slow lookup.
     for name in lines.take(16) {
         let name = Text::from(name);
         match explain(&name) {
-            Ok(Explained(_)) => assert!(name.lower().starts_with(&own.lower())),
+            Ok(ExplainedQuery(_)) => {
+                assert!(name.to_lowercase().starts_with(&own_name.to_lowercase()))
+            }
             Err(error) => drop(error.to_string()),
         }
-        let question = QueryExecute {
+        let request = QueryExecute {
             query: name,
-            execution: Execution {
+            options: ExecuteOptions {
                 datacenter: Text::default(),
                 source: QuerySource::default(),
                 limit: 1,
-                portion: Portion::Whole,
+                detail: ResultDetail::Full,
                 seed: 0,
             },
         };
-        let _ = question.read(&view, &mut Watch::off());
+        let _ = request.read(&view, &mut WatchSet::disabled());
     }
     let mut saved = Vec::new();
     store::archive::write(&store.freeze(), &mut saved).expect("writing to memory");
-    verify(&saved[..], Unknown::Refuse).expect("what was accepted is not refused at a restore");
+    verify(&saved[..], UnknownRecords::Refuse).expect("an accepted template can be restored");
 });

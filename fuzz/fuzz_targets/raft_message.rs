@@ -1,4 +1,4 @@
-//! What servers send each other for the log, and the small files that each keeps: votes, memberships, its identity.
+//! Raft messages, and a server's vote, membership and identity files.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

@@ -1,4 +1,4 @@
-//! A stream of state in the original's MessagePack: cut into records, and each walked through in every way.
+//! Snapshot state in the original's MessagePack format. Every decoder method runs on each record.
 #![no_main]
 
 use wire::msgpack::{Decoder, RecordReader};
@@ -24,10 +24,10 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     }
 });
 
-/// What the reader cut out is one object, whole; whatever else is asked of it is answered without a panic.
+/// Asserts that a record is exactly one object and that no decoder method panics on it.
 fn walk(object: &[u8]) {
     let mut whole = Decoder::new(object);
-    whole.skip().expect("a record is sound as structure");
+    whole.skip().expect("a record is well-formed");
     whole.finish().expect("a record is one object");
 
     let mut decoder = Decoder::new(object);

@@ -1,9 +1,10 @@
-//! Any state, redacted: what can be read comes out with as much of everything, can be read again, and has no secret of before.
+//! Snapshot redaction. The output must be readable, keep the record counts and contain no secret of
+//! the input.
 #![no_main]
 
 use std::io::Write;
 
-use store::archive::{Record, Rules, is_known};
+use store::archive::{Record, RecordValidator, is_known};
 use wire::archive::{Compression, Meta, Writer, unpack};
 use wire::msgpack::RecordReader;
 
@@ -13,19 +14,19 @@ libfuzzer_sys::fuzz_target!(|state: &[u8]| {
     let redacted = backup::redact(&archive[..], &mut out);
     let before = match (backup::digest(&archive[..]), redacted) {
         (Ok(before), Ok(_)) => before,
-        (Err(_), Err(why)) => {
-            let _ = why.to_string();
+        (Err(_), Err(error)) => {
+            let _ = error.to_string();
             return;
         }
         (before, redacted) => panic!("{before:?} but {redacted:?}"),
     };
-    let after = backup::digest(&out[..]).expect("what was redacted can be read");
+    let after = backup::digest(&out[..]).expect("the redacted archive is readable");
     assert_eq!(before.digest.counts, after.digest.counts);
-    let difference =
-        backup::diff(|| Ok(&archive[..]), || Ok(&archive[..])).expect("it was read before");
+    let difference = backup::diff(|| Ok(&archive[..]), || Ok(&archive[..]))
+        .expect("the same bytes were read before");
     assert!(difference.is_empty());
     let mut after = Vec::new();
-    unpack(&out[..], &mut after).expect("it was read before");
+    unpack(&out[..], &mut after).expect("the same bytes were read before");
     each_record(&after, |record| match record {
         Record::Register(registration) => {
             for check in registration.checks {
@@ -33,10 +34,10 @@ libfuzzer_sys::fuzz_target!(|state: &[u8]| {
             }
         }
         Record::Kv(entry) => assert!(is_filler(entry.value)),
-        Record::Acl(row) => assert!(row.id == model::ANONYMOUS || !holds(state, &row.id)),
+        Record::Acl(row) => assert!(row.id == model::ANONYMOUS || !contains(state, &row.id)),
         Record::Query(row) => {
             let token = row.token;
-            assert!(token.is_empty() || token == model::ANONYMOUS || !holds(state, &token));
+            assert!(token.is_empty() || token == model::ANONYMOUS || !contains(state, &token));
         }
         Record::Session(_) | Record::Tombstone(..) | Record::Coordinates(_) => {}
     });
@@ -49,19 +50,17 @@ fn archive(state: &[u8]) -> Vec<u8> {
         ..Meta::default()
     };
     let mut writer = Writer::new(Vec::new(), &meta, 0, Compression::default()).expect("memory");
-    writer.write_all(state).expect("as long as was said");
+    writer.write_all(state).expect("the state has the declared size");
     writer.finish().expect("memory")
 }
 
 fn each_record(state: &[u8], mut each: impl FnMut(Record<'_>)) {
-    let mut reader = RecordReader::open(state).expect("it was read before");
-    let mut rules = Rules::default();
-    while let Some(record) = reader.next_record().expect("it was read before") {
+    let mut reader = RecordReader::open(state).expect("the same bytes were read before");
+    let mut validator = RecordValidator::default();
+    while let Some(record) = reader.next_record().expect("the same bytes were read before") {
         assert!(is_known(record.kind));
         each(
-            rules
-                .take(record.kind, record.bytes)
-                .expect("it was read before"),
+            validator.validate(record.kind, record.bytes).expect("the same bytes were read before"),
         );
     }
 }
@@ -70,6 +69,6 @@ fn is_filler(text: &[u8]) -> bool {
     text.iter().all(|byte| *byte == b'x')
 }
 
-fn holds(state: &[u8], text: &[u8]) -> bool {
+fn contains(state: &[u8], text: &[u8]) -> bool {
     state.windows(text.len()).any(|window| window == text)
 }

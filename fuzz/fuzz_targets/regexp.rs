@@ -1,4 +1,4 @@
-//! Regular expressions in the original's syntax, as query templates and filters bring them.
+//! Regular expressions in RE2 syntax, from query templates and filters.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

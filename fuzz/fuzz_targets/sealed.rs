@@ -1,54 +1,55 @@
-//! A snapshot's file that may be encrypted: as it comes, and a sound one with some of its bytes changed.
+//! Encrypted snapshots: the raw input, and a valid file with mutations taken from the input.
 #![no_main]
 
 use std::io::{self, Read};
 
-use backup::seal::{Identities, Opened};
+use backup::seal::{Identities, SnapshotReader};
 
-/// Opens what is in `sealed.age`, and nothing else in the world.
+/// A test key that is used only for `sealed.age`.
 const IDENTITY: &str = "AGE-SECRET-KEY-1RJ2JAYD44W0XMDYKVDGN6E24XLW70CL8QYWNYQM8FU9RZGTQJH5S8A9ESF";
-const SEALED: &[u8] = include_bytes!("../sealed.age");
+const ENCRYPTED: &[u8] = include_bytes!("../sealed.age");
 const PLAIN: &[u8] = include_bytes!("../../fixtures/snapshots/empty.snap");
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let identities = Identities::read(IDENTITY.as_bytes()).expect("an identity");
     for identities in [None, Some(&identities)] {
-        match Opened::new(bytes, identities) {
-            Ok(mut opened) => {
-                let _ = io::copy(&mut opened, &mut io::sink());
+        match SnapshotReader::new(bytes, identities) {
+            Ok(mut reader) => {
+                let _ = io::copy(&mut reader, &mut io::sink());
             }
-            Err(why) => {
-                let _ = why.to_string();
+            Err(error) => {
+                let _ = error.to_string();
             }
         }
     }
-    // Keys are read from files too.
-    if let Err(why) = Identities::read(bytes) {
-        let _ = why.to_string();
+    // Parse the input as an identity file too.
+    if let Err(error) = Identities::read(bytes) {
+        let _ = error.to_string();
     }
-    let changed = change(bytes);
+    let mutated = mutate(bytes);
     let mut plain = Vec::new();
-    let opened = Opened::new(&changed[..], Some(&identities)).map_err(io::Error::from);
-    if let Ok(mut opened) = opened
-        && opened.is_sealed()
-        && opened.read_to_end(&mut plain).is_ok()
+    let reader = SnapshotReader::new(&mutated[..], Some(&identities)).map_err(io::Error::from);
+    if let Ok(mut reader) = reader
+        && reader.is_encrypted()
+        && reader.read_to_end(&mut plain).is_ok()
     {
         assert_eq!(plain, PLAIN);
-        assert_eq!(changed, SEALED);
+        assert_eq!(mutated, ENCRYPTED);
     }
 });
 
-/// The sound file after so many edits of three bytes each: where, which may be an end, and what.
-fn change(edits: &[u8]) -> Vec<u8> {
-    let mut changed = SEALED.to_vec();
+/// Applies edits to the valid file. Each is a two-byte offset and an XOR mask. An offset past the
+/// end truncates or extends the file.
+fn mutate(edits: &[u8]) -> Vec<u8> {
+    let mut mutated = ENCRYPTED.to_vec();
     for edit in edits.as_chunks().0 {
-        let [high, low, with] = *edit;
-        let place = usize::from(u16::from_be_bytes([high, low]));
-        match changed.get_mut(place) {
-            Some(byte) => *byte ^= with,
-            None if high & 0x80 == 0 => changed.truncate(usize::from(low) * 4),
-            None => changed.push(with),
+        let [high, low, mask] = *edit;
+        let offset = usize::from(u16::from_be_bytes([high, low]));
+        match mutated.get_mut(offset) {
+            Some(byte) => *byte ^= mask,
+            None if high & 0x80 == 0 => mutated.truncate(usize::from(low) * 4),
+            None => mutated.push(mask),
         }
     }
-    changed
+    mutated
 }

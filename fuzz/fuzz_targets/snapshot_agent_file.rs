@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    drop(consul::command::speaks_to_snapshot_agent(bytes));
+    drop(consul::command::has_snapshot_agent_settings(bytes));
 });

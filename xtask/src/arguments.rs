@@ -1,28 +1,28 @@
-//! The words behind a command's name: flags are taken out by name, what stays are the operands.
+//! The command-line arguments of a subcommand: flags are taken out by name, the rest are operands.
 
 use std::fmt;
 
 use anyhow::Result;
 
-/// The caller typed something that the command doesn't know; shown with the usage.
+/// An invalid command line; printed with the usage.
 #[derive(Debug)]
-pub(crate) struct Misuse(String);
+pub(crate) struct UsageError(String);
 
-impl fmt::Display for Misuse {
+impl fmt::Display for UsageError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Misuse {}
+impl std::error::Error for UsageError {}
 
-impl Misuse {
+impl UsageError {
     pub(crate) fn new(text: &str) -> Self {
         Self(text.to_owned())
     }
 }
 
-/// What the caller typed after the command's name.
+/// The arguments after the subcommand's name.
 #[derive(Debug)]
 pub(crate) struct Arguments {
     words: Vec<String>,
@@ -33,18 +33,18 @@ impl Arguments {
         Self { words: words.collect() }
     }
 
-    pub(crate) fn asks_for_help(&self) -> bool {
+    pub(crate) fn is_help_requested(&self) -> bool {
         self.words.iter().any(|word| word == "-h" || word == "--help")
     }
 
-    /// Takes `--name` out and says whether it was there.
+    /// Removes the flag `name` and returns whether it was present.
     pub(crate) fn switch(&mut self, name: &str) -> bool {
         let before = self.words.len();
         self.words.retain(|word| word != name);
         self.words.len() < before
     }
 
-    /// Takes `--name N` or `--name=N` out.
+    /// Removes `--name N` or `--name=N` and returns N.
     pub(crate) fn number(&mut self, name: &str) -> Result<Option<u64>> {
         let Some(at) = self.words.iter().position(|word| {
             word == name || word.strip_prefix(name).is_some_and(|rest| rest.starts_with('='))
@@ -55,36 +55,36 @@ impl Arguments {
         let text = match word.split_once('=') {
             Some((_, text)) => text.to_owned(),
             None if at < self.words.len() => self.words.remove(at),
-            None => return Err(Misuse(format!("{name} needs a number")).into()),
+            None => return Err(UsageError(format!("{name} needs a number")).into()),
         };
         parse_number(&text).map(Some)
     }
 
-    /// What is left once all flags are taken; a flag that nobody took is an error.
+    /// Returns the operands once all known flags are removed. A remaining flag is an error.
     pub(crate) fn operands(self) -> Result<Vec<String>> {
         match self.words.iter().find(|word| word.starts_with('-')) {
-            Some(flag) => Err(Misuse(format!("unknown flag {flag}")).into()),
+            Some(flag) => Err(UsageError(format!("unknown flag {flag}")).into()),
             None => Ok(self.words),
         }
     }
 
-    /// For commands that take flags only.
-    pub(crate) fn nothing_more(self) -> Result<()> {
+    /// Fails if there are operands or unknown flags.
+    pub(crate) fn expect_no_operands(self) -> Result<()> {
         match self.operands()?.first() {
-            Some(word) => Err(Misuse(format!("unexpected {word:?}")).into()),
+            Some(word) => Err(UsageError(format!("unexpected argument {word:?}")).into()),
             None => Ok(()),
         }
     }
 }
 
-/// A number an operand must be; anything else is misuse.
+/// Parses an operand that must be a number.
 pub(crate) fn parse_number(text: &str) -> Result<u64> {
-    text.parse().map_err(|_| Misuse(format!("{text:?} is not a number")).into())
+    text.parse().map_err(|_| UsageError(format!("{text:?} is not a number")).into())
 }
 
-/// An operand that isn't one of the known names.
+/// The error for an operand that isn't one of the known names.
 pub(crate) fn unknown_name(name: &str, known: &[&str]) -> anyhow::Error {
-    Misuse(format!("unknown name {name:?}; known are {}", known.join(", "))).into()
+    UsageError(format!("unknown name {name:?}; expected one of {}", known.join(", "))).into()
 }
 
 #[cfg(test)]
@@ -106,12 +106,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_misuse() {
+    fn invalid_arguments_are_usage_errors() {
         for words in ["--seeds", "--seeds x", "--seeds=-1"] {
             let error = typed(words).number("--seeds").unwrap_err();
-            assert!(error.is::<Misuse>(), "{words}");
+            assert!(error.is::<UsageError>(), "{words}");
         }
-        assert!(typed("--what").operands().unwrap_err().is::<Misuse>());
-        assert!(typed("what").nothing_more().unwrap_err().is::<Misuse>());
+        assert!(typed("--what").operands().unwrap_err().is::<UsageError>());
+        assert!(typed("what").expect_no_operands().unwrap_err().is::<UsageError>());
     }
 }

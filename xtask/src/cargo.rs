@@ -1,4 +1,4 @@
-//! Calls of cargo and the place where the project lies.
+//! Runs cargo and other commands in the root of the workspace.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-/// The root of the workspace.
+/// Returns the root of the workspace.
 pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
@@ -14,18 +14,18 @@ pub(crate) fn root() -> PathBuf {
         .to_owned()
 }
 
-/// A call of the cargo that runs us, in the root of the workspace.
+/// Returns a command of the cargo that runs this program, in the root of the workspace.
 pub(crate) fn cargo(words: &[&str]) -> Command {
     let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(program);
     command.args(words).current_dir(root());
-    forget_this_package(&mut command);
+    remove_package_variables(&mut command);
     command
 }
 
-/// `cargo run` tells us about our own package in the environment. Passed on to another cargo, that would look
-/// like a changed environment to the build scripts which read it, and they would run again.
-pub(crate) fn forget_this_package(command: &mut Command) {
+/// Removes the variables that `cargo run` sets for this package. Build scripts of an inner cargo would see them as a
+/// changed environment and run again.
+pub(crate) fn remove_package_variables(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         let Some(text) = name.to_str() else { continue };
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -34,7 +34,7 @@ pub(crate) fn forget_this_package(command: &mut Command) {
     }
 }
 
-/// Runs to the end with our own standard streams; an error unless it succeeds.
+/// Runs a command with inherited standard streams. A failure status is an error.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let shown = shown(command);
     let status = command.status().with_context(|| format!("starting {shown}"))?;
@@ -44,7 +44,7 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Runs to the end and returns what was printed; an error unless it succeeds.
+/// Runs a command and returns its standard output. A failure status is an error.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let shown = shown(command);
     let output =
@@ -55,7 +55,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     String::from_utf8(output.stdout).with_context(|| format!("output of {shown}"))
 }
 
-/// Whether a subcommand of cargo is installed on this machine.
+/// Returns whether a subcommand of cargo is installed.
 pub(crate) fn has(subcommand: &str) -> bool {
     cargo(&[subcommand, "--version"])
         .stdout(Stdio::null())

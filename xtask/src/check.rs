@@ -1,4 +1,4 @@
-//! `check`, which changes nothing, and `fix`, its writing twin.
+//! The commands `check`, `fix` and `tidy`.
 
 use anyhow::{Result, bail};
 
@@ -7,12 +7,12 @@ use crate::cargo::{cargo, has, output, root, run};
 use crate::steps::Steps;
 use crate::tidy;
 
-/// Everything a change must pass. The hook and CI call this and nothing else.
+/// Runs everything that a change must pass. CI runs this command.
 pub(crate) fn check(arguments: Arguments) -> Result<()> {
-    arguments.nothing_more()?;
+    arguments.expect_no_operands()?;
     let mut steps = Steps::default();
     steps.run("format", || format(&["--check"]));
-    steps.run("tidy", house_rules);
+    steps.run("tidy", tidy_rules);
     steps.run("lints", || {
         run(&mut cargo(&[
             "clippy",
@@ -36,9 +36,9 @@ pub(crate) fn check(arguments: Arguments) -> Result<()> {
     steps.finish()
 }
 
-/// Mends what a machine can mend.
+/// Applies automatic fixes of lints and format.
 pub(crate) fn fix(arguments: Arguments) -> Result<()> {
-    arguments.nothing_more()?;
+    arguments.expect_no_operands()?;
     let mut steps = Steps::default();
     steps.run("lints", || {
         run(&mut cargo(&[
@@ -54,13 +54,13 @@ pub(crate) fn fix(arguments: Arguments) -> Result<()> {
     steps.finish()
 }
 
-/// The house rules alone.
+/// Checks the tidy rules alone.
 pub(crate) fn tidy(arguments: Arguments) -> Result<()> {
-    arguments.nothing_more()?;
-    house_rules()
+    arguments.expect_no_operands()?;
+    tidy_rules()
 }
 
-fn house_rules() -> Result<()> {
+fn tidy_rules() -> Result<()> {
     let metadata = output(&mut cargo(&[
         "metadata",
         "--no-deps",
@@ -75,12 +75,12 @@ fn house_rules() -> Result<()> {
     }
     match findings.len() {
         0 => Ok(()),
-        1 => bail!("one house rule is broken"),
-        n => bail!("house rules are broken in {n} places"),
+        1 => bail!("1 tidy rule is violated"),
+        n => bail!("{n} tidy rules are violated"),
     }
 }
 
-/// The workspace, and the fuzz targets, which are not in it.
+/// Formats the workspace, and the fuzz targets, which are a workspace of their own.
 fn format(flags: &[&str]) -> Result<()> {
     for words in [["fmt", "--all"].as_slice(), &["fmt", "--manifest-path", "fuzz/Cargo.toml"]] {
         run(cargo(words).args(flags))?;
@@ -88,7 +88,7 @@ fn format(flags: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// All tests but the examples in documentation, which nextest can't run.
+/// Runs all tests except doc tests, which nextest can't run.
 fn tests() -> Result<()> {
     let mut command = if has("nextest") {
         cargo(&["nextest", "run", "--workspace", "--locked", "--no-fail-fast"])
@@ -98,7 +98,7 @@ fn tests() -> Result<()> {
     run(never_write(&mut command))
 }
 
-/// Keeps the test libraries from writing beside the sources: a check that changes files checks something else.
+/// Keeps insta and proptest from writing files beside the sources.
 pub(crate) fn never_write(command: &mut std::process::Command) -> &mut std::process::Command {
     command.env("INSTA_UPDATE", "no").env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "true")
 }

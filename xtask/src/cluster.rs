@@ -1,21 +1,21 @@
-//! Rounds of trouble for clusters of the real program.
+//! The command `cluster`: clusters of real processes under random faults.
 
 use anyhow::Result;
 
 use crate::arguments::Arguments;
 use crate::cargo::{cargo, root, run};
-use crate::rounds::chance_seed;
+use crate::rounds::random_seed;
 
-/// Clusters that meet whatever chance brings.
+/// Runs the randomized tests of real clusters.
 pub(crate) fn cluster(mut arguments: Arguments) -> Result<()> {
     let rounds = arguments.number("--rounds")?.unwrap_or(20);
     let seed = match arguments.number("--seed")? {
         Some(seed) => seed,
-        None => chance_seed()?,
+        None => random_seed()?,
     };
-    arguments.nothing_more()?;
+    arguments.expect_no_operands()?;
     println!(
-        "seed {seed}; the same trouble again: cargo xtask cluster --rounds {rounds} --seed {seed}"
+        "seed {seed}; to repeat this run: cargo xtask cluster --rounds {rounds} --seed {seed}"
     );
     run(&mut cargo(&["build", "--release", "-p", "consul", "--locked"]))?;
     let mut command = cargo(&[

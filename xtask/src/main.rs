@@ -1,10 +1,10 @@
-//! The one entrance to the project: checks, fixes, simulation, fuzzing, crash rounds and measurements.
+//! The project's developer commands: checks, simulation, fuzzing, crash tests and benchmarks.
 //!
-//! Start with [`COMMANDS`]: a command is one file and one line in that table.
+//! A command is one file and one entry in [`COMMANDS`].
 #![allow(
     clippy::print_stdout,
     clippy::print_stderr,
-    reason = "progress and results are printed: that is what this program is for"
+    reason = "a command-line program prints its progress and results"
 )]
 
 mod arguments;
@@ -22,89 +22,84 @@ mod tidy;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use arguments::{Arguments, Misuse};
+use arguments::{Arguments, UsageError};
 
-/// One thing that can be asked of this program.
+/// A subcommand.
 struct Command {
     name: &'static str,
-    /// What may follow the name.
+    /// The flags and operands that the usage shows.
     operands: &'static str,
     about: &'static str,
     run: fn(Arguments) -> Result<()>,
 }
 
-/// Every command, in the order in which the usage shows them.
+/// All commands, in the order of the usage.
 const COMMANDS: &[Command] = &[
     Command {
         name: "check",
         operands: "",
-        about: "format, lints, tidy, documentation and all tests; changes no file",
+        about: "check format, lints, tidy rules, documentation and all tests; change no file",
         run: check::check,
     },
-    Command {
-        name: "fix",
-        operands: "",
-        about: "mend what a machine can mend: format and lints",
-        run: check::fix,
-    },
+    Command { name: "fix", operands: "", about: "fix lints and format", run: check::fix },
     Command {
         name: "tidy",
         operands: "",
-        about: "the house rules that a compiler can't see",
+        about: "check the project's own rules, such as imports between crates and links in documents",
         run: check::tidy,
     },
     Command {
         name: "sim",
         operands: "[SEED…] [--agents | --locks | --backups | --crowd] [--seeds N] [--minutes M] [--from SEED] [--seconds S] [--no-ledger]",
-        about: "whole clusters: named seeds with their traces, or the next N (200, with agents of either kind 100) behind the ledger's last, or for M minutes; --agents for those whose clients are agents, --locks for those whose clients take locks, --backups for those with snapshot agents, --crowd for large pools of these, with times",
+        about: "simulate whole clusters: the given seeds with their traces, or the next N seeds after the last one in the ledger (default 200; 100 with --agents or --backups), or seeds for M minutes; --agents: clusters with client agents, --locks: with clients that take locks, --backups: with snapshot agents, --crowd: large clusters of agents, with times",
         run: sim::sim,
     },
     Command {
         name: "planted",
         operands: "[NAME…] [--seeds N]",
-        about: "bugs put in on purpose, each of which the simulation must catch",
+        about: "apply deliberate bugs one by one and check that the simulation catches each",
         run: planted::planted,
     },
     Command {
-        name: "lives",
+        name: "sim-crates",
         operands: "[SEED…] [--seeds N] [--release]",
-        about: "the simulations of single crates, under the named seeds or under N of them (1000)",
-        run: rounds::lives,
+        about: "run the simulations of single crates with the given seeds, or with N seeds (default 1000)",
+        run: rounds::sim_crates,
     },
     Command {
         name: "crash",
         operands: "[--rounds N] [--restore-rounds N] [--seed S]",
-        about: "kill -9 under write load (200) and during restores (100)",
+        about: "kill agents with SIGKILL under write load (default 200 rounds) and during restores (default 100)",
         run: rounds::crash,
     },
     Command {
         name: "cluster",
         operands: "[--rounds N] [--seed S]",
-        about: "clusters of the real program in N rounds (20) of trouble",
+        about: "run clusters of real processes under random faults (default 20 rounds)",
         run: cluster::cluster,
     },
     Command {
         name: "rolling",
         operands: "OLD_BINARY [--release] [--no-build]",
-        about: "upgrades a cluster of an older program agent by agent, and one back, under writes; asks every endpoint through old and new agents",
+        about: "upgrade a cluster from an older binary agent by agent under writes, downgrade a server and a client agent, and compare the responses of every endpoint",
         run: rolling::rolling,
     },
     Command {
         name: "fuzz",
         operands: "[TARGET…] [--seconds N]",
-        about: "every fuzz target for N seconds (60); needs a nightly and cargo-fuzz",
+        about: "run fuzz targets for N seconds each (default 60); requires a nightly toolchain and cargo-fuzz",
         run: rounds::fuzz,
     },
     Command {
         name: "compat",
         operands: "",
-        about: "the transcripts and snapshot files of the original, against ours",
+        about: "run the tests against transcripts and snapshot files of Consul 0.7.1",
         run: rounds::compat,
     },
     Command {
         name: "bench",
-        operands: "[LINE…] [--cluster] [--runs N] [--quick] [--no-build] [--list]",
-        about: "the speed table: target, measured, ceiling of the same run; --cluster for several servers only",
+        operands: "[NAME…] [--cluster] [--runs N] [--quick] [--no-build] [--list]",
+        about: "run benchmarks and print a table of targets and measured values; --cluster: only those with several servers",
         run: bench::bench,
     },
 ];
@@ -125,13 +120,13 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let arguments = Arguments::new(words);
-    if arguments.asks_for_help() {
+    if arguments.is_help_requested() {
         println!("usage: cargo xtask {} {}\n\n{}", command.name, command.operands, command.about);
         return ExitCode::SUCCESS;
     }
     match (command.run)(arguments) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) if error.is::<Misuse>() => {
+        Err(error) if error.is::<UsageError>() => {
             eprintln!("{error}\n\nusage: cargo xtask {} {}", command.name, command.operands);
             ExitCode::from(2)
         }

@@ -1,8 +1,9 @@
-//! Bugs put in on purpose: the simulation must catch each of them, or it would not catch those that nobody put in.
+//! The command `planted`: applies deliberate bugs and checks that the simulation catches each of them.
 //!
-//! Each is a patch in [`FOLDER`] with a heading of two lines: what it breaks, and within how many seeds it must be caught,
-//! of which kind of lives if they are those with agents: `caught within 40 seeds of agents`, `of locks`, `of backups` or `of crowds`.
-//! It is applied to a copy of the tree, which keeps its own build directory so that the next one builds quickly.
+//! Each bug is a patch in [`FOLDER`] with a heading of two lines: what it breaks, and within how many seeds the simulation
+//! must catch it, as in `caught within 40 seeds`. If another kind of simulation than [`Kind::Keys`] catches it, the line
+//! ends with `of agents`, `of locks`, `of backups` or `of crowds`.
+//! A patch is applied to a copy of the tree with its own build directory, so that the next one builds quickly.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -17,23 +18,23 @@ use crate::steps::Steps;
 
 const FOLDER: &str = "tests/sim/planted";
 
-/// Seeds that are run before looking whether the bug was caught.
+/// The number of seeds after which the results are checked.
 const BATCH: u64 = 20;
 
-/// The same of crowds, which take long.
-const CROWDS: u64 = 2;
+/// Like [`BATCH`], for large clusters, which take longer.
+const CROWD_BATCH: u64 = 2;
 
-/// A planted bug.
+/// A deliberate bug.
 struct Planted {
     name: String,
     patch: PathBuf,
-    /// In which lives it shows.
+    /// The kind of simulation that must catch it.
     kind: Kind,
-    /// Within how many seeds it must be caught.
+    /// The number of seeds within which it must be caught.
     seeds: u64,
 }
 
-/// Plants the named bugs, or all, one after the other.
+/// Applies the named bugs, or all, one after the other.
 pub(crate) fn planted(mut arguments: Arguments) -> Result<()> {
     let seeds = arguments.number("--seeds")?;
     let named = arguments.operands()?;
@@ -52,7 +53,7 @@ pub(crate) fn planted(mut arguments: Arguments) -> Result<()> {
     steps.finish()
 }
 
-/// All that there are, by name.
+/// Reads all bugs, sorted by name.
 fn list() -> Result<Vec<Planted>> {
     let folder = root().join(FOLDER);
     let mut all = Vec::new();
@@ -73,7 +74,7 @@ fn list() -> Result<Vec<Planted>> {
     Ok(all)
 }
 
-/// The line `caught within N seeds`, or `… of agents`, `… of locks`, `… of backups` or `… of crowds`, before the patch itself.
+/// Parses the line `caught within N seeds`, with an optional `of KIND`, in the heading of a patch.
 fn seeds_of(patch: &str) -> Result<(u64, Kind)> {
     let heading = patch.lines().take_while(|line| !line.starts_with("--- "));
     let within =
@@ -89,18 +90,18 @@ fn seeds_of(patch: &str) -> Result<(u64, Kind)> {
                 },
             }
         });
-    let (number, kind) = within.context("a line like «caught within 100 seeds» is missing")?;
+    let (number, kind) = within.context("a line such as `caught within 100 seeds` is missing")?;
     Ok((parse_number(number)?, kind))
 }
 
-/// A copy of the tree, in which bugs are planted.
+/// A copy of the source tree, to which bugs are applied.
 struct Tree {
     folder: PathBuf,
 }
 
 impl Tree {
-    /// Brings the copy to the state of the tree, uncommitted changes included. Files that didn't change keep their time,
-    /// or everything would be built anew.
+    /// Updates the copy from the source tree, uncommitted changes included. Unchanged files keep their modification time, so
+    /// that cargo doesn't rebuild them.
     fn prepare() -> Result<Self> {
         let folder = root().join("target/planted");
         let mut listing = Command::new("git");
@@ -112,19 +113,19 @@ impl Tree {
             files.split('\0').filter(|file| !file.is_empty()).collect();
         for file in &wanted {
             let from = root().join(file);
-            // Deleted, but not committed.
+            // Files that are deleted but not committed are skipped.
             if from.is_file() {
-                copy_if_other(&from, &folder.join(file))?;
+                copy_if_changed(&from, &folder.join(file))?;
             }
         }
-        remove_others(&folder, &folder, &wanted)?;
+        remove_stale(&folder, &folder, &wanted)?;
         Ok(Self { folder })
     }
 
     fn patch(&self, patch: &Path, flags: &[&str]) -> Result<()> {
         let text = std::fs::read(patch).with_context(|| format!("reading {}", patch.display()))?;
         let mut child = Command::new("git")
-            // The copy lies inside of the tree, which git would take for the place to work on.
+            // The copy is inside of the source tree, which git would otherwise patch.
             .env("GIT_CEILING_DIRECTORIES", root().join("target"))
             .args(["apply", "--whitespace=nowarn"])
             .args(flags)
@@ -137,20 +138,20 @@ impl Tree {
         child
             .stdin
             .take()
-            .context("git takes no input")?
+            .context("opening git's standard input")?
             .write_all(&text)
-            .context("giving git the patch")?;
+            .context("writing the patch to git")?;
         let done = child.wait_with_output().context("waiting for git")?;
         ensure!(
             done.status.success(),
-            "the patch does not apply any more: {}",
+            "the patch doesn't apply: {}",
             String::from_utf8_lossy(&done.stderr).trim()
         );
         Ok(())
     }
 }
 
-fn copy_if_other(from: &Path, to: &Path) -> Result<()> {
+fn copy_if_changed(from: &Path, to: &Path) -> Result<()> {
     let content = std::fs::read(from).with_context(|| format!("reading {}", from.display()))?;
     if std::fs::read(to).is_ok_and(|there| there == content) {
         return Ok(());
@@ -162,8 +163,8 @@ fn copy_if_other(from: &Path, to: &Path) -> Result<()> {
     std::fs::write(to, content).with_context(|| format!("writing {}", to.display()))
 }
 
-/// Removes sources that are not in the tree any more.
-fn remove_others(
+/// Removes files from the copy that are not in the source tree.
+fn remove_stale(
     top: &Path,
     folder: &Path,
     wanted: &std::collections::BTreeSet<&str>,
@@ -177,7 +178,7 @@ fn remove_others(
             continue;
         }
         if path.is_dir() {
-            remove_others(top, &path, wanted)?;
+            remove_stale(top, &path, wanted)?;
         } else if !wanted.contains(&*name) {
             std::fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
         }
@@ -185,7 +186,7 @@ fn remove_others(
     Ok(())
 }
 
-/// Plants a bug and runs seeds until one shows it.
+/// Applies a bug and runs seeds until one catches it.
 fn catch(tree: &Tree, planted: &Planted, seeds: u64) -> Result<()> {
     tree.patch(&planted.patch, &[])?;
     let caught =
@@ -203,7 +204,7 @@ fn catch(tree: &Tree, planted: &Planted, seeds: u64) -> Result<()> {
 fn first_failure(program: &Path, kind: Kind, seeds: u64) -> Result<Option<(u64, String)>> {
     let batch = match kind {
         Kind::Keys | Kind::Agents | Kind::Locks | Kind::Backups => BATCH,
-        Kind::Crowd => CROWDS,
+        Kind::Crowd => CROWD_BATCH,
     };
     let mut from = 0;
     while from < seeds {
@@ -222,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_heading_says_how_many_seeds() {
+    fn the_heading_has_the_number_of_seeds() {
         let patch = "A vote is not synced.\ncaught within 40 seeds\n\n--- a/x\n+++ b/x\n";
         assert_eq!(seeds_of(patch).unwrap(), (40, Kind::Keys));
         let patch = patch.replace("seeds", "seeds of agents");
@@ -236,7 +237,7 @@ mod tests {
             let mut check = Command::new("git");
             check.args(["apply", "--check"]).arg(&planted.patch);
             check.current_dir(root());
-            // Or nobody would notice until somebody plants them all, which takes an hour.
+            // Checked here because `cargo xtask planted` takes an hour.
             output(&mut check).unwrap_or_else(|why| panic!("{}: {why:#}", planted.name));
         }
     }

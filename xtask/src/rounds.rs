@@ -1,11 +1,10 @@
-//! Commands that repeat a test many times: seeds of single crates, kill rounds, fuzzing, compatibility.
+//! The commands `sim-crates`, `crash`, `compat` and `fuzz`, which run existing tests more often or alone.
 //!
-//! The tests themselves live beside what they test; this file only knows in which modules, and how they are told how
-//! often to run:
+//! The tests are in the crates that they test. This file knows their modules and the variables that set the number of runs:
 //!
-//! | what | modules | told by |
+//! | tests | modules | variables |
 //! | --- | --- | --- |
-//! | simulation | [`SIMULATION`] | `SIM_SEEDS=from..to`, half open |
+//! | simulations | [`SIMULATION`] | `SIM_SEEDS=from..to`, without `to` |
 //! | kill -9 | `crash` of the program | `CRASH_ROUNDS`, `CRASH_RESTORE_ROUNDS`, `CRASH_SEED` |
 //! | compatibility | [`COMPATIBILITY`] | |
 
@@ -14,25 +13,25 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 
 use crate::arguments::{Arguments, parse_number, unknown_name};
-use crate::cargo::{cargo, forget_this_package, has, root, run};
+use crate::cargo::{cargo, has, remove_package_variables, root, run};
 use crate::check::never_write;
 use crate::steps::Steps;
 
-/// Whole clusters in one thread, from a seed.
+/// The modules of deterministic simulations from a seed.
 const SIMULATION: &[&str] = &["simulation"];
 
-/// What the original answered, as transcripts and as snapshot files, against ours.
+/// The modules of tests against transcripts and snapshot files of Consul 0.7.1.
 const COMPATIBILITY: &[&str] = &["archive", "scripts", "snapshots"];
 
-/// The simulations of single crates under chosen seeds.
-pub(crate) fn lives(mut arguments: Arguments) -> Result<()> {
+/// Runs the simulations of single crates with chosen seeds.
+pub(crate) fn sim_crates(mut arguments: Arguments) -> Result<()> {
     let seeds = arguments.number("--seeds")?;
     let release = arguments.switch("--release");
     let named = arguments.operands()?;
     let mut ranges: Vec<(u64, u64)> = Vec::new();
     for word in &named {
         let seed = parse_number(word)?;
-        let end = seed.checked_add(1).context("the largest number is no seed")?;
+        let end = seed.checked_add(1).context("the seed is too large")?;
         ranges.push((seed, end));
     }
     if let Some(seeds) = seeds.or(named.is_empty().then_some(1000)) {
@@ -48,17 +47,17 @@ pub(crate) fn lives(mut arguments: Arguments) -> Result<()> {
     steps.finish()
 }
 
-/// kill -9 under load and during restores.
+/// Runs the tests that kill agents under load and during restores.
 pub(crate) fn crash(mut arguments: Arguments) -> Result<()> {
     let rounds = arguments.number("--rounds")?.unwrap_or(200);
     let restores = arguments.number("--restore-rounds")?.unwrap_or(100);
     let seed = match arguments.number("--seed")? {
         Some(seed) => seed,
-        None => chance_seed()?,
+        None => random_seed()?,
     };
-    arguments.nothing_more()?;
+    arguments.expect_no_operands()?;
     println!(
-        "seed {seed}; the same rounds again: cargo xtask crash --rounds {rounds} --restore-rounds {restores} --seed {seed}"
+        "seed {seed}; to repeat this run: cargo xtask crash --rounds {rounds} --restore-rounds {restores} --seed {seed}"
     );
     let mut command = cargo(&[
         "test",
@@ -78,13 +77,13 @@ pub(crate) fn crash(mut arguments: Arguments) -> Result<()> {
         .env("CRASH_SEED", seed.to_string()))
 }
 
-/// The recorded behaviour of the original, against ours.
+/// Runs the tests against the recorded behaviour of Consul 0.7.1.
 pub(crate) fn compat(arguments: Arguments) -> Result<()> {
-    arguments.nothing_more()?;
+    arguments.expect_no_operands()?;
     run(&mut tests_in(COMPATIBILITY, false))
 }
 
-/// Every fuzz target for a while.
+/// Runs fuzz targets for a limited time each.
 pub(crate) fn fuzz(mut arguments: Arguments) -> Result<()> {
     let seconds = arguments.number("--seconds")?.unwrap_or(60);
     let named = arguments.operands()?;
@@ -100,7 +99,7 @@ pub(crate) fn fuzz(mut arguments: Arguments) -> Result<()> {
     }
     if !nightly(&["rustc", "--version"]).output().is_ok_and(|output| output.status.success()) {
         bail!(
-            "a nightly compiler is missing; install it with: rustup toolchain install nightly --profile minimal"
+            "the nightly toolchain is missing; install it with: rustup toolchain install nightly --profile minimal"
         );
     }
     let mut steps = Steps::default();
@@ -114,23 +113,23 @@ pub(crate) fn fuzz(mut arguments: Arguments) -> Result<()> {
 }
 
 fn fuzz_one(target: &str, seconds: u64) -> Result<()> {
-    // What the run finds grows in the build directory; the corpus in the tree is only the seeds.
-    let grown = root().join("fuzz/target/corpus").join(target);
-    std::fs::create_dir_all(&grown).with_context(|| format!("creating {}", grown.display()))?;
+    // New inputs are kept in the build directory; the corpus in the repository has only the seeds.
+    let found = root().join("fuzz/target/corpus").join(target);
+    std::fs::create_dir_all(&found).with_context(|| format!("creating {}", found.display()))?;
     let seconds = format!("-max_total_time={seconds}");
-    let grown = grown.to_string_lossy().into_owned();
+    let found = found.to_string_lossy().into_owned();
     let seeds = format!("fuzz/corpus/{target}");
     let output = nightly(&[
         "cargo",
         "fuzz",
         "run",
         target,
-        &grown,
+        &found,
         &seeds,
         "--",
         &seconds,
         "-rss_limit_mb=2048",
-        // An input that takes this long is a bug too: decoders answer in time proportional to what they read.
+        // A slow input is a bug too: decoders must take time proportional to the size of their input.
         "-timeout=10",
     ])
     .output()
@@ -144,19 +143,19 @@ fn fuzz_one(target: &str, seconds: u64) -> Result<()> {
     Ok(())
 }
 
-/// A call under the nightly compiler, which the sanitizers of cargo-fuzz need.
+/// Returns a command that runs with the nightly toolchain, which cargo-fuzz needs for sanitizers.
 fn nightly(words: &[&str]) -> Command {
     let mut command = Command::new("rustup");
     command.args(["run", "nightly"]).args(words).current_dir(root());
-    forget_this_package(&mut command);
-    // These name the pinned compiler and would win over `rustup run`.
+    remove_package_variables(&mut command);
+    // These variables select the pinned toolchain and override `rustup run`.
     for name in ["RUSTUP_TOOLCHAIN", "CARGO", "RUSTC", "RUSTDOC"] {
         command.env_remove(name);
     }
     command
 }
 
-/// The names of the fuzz targets: one file each.
+/// Returns the names of the fuzz targets, which have a file each.
 fn fuzz_targets() -> Result<Vec<String>> {
     let folder = root().join("fuzz/fuzz_targets");
     let mut names = Vec::new();
@@ -174,7 +173,7 @@ fn fuzz_targets() -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// The tests of all crates that lie in modules of these names.
+/// Returns a command that runs the tests in top-level modules of these names, in all crates.
 fn tests_in(modules: &[&str], release: bool) -> Command {
     let nextest = has("nextest");
     let mut command = if nextest {
@@ -195,10 +194,10 @@ fn tests_in(modules: &[&str], release: bool) -> Command {
     command
 }
 
-/// A seed nobody chose.
-pub(crate) fn chance_seed() -> Result<u64> {
+/// Returns a random seed.
+pub(crate) fn random_seed() -> Result<u64> {
     let mut bytes = [0; 4];
-    let mut source = std::fs::File::open("/dev/urandom").context("opening the source of chance")?;
+    let mut source = std::fs::File::open("/dev/urandom").context("opening /dev/urandom")?;
     std::io::Read::read_exact(&mut source, &mut bytes).context("reading a seed")?;
     Ok(u64::from(u32::from_le_bytes(bytes)))
 }

@@ -1,8 +1,7 @@
-//! Whole clusters from seeds: builds the simulation, runs seeds of it on all cores, and keeps the ledger.
+//! The command `sim`: builds the simulation of whole clusters, runs seeds on all cores, and records them in a ledger.
 //!
-//! A ledger says which seeds were run at which commit. A run without a named seed goes on behind the last seed in it, so
-//! that time spent is never spent twice on the same.
-//! There are several kinds of lives, each with seeds and a ledger of its own: see [`Kind`].
+//! A ledger lists which seeds were run at which commit. A run without given seeds continues after the last seed in it, so
+//! that no seed is repeated. Each [`Kind`] of simulation has its own seeds and ledger.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -15,23 +14,23 @@ use crate::arguments::{Arguments, parse_number};
 use crate::cargo::{cargo, output, root, run};
 use crate::steps::Steps;
 
-/// Whose lives are simulated.
+/// A kind of simulated cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Clusters with clients that write keys.
     Keys,
-    /// Clusters with agents that keep the catalog true.
+    /// Clusters with agents that synchronize their services and checks with the catalog.
     Agents,
     /// Clusters with clients that take locks with sessions.
     Locks,
     /// Clusters with snapshot agents.
     Backups,
-    /// Large pools of agents, in which little goes wrong and time is measured.
+    /// Large clusters of agents with few faults, in which delays are measured.
     Crowd,
 }
 
 impl Kind {
-    /// What was run so far, one line a run: commit, first seed, seed behind the last, result, simulated and real seconds.
+    /// The file that records runs, one per line: commit, first seed, seed after the last, result, simulated and real seconds.
     fn ledger(self) -> Option<&'static str> {
         match self {
             Self::Keys => Some("tests/sim/ledger.txt"),
@@ -42,7 +41,7 @@ impl Kind {
         }
     }
 
-    /// How the simulation is told.
+    /// The command-line flags of the simulation for this kind.
     pub(crate) fn flags(self) -> &'static [&'static str] {
         match self {
             Self::Keys => &[],
@@ -53,7 +52,7 @@ impl Kind {
         }
     }
 
-    /// Seeds that are run when nothing is said: as many as fit into three minutes on two cores.
+    /// The default number of seeds: as many as take three minutes on two cores.
     fn seeds(self) -> u64 {
         match self {
             Self::Keys | Self::Locks => 200,
@@ -62,7 +61,7 @@ impl Kind {
         }
     }
 
-    /// Simulated seconds of each seed's life: snapshots and failovers take longer than anything else.
+    /// The simulated seconds per seed. Snapshots and failovers between snapshot agents take longer than anything else.
     pub(crate) fn seconds(self) -> u64 {
         match self {
             Self::Keys | Self::Agents | Self::Locks | Self::Crowd => 120,
@@ -71,19 +70,19 @@ impl Kind {
     }
 }
 
-/// Every how manieth seed is run twice, to see that it repeats.
+/// One seed in this many is run twice, to check that it is deterministic.
 const TWICE: u64 = 50;
 
-/// Seeds of one line of the ledger, if there is no end but time.
+/// The number of seeds per line of the ledger in runs that are limited by time.
 const BATCH: u64 = 200;
 
-/// The simulation under a named seed, with its trace, or under the next ones.
+/// Runs the simulation with the given seeds and their traces, or with the next seeds.
 pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
     let seeds = arguments.number("--seeds")?;
     let minutes = arguments.number("--minutes")?;
     let seconds = arguments.number("--seconds")?;
     let from = arguments.number("--from")?;
-    let is_noted = !arguments.switch("--no-ledger");
+    let use_ledger = !arguments.switch("--no-ledger");
     let kind = if arguments.switch("--crowd") {
         Kind::Crowd
     } else if arguments.switch("--agents") {
@@ -123,19 +122,19 @@ pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
         failed += batch.failures;
         undecided += batch.undecided;
         if let Some(ledger) = &ledger
-            && is_noted
+            && use_ledger
         {
-            note(ledger, &commit, next, to, &batch)?;
+            record(ledger, &commit, next, to, &batch)?;
         }
         next = to;
     }
     if failed > 0 {
-        bail!("{} seeds break a promise, {undecided} are undecided", failed - undecided);
+        bail!("{} seeds violate a property, {undecided} are undecided", failed - undecided);
     }
     Ok(())
 }
 
-/// Builds the simulation of a tree and says where it is.
+/// Builds the simulation of a source tree and returns the path of the binary.
 pub(crate) fn build(tree: &Path) -> Result<PathBuf> {
     let mut command = cargo(&["build", "--profile", "sim", "-p", "simulation", "--quiet"]);
     command.current_dir(tree);
@@ -146,7 +145,7 @@ pub(crate) fn build(tree: &Path) -> Result<PathBuf> {
     Ok(folder.join("sim/simulation"))
 }
 
-/// One seed with all that happened, twice, to see that it repeats.
+/// Runs one seed twice with its trace, to check that it is deterministic.
 fn replay(program: &Path, kind: Kind, seed: u64, seconds: u64) -> Result<()> {
     let mut command = Command::new(program);
     command
@@ -157,22 +156,22 @@ fn replay(program: &Path, kind: Kind, seed: u64, seconds: u64) -> Result<()> {
     run(&mut command)
 }
 
-/// What became of a batch of seeds.
+/// The results of a batch of seeds.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub(crate) struct Batch {
-    /// Seeds that did not keep all promises, the undecided ones among them.
+    /// The number of seeds that violate a property or are undecided.
     pub(crate) failures: u64,
-    /// Seeds of which a checker couldn't say whether they broke a promise.
+    /// The number of seeds for which a checker couldn't decide whether a property holds.
     pub(crate) undecided: u64,
     pub(crate) simulated: f64,
     pub(crate) wall: f64,
-    /// The first seed that failed, and the promise that it broke.
+    /// The first seed that violates a property, and the property.
     pub(crate) first: Option<(u64, String)>,
-    /// The first seed that is undecided, and the promise with that word before it.
+    /// The first undecided seed, and the property with the prefix [`UNDECIDED`].
     first_undecided: Option<(u64, String)>,
 }
 
-/// How the simulation names what it could not decide.
+/// The prefix of properties that the simulation could not decide.
 const UNDECIDED: &str = "undecided: ";
 
 fn batch(
@@ -190,12 +189,12 @@ fn batch(
     for line in text.lines().filter(|line| line.starts_with("FAILED")) {
         println!("commit {commit} {line}");
         let flags = kind.flags().first().copied().unwrap_or_default();
-        println!("  again, with all that happened: cargo xtask sim SEED {flags}");
+        println!("  to print its trace: cargo xtask sim SEED {flags}");
     }
-    let is_figure = |line: &&str| {
+    let is_summary = |line: &&str| {
         ["catalogs ", "crowd: ", "locks: ", "snapshots: "].iter().any(|word| line.starts_with(word))
     };
-    for line in text.lines().filter(is_figure) {
+    for line in text.lines().filter(is_summary) {
         println!("{line}");
     }
     println!(
@@ -208,7 +207,7 @@ fn batch(
     Ok(batch)
 }
 
-/// Runs seeds and returns what the simulation says of them.
+/// Runs seeds and returns the output of the simulation.
 pub(crate) fn run_seeds(
     program: &Path,
     from: u64,
@@ -223,15 +222,15 @@ pub(crate) fn run_seeds(
         .stderr(Stdio::null())
         .output()
         .with_context(|| format!("starting {}", program.display()))?;
-    String::from_utf8(out.stdout).context("reading the simulation's answer")
+    String::from_utf8(out.stdout).context("reading the output of the simulation")
 }
 
-/// Reads what the simulation says at its end.
+/// Parses the output of the simulation.
 pub(crate) fn read(text: &str) -> Result<Batch> {
     let done = text
         .lines()
         .find_map(|line| line.strip_prefix("done "))
-        .context("the simulation ended early")?;
+        .context("the simulation ended without its summary line")?;
     let mut batch = Batch::default();
     for pair in done.split(' ') {
         let Some((name, value)) = pair.split_once('=') else {
@@ -254,7 +253,7 @@ pub(crate) fn read(text: &str) -> Result<Batch> {
     Ok(batch)
 }
 
-/// `FAILED seed=7 property="what" …`
+/// Parses `FAILED seed=7 property="what" …`.
 fn failure(line: &str) -> Option<(u64, String)> {
     let rest = line.strip_prefix("FAILED seed=")?;
     let (seed, rest) = rest.split_once(' ')?;
@@ -262,7 +261,7 @@ fn failure(line: &str) -> Option<(u64, String)> {
     Some((seed.parse().ok()?, property.to_owned()))
 }
 
-/// The commit, and whether the tree is exactly that.
+/// Returns the current commit, with `+` if the sources have uncommitted changes.
 fn commit() -> Result<String> {
     let git = |words: &[&str]| {
         let mut command = Command::new("git");
@@ -286,7 +285,7 @@ fn commit() -> Result<String> {
 
 const HEADING: &str = "# commit (+ if the tree was changed) | first seed | behind the last | failed | simulated s | real s\n";
 
-fn note(ledger: &Path, commit: &str, from: u64, to: u64, batch: &Batch) -> Result<()> {
+fn record(ledger: &Path, commit: &str, from: u64, to: u64, batch: &Batch) -> Result<()> {
     let is_new = !ledger.exists();
     let mut file = std::fs::OpenOptions::new()
         .create(true)
@@ -310,7 +309,7 @@ fn note(ledger: &Path, commit: &str, from: u64, to: u64, batch: &Batch) -> Resul
     .with_context(|| format!("writing {}", ledger.display()))
 }
 
-/// The seed behind all that were run.
+/// Returns the seed after the last recorded one.
 fn next_seed(ledger: &str) -> u64 {
     let ends = ledger
         .lines()
@@ -324,7 +323,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_goes_on_where_the_ledger_ends() {
+    fn a_run_continues_after_the_ledger() {
         assert_eq!(next_seed(""), 0);
         let ledger = format!(
             "{HEADING}abc | 0 | 200 | 0 | 26000 | 60\nabd+ | 200 | 250 | 1 (seed 204: x) | 9 | 9\n"
@@ -333,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_simulation_says_is_read() {
+    fn the_output_of_the_simulation_is_parsed() {
         let text = "FAILED seed=9 property=\"a b\" hash=1 what\n  more\nFAILED seed=4 property=\"c\" x\ndone seeds=3 failures=2 simulated=398 wall=2.4\n";
         let batch = read(text).unwrap();
         assert_eq!((batch.failures, batch.simulated), (2, 398.0));
@@ -342,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_undecided_fails_but_breaks_no_promise() {
+    fn undecided_seeds_fail_but_violate_no_property() {
         let text = "FAILED seed=3 property=\"undecided: a\" x\ndone seeds=5 failures=1 simulated=5 wall=1\n";
         let batch = read(text).unwrap();
         assert_eq!((batch.failures, batch.undecided), (1, 1));

@@ -1,24 +1,24 @@
-//! Steps of a longer command: each announced, timed, and named again in the closing summary.
+//! The steps of a command, with their durations and a summary at the end.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-/// What was run so far and how it went.
+/// The steps that were run, with their results.
 #[derive(Debug, Default)]
 pub(crate) struct Steps {
-    done: Vec<Done>,
+    done: Vec<Step>,
 }
 
 #[derive(Debug)]
-struct Done {
+struct Step {
     name: String,
     took: Duration,
     failure: Option<String>,
 }
 
 impl Steps {
-    /// Runs one step. A failure is noted and the next steps still run, so that one look shows everything.
+    /// Runs one step. The next steps still run after a failure, so that one run shows all failures.
     pub(crate) fn run(&mut self, name: &str, step: impl FnOnce() -> Result<()>) {
         println!("== {name}");
         let start = Instant::now();
@@ -27,13 +27,13 @@ impl Steps {
         if let Some(failure) = &failure {
             println!("{failure}");
         }
-        self.done.push(Done { name: name.to_owned(), took, failure });
+        self.done.push(Step { name: name.to_owned(), took, failure });
     }
 
-    /// Prints the summary; an error if a step failed.
+    /// Prints the summary. Fails if a step failed.
     pub(crate) fn finish(self) -> Result<()> {
         println!();
-        for Done { name, took, failure } in &self.done {
+        for Step { name, took, failure } in &self.done {
             let mark = if failure.is_none() { "ok    " } else { "FAILED" };
             println!("{mark} {name:<24} {:>7.1} s", took.as_secs_f64());
         }
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_step_does_not_hide_the_next_and_fails_the_whole() {
+    fn the_next_step_runs_after_a_failure_and_the_command_fails() {
         let mut ran = false;
         let mut steps = Steps::default();
         steps.run("first", || bail!("broken"));

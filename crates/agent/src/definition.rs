@@ -1,123 +1,125 @@
-//! Services and checks as somebody defines them, over HTTP or in a file, before anything runs.
+//! Definitions of services and checks, from the HTTP API or a configuration file.
 //!
-//! How they are spelled is the faces' business; what they mean begins here.
+//! The HTTP API and the configuration parse their own syntax into these types.
 
 use std::fmt;
 use std::time::Duration;
 
 use model::{GoDuration, Service, Text};
 
-/// A service that this node is to offer.
+/// The definition of a service.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct ServiceDefinition {
-    /// The service; its indexes are ignored, and an empty id stands for the name.
+    /// The service. Its indexes are ignored, and an empty id defaults to the name.
     pub service: Service,
-    /// What speaks for its health; ids and names are made from the service's.
+    /// The checks of the service. Their ids and names are derived from the service's.
     pub checks: Vec<CheckDefinition>,
-    /// Whose word its registration is; empty for the agent's own.
+    /// The ACL token for the registration; empty for the agent's own.
     pub token: Text,
 }
 
-/// A check that this node is to run or to be told about.
+/// The definition of a check.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct CheckDefinition {
-    /// Unique on this node; an empty one stands for the name.
+    /// The id, unique on this node. An empty one defaults to the name.
     pub id: Text,
-    /// For people.
+    /// The human-readable name.
     pub name: Text,
-    /// For people.
+    /// Human-readable notes.
     pub notes: Text,
-    /// The service that it speaks for; empty for the whole node.
+    /// The service that the check belongs to; empty for a check of the node.
     pub service_id: Text,
-    /// The status until something is known; `None` stands for critical.
+    /// The initial status; `None` for critical.
     pub status: Option<Status>,
-    /// Whose word its registration is; empty for the agent's own.
+    /// The ACL token for the registration; empty for the agent's own.
     pub token: Text,
-    /// Where the verdict comes from; `None` if the definition names no complete way, which no check can be registered with.
+    /// How the check is run; `None` if the definition is incomplete, in which case the check cannot
+    /// be registered.
     pub kind: Option<CheckKind>,
-    /// How long it may be critical before its service is deregistered; zero for ever.
+    /// How long the check may be critical before its service is deregistered; zero for no limit.
     pub deregister_after: Duration,
-    /// How many results in a row it takes to be passing again; 0 as 1.
+    /// The number of consecutive successes until the status is passing; 0 counts as 1.
     pub success_before_passing: u32,
-    /// How many results in a row it takes to be critical; 0 as 1.
+    /// The number of consecutive failures until the status is critical; 0 counts as 1.
     pub failures_before_critical: u32,
 }
 
 impl CheckDefinition {
-    /// Whether it runs programs of this machine or of a container.
+    /// Whether the check runs a program on this machine or in a container.
     pub fn runs_scripts(&self) -> bool {
         self.kind.as_ref().is_some_and(CheckKind::runs_scripts)
     }
 }
 
-/// Where the verdict of a check comes from.
+/// The kinds of checks.
 #[derive(Clone, PartialEq, Eq)]
 pub enum CheckKind {
-    /// Somebody says so, at least this often.
+    /// A client reports the status at least once per TTL.
     Ttl(Duration),
-    /// A program of this machine is run.
+    /// Runs a program on this machine.
     Script {
-        /// What is run.
+        /// The script to run.
         script: Script,
-        /// How often.
-        every: Every,
+        /// Interval and timeout.
+        timing: Timing,
     },
-    /// A page is asked for.
+    /// Sends an HTTP GET request.
     Http {
-        /// Its address.
+        /// The URL to request.
         url: String,
-        /// Whether any certificate will do.
+        /// Whether TLS certificates are not verified.
         tls_skip_verify: bool,
-        /// How often.
-        every: Every,
+        /// Interval and timeout.
+        timing: Timing,
     },
-    /// A connection is made.
+    /// Opens a TCP connection.
     Tcp {
-        /// Where to, `host:port`.
+        /// The address as `host:port`.
         address: String,
-        /// How often.
-        every: Every,
+        /// Interval and timeout.
+        timing: Timing,
     },
-    /// A program is run in a container.
+    /// Runs a program in a Docker container.
     Docker {
-        /// The container's id or name.
+        /// The id or name of the container.
         container: String,
-        /// The shell that runs the script; empty for that of the agent's own environment.
+        /// The shell that runs the script; empty for the value of the agent's `SHELL`.
         shell: String,
-        /// What is run.
+        /// The script to run.
         script: Script,
-        /// How often.
-        every: Every,
+        /// Interval and timeout.
+        timing: Timing,
     },
 }
 
-/// The ways to a verdict that a definition names, field by field, whether or not they are complete.
+/// The fields that select the kind of a check, as a definition has them, complete or not.
 #[derive(Clone, PartialEq, Eq, Default)]
-pub struct Ways {
-    /// How often somebody says so.
+pub struct CheckFields {
+    /// The time to live of a reported status.
     pub ttl: GoDuration,
-    /// How often something is done.
+    /// The interval between two runs.
     pub interval: GoDuration,
-    /// How long it may take.
+    /// The timeout of one run.
     pub timeout: GoDuration,
-    /// What is run; an empty one is none.
+    /// The script to run. An empty one counts as absent.
     pub script: Option<Script>,
-    /// The page that is asked for.
+    /// The URL of an HTTP check.
     pub http: String,
-    /// Whether any certificate will do for it.
+    /// Whether the HTTP check does not verify TLS certificates.
     pub tls_skip_verify: bool,
-    /// Where a connection is made to.
+    /// The address of a TCP check.
     pub tcp: String,
-    /// Where the script is run, if not here.
+    /// The Docker container in which the script runs; empty to run it on this machine.
     pub docker_container: String,
-    /// What runs it there.
+    /// The shell in the container.
     pub shell: String,
 }
 
-impl Ways {
-    /// The first complete one, in the original's order: of a check that names several the others are never looked at.
+impl CheckFields {
+    /// Returns the first kind of check that the fields describe completely, in the original's
+    /// order. Fields of other kinds are ignored.
     ///
-    /// Spans that run backwards count as given, as in the original, and are zero.
+    /// Negative durations count as set, as in the original, and become zero.
     pub fn kind(self) -> Option<CheckKind> {
         if self.ttl != GoDuration(0) {
             return Some(CheckKind::Ttl(self.ttl.to_std()));
@@ -125,30 +127,36 @@ impl Ways {
         if self.interval == GoDuration(0) {
             return None;
         }
-        let every = Every { interval: self.interval.to_std(), timeout: self.timeout.to_std() };
+        let timing = Timing { interval: self.interval.to_std(), timeout: self.timeout.to_std() };
         if !self.http.is_empty() {
             return Some(CheckKind::Http {
                 url: self.http,
                 tls_skip_verify: self.tls_skip_verify,
-                every,
+                timing,
             });
         }
         if !self.tcp.is_empty() {
             let address = self.tcp;
-            return Some(CheckKind::Tcp { address, every });
+            return Some(CheckKind::Tcp { address, timing });
         }
         let script = self.script.filter(|script| !script.is_empty())?;
         Some(if self.docker_container.is_empty() {
-            CheckKind::Script { script, every }
+            CheckKind::Script { script, timing }
         } else {
-            CheckKind::Docker { container: self.docker_container, shell: self.shell, script, every }
+            CheckKind::Docker {
+                container: self.docker_container,
+                shell: self.shell,
+                script,
+                timing,
+            }
         })
     }
 }
 
-/// The fields by which later releases' checks come to another verdict than this one would: kinds of checks, and what an
-/// HTTP or TCP check sends or expects. First the name in lower case without underscores, then as it is documented.
-const LATER_FIELDS: &[(&str, &str)] = &[
+/// Check fields of later Consul releases that would change the result of a check: further kinds,
+/// and what an HTTP or TCP check sends or expects. Each has its name in lower case without
+/// underscores, and the documented one.
+const UNSUPPORTED_FIELDS: &[(&str, &str)] = &[
     ("aliasnode", "AliasNode"),
     ("aliasservice", "AliasService"),
     ("body", "Body"),
@@ -163,20 +171,20 @@ const LATER_FIELDS: &[(&str, &str)] = &[
     ("udp", "UDP"),
 ];
 
-/// The documented name of a check's field that later releases act on and this one doesn't, in whatever case and with
-/// underscores anywhere.
-pub fn later_field(name: &[u8]) -> Option<&'static str> {
+/// Returns the documented name of a field that later releases support and this one does not. Case
+/// and underscores are ignored.
+pub fn unsupported_field(name: &[u8]) -> Option<&'static str> {
     let letters = || name.iter().filter(|byte| **byte != b'_');
     let is_named = |field: &str| {
         let lower = letters().map(u8::to_ascii_lowercase);
         lower.eq(field.bytes())
     };
-    let found = LATER_FIELDS.iter().find(|(field, _)| is_named(field));
+    let found = UNSUPPORTED_FIELDS.iter().find(|(field, _)| is_named(field));
     found.map(|(_, shown)| *shown)
 }
 
-/// Why a check with such a field isn't taken.
-pub fn later_field_refusal(field: &str) -> String {
+/// The error message for a check with such a field.
+pub fn unsupported_field_error(field: &str) -> String {
     format!(
         "{field} is a field of later releases' checks and isn't supported; use TTL, HTTP, TCP, Script or \
          DockerContainerID without it"
@@ -184,61 +192,61 @@ pub fn later_field_refusal(field: &str) -> String {
 }
 
 impl Script {
-    /// Whether there is nothing to run.
+    /// Whether the script is empty.
     pub fn is_empty(&self) -> bool {
         match self {
-            Self::Line(line) => line.is_empty(),
-            Self::List(list) => list.is_empty(),
+            Self::Shell(line) => line.is_empty(),
+            Self::Args(list) => list.is_empty(),
         }
     }
 
-    /// How many bytes of text it holds, a little more for each part.
+    /// The approximate size in bytes.
     fn size(&self) -> usize {
         match self {
-            Self::Line(line) => line.len(),
-            Self::List(list) => list.iter().map(|part| part.len() + 8).sum(),
+            Self::Shell(line) => line.len(),
+            Self::Args(list) => list.iter().map(|part| part.len() + 8).sum(),
         }
     }
 }
 
-/// Without what may hold secrets.
-impl fmt::Debug for Ways {
+/// Omits the values, which may contain secrets.
+impl fmt::Debug for CheckFields {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Ways").finish_non_exhaustive()
+        f.debug_struct("CheckFields").finish_non_exhaustive()
     }
 }
 
-/// What a check runs.
+/// The command of a script check.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Script {
-    /// A line for a shell.
-    Line(String),
-    /// A program with its arguments, run without a shell; it has at least one element.
-    List(Vec<String>),
+    /// A command line that a shell runs.
+    Shell(String),
+    /// A program with its arguments, run without a shell. It has at least one element.
+    Args(Vec<String>),
 }
 
-/// How often something is done, and how long it may take.
+/// The interval and the timeout of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Every {
-    /// From the end of one to the beginning of the next.
+pub struct Timing {
+    /// The time between the end of one run and the start of the next.
     pub interval: Duration,
-    /// How long one may take; zero for the kind's default.
+    /// The timeout of one run; zero for the default of the kind.
     pub timeout: Duration,
 }
 
-/// What a check says.
+/// The status of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
-    /// All is well.
+    /// The service or node is healthy.
     Passing,
-    /// Somebody should look.
+    /// There is a problem, but the service remains available.
     Warning,
-    /// What depends on it stops.
+    /// The service or node is unhealthy, and left out of discovery.
     Critical,
 }
 
 impl Status {
-    /// Its name in the catalog.
+    /// The name in the catalog.
     pub fn name(self) -> &'static str {
         match self {
             Self::Passing => "passing",
@@ -247,15 +255,15 @@ impl Status {
         }
     }
 
-    /// The status of exactly this name.
-    pub fn named(name: &[u8]) -> Option<Self> {
+    /// Parses a name. Case matters.
+    pub fn from_name(name: &[u8]) -> Option<Self> {
         let all = [Self::Passing, Self::Warning, Self::Critical];
         all.into_iter().find(|status| status.name().as_bytes() == name)
     }
 }
 
 impl CheckKind {
-    /// Whether it runs what its definition brings along, here or in a container.
+    /// Whether the check runs a script from its definition, on this machine or in a container.
     pub fn runs_scripts(&self) -> bool {
         match self {
             Self::Script { .. } | Self::Docker { .. } => true,
@@ -263,18 +271,18 @@ impl CheckKind {
         }
     }
 
-    /// How often it is run; `None` if it waits to be told.
-    pub(crate) fn every(&self) -> Option<Every> {
+    /// Interval and timeout; `None` for a TTL check.
+    pub(crate) fn timing(&self) -> Option<Timing> {
         match self {
             Self::Ttl(_) => None,
-            Self::Script { every, .. }
-            | Self::Http { every, .. }
-            | Self::Tcp { every, .. }
-            | Self::Docker { every, .. } => Some(*every),
+            Self::Script { timing, .. }
+            | Self::Http { timing, .. }
+            | Self::Tcp { timing, .. }
+            | Self::Docker { timing, .. } => Some(*timing),
         }
     }
 
-    /// How many bytes of text it holds.
+    /// The size of its strings in bytes.
     pub(crate) fn size(&self) -> usize {
         match self {
             Self::Ttl(_) => 0,
@@ -288,7 +296,7 @@ impl CheckKind {
     }
 }
 
-/// Without what may hold secrets: scripts, addresses with passwords in them, tokens.
+/// Omits the fields, which may contain secrets: scripts, URLs with passwords, tokens.
 impl fmt::Debug for CheckKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -301,14 +309,14 @@ impl fmt::Debug for CheckKind {
     }
 }
 
-/// Without its text, which may hold secrets.
+/// Omits the text, which may contain secrets.
 impl fmt::Debug for Script {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Script")
     }
 }
 
-/// Without the token.
+/// Omits the token.
 impl fmt::Debug for ServiceDefinition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ServiceDefinition")
@@ -318,7 +326,7 @@ impl fmt::Debug for ServiceDefinition {
     }
 }
 
-/// Without the token.
+/// Omits the token.
 impl fmt::Debug for CheckDefinition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("CheckDefinition")
@@ -345,14 +353,14 @@ mod tests {
             ("grp", None),
             ("", None),
         ] {
-            assert_eq!(later_field(name.as_bytes()), shown, "{name}");
+            assert_eq!(unsupported_field(name.as_bytes()), shown, "{name}");
         }
     }
 
     #[test]
-    fn the_first_complete_way_counts() {
-        let line = |line: &str| Some(Script::Line(line.to_owned()));
-        let ways = Ways {
+    fn first_complete_check_kind_wins() {
+        let line = |line: &str| Some(Script::Shell(line.to_owned()));
+        let fields = CheckFields {
             ttl: GoDuration(5),
             interval: GoDuration(7),
             timeout: GoDuration(3),
@@ -363,46 +371,46 @@ mod tests {
             docker_container: "c".to_owned(),
             shell: "/bin/bash".to_owned(),
         };
-        let kind = |change: &dyn Fn(&mut Ways)| {
-            let mut ways = ways.clone();
-            change(&mut ways);
-            ways.kind().map(|kind| format!("{kind:?}"))
+        let kind = |change: &dyn Fn(&mut CheckFields)| {
+            let mut fields = fields.clone();
+            change(&mut fields);
+            fields.kind().map(|kind| format!("{kind:?}"))
         };
-        let without_ttl = |ways: &mut Ways| ways.ttl = GoDuration(0);
-        let without_http = |ways: &mut Ways| {
-            without_ttl(ways);
-            ways.http.clear();
+        let without_ttl = |fields: &mut CheckFields| fields.ttl = GoDuration(0);
+        let without_http = |fields: &mut CheckFields| {
+            without_ttl(fields);
+            fields.http.clear();
         };
-        let without_tcp = |ways: &mut Ways| {
-            without_http(ways);
-            ways.tcp.clear();
+        let without_tcp = |fields: &mut CheckFields| {
+            without_http(fields);
+            fields.tcp.clear();
         };
         assert_eq!(kind(&|_| {}).as_deref(), Some("Ttl"));
         assert_eq!(kind(&without_ttl).as_deref(), Some("Http"));
         assert_eq!(kind(&without_http).as_deref(), Some("Tcp"));
         assert_eq!(kind(&without_tcp).as_deref(), Some("Docker"));
         let script = |script: Option<Script>| {
-            kind(&|ways| {
-                without_tcp(ways);
-                ways.docker_container.clear();
-                ways.script = script.clone();
+            kind(&|fields| {
+                without_tcp(fields);
+                fields.docker_container.clear();
+                fields.script = script.clone();
             })
         };
         assert_eq!(script(line("true")).as_deref(), Some("Script"));
-        assert_eq!(script(Some(Script::List(vec!["a".to_owned()]))).as_deref(), Some("Script"));
-        for nothing in [None, line(""), Some(Script::List(Vec::new()))] {
-            assert_eq!(script(nothing), None);
+        assert_eq!(script(Some(Script::Args(vec!["a".to_owned()]))).as_deref(), Some("Script"));
+        for empty in [None, line(""), Some(Script::Args(Vec::new()))] {
+            assert_eq!(script(empty), None);
         }
-        let never = kind(&|ways| {
-            without_ttl(ways);
-            ways.interval = GoDuration(0);
+        let never = kind(&|fields| {
+            without_ttl(fields);
+            fields.interval = GoDuration(0);
         });
         assert_eq!(never, None);
-        let backwards = kind(&|ways| ways.ttl = GoDuration(-1));
-        assert_eq!(backwards.as_deref(), Some("Ttl"));
-        let ways = Ways { ttl: GoDuration(0), interval: GoDuration(-1), ..ways };
-        match ways.kind() {
-            Some(CheckKind::Http { every, .. }) => assert_eq!(every.interval, Duration::ZERO),
+        let negative = kind(&|fields| fields.ttl = GoDuration(-1));
+        assert_eq!(negative.as_deref(), Some("Ttl"));
+        let fields = CheckFields { ttl: GoDuration(0), interval: GoDuration(-1), ..fields };
+        match fields.kind() {
+            Some(CheckKind::Http { timing, .. }) => assert_eq!(timing.interval, Duration::ZERO),
             other => panic!("{other:?}"),
         }
     }

@@ -1,6 +1,7 @@
-//! User events: which of them this node is meant by, and the last of those.
+//! User events: filters the events of the gossip pool, and buffers those addressed to this node.
 //!
-//! [`receive`] is the one task that takes them from gossip; [`Events`] is the handle through which the faces see what it kept.
+//! [`receive`] is the task that takes events from gossip. [`EventBuffer`] is the handle for the
+//! HTTP API.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -10,149 +11,152 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use gossip::{Event, Gossip};
-use model::re2::{self, BadRegexp};
+use model::re2::{self, RegexpError};
 use model::{EventFilters, Service, Text, UserEvent};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use crate::Local;
-use crate::exec::{self, Exec};
+use crate::LocalState;
+use crate::exec::{self, RemoteExec};
 
-/// How many events are kept, as with the original.
-const KEPT_MAX: usize = 256;
+/// The number of buffered events, as in the original.
+const EVENTS_MAX: usize = 256;
 
-/// The index of a list without events: not 0, or who waits for the first would never wait.
-const NOTHING: u64 = 1;
+/// The index of an empty list. It is not 0, since a blocking query with index 0 returns at once.
+const EMPTY_INDEX: u64 = 1;
 
-/// The last events that this node was meant by, in memory alone; clones are the same.
+/// The most recent user events addressed to this node, in memory only. Clones share the buffer.
 #[derive(Debug, Clone, Default)]
-pub struct Events(Arc<Inner>);
+pub struct EventBuffer(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    kept: Mutex<VecDeque<Arc<UserEvent>>>,
+    events: Mutex<VecDeque<Arc<UserEvent>>>,
     changed: Notify,
 }
 
-/// Some of the kept events.
+/// The buffered events that match a filter.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeptEvents {
-    /// The oldest first.
+pub struct EventList {
+    /// The events, oldest first.
     pub events: Vec<Arc<UserEvent>>,
-    /// What to wait from: the index of the last of them. It has no order.
+    /// The index for a blocking query, derived from the last event. Indexes are not ordered.
     pub index: u64,
 }
 
-impl Events {
-    /// Those of the kept events that are wanted.
-    pub fn kept(&self, is_wanted: impl Fn(&UserEvent) -> bool) -> KeptEvents {
-        let kept = self.lock();
-        let events: Vec<_> = kept.iter().filter(|event| is_wanted(event)).cloned().collect();
-        drop(kept);
-        let index = events.last().map_or(NOTHING, |last| last.index());
-        KeptEvents { events, index }
+impl EventBuffer {
+    /// Returns the buffered events that match `filter`.
+    pub fn list(&self, filter: impl Fn(&UserEvent) -> bool) -> EventList {
+        let buffered = self.lock();
+        let events: Vec<_> = buffered.iter().filter(|event| filter(event)).cloned().collect();
+        drop(buffered);
+        let index = events.last().map_or(EMPTY_INDEX, |last| last.index());
+        EventList { events, index }
     }
 
-    /// The same, once their index is another one than `index`, or after this time.
-    pub async fn kept_after(
+    /// Like [`Self::list`], but waits until the index differs from `index`, or until `wait` has
+    /// passed.
+    pub async fn list_after(
         &self,
         index: u64,
         wait: Duration,
-        is_wanted: impl Fn(&UserEvent) -> bool,
-    ) -> KeptEvents {
+        filter: impl Fn(&UserEvent) -> bool,
+    ) -> EventList {
         let deadline = Instant::now() + wait;
         loop {
             let mut changed = pin!(self.0.changed.notified());
-            // Enrolled before looking, so that nothing slips in between.
+            // Registered before the list is read, so that no change is missed in between.
             changed.as_mut().enable();
-            let kept = self.kept(&is_wanted);
-            if kept.index != index {
-                return kept;
+            let buffered = self.list(&filter);
+            if buffered.index != index {
+                return buffered;
             }
             tokio::select! {
                 biased;
                 () = changed => {}
-                () = sleep_until(deadline) => return kept,
+                () = sleep_until(deadline) => return buffered,
             }
         }
     }
 
-    /// Keeps one more; the oldest gives way.
-    pub fn keep(&self, event: UserEvent) {
-        let mut kept = self.lock();
-        if kept.len() == KEPT_MAX {
-            kept.pop_front();
+    /// Appends an event, and drops the oldest if the buffer is full.
+    pub fn push(&self, event: UserEvent) {
+        let mut buffered = self.lock();
+        if buffered.len() == EVENTS_MAX {
+            buffered.pop_front();
         }
-        kept.push_back(Arc::new(event));
-        drop(kept);
+        buffered.push_back(Arc::new(event));
+        drop(buffered);
         self.0.changed.notify_waiters();
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<UserEvent>>> {
-        self.0.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.events.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Takes user events from gossip until that ends: keeps those that this node is meant by, and does what remote execution asks for.
+/// Receives user events until gossip stops: buffers those addressed to this node, and runs remote
+/// exec jobs.
 ///
-/// Dropping it kills the programs of remote execution.
-pub async fn receive(gossip: Gossip, local: Local, events: Events, exec: Exec) {
-    let mut told = gossip.subscribe();
+/// Dropping the future kills the programs of remote exec.
+pub async fn receive(gossip: Gossip, local: LocalState, events: EventBuffer, exec: RemoteExec) {
+    let mut subscription = gossip.subscribe();
     let node = gossip.local().name;
     let mut jobs = FuturesUnordered::new();
     loop {
         let event = tokio::select! {
             biased;
             Some(()) = jobs.next(), if !jobs.is_empty() => continue,
-            event = told.next() => event,
+            event = subscription.next() => event,
         };
         let event = match event {
             None => return,
             Some(Event::User(event)) => event,
-            // What was missed is lost, as it may be for anybody; the log has heard of it elsewhere.
+            // Missed events are lost. Another task logs them.
             Some(_) => continue,
         };
-        let Some(received) = received(&event, &node, || local.services()) else {
+        let Some(received) = decode_for_node(&event, &node, || local.services()) else {
             continue;
         };
         if *received.name != *exec::EVENT.as_bytes() {
             tracing::debug!("new event: {} ({})", received.name, received.id);
-            events.keep(received);
-        } else if let Some(job) = exec.job(&received.payload, jobs.len()) {
+            events.push(received);
+        } else if let Some(job) = exec.start_job(&received.payload, jobs.len()) {
             jobs.push(job);
         }
     }
 }
 
-/// The event that gossip told of, if it is a user event and this node is meant.
-fn received(
-    told: &gossip::UserEvent,
+/// Decodes a gossip event. Returns `None` if it is not a user event or is not addressed to this
+/// node.
+fn decode_for_node(
+    gossip_event: &gossip::UserEvent,
     node: &str,
     services: impl FnOnce() -> BTreeMap<Text, Arc<Service>>,
 ) -> Option<UserEvent> {
-    let mut event = match rpc::event::decode(&told.name, &told.payload)? {
+    let mut event = match rpc::event::decode(&gossip_event.name, &gossip_event.payload)? {
         Ok(event) => event,
-        Err(why) => {
-            tracing::warn!("a user event that can't be read is ignored: {why}");
+        Err(error) => {
+            tracing::warn!("ignoring an invalid user event: {error}");
             return None;
         }
     };
-    event.ltime = told.ltime;
-    match is_meant(&event.filters, node, services) {
-        Ok(is_meant) => is_meant.then_some(event),
-        Err(why) => {
-            tracing::warn!("the event '{}' is ignored for its filter: {why}", event.name);
+    event.ltime = gossip_event.ltime;
+    match matches(&event.filters, node, services) {
+        Ok(is_match) => is_match.then_some(event),
+        Err(error) => {
+            tracing::warn!("ignoring the event '{}', whose filter is invalid: {error}", event.name);
             None
         }
     }
 }
 
-/// Whether a node of this name with these services is meant.
-fn is_meant(
+/// Whether the filters match a node of this name with these services.
+fn matches(
     filters: &EventFilters,
     node: &str,
     services: impl FnOnce() -> BTreeMap<Text, Arc<Service>>,
-) -> Result<bool, BadRegexp> {
+) -> Result<bool, RegexpError> {
     if !filters.node.is_empty() && !re2::compile(&filters.node)?.is_match(node.as_bytes()) {
         return Ok(false);
     }
@@ -164,30 +168,30 @@ fn is_meant(
         [] => None,
         tag => Some(re2::compile(tag)?),
     };
-    // The original looks at ids and not at names, because these are the keys of its map.
-    let is_fit = |id: &Text, instance: &Service| {
+    // The service filter matches ids and not names, as in the original.
+    let is_match = |id: &Text, instance: &Service| {
         service.is_match(id)
             && tag.as_ref().is_none_or(|tag| {
                 let mut tags = instance.tags.iter().flatten();
                 tags.any(|text| tag.is_match(text))
             })
     };
-    Ok(services().iter().any(|(id, instance)| is_fit(id, instance)))
+    Ok(services().iter().any(|(id, instance)| is_match(id, instance)))
 }
 
 pub(crate) fn fuzz(name: &str, envelope: &[u8]) {
-    let told = gossip::UserEvent {
+    let gossip_event = gossip::UserEvent {
         ltime: 1,
         name: name.to_owned(),
         payload: envelope.to_vec().into(),
         coalesce: false,
     };
     let services = || BTreeMap::from([("web-1".into(), Arc::new(Service::default()))]);
-    if let Some(mut event) = received(&told, "n1", services) {
+    if let Some(mut event) = decode_for_node(&gossip_event, "n1", services) {
         exec::fuzz(&event.payload);
         event.ltime = 0;
-        let (name, envelope) = rpc::event::encode(&event).expect("its name was text");
-        // Texts of a newer dialect may have been shorter by a byte each.
+        let (name, envelope) = rpc::event::encode(&event).expect("the name is valid UTF-8");
+        // The newer MessagePack encoding can be one byte shorter for each string.
         if name.len() + envelope.len() <= rpc::event::SIZE_MAX {
             assert_eq!(rpc::event::decode(&name, &envelope), Some(Ok(event)));
         }
@@ -202,59 +206,59 @@ mod tests {
         UserEvent { id: model::Uuid::from_u128(number), name: name.into(), ..UserEvent::default() }
     }
 
-    fn names(kept: &KeptEvents) -> Vec<String> {
-        kept.events.iter().map(|event| event.name.to_string()).collect()
+    fn names(buffered: &EventList) -> Vec<String> {
+        buffered.events.iter().map(|event| event.name.to_string()).collect()
     }
 
     #[test]
     fn the_last_256_are_kept() {
-        let events = Events::default();
-        assert_eq!(events.kept(|_| true).index, 1);
+        let events = EventBuffer::default();
+        assert_eq!(events.list(|_| true).index, 1);
         for number in 1..=300_u128 {
             let name = if number % 2 == 0 { "even" } else { "odd" };
-            events.keep(event(number, name));
+            events.push(event(number, name));
         }
-        let all = events.kept(|_| true);
+        let all = events.list(|_| true);
         assert_eq!((all.events.len(), all.index), (256, 300));
         assert_eq!(all.events[0].id, model::Uuid::from_u128(45));
-        let odd = events.kept(|event| event.name == *"odd");
+        let odd = events.list(|event| event.name == *"odd");
         assert_eq!((odd.events.len(), odd.index), (128, 299));
-        assert_eq!(events.kept(|_| false).index, 1);
+        assert_eq!(events.list(|_| false).index, 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn waits_while_the_index_is_the_same() {
         const MINUTE: Duration = Duration::from_secs(60);
-        let events = Events::default();
+        let events = EventBuffer::default();
         let all = |_: &UserEvent| true;
         let begun = Instant::now();
-        assert_eq!(names(&events.kept_after(1, MINUTE, all).await), [""; 0]);
+        assert_eq!(names(&events.list_after(1, MINUTE, all).await), [""; 0]);
         assert_eq!(begun.elapsed(), MINUTE);
 
-        // Any other index is news, a larger one as well.
+        // Any other index returns at once, even a larger one.
         let begun = Instant::now();
-        events.keep(event(7, "deploy"));
+        events.push(event(7, "deploy"));
         for index in [0, 1, 6, 8] {
-            assert_eq!(names(&events.kept_after(index, MINUTE, all).await), ["deploy"]);
+            assert_eq!(names(&events.list_after(index, MINUTE, all).await), ["deploy"]);
         }
         assert_eq!(begun.elapsed(), Duration::ZERO);
 
-        // What isn't wanted wakes nobody.
+        // Events that don't match the filter don't end the wait.
         let deploys = |event: &UserEvent| event.name == *"deploy";
-        let waiting = events.kept_after(7, MINUTE, deploys);
+        let waiting = events.list_after(7, MINUTE, deploys);
         let firing = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            events.keep(event(8, "other"));
+            events.push(event(8, "other"));
             tokio::time::sleep(Duration::from_secs(1)).await;
-            events.keep(event(9, "deploy"));
+            events.push(event(9, "deploy"));
         };
-        let (kept, ()) = tokio::join!(waiting, firing);
-        assert_eq!((names(&kept), kept.index), (vec!["deploy".to_owned(); 2], 9));
+        let (buffered, ()) = tokio::join!(waiting, firing);
+        assert_eq!((names(&buffered), buffered.index), (vec!["deploy".to_owned(); 2], 9));
         assert_eq!(begun.elapsed(), Duration::from_secs(2));
     }
 
     #[test]
-    fn whom_an_event_is_for() {
+    fn filters_select_the_recipients() {
         let services = |list: &[(&str, &str, &[&str])]| {
             let instance = |(id, name, tags): &(&str, &str, &[&str])| {
                 let service = Service {
@@ -289,40 +293,30 @@ mod tests {
         ] {
             let filters =
                 EventFilters { node: node.into(), service: service.into(), tag: tag.into() };
-            let meant = is_meant(&filters, "n1", || here.clone());
-            assert_eq!(meant, Ok(expected), "{filters:?}");
+            let is_match = matches(&filters, "n1", || here.clone());
+            assert_eq!(is_match, Ok(expected), "{filters:?}");
         }
         let bad =
             EventFilters { service: "web".into(), tag: "(".into(), ..EventFilters::default() };
-        assert!(is_meant(&bad, "n1", || here.clone()).is_err());
+        assert!(matches(&bad, "n1", || here.clone()).is_err());
     }
 
     #[test]
-    fn reads_the_page() {
+    fn decodes_the_documented_example() {
         let page = include_str!("../../../docs/events.md");
-        let example = page.split("```hex\n").nth(1).and_then(|rest| rest.split("```").next());
-        let digits: String = example
-            .unwrap()
-            .lines()
-            .flat_map(|line| line.split('#').next())
-            .flat_map(|line| line.split_whitespace())
-            .collect();
-        let bytes: Vec<u8> = (0..digits.len())
-            .step_by(2)
-            .map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap())
-            .collect();
-        let told = gossip::UserEvent {
+        let bytes = manual::hex(page, "hex event");
+        let gossip_event = gossip::UserEvent {
             ltime: 5,
             name: "consul:event:deploy".to_owned(),
             payload: bytes.into(),
             coalesce: false,
         };
         let web = || BTreeMap::from([("web-1".into(), Arc::new(Service::default()))]);
-        let event = received(&told, "n1", web).unwrap();
+        let event = decode_for_node(&gossip_event, "n1", web).unwrap();
         let (sent, envelope) = rpc::event::encode(&event).unwrap();
-        assert_eq!((sent, envelope), (told.name.clone(), told.payload.to_vec()));
+        assert_eq!((sent, envelope), (gossip_event.name.clone(), gossip_event.payload.to_vec()));
         assert_eq!(event.id.to_string(), "b54fe110-7af5-cafc-d1fb-afc8ba432b1c");
         assert_eq!((&*event.payload, event.ltime), (&b"v2"[..], 5));
-        assert_eq!(received(&told, "n1", BTreeMap::new), None);
+        assert_eq!(decode_for_node(&gossip_event, "n1", BTreeMap::new), None);
     }
 }

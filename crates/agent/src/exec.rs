@@ -1,10 +1,11 @@
-//! Remote execution: what `consul exec` asks every node to run.
+//! Remote execution: runs the jobs of `consul exec`.
 //!
-//! A job, its output and its end are keys below `<prefix>/<session>/`; `docs/events.md` says which.
-//! All are written by taking their lock under the session of whoever asks, so when that is gone nothing can be written any more.
+//! A job, its output and its exit code are keys below `<prefix>/<session>/`, as described in the
+//! documentation of user events. All of them are written with a lock of the requester's session. So
+//! nothing more can be written once that session has ended.
 //!
-//! Whoever may write those keys and fire the event runs programs on every node that takes part, so a node takes part only
-//! if its configuration says so.
+//! Anyone who may write those keys and fire the event can run programs on each participating node.
+//! A node therefore takes part only if its configuration enables it.
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -15,106 +16,113 @@ use std::time::Duration;
 
 use base64_simd::STANDARD;
 use futures::future::BoxFuture;
-use model::{Command, Error, KvGet, KvOp, KvVerb, Reply, Text};
+use model::{Command, CommandResponse, Error, KvGet, KvOp, KvVerb, Text};
 use rpc::{Cluster, Consistency, ReadOptions, WriteOptions};
 use serde::Deserialize;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::process::{self, Group, LINGER};
+use crate::process::{self, LINGER, ProcessGroup};
 
-/// The event that asks for it.
+/// The user event that starts a job.
 pub(crate) const EVENT: &str = "_rexec";
 
-/// How many jobs run at the same time; who asks for more is not acknowledged.
+/// The number of concurrent jobs. Further ones are not acknowledged.
 const JOBS_MAX: usize = 16;
 
-/// How much output one key holds.
+/// The size of an output chunk, which is the value of one key.
 const CHUNK_SIZE: usize = 4 << 10;
 
-/// How long a program must be silent before a piece of output is written that is not full.
-const SILENCE: Duration = Duration::from_millis(500);
+/// How long the program must be silent before a partial chunk is written.
+const FLUSH_DELAY: Duration = Duration::from_millis(500);
 
-/// The shortest and the longest time between two signs of life: each is an entry of the log.
-const WAIT_MIN: Duration = Duration::from_millis(100);
-const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
+/// The limits of the heartbeat interval. Each heartbeat is an entry of the Raft log.
+const HEARTBEAT_MIN: Duration = Duration::from_millis(100);
+const HEARTBEAT_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// How much output of one job is written. It is state of every server, and a program that never ends must not fill them.
+/// The limit for the output of one job. All servers store it, so an endless program must not fill
+/// them.
 const OUTPUT_MAX: usize = 16 << 20;
 
-/// How often it is tried to write something, and how long after a failure the next time.
+/// The number of attempts to write a key, and the delay after a failure.
 const ATTEMPTS: u32 = 3;
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The exit code of what could not be started, or whose output could not be written.
-const NOT_RUN: i32 = 255;
+/// The exit code if the program could not be started, or its output could not be written.
+const EXIT_NOT_RUN: i32 = 255;
 
-/// The exit code of what ended without one, as by a signal.
-const UNKNOWN: i32 = 1;
+/// The exit code if the program ended without one, for example by a signal.
+const EXIT_UNKNOWN: i32 = 1;
 
-/// What remote execution stands on.
+/// The configuration of remote execution.
 #[derive(Clone)]
-pub struct ExecConfig {
-    /// Whether this node takes part. Default: no.
+pub struct RemoteExecConfig {
+    /// Whether this node runs jobs. Default: no.
     pub enabled: bool,
     /// The node's name.
     pub node: Text,
-    /// The agent's own token, with which jobs are read and output is written.
+    /// The agent's ACL token, for reading jobs and writing output.
     pub token: Text,
-    /// What runs commands. Default: `/bin/sh`.
+    /// The shell that runs commands. Default: `/bin/sh`.
     pub shell: String,
-    /// Where scripts are put while they run. Default: the system's folder for such things.
-    pub scripts: PathBuf,
+    /// The directory for scripts while they run. Default: the system's directory for temporary
+    /// files.
+    pub script_dir: PathBuf,
 }
 
-impl Default for ExecConfig {
+impl Default for RemoteExecConfig {
     fn default() -> Self {
         Self {
             enabled: false,
             node: Text::default(),
             token: Text::default(),
             shell: "/bin/sh".to_owned(),
-            scripts: std::env::temp_dir(),
+            script_dir: std::env::temp_dir(),
         }
     }
 }
 
-/// Without the token.
-impl std::fmt::Debug for ExecConfig {
+/// Omits the token.
+impl std::fmt::Debug for RemoteExecConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ExecConfig")
+        f.debug_struct("RemoteExecConfig")
             .field("enabled", &self.enabled)
             .field("node", &self.node)
             .field("shell", &self.shell)
-            .field("scripts", &self.scripts)
+            .field("script_dir", &self.script_dir)
             .finish_non_exhaustive()
     }
 }
 
-/// Runs what `consul exec` asks for.
+/// Runs the jobs of `consul exec`.
 #[derive(Debug, Clone)]
-pub struct Exec {
-    config: Arc<ExecConfig>,
+pub struct RemoteExec {
+    config: Arc<RemoteExecConfig>,
     cluster: Cluster,
 }
 
-impl Exec {
-    /// One that finds jobs in this cluster.
-    pub fn new(config: ExecConfig, cluster: Cluster) -> Self {
+impl RemoteExec {
+    /// Creates a runner that reads jobs from this cluster.
+    pub fn new(config: RemoteExecConfig, cluster: Cluster) -> Self {
         Self { config: Arc::new(config), cluster }
     }
 
-    /// The job that an event with this payload asks for, beside so many that run; none if it won't be run, and the log says why.
-    pub(crate) fn job(&self, payload: &[u8], running: usize) -> Option<BoxFuture<'static, ()>> {
+    /// Returns the job that an event requests, or `None` (with a log line) if it is not run.
+    /// `running` is the number of running jobs.
+    pub(crate) fn start_job(
+        &self,
+        payload: &[u8],
+        running: usize,
+    ) -> Option<BoxFuture<'static, ()>> {
         if !self.config.enabled {
-            tracing::info!("ignoring a remote exec event: disable_remote_exec is on");
+            tracing::info!("ignoring a remote exec event: disable_remote_exec is set");
             return None;
         }
-        let call = match Call::read(payload) {
+        let event = match ExecEvent::parse(payload) {
             Ok(call) => call,
-            Err(why) => {
-                tracing::warn!("ignoring a remote exec event: {why}");
+            Err(error) => {
+                tracing::warn!("ignoring a remote exec event: {error}");
                 return None;
             }
         };
@@ -124,151 +132,155 @@ impl Exec {
         }
         let job = Job {
             exec: self.clone(),
-            keys: call.keys(),
-            session: call.session,
-            written: 0,
-            number: 0,
+            key_prefix: event.key_prefix(),
+            session: event.session,
+            bytes_written: 0,
+            next_chunk: 0,
         };
         Some(Box::pin(job.run()))
     }
 }
 
-/// What the event says.
+/// The payload of the event.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Call {
+struct ExecEvent {
     prefix: String,
     session: String,
 }
 
-impl Call {
-    fn read(payload: &[u8]) -> Result<Self, serde_json::Error> {
+impl ExecEvent {
+    fn parse(payload: &[u8]) -> Result<Self, serde_json::Error> {
         serde_json::from_slice(payload)
     }
 
-    /// What all keys of the job begin with.
-    fn keys(&self) -> String {
+    /// The common prefix of the job's keys.
+    fn key_prefix(&self) -> String {
         let parts = self.prefix.split('/').chain([&*self.session]);
         let parts: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
         parts.join("/")
     }
 }
 
-/// What is to be run.
+/// The job as the requester encodes it.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct Spec {
+struct JobJson {
     command: Option<String>,
-    /// In base64.
+    /// Encoded in base64.
     script: Option<String>,
     /// In nanoseconds.
     wait: i64,
 }
 
-/// The same once it makes sense.
+/// A validated job.
 #[derive(Debug, PartialEq, Eq)]
-struct Work {
-    what: What,
-    /// How long after the last output a sign of life is given.
-    wait: Duration,
+struct JobSpec {
+    program: Program,
+    /// The delay after the last output until a heartbeat is written.
+    heartbeat: Duration,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum What {
+enum Program {
     Command(String),
     Script(Vec<u8>),
 }
 
-impl Work {
-    fn read(job: &[u8]) -> Result<Self, String> {
-        let spec: Spec = serde_json::from_slice(job).map_err(|why| why.to_string())?;
+impl JobSpec {
+    fn parse(job: &[u8]) -> Result<Self, String> {
+        let spec: JobJson = serde_json::from_slice(job).map_err(|error| error.to_string())?;
         let script = spec.script.unwrap_or_default();
         let script = STANDARD.decode_to_vec(script.as_bytes());
         let script = script.map_err(|_| "the script is not base64".to_owned())?;
         let command = spec.command.unwrap_or_default();
-        let what = if script.is_empty() { What::Command(command) } else { What::Script(script) };
+        let what =
+            if script.is_empty() { Program::Command(command) } else { Program::Script(script) };
         let wait = Duration::from_nanos(u64::try_from(spec.wait).unwrap_or(0));
-        Ok(Self { what, wait: wait.clamp(WAIT_MIN, WAIT_MAX) })
+        Ok(Self { program: what, heartbeat: wait.clamp(HEARTBEAT_MIN, HEARTBEAT_MAX) })
     }
 }
 
 pub(crate) fn fuzz(payload: &[u8]) {
-    if let Ok(call) = Call::read(payload) {
-        let _ = call.keys();
+    if let Ok(call) = ExecEvent::parse(payload) {
+        let _ = call.key_prefix();
     }
-    let _ = Work::read(payload);
+    let _ = JobSpec::parse(payload);
 }
 
-/// Something could not be written, and the log has heard why.
+/// A key could not be written. The reason has been logged.
 #[derive(Debug)]
-struct Unwritten;
+struct WriteFailed;
 
-/// A job on its way.
+/// A running job.
 struct Job {
-    exec: Exec,
-    /// What its keys begin with.
-    keys: String,
+    exec: RemoteExec,
+    /// The common prefix of the job's keys.
+    key_prefix: String,
     session: String,
-    /// How much output was written.
-    written: usize,
-    /// The number of the next piece.
-    number: u32,
+    /// The size of the output written so far.
+    bytes_written: usize,
+    /// The number of the next output chunk.
+    next_chunk: u32,
 }
 
 impl Job {
     async fn run(mut self) {
         let work = match self.fetch().await {
             Ok(work) => work,
-            Err(why) => {
-                tracing::warn!("cannot read the remote exec job {}: {why}", self.keys);
+            Err(error) => {
+                tracing::warn!("cannot read the remote exec job {}: {error}", self.key_prefix);
                 return;
             }
         };
-        tracing::info!("remote exec: running the job {}", self.keys);
+        tracing::info!("remote exec: running job {}", self.key_prefix);
         if self.write("ack", b"").await.is_err() {
             return;
         }
-        let code = match self.start(&work.what).await {
-            // The script is deleted when the program has ended, or with this job.
-            Ok((_script, group, output)) => self.follow(group, output, work.wait).await,
-            Err(why) => {
-                tracing::warn!("remote exec: cannot start the job {}: {why}", self.keys);
-                Some(NOT_RUN)
+        let code = match self.start(&work.program).await {
+            // The script file is deleted when the program has ended, or when this job is dropped.
+            Ok((_script, group, output)) => self.follow(group, output, work.heartbeat).await,
+            Err(error) => {
+                tracing::warn!("remote exec: cannot start job {}: {error}", self.key_prefix);
+                Some(EXIT_NOT_RUN)
             }
         };
         if let Some(code) = code {
-            tracing::info!("remote exec: the job {} ended with {code}", self.keys);
+            tracing::info!("remote exec: job {} exited with code {code}", self.key_prefix);
             let _ = self.write("exit", code.to_string().as_bytes()).await;
         }
     }
 
-    /// Reads the job: from any server, and where that lags behind from the leader.
-    async fn fetch(&self) -> Result<Work, String> {
+    /// Reads the job from any server, and from the leader if that server doesn't have it yet.
+    async fn fetch(&self) -> Result<JobSpec, String> {
         for consistency in [Consistency::Stale, Consistency::Default] {
-            let question = KvGet { key: Text::from(format!("{}/job", self.keys)) };
+            let query = KvGet { key: Text::from(format!("{}/job", self.key_prefix)) };
             let options = ReadOptions {
                 token: self.exec.config.token.clone(),
                 consistency,
                 ..ReadOptions::default()
             };
-            let answered = self.exec.cluster.read(question, options).await;
-            let answered = answered.map_err(|why| why.to_string())?;
-            if let Some(entry) = answered.answer {
-                return Work::read(entry.value());
+            let response = self.exec.cluster.read(query, options).await;
+            let answered = response.map_err(|error| error.to_string())?;
+            if let Some(entry) = answered.response {
+                return JobSpec::parse(entry.value());
             }
         }
-        Err("there is none, or the agent's token may not read it".to_owned())
+        Err("the key does not exist, or the agent's token may not read it".to_owned())
     }
 
-    async fn start(&self, what: &What) -> io::Result<(Option<ScriptFile>, Group, pipe::Receiver)> {
+    async fn start(
+        &self,
+        what: &Program,
+    ) -> io::Result<(Option<ScriptFile>, ProcessGroup, pipe::Receiver)> {
         let (script, line) = match what {
-            What::Command(line) => (None, line.clone()),
-            What::Script(text) => {
-                let (folder, text) = (self.exec.config.scripts.clone(), text.clone());
+            Program::Command(line) => (None, line.clone()),
+            Program::Script(text) => {
+                let (directory, text) = (self.exec.config.script_dir.clone(), text.clone());
                 let written =
-                    tokio::task::spawn_blocking(move || ScriptFile::write(&folder, &text));
+                    tokio::task::spawn_blocking(move || ScriptFile::write(&directory, &text));
                 let script = written.await.map_err(io::Error::other)??;
-                let line = quoted(&script.0);
+                let line = shell_quoted(&script.0);
                 (Some(script), line)
             }
         };
@@ -276,10 +288,11 @@ impl Job {
         Ok((script, group, output))
     }
 
-    /// Writes what the program says until it has ended, and returns its exit code; `None` if that was written already.
+    /// Writes the program's output until it ends, and returns the exit code; `None` if the exit
+    /// code has already been written.
     async fn follow(
         &mut self,
-        mut group: Group,
+        mut group: ProcessGroup,
         mut output: pipe::Receiver,
         wait: Duration,
     ) -> Option<i32> {
@@ -290,16 +303,17 @@ impl Job {
         let mut exit: Option<(i32, Instant)> = None;
         let mut is_open = true;
         loop {
-            // Silence matters only where something waits to be written, and signs of life are given by the living.
-            let silent = (filled > 0).then(|| last_read + SILENCE);
-            let patient = exit.is_none().then(|| last_written + wait);
-            let over = exit.map(|(_, at)| at + LINGER);
-            let due = [silent, patient, over].into_iter().flatten().min();
+            // Buffered output is flushed after a silence. Heartbeats are written only while the
+            // program runs.
+            let flush_at = (filled > 0).then(|| last_read + FLUSH_DELAY);
+            let heartbeat_at = exit.is_none().then(|| last_written + wait);
+            let linger_until = exit.map(|(_, at)| at + LINGER);
+            let due = [flush_at, heartbeat_at, linger_until].into_iter().flatten().min();
             let due = due.unwrap_or(last_written + wait);
             let is_due = tokio::select! {
                 biased;
-                code = group.ended(), if exit.is_none() => {
-                    exit = Some((code.unwrap_or(UNKNOWN), Instant::now()));
+                code = group.wait(), if exit.is_none() => {
+                    exit = Some((code.unwrap_or(EXIT_UNKNOWN), Instant::now()));
                     false
                 }
                 () = sleep_until(due) => true,
@@ -316,12 +330,13 @@ impl Job {
                 Some((_, at)) => !is_open || at + LINGER <= Instant::now(),
                 None => false,
             };
-            let is_alive_unsaid = is_due && exit.is_none();
-            if filled == CHUNK_SIZE || (filled > 0 && (is_due || is_over)) || is_alive_unsaid {
-                let piece = std::mem::take(&mut filled);
-                if self.write_output(&chunk[..piece]).await.is_err() {
-                    // Whoever waits is told if that is possible; the program may be in the middle of something and runs on.
-                    let _ = self.write("exit", NOT_RUN.to_string().as_bytes()).await;
+            let is_heartbeat_due = is_due && exit.is_none();
+            if filled == CHUNK_SIZE || (filled > 0 && (is_due || is_over)) || is_heartbeat_due {
+                let part = std::mem::take(&mut filled);
+                if self.write_output(&chunk[..part]).await.is_err() {
+                    // Reports the failure to the requester if possible. The program runs on, since
+                    // killing it halfway could do harm.
+                    let _ = self.write("exit", EXIT_NOT_RUN.to_string().as_bytes()).await;
                     drain(group, output).await;
                     return None;
                 }
@@ -333,30 +348,30 @@ impl Job {
         }
     }
 
-    /// Writes a piece of output, or without one a sign of life.
-    async fn write_output(&mut self, piece: &[u8]) -> Result<(), Unwritten> {
-        let before = self.written;
-        self.written = before.saturating_add(piece.len());
-        let mut piece = piece.to_vec();
-        if self.written > OUTPUT_MAX {
-            // What is beyond it still says that the program lives.
-            piece.clear();
+    /// Writes an output chunk, or a heartbeat if `part` is empty.
+    async fn write_output(&mut self, part: &[u8]) -> Result<(), WriteFailed> {
+        let before = self.bytes_written;
+        self.bytes_written = before.saturating_add(part.len());
+        let mut part = part.to_vec();
+        if self.bytes_written > OUTPUT_MAX {
+            // Output beyond the limit still counts as a heartbeat.
+            part.clear();
             if before <= OUTPUT_MAX {
-                let note = format!("\n[output beyond {} MiB is left out]\n", OUTPUT_MAX >> 20);
-                piece = note.into_bytes();
+                let note = format!("\n[output beyond {} MiB is omitted]\n", OUTPUT_MAX >> 20);
+                part = note.into_bytes();
             } else {
-                // A flood of signs of life would be no better; it is taken and thrown away at this pace.
-                sleep(WAIT_MIN).await;
+                // Limits the rate of heartbeats; the output is read and dropped at this pace.
+                sleep(HEARTBEAT_MIN).await;
             }
         }
-        let name = format!("out/{:05x}", self.number);
-        self.number = self.number.saturating_add(1);
-        self.write(&name, &piece).await
+        let name = format!("out/{:05x}", self.next_chunk);
+        self.next_chunk = self.next_chunk.saturating_add(1);
+        self.write(&name, &part).await
     }
 
-    /// Writes a key of this node, if the session that asks is still there.
-    async fn write(&self, name: &str, value: &[u8]) -> Result<(), Unwritten> {
-        let key = format!("{}/{}/{name}", self.keys, self.exec.config.node);
+    /// Writes one of this node's keys, if the requester's session still exists.
+    async fn write(&self, name: &str, value: &[u8]) -> Result<(), WriteFailed> {
+        let key = format!("{}/{}/{name}", self.key_prefix, self.exec.config.node);
         let op = KvOp {
             verb: KvVerb::Lock(Text::from(&*self.session)),
             key: Text::from(&*key),
@@ -368,25 +383,26 @@ impl Job {
         let mut attempt = 1;
         loop {
             let command = Command::Kv(op.clone());
-            let why = match self.exec.cluster.write(command, options.clone()).await {
-                Ok(Reply::Applied(true)) => return Ok(()),
-                Ok(_) => "whoever asked for it is gone".to_owned(),
-                // To take a lock twice for the same session is to take it once, so it doesn't matter what became of it.
-                Err(why) if attempt < ATTEMPTS && is_passing(&why) => {
+            let error = match self.exec.cluster.write(command, options.clone()).await {
+                Ok(CommandResponse::Applied(true)) => return Ok(()),
+                Ok(_) => "the session of the requester has ended".to_owned(),
+                // Acquiring a lock twice for the same session has no further effect, so a retry is
+                // safe.
+                Err(error) if attempt < ATTEMPTS && is_transient(&error) => {
                     attempt += 1;
-                    sleep(PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                     continue;
                 }
-                Err(why) => why.to_string(),
+                Err(error) => error.to_string(),
             };
-            tracing::warn!("remote exec: cannot write {key}: {why}");
-            return Err(Unwritten);
+            tracing::warn!("remote exec: cannot write {key}: {error}");
+            return Err(WriteFailed);
         }
     }
 }
 
-/// Whether the same may go well a little later.
-fn is_passing(error: &Error) -> bool {
+/// Whether a retry may succeed.
+fn is_transient(error: &Error) -> bool {
     match error.kind() {
         Error::NoLeader
         | Error::NoServers
@@ -404,35 +420,35 @@ fn is_passing(error: &Error) -> bool {
     }
 }
 
-/// Lets a program run to its end, whatever it says.
-async fn drain(mut group: Group, mut output: pipe::Receiver) {
+/// Waits until the program ends, and drops its output.
+async fn drain(mut group: ProcessGroup, mut output: pipe::Receiver) {
     let mut rest = [0; CHUNK_SIZE];
     let mut is_open = true;
     loop {
         tokio::select! {
             biased;
-            _ = group.ended() => return,
+            _ = group.wait() => return,
             read = output.read(&mut rest), if is_open => match read {
                 Ok(0) | Err(_) => is_open = false,
-                // A flood leaves this thread to others.
+                // Leaves the thread to other tasks while the program writes constantly.
                 Ok(_) => sleep(Duration::from_millis(1)).await,
             },
         }
     }
 }
 
-/// A script as a file that can be run; dropping it deletes the file.
+/// An executable script file, deleted when dropped.
 #[derive(Debug)]
 struct ScriptFile(PathBuf);
 
 impl ScriptFile {
-    fn write(folder: &Path, text: &[u8]) -> io::Result<Self> {
-        let path = folder.join(format!("consul-exec-{:032x}", rand::random::<u128>()));
-        // A file that is there already is somebody's trap.
+    fn write(directory: &Path, text: &[u8]) -> io::Result<Self> {
+        let path = directory.join(format!("consul-exec-{:032x}", rand::random::<u128>()));
+        // An existing file may be an attack.
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o700).open(&path)?;
         let script = Self(path);
         file.write_all(text)?;
-        // Whatever the process's own mask would have left of it.
+        // Sets the mode independently of the umask.
         file.set_permissions(Permissions::from_mode(0o750))?;
         Ok(script)
     }
@@ -440,14 +456,14 @@ impl ScriptFile {
 
 impl Drop for ScriptFile {
     fn drop(&mut self) {
-        if let Err(why) = fs::remove_file(&self.0) {
-            tracing::warn!("cannot delete the script {}: {why}", self.0.display());
+        if let Err(error) = fs::remove_file(&self.0) {
+            tracing::warn!("cannot delete the script {}: {error}", self.0.display());
         }
     }
 }
 
-/// A path as one word for the shell.
-fn quoted(path: &Path) -> String {
+/// Quotes a path for the shell.
+fn shell_quoted(path: &Path) -> String {
     format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"))
 }
 

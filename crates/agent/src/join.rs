@@ -1,7 +1,7 @@
-//! Joining the agents that the configuration names: where they are, and how often it is tried.
+//! Joins the agents named in the configuration: address resolution, discovery and retries.
 //!
-//! What joining means is passed in; in the program it is gossip's, in the tests of this file it is made up.
-//! Time is tokio's, so that it can be paused, and nothing here draws chance.
+//! The join itself is passed in as a function: gossip in the agent, a fake in the tests. Time is
+//! tokio's, so tests can pause it. Nothing here is random.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,37 +13,37 @@ use futures::future::BoxFuture;
 
 use crate::discover::Discover;
 
-/// The most addresses that one attempt tries.
-pub const TRIED_MAX: usize = 10_000;
+/// The number of addresses that one attempt tries.
+pub const ADDRESSES_MAX: usize = 10_000;
 
-/// How long one name may take to be resolved.
-pub const RESOLVE_TIME_MAX: Duration = Duration::from_secs(10);
+/// The timeout for resolving one name.
+pub const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where an agent is to be found.
+/// The address of an agent to join.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct JoinAddress {
-    /// Its host.
+    /// The host.
     pub host: JoinHost,
-    /// The port of its gossip.
+    /// The gossip port.
     pub port: u16,
 }
 
-/// A host, as people name it.
+/// A host, given as an IP address or a name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum JoinHost {
-    /// By its address.
+    /// An IP address.
     Ip(IpAddr),
-    /// By a name, which may stand for several addresses.
+    /// A name, which may resolve to several addresses.
     Name(String),
 }
 
 impl JoinAddress {
-    /// Reads `ip`, `ip:port`, `name`, `name:port`, `[v6]`, `[v6]:port` or a bare IPv6 address.
+    /// Parses `ip`, `ip:port`, `name`, `name:port`, `[v6]`, `[v6]:port` or a bare IPv6 address.
     ///
     /// # Errors
-    /// A text for the user when it is none of these.
+    /// A message for the user if the text has none of these forms.
     pub fn parse(text: &str, port_default: u16) -> Result<Self, String> {
-        let none = || format!("{text:?} is no address to join");
+        let none = || format!("invalid join address {text:?}");
         if let Ok(ip) = text.parse() {
             return Ok(Self { host: JoinHost::Ip(ip), port: port_default });
         }
@@ -72,7 +72,7 @@ impl JoinAddress {
         };
         let port = match port {
             None => port_default,
-            // `parse` alone would take "+1".
+            // `parse` alone would accept "+1".
             Some(digits) if digits.bytes().all(|b| b.is_ascii_digit()) => {
                 digits.parse().ok().filter(|port| *port != 0).ok_or_else(none)?
             }
@@ -82,7 +82,8 @@ impl JoinAddress {
     }
 }
 
-/// What a resolver may be asked for: no more than that, as `/etc/hosts` may hold names that DNS forbids.
+/// Whether a resolver accepts this name. Not stricter, because `/etc/hosts` may contain names that
+/// DNS forbids.
 fn is_host_name(text: &str) -> bool {
     (1..=253).contains(&text.len())
         && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b))
@@ -97,12 +98,12 @@ impl fmt::Display for JoinAddress {
     }
 }
 
-/// Whoever knows which addresses a name stands for.
+/// Resolves host names.
 pub trait Resolve: Send + Sync {
-    /// All addresses of `name`, in the order in which they should be tried.
+    /// Returns all addresses of `name`, in the order to try them.
     ///
     /// # Errors
-    /// When it can't be found out.
+    /// If the lookup fails.
     fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>>;
 }
 
@@ -113,33 +114,34 @@ pub struct SystemResolver;
 impl Resolve for SystemResolver {
     fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>> {
         Box::pin(async move {
-            // The port is not what is asked for, but the call wants one.
+            // The call requires a port, which does not matter here.
             let found = tokio::net::lookup_host((name, 0)).await?;
             Ok(found.map(|address| address.ip()).collect())
         })
     }
 }
 
-/// The socket addresses behind `addresses`, each once and in their order, and why some have none.
+/// Resolves `addresses` to socket addresses, in order and without duplicates. The second list has
+/// the reason for each name that could not be resolved.
 pub async fn resolve(
     addresses: &[JoinAddress],
     resolver: &dyn Resolve,
 ) -> (Vec<SocketAddr>, Vec<String>) {
-    let mut found = Found::default();
+    let mut found = UniqueAddresses::default();
     let mut problems = Vec::new();
     for address in addresses {
         match &address.host {
             JoinHost::Ip(ip) => found.add(SocketAddr::new(*ip, address.port)),
             JoinHost::Name(name) => {
-                match tokio::time::timeout(RESOLVE_TIME_MAX, resolver.resolve(name)).await {
+                match tokio::time::timeout(RESOLVE_TIMEOUT, resolver.resolve(name)).await {
                     Ok(Ok(ips)) if !ips.is_empty() => {
                         for ip in ips {
                             found.add(SocketAddr::new(ip, address.port));
                         }
                     }
                     Ok(Ok(_)) => problems.push(format!("{name}: no such host")),
-                    Ok(Err(why)) => problems.push(format!("{name}: {why}")),
-                    Err(_) => problems.push(format!("{name}: the name servers don't answer")),
+                    Ok(Err(error)) => problems.push(format!("{name}: {error}")),
+                    Err(_) => problems.push(format!("{name}: name resolution timed out")),
                 }
             }
         }
@@ -147,28 +149,29 @@ pub async fn resolve(
     (found.in_order, problems)
 }
 
-/// Addresses in the order in which they came, each once.
+/// Socket addresses in insertion order, without duplicates.
 #[derive(Debug, Default)]
-struct Found {
+struct UniqueAddresses {
     in_order: Vec<SocketAddr>,
-    known: BTreeSet<SocketAddr>,
+    seen: BTreeSet<SocketAddr>,
 }
 
-impl Found {
-    /// What comes after the bound is left out: an attempt that reaches none of the first ten thousand has another problem.
+impl UniqueAddresses {
+    /// Adds an address. Those beyond the limit are ignored: if none of the first ten thousand can
+    /// be reached, more addresses do not help.
     fn add(&mut self, address: SocketAddr) {
-        if self.in_order.len() < TRIED_MAX && self.known.insert(address) {
+        if self.in_order.len() < ADDRESSES_MAX && self.seen.insert(address) {
             self.in_order.push(address);
         }
     }
 }
 
-/// How often joining is tried again.
+/// How often a failed join is retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retry {
-    /// The time between the end of an attempt and the next one. Default: 30 s.
+    /// The delay between two attempts. Default: 30 s.
     pub interval: Duration,
-    /// How many attempts may follow the first one; `None`, the default, for no end.
+    /// The number of retries after the first attempt; `None`, the default, for no limit.
     pub retries_max: Option<u32>,
 }
 
@@ -179,8 +182,8 @@ impl Default for Retry {
 }
 
 impl Retry {
-    /// How long to wait after `attempts` attempts that all failed; `None` when it is time to give up.
-    fn wait(self, attempts: u64) -> Option<Duration> {
+    /// Returns the delay after `attempts` failed attempts; `None` if none is left.
+    fn delay(self, attempts: u64) -> Option<Duration> {
         match self.retries_max {
             Some(max) if attempts > u64::from(max) => None,
             Some(_) | None => Some(self.interval),
@@ -188,20 +191,20 @@ impl Retry {
     }
 }
 
-/// All attempts have failed.
+/// All attempts to join have failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("max join retry exhausted, exiting")]
-pub struct Exhausted;
+pub struct RetriesExhausted;
 
-/// Where an attempt finds the addresses that it tries.
+/// The sources of the addresses that an attempt tries.
 pub struct Sources<'a> {
-    /// Those that the configuration names.
+    /// The addresses named in the configuration.
     pub addresses: &'a [JoinAddress],
-    /// Those who know more, asked afresh for each attempt.
+    /// Discovery providers, queried for each attempt.
     pub providers: &'a [Box<dyn Discover>],
-    /// The port of gossip on the machines that providers find.
+    /// The gossip port of discovered machines.
     pub port: u16,
-    /// Who resolves names.
+    /// Resolves host names.
     pub resolver: &'a dyn Resolve,
 }
 
@@ -216,12 +219,12 @@ impl fmt::Debug for Sources<'_> {
 }
 
 impl Sources<'_> {
-    /// The addresses of this moment.
+    /// Queries the providers and resolves the names.
     ///
     /// # Errors
-    /// Why there are none.
+    /// Why no address was found.
     async fn find(&self) -> Result<Vec<SocketAddr>, String> {
-        let mut found = Found::default();
+        let mut found = UniqueAddresses::default();
         let mut problems = Vec::new();
         for provider in self.providers {
             let name = provider.name();
@@ -232,9 +235,9 @@ impl Sources<'_> {
                         found.add(SocketAddr::new(ip, self.port));
                     }
                 }
-                Err(why) => {
-                    tracing::error!("Unable to query {name} instances: {why}");
-                    problems.push(format!("Unable to query {name} instances: {why}"));
+                Err(error) => {
+                    tracing::error!("Unable to query {name} instances: {error}");
+                    problems.push(format!("Unable to query {name} instances: {error}"));
                 }
             }
         }
@@ -256,10 +259,10 @@ impl Sources<'_> {
     }
 }
 
-/// Tries to join once; `join` says how many of the addresses it reached.
+/// Tries to join once. `join` returns how many of the addresses it reached.
 ///
 /// # Errors
-/// When it reached none.
+/// If no address was found or reached.
 pub async fn join_once<J, F, E>(sources: &Sources<'_>, join: J) -> Result<usize, String>
 where
     J: FnOnce(Vec<SocketAddr>) -> F,
@@ -267,21 +270,21 @@ where
     E: fmt::Display,
 {
     let addresses = sources.find().await?;
-    join(addresses).await.map_err(|why| why.to_string())
+    join(addresses).await.map_err(|error| error.to_string())
 }
 
-/// Tries to join until it works, and says how many addresses were reached then.
+/// Tries to join until it succeeds, and returns how many addresses were reached.
 ///
-/// Each attempt asks the providers and resolves the names anew, since machines come and go.
-/// It may be dropped at any time.
+/// Each attempt queries the providers and resolves the names again, since machines come and go. The
+/// future may be dropped at any time.
 ///
 /// # Errors
-/// When as many attempts as are allowed have failed.
+/// If all permitted attempts have failed.
 pub async fn retry_join<J, F, E>(
     sources: &Sources<'_>,
     retry: Retry,
     join: J,
-) -> Result<usize, Exhausted>
+) -> Result<usize, RetriesExhausted>
 where
     J: Fn(Vec<SocketAddr>) -> F,
     F: Future<Output = Result<usize, E>>,
@@ -290,27 +293,27 @@ where
     tracing::info!("Joining cluster...");
     let mut attempts = 0;
     loop {
-        let why = match join_once(sources, &join).await {
+        let error = match join_once(sources, &join).await {
             Ok(reached) => {
                 tracing::info!("Join completed. Synced with {reached} initial agents");
                 return Ok(reached);
             }
-            Err(why) => why,
+            Err(error) => error,
         };
         attempts += 1;
-        let Some(wait) = retry.wait(attempts) else {
+        let Some(wait) = retry.delay(attempts) else {
             tracing::error!("max join retry exhausted, exiting");
-            return Err(Exhausted);
+            return Err(RetriesExhausted);
         };
         let shown = model::GoDuration::from(wait);
-        tracing::warn!("Join failed: {}, retrying in {shown}", one_line(&why));
+        tracing::warn!("Join failed: {}, retrying in {shown}", one_line(&error));
         tokio::time::sleep(wait).await;
     }
 }
 
-/// A cause of several lines, as one line of the log.
-fn one_line(why: &str) -> String {
-    let lines = why.lines().map(str::trim).filter(|line| !line.is_empty());
+/// Joins the lines of an error message for the log.
+fn one_line(error: &str) -> String {
+    let lines = error.lines().map(str::trim).filter(|line| !line.is_empty());
     lines.collect::<Vec<_>>().join(" ")
 }
 

@@ -1,28 +1,35 @@
-//! What this node knows and does: who it is, who its neighbours are, which services it offers and how they are.
+//! The local agent: its identity, its view of the cluster's members, and its services and checks.
 //!
-//! An [`Agent`] is a cheap handle that the faces hold, and so is [`Local`], through which they change services and checks.
-//! Both know nothing of HTTP or JSON, and never how a server works: what a server has to tell comes through [`Stats`], and the catalog is asked through `rpc::Cluster`.
-//! What only the whole program can do, such as leaving, is passed on as a [`Wish`].
+//! [`Agent`] is a cheap handle for the HTTP API and the DNS server, and [`LocalState`] is the
+//! handle through which they change services and checks. Neither depends on HTTP, JSON or the
+//! server's internals: statistics of a server arrive through [`Stats`], and the catalog is reached
+//! through `rpc::Cluster`. What only the whole process can do, such as leaving the cluster, is sent
+//! as a [`ControlRequest`].
 //!
-//! Start with [`Agent`]; a further thing to tell is a field of [`Identity`] or [`Settings`].
+//! Start with [`Agent`]. To expose further data, add a field to [`Identity`] or [`Settings`].
 //!
 //! # Services and checks
 //!
-//! A [`Keeper`] is the one task that changes them; `local.rs` is the handle to it, and below it lie
-//! `state.rs`, what there is and what follows from each change, without a clock or a disk;
-//! `sync.rs`, what to tell the catalog and when, as functions of what is here and what is there;
-//! `files.rs`, what survives a restart; and `keeper.rs`, which waits for everything and does what those three say.
-//! [`checks`] asks what has to be asked again and again, and only reports.
+//! [`LocalStateTask`] is the only task that changes them. `local.rs` is the handle to it, and its
+//! submodules are:
 //!
-//! To add a kind of check: a variant of [`definition::CheckKind`] with the fields that say how it is asked, and where it
-//! is found among [`definition::Ways`]; a file in `checks/` that asks once, and its line in `checks/mod.rs`; its fields in
-//! `local/files.rs`. The compiler names the other places; thresholds, damping, persistence and the catalog come by themselves.
+//! - `state.rs`: the services and checks, and the effects of each change, without clock or disk;
+//! - `sync.rs`: anti-entropy, that is, which changes to send to the catalog and when;
+//! - `files.rs`: the registrations persisted across restarts;
+//! - `task.rs`: the event loop that drives the other three.
+//!
+//! [`checks`] runs the checks and reports their results.
+//!
+//! To add a kind of check: add a variant to [`definition::CheckKind`], and its fields to
+//! [`definition::CheckFields`]; a file in `checks/` that runs the check once, and its line in
+//! `checks/mod.rs`; its fields in `local/files.rs`. The compiler points to the other places.
+//! Thresholds, deferred updates, persistence and anti-entropy work for every kind.
 //!
 //! ```
-//! use agent::{Agent, Identity, Role, Section, Sections, Settings, Start};
-//! # use agent::{JoinError, Member, Neighbours, Parts};
-//! # struct Nobody;
-//! # impl Neighbours for Nobody {
+//! use agent::{Agent, BootstrapMode, Identity, Role, Section, Sections, Settings};
+//! # use agent::{JoinError, Member, Membership, Parts};
+//! # struct NoMembers;
+//! # impl Membership for NoMembers {
 //! #     fn members(&self) -> Vec<Member> { Vec::new() }
 //! #     fn coordinate(&self) -> Option<model::Coordinate> { None }
 //! #     fn join(&self, _: Vec<String>) -> futures::future::BoxFuture<'static, Result<usize, JoinError>> {
@@ -37,32 +44,32 @@
 //!     id: String::new(),
 //!     address: [10, 0, 0, 1].into(),
 //!     address_wan: [10, 0, 0, 1].into(),
-//!     role: Role::Server(Start::Bootstrap),
+//!     role: Role::Server(BootstrapMode::Bootstrap),
 //!     version: "0.7.1".to_owned(),
 //!     prerelease: String::new(),
 //!     revision: String::new(),
 //!     build: "1.0.0".to_owned(),
 //! };
 //! let raft = || Sections::from([("raft".to_owned(), Section::new())]);
-//! let (wishes, _program) = tokio::sync::mpsc::channel(1);
+//! let (control, _requests) = tokio::sync::mpsc::channel(1);
 //! let agent = Agent::new(
 //!     identity,
 //!     Settings::default(),
 //!     Parts {
-//!         neighbours: Box::new(Nobody),
-//!         journal: agent::Journal::default(),
-//!         wishes,
+//!         membership: Box::new(NoMembers),
+//!         log_buffer: agent::LogBuffer::default(),
+//!         control,
 //!         stats: Box::new(raft),
-//!         figures: Box::new(agent::FiguresSnapshot::default),
-//!         local: agent::Local::new(agent::LocalConfig::default()).0,
-//!         tokens: agent::Tokens::unjudged(),
-//!         events: agent::Events::default(),
+//!         metrics: Box::new(agent::MetricsSnapshot::default),
+//!         local: agent::LocalState::new(agent::LocalConfig::default()).0,
+//!         acl: agent::AclResolver::unenforced(),
+//!         events: agent::EventBuffer::default(),
 //!     },
 //! );
 //! assert_eq!(agent.member().tags["role"], "consul");
 //! ```
 
-pub mod access;
+pub mod acl;
 pub mod checks;
 pub mod coordinates;
 pub mod definition;
@@ -70,18 +77,18 @@ pub mod events;
 pub mod exec;
 pub mod join;
 pub mod local;
-pub mod members;
+pub mod member_events;
 pub mod process;
 pub mod servers;
 
+mod control;
 pub mod discover;
-mod figures;
-mod journal;
-mod neighbours;
-mod pool;
+mod lan_pool;
+mod log_buffer;
+mod membership;
 mod settings;
 mod stats;
-mod wish;
+mod telemetry;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -90,52 +97,55 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use tokio::sync::{mpsc, oneshot};
 
-pub use access::{Bearer, Tokens};
-pub use events::{Events, KeptEvents};
-pub use exec::{Exec, ExecConfig};
-pub use figures::{Figures, FiguresSnapshot, Gauge, Labels, Sampled, Total, Totals};
-pub use journal::{Journal, Lines, Severity};
-pub use local::{ApiScripts, Definitions, Keeper, Local, LocalConfig, LocalError, LocalFigures};
-pub use neighbours::{JoinError, Neighbours};
-pub use pool::{Pool, join_through};
-pub use settings::{Ports, Settings};
+pub use acl::{AclResolver, Authorization};
+pub use control::ControlRequest;
+pub use events::{EventBuffer, EventList};
+pub use exec::{RemoteExec, RemoteExecConfig};
+pub use gossip::Versions;
+pub use lan_pool::{LanPool, join_through};
+pub use local::{
+    ApiScripts, Definitions, LocalConfig, LocalCounts, LocalError, LocalState, LocalStateTask,
+};
+pub use log_buffer::{LogBuffer, LogStream, Severity};
+pub use membership::{JoinError, Membership};
+pub use settings::{PROTOCOL_DEFAULT, PROTOCOL_MAX, PROTOCOL_MIN, Ports, Settings};
 pub use stats::{Section, Sections, Stats};
-pub use wish::Wish;
+pub use telemetry::{Gauge, Labels, MetricsSnapshot, MetricsSource, SampledValue, Total, Totals};
 
-/// What the fuzzers drive; nobody else has a use for it.
+/// Entry points for the fuzz targets.
 #[doc(hidden)]
 pub mod fuzzing {
-    /// Reads a file of the data directory, and writes it again.
+    /// Parses a file of the data directory, and encodes it again.
     ///
     /// # Panics
-    /// If it doesn't read back as the same.
+    /// If the encoded file does not parse to the same value.
     pub fn read_file(bytes: &[u8]) {
         crate::local::fuzz_files(bytes);
     }
 
-    /// Reads what a Docker engine answers.
+    /// Parses responses of a Docker engine.
     ///
     /// # Panics
-    /// If it matters how it arrives.
+    /// If the result depends on how the bytes are split into chunks.
     pub fn read_docker(bytes: &[u8]) {
         crate::checks::fuzz_docker(bytes);
     }
 
-    /// Reads a user event as gossip brings it, and what remote exec reads from one.
+    /// Decodes a user event as received from gossip, and the remote exec payload in it.
     ///
     /// # Panics
-    /// If it doesn't come out the same when it is sent again.
+    /// If the event does not encode to the same bytes again.
     pub fn read_event(name: &str, envelope: &[u8]) {
         crate::events::fuzz(name, envelope);
     }
 
-    /// Reads a page of instances, and a refusal, as EC2 sends them.
+    /// Parses a page of instances, and an error response, of the EC2 API.
     pub fn read_ec2(bytes: &[u8]) {
         crate::discover::ec2::fuzz(bytes);
     }
 }
 
-/// This node, as the faces see it.
+/// A handle to the local agent, for the HTTP API and the DNS server.
 #[derive(Clone)]
 pub struct Agent(Arc<Inner>);
 
@@ -145,24 +155,24 @@ struct Inner {
     parts: Parts,
 }
 
-/// What an agent stands on.
+/// The components of an [`Agent`].
 pub struct Parts {
-    /// The pool of this datacenter.
-    pub neighbours: Box<dyn Neighbours>,
-    /// The log.
-    pub journal: Journal,
-    /// Where wishes go that only the whole program can fulfil.
-    pub wishes: mpsc::Sender<Wish>,
-    /// Figures of the running parts.
+    /// The members of the LAN gossip pool.
+    pub membership: Box<dyn Membership>,
+    /// The recent log lines, for `/v1/agent/monitor`.
+    pub log_buffer: LogBuffer,
+    /// The channel for requests that concern the whole process.
+    pub control: mpsc::Sender<ControlRequest>,
+    /// Statistics of the components, for `/v1/agent/self`.
     pub stats: Box<dyn Stats>,
-    /// What this process counts and times.
-    pub figures: Box<dyn Figures>,
-    /// The services and checks of this node.
-    pub local: Local,
-    /// What tokens allow on this node.
-    pub tokens: Tokens,
-    /// The user events that this node was meant by.
-    pub events: Events,
+    /// The telemetry of this process, for `/v1/agent/metrics`.
+    pub metrics: Box<dyn MetricsSource>,
+    /// The services and checks registered with this agent.
+    pub local: LocalState,
+    /// Resolves ACL tokens for requests that this agent answers itself.
+    pub acl: AclResolver,
+    /// The user events received by this node.
+    pub events: EventBuffer,
 }
 
 impl fmt::Debug for Parts {
@@ -171,167 +181,156 @@ impl fmt::Debug for Parts {
     }
 }
 
-/// Who this node is; nothing of it changes while it runs.
+/// The identity of this node. It is constant while the agent runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// The node's name.
     pub node: String,
-    /// The datacenter it is in.
+    /// The datacenter of the node.
     pub datacenter: String,
-    /// The id that it was given; empty if it was given none.
+    /// The node id, or empty if none is set.
     pub id: String,
-    /// The address that other agents are told.
+    /// The advertised LAN address.
     pub address: IpAddr,
-    /// The address that agents of other datacenters are told.
+    /// The advertised WAN address.
     pub address_wan: IpAddr,
-    /// What it does in the cluster.
+    /// Whether the agent is a server or a client.
     pub role: Role,
-    /// The version of the original whose behaviour clients may count on, such as `0.7.1`.
+    /// The version of Consul that this agent is compatible with, such as `0.7.1`.
     pub version: String,
-    /// What follows the version of a build that is no release; else empty.
+    /// The pre-release suffix of the version; empty for a release.
     pub prerelease: String,
-    /// Which sources this program was built from; may be empty.
+    /// The git revision that this program was built from; may be empty.
     pub revision: String,
-    /// Our own build, for people.
+    /// The version of this implementation, for display.
     pub build: String,
 }
 
-/// What a node does in the cluster.
+/// The role of an agent in the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It keeps the state.
-    Server(Start),
-    /// It asks the servers.
+    /// Takes part in Raft and stores the state.
+    Server(BootstrapMode),
+    /// Forwards requests to the servers.
     Client,
 }
 
-/// How a server finds its first peers.
+/// How a server forms or joins the Raft cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Start {
-    /// It is the first one and elects itself.
+pub enum BootstrapMode {
+    /// It is the first server, and elects itself (`bootstrap`).
     Bootstrap,
-    /// It waits until this many are there.
+    /// It waits for this many servers (`bootstrap_expect`).
     Expect(u32),
-    /// It is told by others.
+    /// It is added to an existing cluster.
     Join,
 }
 
-/// A participant of gossip, as `members` shows it.
+/// A member of the gossip pool, as `/v1/agent/members` shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where it gossips.
+    /// The address of its gossip listener.
     pub address: IpAddr,
-    /// On which port.
+    /// The port of its gossip listener.
     pub port: u16,
-    /// What it tells of itself.
+    /// The gossip tags that it announces.
     pub tags: BTreeMap<String, String>,
-    /// Whether it is there.
+    /// Its status.
     pub status: MemberStatus,
-    /// The versions of the gossip protocol that it understands.
+    /// The versions of the gossip protocol (memberlist) that it supports.
     pub protocol: Versions,
-    /// The versions of what rides on gossip that it understands.
+    /// The versions of the delegate protocol (Serf) that it supports.
     pub delegate: Versions,
 }
 
-/// Whether a member is there.
+/// The status of a gossip member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberStatus {
-    /// It answers.
+    /// The member responds to probes.
     Alive,
-    /// It is saying good-bye.
+    /// The member has announced that it leaves.
     Leaving,
-    /// It has said good-bye.
+    /// The member has left gracefully, or was forced to leave.
     Left,
-    /// It does not answer any more.
+    /// The member does not respond to probes.
     Failed,
 }
 
-/// The versions of a protocol that a member understands, and the one it speaks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Versions {
-    /// The oldest.
-    pub min: u8,
-    /// The newest.
-    pub max: u8,
-    /// The one in use.
-    pub current: u8,
-}
-
 impl Agent {
-    /// A handle on this node.
+    /// Creates a handle to the local agent.
     pub fn new(identity: Identity, settings: Settings, parts: Parts) -> Self {
         Self(Arc::new(Inner { identity, settings: RwLock::new(Arc::new(settings)), parts }))
     }
 
-    /// Who this node is.
+    /// The identity of this node.
     pub fn identity(&self) -> &Identity {
         &self.0.identity
     }
 
-    /// The configuration in effect, without secrets.
+    /// The active configuration, without secrets.
     pub fn settings(&self) -> Arc<Settings> {
         let settings = self.0.settings.read();
         Arc::clone(&settings.unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Says that another configuration is in effect now.
+    /// Replaces the active configuration after a reload.
     pub fn set_settings(&self, settings: Settings) {
         let mut current = self.0.settings.write().unwrap_or_else(PoisonError::into_inner);
         *current = Arc::new(settings);
     }
 
-    /// The pool of this datacenter.
-    pub fn neighbours(&self) -> &dyn Neighbours {
-        &*self.0.parts.neighbours
+    /// The members of the LAN gossip pool.
+    pub fn membership(&self) -> &dyn Membership {
+        &*self.0.parts.membership
     }
 
-    /// The services and checks of this node.
-    pub fn local(&self) -> &Local {
+    /// The services and checks registered with this agent.
+    pub fn local(&self) -> &LocalState {
         &self.0.parts.local
     }
 
-    /// The user events that this node was meant by.
-    pub fn events(&self) -> &Events {
+    /// The user events received by this node.
+    pub fn events(&self) -> &EventBuffer {
         &self.0.parts.events
     }
 
-    /// What tokens allow on this node.
-    pub fn tokens(&self) -> &Tokens {
-        &self.0.parts.tokens
+    /// Resolves ACL tokens for requests that this agent answers itself.
+    pub fn acl(&self) -> &AclResolver {
+        &self.0.parts.acl
     }
 
-    /// The log.
-    pub fn journal(&self) -> &Journal {
-        &self.0.parts.journal
+    /// The recent log lines, for `/v1/agent/monitor`.
+    pub fn log_buffer(&self) -> &LogBuffer {
+        &self.0.parts.log_buffer
     }
 
-    /// Leaves the cluster and stops; returns when the good-byes are said.
+    /// Leaves the cluster gracefully and shuts down. Returns once the leave has been announced.
     ///
     /// # Errors
-    /// Why it could not be done in order; the agent stops all the same.
+    /// Why the agent could not leave gracefully. It shuts down all the same.
     pub async fn leave(&self) -> Result<(), String> {
-        self.wish(Wish::Leave).await
+        self.request(ControlRequest::Leave).await
     }
 
-    /// Reads the configuration again and applies what can be applied while it runs.
+    /// Reloads the configuration and applies the settings that can change at run time.
     ///
     /// # Errors
-    /// What is wrong with it; then nothing has changed.
+    /// What is wrong with the configuration. Nothing has changed in that case.
     pub async fn reload(&self) -> Result<(), String> {
-        self.wish(Wish::Reload).await
+        self.request(ControlRequest::Reload).await
     }
 
-    async fn wish(
+    async fn request(
         &self,
-        wish: fn(oneshot::Sender<Result<(), String>>) -> Wish,
+        request: fn(oneshot::Sender<Result<(), String>>) -> ControlRequest,
     ) -> Result<(), String> {
-        let (answer, answered) = oneshot::channel();
-        let stopping = || "this agent is stopping already".to_owned();
-        let sent = self.0.parts.wishes.send(wish(answer)).await;
+        let (reply, response) = oneshot::channel();
+        let stopping = || "the agent is shutting down".to_owned();
+        let sent = self.0.parts.control.send(request(reply)).await;
         sent.map_err(|_| stopping())?;
-        answered.await.unwrap_or_else(|_| Err(stopping()))
+        response.await.unwrap_or_else(|_| Err(stopping()))
     }
 
     /// The node's name.
@@ -339,16 +338,17 @@ impl Agent {
         &self.0.identity.node
     }
 
-    /// The datacenter it is in.
+    /// The datacenter of the node.
     pub fn datacenter(&self) -> &str {
         &self.0.identity.datacenter
     }
 
-    /// Figures of this moment: the parts' own, and which build this is.
+    /// The current statistics of all components, and the version of this build.
     pub fn stats(&self) -> Sections {
         let mut sections = self.0.parts.stats.sections();
         let identity = self.identity();
-        // The original shows eight digits, as tools that print a table expect.
+        // Consul shows eight digits of the revision, and tools that print it as a table expect
+        // that.
         let revision: String = identity.revision.chars().take(8).collect();
         sections.insert(
             "build".to_owned(),
@@ -361,29 +361,29 @@ impl Agent {
         sections
     }
 
-    /// What this process counts and times.
-    pub fn figures(&self) -> &dyn Figures {
-        &*self.0.parts.figures
+    /// The telemetry of this process, for `/v1/agent/metrics`.
+    pub fn metrics(&self) -> &dyn MetricsSource {
+        &*self.0.parts.metrics
     }
 
-    /// This node as its neighbours see it.
+    /// This node as a member of the LAN gossip pool.
     pub fn member(&self) -> Member {
-        let members = self.neighbours().members();
+        let members = self.membership().members();
         let this = members.into_iter().find(|member| member.name == self.node());
         this.unwrap_or_else(|| self.identity().member(&self.settings()))
     }
 }
 
 impl Identity {
-    /// This node as a member, from its configuration: what it is to say of itself in gossip.
+    /// This node as a gossip member, as its configuration describes it: the tags to announce.
     pub fn member(&self, settings: &Settings) -> Member {
         let Self { node, datacenter, id, address, role, version, prerelease, revision, .. } = self;
         let revision: String = revision.chars().take(8).collect();
         let mut tags = BTreeMap::from([
             ("dc".to_owned(), datacenter.clone()),
             ("vsn".to_owned(), settings.protocol.to_string()),
-            ("vsn_min".to_owned(), "2".to_owned()),
-            ("vsn_max".to_owned(), "3".to_owned()),
+            ("vsn_min".to_owned(), PROTOCOL_MIN.to_string()),
+            ("vsn_max".to_owned(), PROTOCOL_MAX.to_string()),
             ("build".to_owned(), format!("{version}{prerelease}:{revision}")),
         ]);
         if !id.is_empty() {
@@ -397,13 +397,13 @@ impl Identity {
                 tags.insert("role".to_owned(), "consul".to_owned());
                 tags.insert("port".to_owned(), settings.ports.server.to_string());
                 match start {
-                    Start::Bootstrap => {
+                    BootstrapMode::Bootstrap => {
                         tags.insert("bootstrap".to_owned(), "1".to_owned());
                     }
-                    Start::Expect(count) => {
+                    BootstrapMode::Expect(count) => {
                         tags.insert("expect".to_owned(), count.to_string());
                     }
-                    Start::Join => {}
+                    BootstrapMode::Join => {}
                 }
             }
         }
@@ -413,8 +413,8 @@ impl Identity {
             port: settings.ports.serf_lan,
             tags,
             status: MemberStatus::Alive,
-            protocol: Versions { min: 1, max: 5, current: 2 },
-            delegate: Versions { min: 2, max: 4, current: 4 },
+            protocol: Versions::PROTOCOL,
+            delegate: Versions::DELEGATE,
         }
     }
 }

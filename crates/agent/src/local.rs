@@ -1,6 +1,8 @@
-//! The services and checks of this node, and what keeps the catalog true to them.
+//! The local state: services and checks registered with this agent, and their synchronisation with
+//! the catalog.
 //!
-//! [`Local`] is the handle that the faces hold, [`Keeper`] the one task that changes anything.
+//! [`LocalState`] is the handle for the HTTP API, and [`LocalStateTask`] the only task that changes
+//! the state.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,62 +10,65 @@ use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
-use model::{Access, Check, Pairs, Resource, Service, Text};
+use model::{Access, Check, Resource, Service, Text, TextMap};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use crate::access::Bearer;
+use crate::acl::Authorization;
 use crate::checks;
 use crate::definition::{CheckDefinition, ServiceDefinition, Status};
 
+mod authorize;
 mod files;
-mod guard;
-mod keeper;
 #[cfg(test)]
-mod naive;
+mod mock_servers;
 mod results;
 mod state;
 mod sync;
+mod task;
 
 pub(crate) use files::fuzz as fuzz_files;
-pub use keeper::Keeper;
+pub use task::LocalStateTask;
 
 use state::State;
 
-/// How many wishes may wait for the [`Keeper`]; who comes later waits for room.
-const ASKS_MAX: usize = 256;
+/// The number of requests that may wait for the [`LocalStateTask`]. Further requesters wait for
+/// capacity.
+const REQUESTS_MAX: usize = 256;
 
-/// What a node's services and checks stand on.
+/// The configuration of the local state.
 #[derive(Clone, Default)]
 pub struct LocalConfig {
     /// The node's name.
     pub node: Text,
-    /// Where the node is reached.
+    /// The node's address.
     pub address: Text,
-    /// Its addresses by kind, `lan` and `wan`.
-    pub tagged_addresses: Pairs,
-    /// Its id; empty if it has none.
+    /// The tagged addresses, `lan` and `wan`.
+    pub tagged_addresses: TextMap,
+    /// The node id; empty if there is none.
     pub node_id: Text,
-    /// Its metadata; the only part that a reload changes.
-    pub node_meta: Pairs,
-    /// What services and checks are written with that were defined without a token.
+    /// The node's metadata. Only this field can change on a reload.
+    pub node_meta: TextMap,
+    /// The ACL token for services and checks that were registered without one.
     pub token: Text,
-    /// What the node itself is written with, what is found in the catalog and isn't here is forgotten with, and the catalog is read with.
+    /// The ACL token for the node's own entry, for reading the catalog, and for removing unknown
+    /// entries from it.
     pub agent_token: Text,
-    /// How long a check's new output may wait before the catalog is told: half of it to one and a half. Zero for not at all.
+    /// How long an update is deferred that changes only the output of a check: between half and one
+    /// and a half of this. Zero disables the delay.
     pub check_update_interval: Duration,
-    /// Where things registered over the API are kept; `None` keeps them in memory alone.
+    /// The directory for registrations made over the API; `None` keeps them in memory only.
     pub data_dir: Option<PathBuf>,
-    /// The service that the node offers by what it is: `consul` on servers. Nobody can deregister it.
+    /// The agent's own service: `consul` on servers. It cannot be deregistered.
     pub own_service: Option<Service>,
-    /// Whether scripts that arrive over the API are run.
+    /// Whether script checks registered over the API are run.
     pub api_scripts: ApiScripts,
-    /// What all checks have in common.
+    /// The configuration shared by all checks.
     pub checks: checks::Config,
-    /// Decides everything that is left to chance.
+    /// Seeds the random generators.
     pub seed: u64,
 }
 
-/// Without the tokens.
+/// Omits the tokens.
 impl fmt::Debug for LocalConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LocalConfig")
@@ -73,33 +78,34 @@ impl fmt::Debug for LocalConfig {
     }
 }
 
-/// Whether scripts that arrive over the API are run.
+/// Whether script checks registered over the API are run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ApiScripts {
-    /// They are.
+    /// They are run.
     Allowed,
-    /// They are if a token comes along, and the servers say of it that access rules deny by default, or that it may everything.
-    Admitted,
-    /// What comes with one is refused.
+    /// They are run if the request has a token that permits it: a management token, or one of a
+    /// cluster whose ACLs deny by default.
+    Authorized,
+    /// Their registration is rejected.
     #[default]
     Refused,
 }
 
-/// What configuration files define.
+/// The services and checks defined in configuration files.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Definitions {
-    /// Services, with their checks.
+    /// Services with their checks.
     pub services: Vec<ServiceDefinition>,
-    /// Checks of the node, and further ones of services.
+    /// Checks of the node, and additional checks of services.
     pub checks: Vec<CheckDefinition>,
 }
 
-/// How many there are of what.
+/// The numbers of services and checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct LocalFigures {
-    /// Checks that run a script.
+pub struct LocalCounts {
+    /// Script checks.
     pub check_monitors: usize,
-    /// Checks that wait to be told.
+    /// TTL checks.
     pub check_ttls: usize,
     /// All checks.
     pub checks: usize,
@@ -107,60 +113,60 @@ pub struct LocalFigures {
     pub services: usize,
 }
 
-/// Why something wasn't done.
+/// Errors of the local state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LocalError {
-    /// There is no such service.
+    /// The service does not exist.
     #[error("No service registered with ID \"{0}\"")]
     UnknownService(Text),
-    /// A check names a service that there is not.
+    /// The service of a check does not exist.
     #[error("ServiceID \"{0}\" does not exist")]
     UnknownServiceOfCheck(Text),
-    /// There is no such check, or it finds out for itself.
+    /// There is no TTL check of this id.
     #[error("CheckID \"{0}\" does not have associated TTL")]
     NotTtl(Text),
-    /// It can't be done as it was asked for.
+    /// The request is invalid.
     #[error("{0}")]
     Refused(String),
-    /// There is nothing of that id, and rules say who may change what there is.
+    /// The id is unknown, and ACLs are enforced.
     #[error("Unknown {kind} \"{id}\"")]
     Unknown {
         /// `service` or `check`.
         kind: &'static str,
-        /// What was named.
+        /// The requested id.
         id: Text,
     },
-    /// A rule is missing.
+    /// An ACL rule is missing.
     #[error(transparent)]
     Denied(#[from] model::Error),
-    /// It brings a script along, over the API.
+    /// The registration contains a script, and scripts from the API are disabled.
     #[error(
-        "scripts that arrive over the HTTP API are not run by this agent; enable_script_checks allows them, and so does a token of the request's own where access rules deny by default (acl_default_policy) and hold on agents (acl_enforce_version_8)"
+        "script checks registered over the HTTP API are disabled; set enable_script_checks, or send an ACL token with the request while acl_default_policy is deny and acl_enforce_version_8 is set"
     )]
-    ScriptsRefused,
-    /// It is done, but will be forgotten when this agent ends.
-    #[error("failed to keep it on disk: {0}")]
-    NotKept(String),
-    /// This agent is ending, or has not begun.
-    #[error("this agent is stopping already")]
+    ScriptsDisabled,
+    /// The change is active, but could not be written to disk and is lost when the agent stops.
+    #[error("failed to write the change to disk: {0}")]
+    NotPersisted(String),
+    /// The agent is shutting down, or has not started.
+    #[error("the agent is shutting down")]
     Stopping,
 }
 
-/// A handle to this node's services and checks; clones are the same.
+/// A handle to this node's services and checks. Clones share the state.
 ///
-/// What is done and seen through it is done and seen on somebody's word: anybody's, unless [`Local::on_behalf_of`] says whose.
+/// All operations are unrestricted unless [`LocalState::authorized_as`] sets an authorization.
 #[derive(Clone)]
-pub struct Local {
-    asks: mpsc::Sender<Ask>,
+pub struct LocalState {
+    requests: mpsc::Sender<Request>,
     shared: Arc<Shared>,
-    bearer: Bearer,
+    authorization: Authorization,
 }
 
-/// What handles and keeper have in common.
+/// State shared by the handles and the task.
 struct Shared {
-    /// Written by the keeper alone, and never across an await.
+    /// Written only by the task, and never locked across an await.
     state: RwLock<State>,
-    /// Told when a server came up or a leader was elected.
+    /// Notified when a server has joined or a leader was elected.
     servers_changed: Notify,
 }
 
@@ -170,15 +176,15 @@ impl Shared {
     }
 }
 
-/// What a handle wants, with the way back for the outcome.
-struct Ask {
-    what: Want,
-    bearer: Bearer,
-    answer: oneshot::Sender<Result<(), LocalError>>,
+/// A request from a handle, with the channel for its result.
+struct Request {
+    change: Change,
+    authorization: Authorization,
+    reply: oneshot::Sender<Result<(), LocalError>>,
 }
 
-/// What a handle wants.
-enum Want {
+/// The changes that a handle can request.
+enum Change {
     RegisterService(Box<ServiceDefinition>),
     DeregisterService(Text),
     RegisterCheck(Box<CheckDefinition>),
@@ -186,10 +192,10 @@ enum Want {
     UpdateTtl { id: Text, status: Status, output: Text },
     NodeMaintenance(Maintenance),
     ServiceMaintenance { id: Text, maintenance: Maintenance },
-    Reload { definitions: Box<Definitions>, node_meta: Pairs },
+    Reload { definitions: Box<Definitions>, node_meta: TextMap },
 }
 
-/// Whether something is to be taken out of use by hand.
+/// Enables or disables maintenance mode.
 enum Maintenance {
     Begin { reason: Option<Text>, token: Text },
     End,
@@ -201,37 +207,38 @@ impl Maintenance {
     }
 }
 
-impl Local {
-    /// A node that offers its own service alone, and who has to be run to make it more.
-    pub fn new(config: LocalConfig) -> (Self, Keeper) {
-        let (asks, asked) = mpsc::channel(ASKS_MAX);
+impl LocalState {
+    /// Creates the local state with only the agent's own service, and the task that must run to
+    /// change it.
+    pub fn new(config: LocalConfig) -> (Self, LocalStateTask) {
+        let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         let shared = Arc::new(Shared {
             state: RwLock::new(State::new(&config)),
             servers_changed: Notify::new(),
         });
-        let keeper = Keeper::new(config, asked, Arc::clone(&shared));
-        let bearer = Bearer::Anybody;
-        let local = Self { asks, shared, bearer };
-        (local, keeper)
+        let task = LocalStateTask::new(config, receiver, Arc::clone(&shared));
+        let authorization = Authorization::Unenforced;
+        let local = Self { requests, shared, authorization };
+        (local, task)
     }
 
-    /// The same, as far as this bearer may change and see it.
+    /// Returns a handle that sees and changes only what this authorization allows.
     #[must_use]
-    pub fn on_behalf_of(&self, bearer: Bearer) -> Self {
-        Self { bearer, ..self.clone() }
+    pub fn authorized_as(&self, authorization: Authorization) -> Self {
+        Self { authorization, ..self.clone() }
     }
 
-    /// The services, by id, as this node sees them.
+    /// The services by id.
     pub fn services(&self) -> BTreeMap<Text, Arc<Service>> {
         let mut services = self.shared.state().services();
         services.retain(|_, service| {
             let name = &service.name;
-            self.bearer.allows(Resource::Service, name, Access::Read)
+            self.authorization.allows(Resource::Service, name, Access::Read)
         });
         services
     }
 
-    /// The checks, by id, as this node sees them.
+    /// The checks by id.
     pub fn checks(&self) -> BTreeMap<Text, Arc<Check>> {
         let mut checks = self.shared.state().checks();
         checks.retain(|_, check| {
@@ -240,71 +247,74 @@ impl Local {
             } else {
                 (Resource::Service, &check.service_name)
             };
-            self.bearer.allows(resource, name, Access::Read)
+            self.authorization.allows(resource, name, Access::Read)
         });
         checks
     }
 
-    /// How many there are of what.
-    pub fn figures(&self) -> LocalFigures {
-        self.shared.state().figures()
+    /// The numbers of services and checks.
+    pub fn counts(&self) -> LocalCounts {
+        self.shared.state().counts()
     }
 
-    /// Registers a service, or registers it anew, as somebody asks over the API: it is kept on disk.
+    /// Registers or updates a service on behalf of an API client. The registration is persisted.
     ///
-    /// Returns when the catalog was told, or could not be told for now.
-    /// Checks of the same id keep what they said last; checks that the definition doesn't name stay.
+    /// Returns after the catalog has been updated, or after that has failed for now. Existing
+    /// checks of the same id keep their status, and checks that the definition doesn't contain stay
+    /// registered.
     ///
     /// # Errors
-    /// If it can't be registered; then nothing has changed, except after [`LocalError::NotKept`].
+    /// If the service cannot be registered. Nothing has changed in that case, except after
+    /// [`LocalError::NotPersisted`].
     pub async fn register_service(&self, definition: ServiceDefinition) -> Result<(), LocalError> {
-        self.ask(Want::RegisterService(Box::new(definition))).await
+        self.request(Change::RegisterService(Box::new(definition))).await
     }
 
-    /// Takes a service away with its checks. That there is none is no error.
+    /// Deregisters a service and its checks. An unknown id is no error.
     ///
     /// # Errors
-    /// If it is the node's own.
+    /// If it is the agent's own service.
     pub async fn deregister_service(&self, id: Text) -> Result<(), LocalError> {
-        self.ask(Want::DeregisterService(id)).await
+        self.request(Change::DeregisterService(id)).await
     }
 
-    /// Registers a check, or registers it anew, as somebody asks over the API: it is kept on disk.
+    /// Registers or updates a check on behalf of an API client. The registration is persisted.
     ///
     /// # Errors
-    /// If it can't be registered; then nothing has changed, except after [`LocalError::NotKept`].
+    /// If the check cannot be registered. Nothing has changed in that case, except after
+    /// [`LocalError::NotPersisted`].
     pub async fn register_check(&self, definition: CheckDefinition) -> Result<(), LocalError> {
-        self.ask(Want::RegisterCheck(Box::new(definition))).await
+        self.request(Change::RegisterCheck(Box::new(definition))).await
     }
 
-    /// Takes a check away. That there is none is no error.
+    /// Deregisters a check. An unknown id is no error.
     ///
     /// # Errors
     /// If the id is empty.
     pub async fn deregister_check(&self, id: Text) -> Result<(), LocalError> {
-        self.ask(Want::DeregisterCheck(id)).await
+        self.request(Change::DeregisterCheck(id)).await
     }
 
-    /// What somebody says of a check that waits to be told.
+    /// Updates the status of a TTL check.
     ///
-    /// Outputs well above 4,096 bytes are cut to their first 4,096.
+    /// Outputs that are clearly longer than 4,096 bytes are truncated to that size.
     ///
     /// # Errors
-    /// If there is no such check.
+    /// If there is no such TTL check.
     pub async fn update_ttl(
         &self,
         id: Text,
         status: Status,
         output: Text,
     ) -> Result<(), LocalError> {
-        let want = Want::UpdateTtl { id, status, output };
-        self.ask(want).await
+        let change = Change::UpdateTtl { id, status, output };
+        self.request(change).await
     }
 
-    /// Takes this node out of use, or into use again.
+    /// Enables or disables maintenance mode of the node.
     ///
     /// # Errors
-    /// If it could not be kept on disk.
+    /// If the change could not be persisted.
     pub async fn node_maintenance(
         &self,
         reason: Option<Text>,
@@ -312,13 +322,13 @@ impl Local {
         token: Text,
     ) -> Result<(), LocalError> {
         let maintenance = Maintenance::new(reason, enable, token);
-        self.ask(Want::NodeMaintenance(maintenance)).await
+        self.request(Change::NodeMaintenance(maintenance)).await
     }
 
-    /// Takes a service of this node out of use, or into use again.
+    /// Enables or disables maintenance mode of a service.
     ///
     /// # Errors
-    /// [`LocalError::UnknownService`] if there is none.
+    /// [`LocalError::UnknownService`] if it does not exist.
     pub async fn service_maintenance(
         &self,
         id: Text,
@@ -327,41 +337,43 @@ impl Local {
         token: Text,
     ) -> Result<(), LocalError> {
         let maintenance = Maintenance::new(reason, enable, token);
-        self.ask(Want::ServiceMaintenance { id, maintenance }).await
+        self.request(Change::ServiceMaintenance { id, maintenance }).await
     }
 
-    /// Takes over what configuration files define now.
+    /// Applies the definitions of changed configuration files.
     ///
-    /// Checks that stay keep what they said last, and what was registered over the API stays unless a file names the same id.
+    /// Checks that remain keep their status. Registrations made over the API remain, unless a file
+    /// defines the same id.
     ///
     /// # Errors
-    /// If a definition can't be registered; then nothing has changed.
+    /// If a definition is invalid. Nothing has changed in that case.
     pub async fn reload(
         &self,
         definitions: Definitions,
-        node_meta: Pairs,
+        node_meta: TextMap,
     ) -> Result<(), LocalError> {
         let definitions = Box::new(definitions);
-        self.ask(Want::Reload { definitions, node_meta }).await
+        self.request(Change::Reload { definitions, node_meta }).await
     }
 
-    /// A server came up, or a leader was elected: what could not be written before is tried again soon.
+    /// Signals that a server has joined or a leader was elected, so that failed updates are retried
+    /// soon.
     pub fn servers_changed(&self) {
         self.shared.servers_changed.notify_one();
     }
 
-    async fn ask(&self, what: Want) -> Result<(), LocalError> {
-        let (answer, answered) = oneshot::channel();
-        let bearer = self.bearer.clone();
-        let ask = Ask { what, bearer, answer };
-        let sent = self.asks.send(ask).await;
+    async fn request(&self, change: Change) -> Result<(), LocalError> {
+        let (reply, response) = oneshot::channel();
+        let authorization = self.authorization.clone();
+        let request = Request { change, authorization, reply };
+        let sent = self.requests.send(request).await;
         sent.map_err(|_| LocalError::Stopping)?;
-        answered.await.unwrap_or(Err(LocalError::Stopping))
+        response.await.unwrap_or(Err(LocalError::Stopping))
     }
 }
 
-impl fmt::Debug for Local {
+impl fmt::Debug for LocalState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Local")
+        f.write_str("LocalState")
     }
 }

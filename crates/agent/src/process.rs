@@ -1,36 +1,59 @@
-//! Programs that this agent runs: each leads a process group of its own, and its output is one stream.
+//! Child processes: each leads its own process group, and its output is a single stream.
 //!
-//! The group is killed when its [`Group`] is dropped, unless the program has ended by itself.
-//! A child that has left the group (`setsid`, a daemon) can't be followed.
+//! Dropping the [`ProcessGroup`] kills the group unless the program has exited by itself. A child
+//! that has left the group (`setsid`, a daemon) is not killed.
 
 use std::io;
+use std::pin::pin;
 use std::process::Stdio;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 use tokio::process::{Child, ChildStdin, Command};
+use tokio::time::{Instant, sleep};
 
-/// How long the output of a program that has ended may still be held open by others.
+use crate::checks::Tail;
+
+/// How long output is still read after a program has exited, if other processes hold the pipe open.
 pub const LINGER: Duration = Duration::from_secs(1);
 
-/// Starts a program without input; what it and its children say, on standard output and standard error alike, comes out of
-/// the pipe.
-pub(crate) fn start(program: &str, arguments: &[String]) -> io::Result<(Group, pipe::Receiver)> {
+/// The number of bytes after which reading pauses, to leave the thread to other tasks.
+const YIELD_AFTER: u64 = 1 << 20;
+
+/// The size of the read buffer.
+const READ_SIZE: usize = 8 << 10;
+
+/// How a program ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Exit {
+    /// It exited with this code; `None` if a signal ended it.
+    Code(Option<i32>),
+    /// [`ProcessGroup::capture`] killed it.
+    Killed,
+}
+
+/// Starts a program without input. The pipe carries standard output and standard error of the
+/// program and its children.
+pub(crate) fn start(
+    program: &str,
+    arguments: &[String],
+) -> io::Result<(ProcessGroup, pipe::Receiver)> {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null());
     spawn(command)
 }
 
-/// Starts a program that is told something: this environment variable, and what goes into the pipe to its standard input.
+/// Starts a program with an additional environment variable and a pipe to its standard input.
 ///
 /// # Errors
-/// Those of the system.
-pub fn start_told(
+/// The system's errors.
+pub fn start_with_input(
     program: &str,
     arguments: &[String],
     (name, value): (&str, &str),
-) -> io::Result<(Group, pipe::Receiver, Option<ChildStdin>)> {
+) -> io::Result<(ProcessGroup, pipe::Receiver, Option<ChildStdin>)> {
     let mut command = Command::new(program);
     command.args(arguments).env(name, value).stdin(Stdio::piped());
     let (mut group, output) = spawn(command)?;
@@ -38,37 +61,82 @@ pub fn start_told(
     Ok((group, output, input))
 }
 
-/// The command is used up, because it keeps an end of the pipe: were it to live on, the output would never end.
-fn spawn(mut command: Command) -> io::Result<(Group, pipe::Receiver)> {
+/// Consumes the command, because that holds a write end of the pipe: the output would otherwise
+/// never end.
+fn spawn(mut command: Command) -> io::Result<(ProcessGroup, pipe::Receiver)> {
     let (ours, theirs) = io::pipe()?;
     command.stdout(theirs.try_clone()?).stderr(theirs).process_group(0);
-    let group = Group(command.spawn()?);
+    let group = ProcessGroup(command.spawn()?);
     let output = pipe::Receiver::from_owned_fd(ours.into())?;
     Ok((group, output))
 }
 
-/// A program and those of its children that stayed in its group; dropping it kills them, unless it has ended by itself.
+/// A program and the children that stayed in its process group. Dropping it kills them unless the
+/// program has exited by itself.
 #[derive(Debug)]
-pub struct Group(Child);
+pub struct ProcessGroup(Child);
 
-impl Group {
-    /// Waits for the end of the program, and says with which code it ended; `None` if it was by a signal.
-    pub async fn ended(&mut self) -> Option<i32> {
+impl ProcessGroup {
+    /// Waits until the program exits, and returns its exit code; `None` if a signal ended it.
+    pub async fn wait(&mut self) -> Option<i32> {
         let exit = self.0.wait().await;
         exit.ok().and_then(|exit| exit.code())
     }
 
+    /// Waits until the program exits, and returns the last `output_max` bytes of its output. Kills
+    /// the group if `kill_after` completes first. Reading ends at most [`LINGER`] later.
+    pub async fn capture(
+        mut self,
+        mut output: pipe::Receiver,
+        output_max: usize,
+        kill_after: impl Future<Output = ()>,
+    ) -> (Exit, Vec<u8>) {
+        let mut tail = Tail::new(output_max);
+        let mut buffer = vec![0; READ_SIZE];
+        let mut yield_at = YIELD_AFTER;
+        let mut kill_after = pin!(kill_after);
+        let mut linger = pin!(sleep(LINGER));
+        let mut exit = None;
+        let mut output_open = true;
+        while exit.is_none() || output_open {
+            // Reading comes last, so that constant output does not delay the exit or the kill.
+            tokio::select! { biased;
+                code = self.wait(), if exit.is_none() => {
+                    exit = Some(Exit::Code(code));
+                    linger.as_mut().reset(Instant::now() + LINGER);
+                }
+                () = &mut kill_after, if exit.is_none() => {
+                    self.kill();
+                    exit = Some(Exit::Killed);
+                    linger.as_mut().reset(Instant::now() + LINGER);
+                }
+                () = &mut linger, if exit.is_some() => break,
+                read = output.read(&mut buffer), if output_open => match read {
+                    Ok(0) | Err(_) => output_open = false,
+                    Ok(size) => {
+                        tail.push(&buffer[..size]);
+                        if tail.total() >= yield_at {
+                            yield_at = tail.total().saturating_add(YIELD_AFTER);
+                            sleep(Duration::from_millis(1)).await;
+                        }
+                    }
+                },
+            }
+        }
+        (exit.unwrap_or(Exit::Killed), tail.into_text())
+    }
+
     pub(crate) fn kill(&self) {
-        // There is an id only as long as the program is not reaped, so the number can't belong to others by now.
+        // The id is known only until the program is reaped, so it cannot have been reused.
         let leader = self.0.id().and_then(|id| i32::try_from(id).ok());
         if let Some(leader) = leader.and_then(Pid::from_raw) {
-            // It fails only where nobody is left.
+            // This fails only if the group is empty.
             let _ = kill_process_group(leader, Signal::KILL);
         }
     }
 }
 
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         self.kill();
     }

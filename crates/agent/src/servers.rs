@@ -1,13 +1,13 @@
-//! Which servers an agent without one of its own may ask, as gossip tells it.
+//! The servers that a client agent sends its requests to, as known from gossip.
 
 use gossip::{Event, Gossip, Member, Status};
-use model::Level;
-use rpc::{Distant, ServerAddress};
+use model::FeatureLevel;
+use rpc::{RemoteBackend, ServerAddress};
 
-use crate::members::NEW_LEADER;
+use crate::member_events::NEW_LEADER;
 
-/// Keeps the list of servers true, until gossip ends.
-pub async fn follow(gossip: Gossip, datacenter: String, servers: Distant) {
+/// Keeps the list of servers up to date until gossip stops.
+pub async fn track(gossip: Gossip, datacenter: String, servers: RemoteBackend) {
     let mut events = gossip.subscribe();
     loop {
         let members = gossip.members();
@@ -23,44 +23,44 @@ pub async fn follow(gossip: Gossip, datacenter: String, servers: Distant) {
         if events.next().await.is_none() {
             return;
         }
-        // What comes together is looked at together.
+        // Events that arrived together need only one update.
         while events.try_next().is_some() {}
     }
 }
 
-/// Calls `changed` whenever a server came up or a leader was elected, until gossip ends: what could not be written before
-/// may go through now.
+/// Calls `changed` whenever a server joins or a leader is elected, until gossip stops. Writes that
+/// failed before may succeed now.
 pub async fn watch(gossip: Gossip, datacenter: String, changed: impl Fn()) {
     let mut events = gossip.subscribe();
     while let Some(event) = events.next().await {
-        if is_hopeful(&event, &datacenter) {
+        if may_end_outage(&event, &datacenter) {
             changed();
         }
     }
 }
 
-/// Whether after this event a server may answer that didn't before.
-fn is_hopeful(event: &Event, datacenter: &str) -> bool {
+/// Whether a request that failed before this event may succeed after it.
+fn may_end_outage(event: &Event, datacenter: &str) -> bool {
     match event {
         Event::Joined(member) | Event::Updated(member) => server(member, datacenter).is_some(),
         Event::User(event) => event.name == NEW_LEADER,
-        // One of them may have been such an event.
+        // One of the missed events may have been such an event.
         Event::Missed(_) => true,
         Event::Leaving(_) | Event::Left(_) | Event::Failed(_) | Event::Reaped(_) => false,
     }
 }
 
-/// The name and the level of a server of this datacenter. One that has failed counts: it comes back with the program that
-/// it had.
-fn level(member: &Member, datacenter: &str) -> Option<(String, Level)> {
+/// Returns name and feature level of a server in this datacenter. A failed server counts, because
+/// it returns with the version that it had.
+fn level(member: &Member, datacenter: &str) -> Option<(String, FeatureLevel)> {
     let tag = |name: &str| member.tags.get(name).map(String::as_str);
     let counts = tag("role") == Some("consul")
         && tag("dc") == Some(datacenter)
         && member.status != Status::Left;
-    counts.then(|| (member.name.clone(), Level::of_tag(tag(Level::TAG))))
+    counts.then(|| (member.name.clone(), FeatureLevel::from_tag(tag(FeatureLevel::TAG))))
 }
 
-/// The server that this member is, if it is one of this datacenter that answers.
+/// Returns the address of a member that is an alive server in this datacenter.
 fn server(member: &Member, datacenter: &str) -> Option<ServerAddress> {
     let tag = |name: &str| member.tags.get(name).map(String::as_str);
     let is_server = tag("role") == Some("consul")
@@ -78,7 +78,7 @@ fn server(member: &Member, datacenter: &str) -> Option<ServerAddress> {
 mod tests {
     use super::*;
 
-    fn some(role: &str, dc: &str, port: &str, status: Status) -> Member {
+    fn test_member(role: &str, dc: &str, port: &str, status: Status) -> Member {
         let versions = gossip::Versions { min: 1, max: 5, current: 2 };
         let tags = [("role", role), ("dc", dc), ("port", port)];
         let tags = tags.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -94,9 +94,9 @@ mod tests {
     }
 
     #[test]
-    fn only_servers_of_this_datacenter_that_answer() {
+    fn lists_only_live_servers_of_this_datacenter() {
         let member = |role: &str, dc: &str, port: &str, status| {
-            let found = server(&some(role, dc, port, status), "dc1");
+            let found = server(&test_member(role, dc, port, status), "dc1");
             found.map(|server| server.address.to_string())
         };
         let found = Some("10.0.0.1:8300".to_owned());
@@ -112,20 +112,20 @@ mod tests {
     #[test]
     fn a_server_that_has_failed_still_has_its_level() {
         let level = |dc: &str, tag: Option<&str>, status| {
-            let mut member = some("consul", dc, "8300", status);
-            let tag = tag.map(|tag| (Level::TAG.to_owned(), tag.to_owned()));
+            let mut member = test_member("consul", dc, "8300", status);
+            let tag = tag.map(|tag| (FeatureLevel::TAG.to_owned(), tag.to_owned()));
             member.tags.extend(tag);
             level(&member, "dc1").map(|(_, level)| level)
         };
-        assert_eq!(level("dc1", Some("2"), Status::Alive), Some(Level::Two));
-        assert_eq!(level("dc1", None, Status::Failed), Some(Level::One));
+        assert_eq!(level("dc1", Some("2"), Status::Alive), Some(FeatureLevel::Two));
+        assert_eq!(level("dc1", None, Status::Failed), Some(FeatureLevel::One));
         assert_eq!(level("dc1", None, Status::Left), None);
         assert_eq!(level("dc2", None, Status::Alive), None);
     }
 
     #[test]
-    fn news_of_servers_give_hope() {
-        let joined = |role, dc| Event::Joined(some(role, dc, "8300", Status::Alive));
+    fn new_servers_and_leaders_may_end_an_outage() {
+        let joined = |role, dc| Event::Joined(test_member(role, dc, "8300", Status::Alive));
         let user = |name: &str| {
             Event::User(gossip::UserEvent {
                 ltime: 1,
@@ -138,13 +138,13 @@ mod tests {
             (joined("consul", "dc1"), true),
             (joined("consul", "dc2"), false),
             (joined("node", "dc1"), false),
-            (Event::Failed(some("consul", "dc1", "8300", Status::Failed)), false),
+            (Event::Failed(test_member("consul", "dc1", "8300", Status::Failed)), false),
             (user(NEW_LEADER), true),
             (user("deploy"), false),
             (Event::Missed(1), true),
         ];
         for (event, expected) in cases {
-            assert_eq!(is_hopeful(&event, "dc1"), expected, "{event:?}");
+            assert_eq!(may_end_outage(&event, "dc1"), expected, "{event:?}");
         }
     }
 }

@@ -1,60 +1,69 @@
-//! The configuration in effect, as far as it is nobody's secret.
+//! The active configuration without secrets, as `/v1/agent/self` shows it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What this agent was told to be.
+/// The oldest supported version of the Consul protocol.
+pub const PROTOCOL_MIN: u8 = 2;
+
+/// The newest supported version of the Consul protocol.
+pub const PROTOCOL_MAX: u8 = 3;
+
+/// The version of the Consul protocol that an agent advertises by default.
+pub const PROTOCOL_DEFAULT: u8 = 2;
+
+/// The settings of this agent.
 ///
-/// There is no place in here for tokens, keys and passwords: it is shown to whoever asks.
+/// Tokens, keys and passwords have no field here, since the settings are shown to every client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Facts about this node that others can filter by. Default: none.
+    /// Metadata of this node that queries can filter by. Default: none.
     pub node_meta: BTreeMap<String, String>,
     /// The DNS zone, with its final dot. Default: `consul.`.
     pub domain: String,
-    /// Whether this is a development agent that keeps everything in memory. Default: no.
+    /// Whether this is a development agent, which stores nothing on disk. Default: no.
     pub dev: bool,
-    /// Where everything durable lies; empty in development mode, which is the default.
+    /// The data directory; empty (the default) in development mode.
     pub data_dir: String,
     /// The address that servers and gossip listen on. Default: `0.0.0.0`.
     pub bind_addr: String,
-    /// The address that faces for clients listen on. Default: `127.0.0.1`.
+    /// The address that the HTTP API and the DNS server listen on. Default: `127.0.0.1`.
     pub client_addr: String,
     /// The port numbers.
     pub ports: Ports,
-    /// The protocol version that is announced, 2 or 3. Default: 2.
+    /// The announced protocol version, 2 or 3. Default: 2.
     pub protocol: u8,
-    /// What is logged. Default: `INFO`.
+    /// The log level. Default: `INFO`.
     pub log_level: String,
-    /// Where the process id is written; empty (the default) for nowhere.
+    /// The file for the process id; empty (the default) for none.
     pub pid_file: String,
-    /// Whether SIGTERM leaves the cluster. Default: no.
+    /// Whether the agent leaves the cluster on SIGTERM. Default: no.
     pub leave_on_terminate: bool,
-    /// Whether SIGINT just stops. Default: no.
+    /// Whether the agent stops on SIGINT without leaving the cluster. Default: no.
     pub skip_leave_on_interrupt: bool,
-    /// The datacenter that decides about tokens; empty (the default) for none.
+    /// The authoritative datacenter for ACL tokens; empty (the default) if ACLs are disabled.
     pub acl_datacenter: String,
-    /// What a client token may where its rules say nothing. Default: `allow`.
+    /// The access that a token has where no rule matches. Default: `allow`.
     pub acl_default_policy: String,
-    /// What counts while the servers that decide are out of reach. Default: `extend-cache`.
+    /// The ACL policy while the authoritative servers are unreachable. Default: `extend-cache`.
     pub acl_down_policy: String,
-    /// How long a decision about a token is kept. Default: 30 s.
+    /// How long a resolved ACL token is cached. Default: 30 s.
     pub acl_ttl: Duration,
-    /// Whether rules about nodes, sessions and agents hold. Default: no.
+    /// Whether ACL rules for nodes, sessions and agents are enforced (version 8). Default: no.
     pub acl_enforce_version_8: bool,
-    /// The shortest time to live that a session may ask for. Default: 10 s.
+    /// The smallest TTL of a session. Default: 10 s.
     pub session_ttl_min: Duration,
-    /// How long a check's output may wait before it is written to the catalog. Default: 5 minutes.
+    /// How long an update is deferred that changes only the output of a check. Default: 5 minutes.
     pub check_update_interval: Duration,
     /// Whether network coordinates are switched off. Default: no.
     pub disable_coordinates: bool,
-    /// Raft's timings are multiplied by this. Default: 5.
+    /// The multiplier of Raft's timeouts. Default: 5.
     pub raft_multiplier: u32,
-    /// Headers that go with every answer of the HTTP interface. Default: none.
+    /// Additional headers of every HTTP response. Default: none.
     pub http_api_response_headers: Vec<(String, String)>,
 }
 
-/// The port numbers; 0 for what is switched off.
+/// The port numbers; 0 disables a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ports {
     /// DNS. Default: 8600.
@@ -63,11 +72,11 @@ pub struct Ports {
     pub http: u16,
     /// HTTPS. Default: off.
     pub https: u16,
-    /// Gossip in the datacenter. Default: 8301.
+    /// LAN gossip. Default: 8301.
     pub serf_lan: u16,
-    /// Gossip between datacenters. Default: 8302.
+    /// WAN gossip. Default: 8302.
     pub serf_wan: u16,
-    /// Calls between members. Default: 8300.
+    /// RPC between members. Default: 8300.
     pub server: u16,
 }
 
@@ -87,7 +96,7 @@ impl Default for Settings {
             bind_addr: "0.0.0.0".to_owned(),
             client_addr: "127.0.0.1".to_owned(),
             ports: Ports::default(),
-            protocol: 2,
+            protocol: PROTOCOL_DEFAULT,
             log_level: "INFO".to_owned(),
             pid_file: String::new(),
             leave_on_terminate: false,

@@ -1,16 +1,16 @@
-//! Figures of the running parts.
+//! Statistics of the running components, as `/v1/agent/self` and `consul info` show them.
 
 use std::collections::BTreeMap;
 
-/// The figures of one part: names and what people read.
+/// The statistics of one component: names and values, both as text.
 pub type Section = BTreeMap<String, String>;
 
-/// The parts, by name: `raft`, `runtime` and so on.
+/// The components by name, such as `raft` and `runtime`.
 pub type Sections = BTreeMap<String, Section>;
 
-/// Where the figures come from; whoever composes the program knows all its parts.
+/// A source of statistics, implemented where the components are put together.
 pub trait Stats: Send + Sync + 'static {
-    /// The figures of this moment. Called for every request that asks: it must neither block nor take long.
+    /// The current statistics. Called for each request, so it must neither block nor take long.
     fn sections(&self) -> Sections;
 }
 

@@ -17,21 +17,21 @@ fn agent(role: Role) -> Agent {
         Sections::from([("raft".to_owned(), Section::from([("term".to_owned(), "3".to_owned())]))])
     };
     let parts = Parts {
-        neighbours: Box::new(Nobody),
-        journal: Journal::default(),
-        wishes: mpsc::channel(1).0,
+        membership: Box::new(NoMembers),
+        log_buffer: LogBuffer::default(),
+        control: mpsc::channel(1).0,
         stats: Box::new(stats),
-        figures: Box::new(FiguresSnapshot::default),
-        local: Local::new(LocalConfig::default()).0,
-        tokens: Tokens::unjudged(),
-        events: Events::default(),
+        metrics: Box::new(MetricsSnapshot::default),
+        local: LocalState::new(LocalConfig::default()).0,
+        acl: AclResolver::unenforced(),
+        events: EventBuffer::default(),
     };
     Agent::new(identity, Settings::default(), parts)
 }
 
-struct Nobody;
+struct NoMembers;
 
-impl Neighbours for Nobody {
+impl Membership for NoMembers {
     fn members(&self) -> Vec<Member> {
         Vec::new()
     }
@@ -53,9 +53,9 @@ impl Neighbours for Nobody {
 }
 
 #[tokio::test]
-async fn a_wish_to_an_agent_that_stops_fails() {
+async fn control_request_fails_during_shutdown() {
     let outcome = agent(Role::Client).leave().await;
-    assert_eq!(outcome, Err("this agent is stopping already".to_owned()));
+    assert_eq!(outcome, Err("the agent is shutting down".to_owned()));
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn several_reasons_are_listed() {
 }
 
 #[test]
-fn tags_say_what_it_is() {
+fn tags_describe_the_agent() {
     let tags = |role| {
         let member = agent(role).member();
         member
@@ -79,15 +79,15 @@ fn tags_say_what_it_is() {
     let versions = "vsn=2,vsn_max=3,vsn_min=2";
     assert_eq!(tags(Role::Client), format!("{common}role=node,{versions}"));
     assert_eq!(
-        tags(Role::Server(Start::Bootstrap)),
+        tags(Role::Server(BootstrapMode::Bootstrap)),
         format!("bootstrap=1,{common}port=8300,role=consul,{versions}")
     );
     assert_eq!(
-        tags(Role::Server(Start::Expect(3))),
+        tags(Role::Server(BootstrapMode::Expect(3))),
         format!("{common}expect=3,port=8300,role=consul,{versions}")
     );
     assert_eq!(
-        tags(Role::Server(Start::Join)),
+        tags(Role::Server(BootstrapMode::Join)),
         format!("{common}port=8300,role=consul,{versions}")
     );
 }

@@ -1,25 +1,26 @@
-//! `/v1/acl/`: tokens. Always asked of the datacenter that decides about them.
+//! `/v1/acl/`: ACL tokens. Requests go to the authoritative datacenter.
 
 use model::{AclInfo, AclList, AclToken, CLIENT, Command, Error, Text, TokenId};
-use rpc::{Answered, WriteOptions};
+use rpc::{WithMeta, WriteOptions};
 
 use crate::call::{
-    Answer, Call, collect_json, decoded, decoded_if_any, failed_read, json, with_meta,
+    Call, ResponseFuture, collect_json, decode_body, decode_optional_body, json, read_error,
+    with_meta,
 };
-use crate::error::{bad_request, failed, not_found};
+use crate::error::{bad_request, cluster_error, not_found};
 use crate::http::Response;
 use crate::json::{DecodeError, Encode, Reader, decode, object};
-use crate::session::Created;
+use crate::session::CreatedId;
 
 const MISSING: &str = "Missing ACL";
 
-/// Creates a token, or overwrites one whose id it names.
-pub(crate) fn create(call: Call<'_>) -> Result<Answer, Response> {
+/// Creates a token, or replaces the one with the given id.
+pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
     set(call, Body::Optional)
 }
 
-/// Overwrites a token; what the body does not name becomes empty.
-pub(crate) fn update(call: Call<'_>) -> Result<Answer, Response> {
+/// Replaces a token. Fields that the body lacks become empty.
+pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
     set(call, Body::WithId)
 }
 
@@ -28,15 +29,15 @@ enum Body {
     WithId,
 }
 
-fn set(call: Call<'_>, expected: Body) -> Result<Answer, Response> {
+fn set(call: Call<'_>, expected: Body) -> Result<ResponseFuture, Response> {
     let options = write_options(&call);
     let pretty = call.pretty();
     let api = call.api.clone();
-    Ok(Answer::soon(async move {
+    Ok(ResponseFuture::new(async move {
         let bytes = collect_json(&api, call.body).await?;
         let mut token = match expected {
-            Body::Optional => decoded_if_any(&bytes, read_token)?,
-            Body::WithId => decoded(&bytes, read_token)?,
+            Body::Optional => decode_optional_body(&bytes, read_token)?,
+            Body::WithId => decode_body(&bytes, read_token)?,
         };
         drop(bytes);
         if matches!(expected, Body::WithId) && token.id.is_empty() {
@@ -45,69 +46,69 @@ fn set(call: Call<'_>, expected: Body) -> Result<Answer, Response> {
         if token.kind.is_empty() {
             token.kind = Text::from(CLIENT);
         }
-        let written = api.cluster.write(Command::AclSet(Box::new(token)), options).await;
-        let reply = written.map_err(|error| failed(&error))?;
-        Ok(json(&Created(&reply), pretty))
+        let result = api.cluster.write(Command::AclSet(Box::new(token)), options).await;
+        let response = result.map_err(|error| cluster_error(&error))?;
+        Ok(json(&CreatedId(&response), pretty))
     }))
 }
 
-/// Removes a token; there need not be one.
-pub(crate) fn destroy(call: Call<'_>) -> Result<Answer, Response> {
+/// Deletes a token. An unknown id is no error.
+pub(crate) fn destroy(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = write_options(&call);
-    let id = Text::from(call.argument_or(MISSING)?);
+    let id = Text::from(call.required_path_param(MISSING)?);
     let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
-    Ok(Answer::soon(async move {
-        let written = cluster.write(Command::AclDelete(TokenId(id)), options).await;
-        written.map_err(|error| failed(&error))?;
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.write(Command::AclDelete(TokenId(id)), options).await;
+        result.map_err(|error| cluster_error(&error))?;
         Ok(json(&true, pretty))
     }))
 }
 
-/// Creates a token that may what another may.
-pub(crate) fn clone(call: Call<'_>) -> Result<Answer, Response> {
+/// Creates a token with the rules of another one.
+pub(crate) fn clone(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let mut read_options = call.read_options()?;
     read_options.index = 0;
     let options = write_options(&call);
     read_options.datacenter = options.datacenter.clone();
-    let id = Text::from(call.argument_or(MISSING)?);
+    let id = Text::from(call.required_path_param(MISSING)?);
     let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
-    Ok(Answer::soon(async move {
-        let answered = cluster.read(AclInfo { id }, read_options).await;
-        let Answered { answer, meta } = answered.map_err(|error| failed_read(&error))?;
-        let Some(target) = answer else {
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.read(AclInfo { id }, read_options).await;
+        let WithMeta { response, meta } = result.map_err(|error| read_error(&error))?;
+        let Some(target) = response else {
             return Err(with_meta(not_found("Target ACL not found"), &meta));
         };
         let token = AclToken { id: Text::default(), ..(*target).clone() };
-        let written = cluster.write(Command::AclSet(Box::new(token)), options).await;
-        let reply = written.map_err(|error| with_meta(failed(&error), &meta))?;
-        Ok(with_meta(json(&Created(&reply), pretty), &meta))
+        let result = cluster.write(Command::AclSet(Box::new(token)), options).await;
+        let response = result.map_err(|error| with_meta(cluster_error(&error), &meta))?;
+        Ok(with_meta(json(&CreatedId(&response), pretty), &meta))
     }))
 }
 
-/// One token, or an empty list.
-pub(crate) fn info(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns a list with the token, or an empty one if it doesn't exist.
+pub(crate) fn info(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let mut options = call.read_options()?;
     options.datacenter = call.api.config.acl_datacenter.clone();
-    let id = Text::from(call.argument_or(MISSING)?);
+    let id = Text::from(call.required_path_param(MISSING)?);
     let pretty = call.pretty();
-    Ok(call.ask(AclInfo { id }, options, move |token| json(token.as_slice(), pretty)))
+    Ok(call.read(AclInfo { id }, options, move |token| json(token.as_slice(), pretty)))
 }
 
-/// All tokens.
-pub(crate) fn list(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns all tokens.
+pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let mut options = call.read_options()?;
     options.datacenter = call.api.config.acl_datacenter.clone();
-    Ok(call.ask_json(AclList, options))
+    Ok(call.read_json(AclList, options))
 }
 
-/// How far tokens have been copied from the datacenter that decides about them.
-pub(crate) fn replication(call: Call<'_>) -> Result<Answer, Response> {
-    // Unlike its neighbours it tells of the datacenter that is asked for.
+/// Returns the status of ACL replication.
+pub(crate) fn replication(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    // Unlike the other endpoints, this one respects `?dc`.
     let datacenter = call.datacenter();
     if !datacenter.is_empty() && *datacenter != *call.api.agent.datacenter().as_bytes() {
-        return Err(failed(&Error::NoPath));
+        return Err(cluster_error(&Error::NoPath));
     }
     Ok(json(&Replication, call.pretty()).into())
 }
@@ -145,7 +146,7 @@ impl Encode for AclToken {
     }
 }
 
-/// Nothing is copied: a datacenter either decides itself or has no tokens.
+/// The status of ACL replication, which is always disabled.
 struct Replication;
 
 impl Encode for Replication {

@@ -1,68 +1,72 @@
-//! `/v1/agent/`: this node itself. Answered here, never asked of the cluster.
+//! `/v1/agent/`: the agent itself, its gossip members, its configuration and its log.
+//!
+//! `agent_services.rs` has the services and checks of the agent, `agent_metrics.rs` its metrics.
 
 use std::convert::Infallible;
 
-use ::agent::{Agent, Bearer, Member, MemberStatus, Role, Severity, Start};
+use ::agent::{Agent, Authorization, BootstrapMode, Member, MemberStatus, Role, Severity};
 use bytes::Bytes;
 use futures::StreamExt;
 use model::{Access, Error, Resource};
 
-use crate::call::{Answer, Call, json};
-use crate::error::{bad_request, failed, refused};
+use crate::call::{Call, ResponseFuture, json};
+use crate::error::{bad_request, cluster_error, internal_error};
 use crate::http::{Response, StatusCode};
 use crate::json::{Encode, object};
 
 impl Call<'_> {
-    /// On whose word this is asked of this agent alone.
-    pub(crate) fn bearer(&self) -> impl Future<Output = Result<Bearer, Response>> + Send + use<> {
+    /// Resolves the ACL token of a request that this agent authorizes itself.
+    pub(crate) fn authorization(
+        &self,
+    ) -> impl Future<Output = Result<Authorization, Response>> + Send + use<> {
         let (agent, token) = (self.api.agent.clone(), self.token());
         async move {
-            let bearer = agent.tokens().bearer(&token).await;
-            bearer.map_err(|error| denied(&error))
+            let authorization = agent.acl().resolve(&token).await;
+            authorization.map_err(|error| permission_denied(&error))
         }
     }
 
-    /// Answers so if whoever asks may go so far with this agent.
-    pub(crate) fn of_agent(
+    /// Responds with `response` if the token grants this access to the agent.
+    pub(crate) fn with_agent_access(
         &self,
         access: Access,
-        answer: impl Future<Output = Result<Response, Response>> + Send + 'static,
-    ) -> Answer {
-        let (agent, bearer) = (self.api.agent.clone(), self.bearer());
-        Answer::soon(async move {
+        response: impl Future<Output = Result<Response, Response>> + Send + 'static,
+    ) -> ResponseFuture {
+        let (agent, authorization) = (self.api.agent.clone(), self.authorization());
+        ResponseFuture::new(async move {
             let node = agent.node().as_bytes();
-            let demanded = bearer.await?.demand(Resource::Agent, node, access);
-            demanded.map_err(|error| denied(&error))?;
-            answer.await
+            let permission = authorization.await?.require(Resource::Agent, node, access);
+            permission.map_err(|error| permission_denied(&error))?;
+            response.await
         })
     }
 }
 
-/// What somebody is told who may not have what they asked of this agent; whoever runs it finds it in the log.
-pub(crate) fn denied(error: &Error) -> Response {
-    tracing::warn!("a request to this agent was refused: {error}");
-    failed(error)
+/// The response to a request that the agent denies. The error is also logged.
+pub(crate) fn permission_denied(error: &Error) -> Response {
+    tracing::warn!("denied a request to the agent API: {error}");
+    cluster_error(error)
 }
 
-/// Configuration, membership and figures of this node.
-pub(crate) fn this(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns the configuration of the agent, its gossip member and its statistics.
+pub(crate) fn agent_self(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (agent, pretty) = (call.api.agent.clone(), call.pretty());
-    Ok(call.of_agent(Access::Read, async move { Ok(json(&This(&agent), pretty)) }))
+    Ok(call.with_agent_access(Access::Read, async move { Ok(json(&AgentSelf(&agent), pretty)) }))
 }
 
-/// Everybody that gossips here, as far as whoever asks may see nodes.
+/// Returns the members of the LAN gossip pool that the token may read.
 ///
-/// The pool of other datacenters has no members yet; for an agent that keeps no state the original shows none at all.
-pub(crate) fn members(call: Call<'_>) -> Result<Answer, Response> {
+/// With `?wan` the list is empty on a server, and null on a client agent as in the original.
+pub(crate) fn members(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (agent, pretty) = (call.api.agent.clone(), call.pretty());
-    let (wan, bearer) = (is_of_the_wide_area(&call), call.bearer());
-    Ok(Answer::soon(async move {
-        let bearer = bearer.await?;
+    let (wan, authorization) = (is_wan(&call), call.authorization());
+    Ok(ResponseFuture::new(async move {
+        let authorization = authorization.await?;
         let members = match (wan, agent.identity().role) {
             (false, _) => {
-                let mut members = agent.neighbours().members();
+                let mut members = agent.membership().members();
                 members.retain(|member| {
-                    bearer.allows(Resource::Node, member.name.as_bytes(), Access::Read)
+                    authorization.allows(Resource::Node, member.name.as_bytes(), Access::Read)
                 });
                 Some(members)
             }
@@ -73,89 +77,89 @@ pub(crate) fn members(call: Call<'_>) -> Result<Answer, Response> {
     }))
 }
 
-/// Gets to know a further member, and through it the others.
-pub(crate) fn join(call: Call<'_>) -> Result<Answer, Response> {
+/// Joins the gossip pool of another member.
+pub(crate) fn join(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let agent = call.api.agent.clone();
-    let wan = is_of_the_wide_area(&call);
-    let address = String::from_utf8_lossy(call.argument).into_owned();
-    Ok(call.of_agent(Access::Write, async move {
+    let wan = is_wan(&call);
+    let address = String::from_utf8_lossy(call.path_param).into_owned();
+    Ok(call.with_agent_access(Access::Write, async move {
         if wan {
-            return Err(refused(match agent.identity().role {
+            return Err(internal_error(match agent.identity().role {
                 Role::Client => "Must be a server to join WAN cluster",
                 Role::Server(_) => "this version does not join other datacenters",
             }));
         }
-        let joined = agent.neighbours().join(vec![address]).await;
-        joined.map_err(|error| refused(error.to_string()))?;
+        let joined = agent.membership().join(vec![address]).await;
+        joined.map_err(|error| internal_error(error.to_string()))?;
         Ok(Response::new(StatusCode::OK))
     }))
 }
 
-/// Says of a member that has failed that it has left. The original answers 200 whoever is named.
-pub(crate) fn force_leave(call: Call<'_>) -> Result<Answer, Response> {
+/// Forces a failed member into the left state. As in the original, the response is 200 for unknown members, too.
+pub(crate) fn force_leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let agent = call.api.agent.clone();
-    let node = String::from_utf8_lossy(call.argument).into_owned();
-    Ok(call.of_agent(Access::Write, async move {
-        agent.neighbours().force_leave(node).await;
+    let node = String::from_utf8_lossy(call.path_param).into_owned();
+    Ok(call.with_agent_access(Access::Write, async move {
+        agent.membership().force_leave(node).await;
         Ok(Response::new(StatusCode::OK))
     }))
 }
 
-/// Leaves the cluster and stops.
-pub(crate) fn leave(call: Call<'_>) -> Result<Answer, Response> {
+/// Leaves the cluster and stops the agent.
+pub(crate) fn leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let agent = call.api.agent.clone();
-    Ok(call.of_agent(Access::Write, async move {
-        agent.leave().await.map_err(refused)?;
+    Ok(call.with_agent_access(Access::Write, async move {
+        agent.leave().await.map_err(internal_error)?;
         Ok(Response::new(StatusCode::OK))
     }))
 }
 
-/// Reads the configuration again.
-pub(crate) fn reload(call: Call<'_>) -> Result<Answer, Response> {
+/// Reloads the configuration.
+pub(crate) fn reload(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let agent = call.api.agent.clone();
-    Ok(call.of_agent(Access::Write, async move {
-        agent.reload().await.map_err(refused)?;
+    Ok(call.with_agent_access(Access::Write, async move {
+        agent.reload().await.map_err(internal_error)?;
         Ok(Response::new(StatusCode::OK))
     }))
 }
 
-/// The last lines of the log, and then those that follow, until the client has seen enough.
-pub(crate) fn monitor(call: Call<'_>) -> Result<Answer, Response> {
-    let level = match call.query.filled("loglevel") {
+/// Streams the log of the agent, beginning with its last lines, until the client disconnects.
+pub(crate) fn monitor(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let level = match call.query.non_empty("loglevel") {
         None => Severity::Info,
         Some(name) => {
             let name = String::from_utf8_lossy(name);
-            Severity::named(&name)
+            Severity::from_name(&name)
                 .ok_or_else(|| bad_request(format!("Unknown log level: {name}")))?
         }
     };
     let agent = call.api.agent.clone();
-    Ok(call.of_agent(Access::Read, async move {
-        let lines = agent.journal().follow(level);
-        let pieces = futures::stream::unfold(lines, |mut lines| async move {
+    Ok(call.with_agent_access(Access::Read, async move {
+        let lines = agent.log_buffer().subscribe(level);
+        let chunks = futures::stream::unfold(lines, |mut lines| async move {
             let line = lines.next().await?;
-            let piece = Bytes::from(format!("{line}\n"));
-            Some((Ok::<_, Infallible>(piece), lines))
+            let chunk = Bytes::from(format!("{line}\n"));
+            Some((Ok::<_, Infallible>(chunk), lines))
         });
         let response = Response::new(StatusCode::OK)
             .with_header("Content-Type", "text/plain; charset=utf-8")
-            .with_stream(pieces.boxed());
+            .with_stream(chunks.boxed());
         Ok(response)
     }))
 }
 
-/// The original looks only at whether the parameter says anything.
-fn is_of_the_wide_area(call: &Call<'_>) -> bool {
-    call.query.filled("wan").is_some()
+/// Whether the request has `?wan` with any value, as in the original.
+fn is_wan(call: &Call<'_>) -> bool {
+    call.query.non_empty("wan").is_some()
 }
 
-struct This<'a>(&'a Agent);
+struct AgentSelf<'a>(&'a Agent);
 
-impl Encode for This<'_> {
+impl Encode for AgentSelf<'_> {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
             o.field("Config", &Settings(self.0))
-                .field("Coord", &self.0.neighbours().coordinate())
+                .field("Coord", &self.0.membership().coordinate())
                 .field("Member", &self.0.member())
                 .field("Stats", &self.0.stats());
             let settings = self.0.settings();
@@ -166,16 +170,16 @@ impl Encode for This<'_> {
     }
 }
 
-/// The configuration by the names that the original's fields have.
+/// The configuration, with the field names of the original.
 struct Settings<'a>(&'a Agent);
 
 impl Encode for Settings<'_> {
     fn encode(&self, out: &mut Vec<u8>) {
         let (identity, settings) = (self.0.identity(), self.0.settings());
         let (is_server, bootstrap, expect) = match identity.role {
-            Role::Server(Start::Bootstrap) => (true, true, 0),
-            Role::Server(Start::Expect(count)) => (true, false, count),
-            Role::Server(Start::Join) => (true, false, 0),
+            Role::Server(BootstrapMode::Bootstrap) => (true, true, 0),
+            Role::Server(BootstrapMode::Expect(count)) => (true, false, count),
+            Role::Server(BootstrapMode::Join) => (true, false, 0),
             Role::Client => (false, false, 0),
         };
         let address = identity.address.to_string();
@@ -203,9 +207,9 @@ impl Encode for Settings<'_> {
                     o.field("lan", &address).field("wan", &address_wan);
                 })
                 .object("Ports", |o| {
-                    o.field("DNS", &switched(ports.dns))
-                        .field("HTTP", &switched(ports.http))
-                        .field("HTTPS", &switched(ports.https))
+                    o.field("DNS", &port_or_disabled(ports.dns))
+                        .field("HTTP", &port_or_disabled(ports.http))
+                        .field("HTTPS", &port_or_disabled(ports.https))
                         .field("SerfLan", &ports.serf_lan)
                         .field("SerfWan", &ports.serf_wan)
                         .field("Server", &ports.server);
@@ -235,8 +239,8 @@ impl Encode for Settings<'_> {
     }
 }
 
-/// What is switched off has port -1.
-fn switched(port: u16) -> i64 {
+/// The port of a listener, or -1 if it is disabled.
+fn port_or_disabled(port: u16) -> i64 {
     if port == 0 { -1 } else { i64::from(port) }
 }
 

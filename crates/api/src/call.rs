@@ -1,12 +1,12 @@
-//! One request on its way through a handler, and the answer on its way back.
+//! What all handlers share: the parsed request, reads from the cluster, and responses with JSON.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use model::{Ask, Error};
-use rpc::{Answered, Meta, ReadOptions};
+use model::{Error, TypedRead};
+use rpc::{Meta, ReadOptions, WithMeta};
 
 use crate::error;
 use crate::http::{Body, Request, Response, StatusCode};
@@ -14,145 +14,149 @@ use crate::json::{self, DecodeError, Encode, Reader};
 use crate::query_string::QueryString;
 use crate::routes::Api;
 
-/// A request, taken apart as far as every handler needs it.
+/// A request to the API, parsed as far as every handler needs it.
 pub(crate) struct Call<'a> {
-    /// What it is asked of.
+    /// The API that serves the request.
     pub(crate) api: &'a Arc<Api>,
-    /// Its head.
+    /// The HTTP request, without its body.
     pub(crate) request: &'a Request,
-    /// What follows the route's prefix, decoded once.
-    pub(crate) argument: &'a [u8],
-    /// What follows the `?`.
+    /// The rest of the path after the prefix of the route, percent-decoded.
+    pub(crate) path_param: &'a [u8],
+    /// The query string.
     pub(crate) query: QueryString<'a>,
-    /// Its body.
+    /// The request body.
     pub(crate) body: Body,
 }
 
-/// A function that answers the requests of one route.
+/// The handler of a route.
 ///
-/// An early `Err` is an answer like any other; it is there for the sake of `?`.
-pub(crate) type Handler = fn(Call<'_>) -> Result<Answer, Response>;
+/// An `Err` is sent like any other response. It lets handlers return early with `?`.
+pub(crate) type Handler = fn(Call<'_>) -> Result<ResponseFuture, Response>;
 
-/// An answer, or the promise of one.
-pub(crate) enum Answer {
-    /// It is here.
-    Now(Response),
-    /// It will be.
-    Soon(BoxFuture<'static, Response>),
+/// A response that is complete or pending.
+pub(crate) enum ResponseFuture {
+    /// A complete response.
+    Ready(Response),
+    /// A future that hasn't completed yet.
+    Pending(BoxFuture<'static, Response>),
 }
 
-impl Answer {
-    /// What this future gives, at once if it has it already: most reads and many writes do not wait at all.
-    pub(crate) fn soon(
-        answer: impl Future<Output = Result<Response, Response>> + Send + 'static,
+impl ResponseFuture {
+    /// Polls the future once. Most reads and many writes complete without waiting.
+    pub(crate) fn new(
+        future: impl Future<Output = Result<Response, Response>> + Send + 'static,
     ) -> Self {
-        let mut answer: BoxFuture<'static, Response> =
-            Box::pin(async { answer.await.unwrap_or_else(|refusal| refusal) });
-        // Whoever polls it next brings a waker of its own, so nothing is lost by this look.
-        match answer.as_mut().now_or_never() {
-            Some(response) => Self::Now(response),
-            None => Self::Soon(answer),
+        let mut future: BoxFuture<'static, Response> =
+            Box::pin(async { future.await.unwrap_or_else(|error_response| error_response) });
+        // This poll registers no waker. That is fine, since the next poll has its own.
+        match future.as_mut().now_or_never() {
+            Some(response) => Self::Ready(response),
+            None => Self::Pending(future),
         }
     }
 }
 
-impl From<Response> for Answer {
+impl From<Response> for ResponseFuture {
     fn from(response: Response) -> Self {
-        Self::Now(response)
+        Self::Ready(response)
     }
 }
 
 impl Call<'_> {
-    /// Whether JSON is for people.
+    /// Whether to indent JSON.
     pub(crate) fn pretty(&self) -> bool {
         self.api.config.pretty || self.query.has("pretty")
     }
 
-    /// Asks the cluster and shows the answer with its headers.
+    /// Reads from the cluster, renders the result with `show`, and adds the headers of [`with_meta`].
     ///
-    /// An error has the headers too, as of a server that knows nothing.
-    pub(crate) fn ask<Q: Ask + 'static>(
+    /// Errors have these headers too: see [`read_error`].
+    pub(crate) fn read<Q: TypedRead + 'static>(
         &self,
-        question: Q,
+        request: Q,
         options: ReadOptions,
-        show: impl FnOnce(Q::Answer) -> Response + Send + 'static,
-    ) -> Answer {
+        show: impl FnOnce(Q::Response) -> Response + Send + 'static,
+    ) -> ResponseFuture {
         let cluster = self.api.cluster.clone();
-        Answer::soon(async move {
-            match cluster.read(question, options).await {
-                Ok(Answered { answer, meta }) => Ok(with_meta(show(answer), &meta)),
-                Err(error) => Ok(failed_read(&error)),
+        ResponseFuture::new(async move {
+            match cluster.read(request, options).await {
+                Ok(WithMeta { response: result, meta }) => Ok(with_meta(show(result), &meta)),
+                Err(error) => Ok(read_error(&error)),
             }
         })
     }
 
-    /// The same for an answer that is shown as it is.
-    pub(crate) fn ask_json<Q: Ask + 'static>(&self, question: Q, options: ReadOptions) -> Answer
+    /// Like [`read`](Self::read), with the result as JSON.
+    pub(crate) fn read_json<Q: TypedRead + 'static>(
+        &self,
+        request: Q,
+        options: ReadOptions,
+    ) -> ResponseFuture
     where
-        Q::Answer: Encode,
+        Q::Response: Encode,
     {
         let pretty = self.pretty();
-        self.ask(question, options, move |answer| json(&answer, pretty))
+        self.read(request, options, move |result| json(&result, pretty))
     }
 
-    /// The argument, or a 400 with this text if it is empty.
-    pub(crate) fn argument_or(&self, missing: &str) -> Result<&[u8], Response> {
-        if self.argument.is_empty() {
+    /// The path parameter. If it is empty, the error is a 400 with the text `missing`.
+    pub(crate) fn required_path_param(&self, missing: &str) -> Result<&[u8], Response> {
+        if self.path_param.is_empty() {
             return Err(error::bad_request(missing));
         }
-        Ok(self.argument)
+        Ok(self.path_param)
     }
 }
 
-/// An error of a read that has headers: those of a server that knows nothing.
-pub(crate) fn failed_read(error: &Error) -> Response {
-    with_meta(error::failed(error), &Meta::default())
+/// The response to a failed read. It has the headers of [`with_meta`] with index 0 and no known leader, as in the original.
+pub(crate) fn read_error(error: &Error) -> Response {
+    with_meta(error::cluster_error(error), &Meta::default())
 }
 
-/// A body that is to be JSON, as far as it is believed.
+/// Reads a JSON body of at most [`Config::json_bytes_max`](crate::Config::json_bytes_max) bytes.
 pub(crate) async fn collect_json(api: &Api, body: Body) -> Result<Bytes, Response> {
     let limit = api.config.json_bytes_max;
     body.collect(limit).await.map_err(|error| {
-        error::not_read(error, || format!("Request body exceeds {limit} byte limit"))
+        error::body_error(error, || format!("Request body exceeds {limit} byte limit"))
     })
 }
 
-/// What is in a body.
-pub(crate) fn decoded<'a, T>(
+/// Decodes a JSON body. If it is invalid, the error is a 400.
+pub(crate) fn decode_body<'a, T>(
     bytes: &'a [u8],
     read: impl FnOnce(&mut Reader<'a>) -> Result<T, DecodeError>,
 ) -> Result<T, Response> {
-    json::decode(bytes, read).map_err(|error| error::not_decoded(&error))
+    json::decode(bytes, read).map_err(|error| error::decode_error(&error))
 }
 
-/// The same where there need not be a body.
-pub(crate) fn decoded_if_any<'a, T: Default>(
+/// Like [`decode_body`], but an empty body gives the default value.
+pub(crate) fn decode_optional_body<'a, T: Default>(
     bytes: &'a [u8],
     read: impl FnOnce(&mut Reader<'a>) -> Result<T, DecodeError>,
 ) -> Result<T, Response> {
-    if bytes.is_empty() { Ok(T::default()) } else { decoded(bytes, read) }
+    if bytes.is_empty() { Ok(T::default()) } else { decode_body(bytes, read) }
 }
 
-/// A value, shown.
+/// A response with a value as JSON.
 pub(crate) fn json(value: &(impl Encode + ?Sized), pretty: bool) -> Response {
-    rendered(json::render(value, pretty))
+    json_bytes(json::render(value, pretty))
 }
 
-/// JSON that is there already.
-pub(crate) fn rendered(bytes: Vec<u8>) -> Response {
+/// A response with encoded JSON.
+pub(crate) fn json_bytes(bytes: Vec<u8>) -> Response {
     Response::new(StatusCode::OK).with_header("Content-Type", "application/json").with_body(bytes)
 }
 
-/// The answer with the headers that say how it stands in time.
+/// Adds the headers `X-Consul-Index`, `X-Consul-Knownleader` and `X-Consul-Lastcontact`.
 pub(crate) fn with_meta(mut response: Response, meta: &Meta) -> Response {
     response.set_header("X-Consul-Index", meta.index);
-    set_contact(&mut response, meta);
+    set_contact_headers(&mut response, meta);
     response
 }
 
-/// The headers without the index.
-pub(crate) fn set_contact(response: &mut Response, meta: &Meta) {
-    // Spelled as the original's appear on the wire.
+/// Adds the headers of [`with_meta`] except the index.
+pub(crate) fn set_contact_headers(response: &mut Response, meta: &Meta) {
+    // The case of these names is the original's.
     let known = if meta.known_leader { "true" } else { "false" };
     response.set_header("X-Consul-Knownleader", known);
     let millis = u64::try_from(meta.last_contact.as_millis()).unwrap_or(u64::MAX);

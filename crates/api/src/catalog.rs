@@ -3,29 +3,29 @@
 use std::sync::Arc;
 
 use model::{
-    CatalogNode, CatalogNodes, CatalogService, CatalogServices, Check, Command, Deregister,
+    CatalogNode, CatalogNodes, CatalogService, CatalogServices, Check, Command, DeregisterTarget,
     Deregistration, Instance, Node, NodeServices, Registration, Service, Text,
 };
 use rpc::WriteOptions;
 
-use crate::call::{Answer, Call, collect_json, decoded, json};
-use crate::error::failed;
+use crate::call::{Call, ResponseFuture, collect_json, decode_body, json};
+use crate::error::cluster_error;
 use crate::http::Response;
 use crate::json::{DecodeError, Encode, Reader, decode, object};
 use crate::routes::Api;
 use crate::translate;
 
-/// The names of all datacenters, nearest first: without gossip between them, only this one.
-pub(crate) fn datacenters(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns the names of all known datacenters: only this one, since there is no WAN gossip.
+pub(crate) fn datacenters(call: Call<'_>) -> Result<ResponseFuture, Response> {
     Ok(json(&[call.api.agent.datacenter()], call.pretty()).into())
 }
 
-/// All nodes.
-pub(crate) fn nodes(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns all nodes.
+pub(crate) fn nodes(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let pretty = call.pretty();
-    let translates = call.translates();
-    Ok(call.ask_list(
+    let translates = call.uses_wan_addresses();
+    Ok(call.read_list(
         CatalogNodes,
         options,
         |node| &node.name,
@@ -38,42 +38,42 @@ pub(crate) fn nodes(call: Call<'_>) -> Result<Answer, Response> {
     ))
 }
 
-/// The names of all services with their tags.
-pub(crate) fn services(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns the names of all services with their tags.
+pub(crate) fn services(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let pretty = call.pretty();
-    Ok(call.ask(CatalogServices, options, move |services| json(&ByName(&services), pretty)))
+    Ok(call.read(CatalogServices, options, move |services| json(&ServiceTags(&services), pretty)))
 }
 
-/// The instances of a service.
-pub(crate) fn service(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns the instances of a service.
+pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    let question = CatalogService {
-        service: Text::from(call.argument_or("Missing service name")?),
+    let request = CatalogService {
+        service: Text::from(call.required_path_param("Missing service name")?),
         tag: call.query.get("tag").map(Text::from),
     };
     let pretty = call.pretty();
-    let translates = call.translates();
-    Ok(call.ask_list(question, options, node_of, move |mut instances| {
+    let translates = call.uses_wan_addresses();
+    Ok(call.read_list(request, options, node_name, move |mut instances| {
         if translates {
             translate::instances(&mut instances);
         }
-        let rows: Vec<_> = instances.iter().map(|instance| Row(instance)).collect();
+        let rows: Vec<_> = instances.iter().map(|instance| ServiceNode(instance)).collect();
         json(&rows, pretty)
     }))
 }
 
-fn node_of(instance: &Arc<Instance>) -> &Text {
+fn node_name(instance: &Arc<Instance>) -> &Text {
     &instance.node.name
 }
 
-/// A node with its services.
-pub(crate) fn node(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns a node with its services.
+pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    let node = Text::from(call.argument_or("Missing node name")?);
+    let node = Text::from(call.required_path_param("Missing node name")?);
     let pretty = call.pretty();
-    let translates = call.translates();
-    Ok(call.ask(CatalogNode { node }, options, move |mut found| {
+    let translates = call.uses_wan_addresses();
+    Ok(call.read(CatalogNode { node }, options, move |mut found| {
         if let Some(found) = found.as_mut().filter(|_| translates) {
             translate::node(&mut found.node);
         }
@@ -81,28 +81,28 @@ pub(crate) fn node(call: Call<'_>) -> Result<Answer, Response> {
     }))
 }
 
-/// Writes a node, and with it a service and checks.
-pub(crate) fn register(call: Call<'_>) -> Result<Answer, Response> {
+/// Registers a node, and with it a service and checks.
+pub(crate) fn register(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let pretty = call.pretty();
     let token = call.token();
     let api = call.api.clone();
-    Ok(Answer::soon(async move {
+    Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let (registration, datacenter) = decoded(&body, read_registration)?;
+        let (registration, datacenter) = decode_body(&body, read_registration)?;
         drop(body);
         let command = Command::Register(Box::new(registration));
         write(&api, command, token, datacenter, pretty).await
     }))
 }
 
-/// Removes a node, a service or a check.
-pub(crate) fn deregister(call: Call<'_>) -> Result<Answer, Response> {
+/// Deregisters a node, a service or a check.
+pub(crate) fn deregister(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let pretty = call.pretty();
     let token = call.token();
     let api = call.api.clone();
-    Ok(Answer::soon(async move {
+    Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let (deregistration, datacenter) = decoded(&body, read_deregistration)?;
+        let (deregistration, datacenter) = decode_body(&body, read_deregistration)?;
         drop(body);
         let command = Command::Deregister(deregistration);
         write(&api, command, token, datacenter, pretty).await
@@ -117,12 +117,12 @@ async fn write(
     pretty: bool,
 ) -> Result<Response, Response> {
     let options = WriteOptions { token, datacenter };
-    let written = api.cluster.write(command, options).await;
-    written.map_err(|error| failed(&error))?;
+    let result = api.cluster.write(command, options).await;
+    result.map_err(|error| cluster_error(&error))?;
     Ok(json(&true, pretty))
 }
 
-/// A registration with its defaults, and for which datacenter it is.
+/// Decodes a registration, applies the defaults, and returns it with its datacenter.
 fn read_registration(reader: &mut Reader<'_>) -> Result<(Registration, Text), DecodeError> {
     let mut datacenter = None;
     let mut node = Node::default();
@@ -159,7 +159,7 @@ fn read_registration(reader: &mut Reader<'_>) -> Result<(Registration, Text), De
 
 fn read_service(reader: &mut Reader<'_>) -> Result<Option<Service>, DecodeError> {
     let mut service = Service::default();
-    let is_there = reader.object(|reader, name| {
+    let is_present = reader.object(|reader, name| {
         match name {
             b"id" => service.id = reader.text()?.unwrap_or_default(),
             b"service" => service.name = reader.text()?.unwrap_or_default(),
@@ -176,12 +176,12 @@ fn read_service(reader: &mut Reader<'_>) -> Result<Option<Service>, DecodeError>
     if service.id.is_empty() {
         service.id = service.name.clone();
     }
-    Ok(is_there.then_some(service))
+    Ok(is_present.then_some(service))
 }
 
 fn read_check(reader: &mut Reader<'_>) -> Result<Option<Check>, DecodeError> {
     let mut check = Check::default();
-    let is_there = reader.object(|reader, name| {
+    let is_present = reader.object(|reader, name| {
         let field = match name {
             b"node" => &mut check.node,
             b"checkid" => &mut check.check_id,
@@ -202,7 +202,7 @@ fn read_check(reader: &mut Reader<'_>) -> Result<Option<Check>, DecodeError> {
     if check.status.is_empty() {
         check.status = Text::from(model::CRITICAL);
     }
-    Ok(is_there.then_some(check))
+    Ok(is_present.then_some(check))
 }
 
 fn read_deregistration(reader: &mut Reader<'_>) -> Result<(Deregistration, Text), DecodeError> {
@@ -219,18 +219,18 @@ fn read_deregistration(reader: &mut Reader<'_>) -> Result<(Deregistration, Text)
         Ok(())
     })?;
     let what = if !service.is_empty() {
-        Deregister::Service(service)
+        DeregisterTarget::Service(service)
     } else if !check.is_empty() {
-        Deregister::Check(check)
+        DeregisterTarget::Check(check)
     } else {
-        Deregister::Node
+        DeregisterTarget::Node
     };
-    let deregistration = Deregistration { node: node.unwrap_or_default(), what };
+    let deregistration = Deregistration { node: node.unwrap_or_default(), target: what };
     Ok((deregistration, datacenter.unwrap_or_default()))
 }
 
 impl Encode for Node {
-    /// What later releases added is there only where it was set.
+    /// Omits unset fields of later releases.
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
             if !self.id.is_empty() {
@@ -278,10 +278,10 @@ impl Encode for NodeServices {
     }
 }
 
-/// An instance as the catalog shows it: flat, and without its checks.
-struct Row<'a>(&'a Instance);
+/// A service instance in the format of `/v1/catalog/service/`: the fields of node and service in one object.
+struct ServiceNode<'a>(&'a Instance);
 
-impl Encode for Row<'_> {
+impl Encode for ServiceNode<'_> {
     fn encode(&self, out: &mut Vec<u8>) {
         let Instance { node, service, .. } = self.0;
         object(out, |o| {
@@ -309,10 +309,10 @@ impl Encode for Row<'_> {
     }
 }
 
-/// Names with lists, as an object: like every map, in the order of the names' bytes.
-struct ByName<'a>(&'a [(Text, Vec<Text>)]);
+/// The tags of services by name, as an object that is sorted by name.
+struct ServiceTags<'a>(&'a [(Text, Vec<Text>)]);
 
-impl Encode for ByName<'_> {
+impl Encode for ServiceTags<'_> {
     fn encode(&self, out: &mut Vec<u8>) {
         let mut entries: Vec<_> = self.0.iter().collect();
         entries.sort_by(|a, b| a.0.cmp(&b.0));

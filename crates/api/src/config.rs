@@ -1,41 +1,44 @@
-//! What can be set.
+//! The configuration of the API.
 
 use std::fmt;
 use std::time::Duration;
 
 use model::Text;
 
-/// How `/v1` looks on this agent. Limits of the connection are the engine's, in [`http::Config`](crate::http::Config).
+/// The configuration of the API. [`http::Config`](crate::http::Config) has the limits of connections.
 #[derive(Clone)]
 pub struct Config {
-    /// The datacenter that decides about tokens; empty (the default) for none: `/v1/acl/` then answers 401.
+    /// The datacenter that is authoritative for ACLs. If it is empty, ACLs are disabled and `/v1/acl/` responds 401.
+    /// Default: empty.
     pub acl_datacenter: Text,
-    /// The token of requests that bring none. Default: empty.
+    /// The ACL token for requests without one. Default: empty.
     pub acl_token: Text,
-    /// Headers of every answer under `/v1/`, errors included, in this order. Default: none.
+    /// Headers of every response under `/v1/`, including errors, in this order. Default: none.
     ///
-    /// Names are written in `Title-Case`, as the original does. Those that say what a body is and where it ends are left out.
+    /// Names are sent in `Title-Case`, as in the original. Headers that describe the body, such as `Content-Type`, are
+    /// ignored.
     pub response_headers: Vec<(String, String)>,
-    /// Indent JSON also where `?pretty` does not ask for it. Default: no.
+    /// Whether to indent JSON even without `?pretty`. Default: no.
     pub pretty: bool,
-    /// Answer 401 under `/v1/coordinate/`. Default: no.
+    /// Whether coordinates are disabled, so that `/v1/coordinate/` responds 401. Default: no.
     pub disable_coordinates: bool,
-    /// Whether nodes of other datacenters are shown at their wide-area address. Default: no.
+    /// Whether nodes of other datacenters have their WAN address in responses. Default: no.
     pub translate_wan_addrs: bool,
-    /// The largest body that is read as JSON. Default: 2 MiB, which holds the largest transaction whose values are within their own limit.
+    /// Maximum size of a JSON body, in bytes. Default: 2 MiB, enough for the largest valid transaction.
     pub json_bytes_max: usize,
-    /// How many bytes of bodies are held at the same time, counting those above 16 KiB each; who comes too many waits to be read. Default: 256 MiB.
+    /// Maximum total size of the request bodies in memory, in bytes. Bodies up to 16 KiB don't count. Further bodies are
+    /// read when others are done. Default: 256 MiB.
     pub bodies_bytes_max: u32,
-    /// How long a blocking query waits if it does not say. Default: 5 minutes.
+    /// How long a blocking query without `?wait` waits. Default: 5 minutes.
     pub wait_default: Duration,
-    /// The longest that a blocking query may wait; longer wishes are cut to it. Default: 10 minutes.
+    /// Maximum duration of a blocking query. A longer `?wait` is reduced to it. Default: 10 minutes.
     pub wait_max: Duration,
-    /// Where the chance begins by which waits are lengthened, so that those who began together do not end together. Any number.
+    /// The seed of the random numbers that spread the ends of blocking queries and select service instances. Default: 0.
     pub seed: u64,
 }
 
 impl fmt::Debug for Config {
-    /// Without the token: what is printed for debugging ends in logs.
+    /// Omits the token, since debug output may be logged.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Config")
             .field("acl_datacenter", &self.acl_datacenter)

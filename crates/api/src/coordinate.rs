@@ -1,21 +1,21 @@
-//! `/v1/coordinate/`: where nodes are in the space of round-trip times.
+//! `/v1/coordinate/`: network coordinates, from which round-trip times are estimated.
 
 use model::{Coordinate, CoordinateNodes, NodeCoordinate};
 
-use crate::call::{Answer, Call, json};
+use crate::call::{Call, ResponseFuture, json};
 use crate::http::Response;
 use crate::json::{Encode, object};
 
-/// All nodes.
-pub(crate) fn nodes(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns the LAN coordinates of all nodes.
+pub(crate) fn nodes(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    Ok(call.ask_json(CoordinateNodes, options))
+    Ok(call.read_json(CoordinateNodes, options))
 }
 
-/// The servers of each datacenter, as seen from the others.
+/// Returns the WAN coordinates of the servers of each datacenter.
 ///
-/// A server that has met no other datacenter has measured nothing.
-pub(crate) fn datacenters(call: Call<'_>) -> Result<Answer, Response> {
+/// There is no WAN gossip, so the result is this datacenter without coordinates.
+pub(crate) fn datacenters(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let own = Datacenter { name: call.api.agent.datacenter(), coordinates: Vec::new() };
     Ok(json(&[own], call.pretty()).into())
 }

@@ -1,9 +1,10 @@
-//! Services and checks as clients define them: from the body of a registration to what the agent takes.
+//! The bodies of `/v1/agent/service/register` and `/v1/agent/check/register`: service and check definitions.
 //!
-//! The names of fields are the original's, in any case; where it knows a second spelling with underscores, so do we, and for what we added to it as well.
+//! The case of field names doesn't matter. As in the original, some fields have a second name with underscores.
 
 use ::agent::definition::{
-    CheckDefinition, Script, ServiceDefinition, Status, Ways, later_field, later_field_refusal,
+    CheckDefinition, CheckFields, Script, ServiceDefinition, Status, unsupported_field,
+    unsupported_field_error,
 };
 use model::{GoDuration, Service, Text};
 
@@ -11,10 +12,10 @@ use crate::error::bad_request;
 use crate::http::Response;
 use crate::json::{DecodeError, Reader, decode};
 
-/// More checks than any service has; each of them is run for ever.
+/// Maximum number of checks of a service.
 const CHECKS_MAX: usize = 1_000;
 
-/// What a check is registered with.
+/// The body of a check registration.
 #[derive(Debug, Default)]
 pub(crate) struct CheckBody {
     id: Text,
@@ -22,15 +23,15 @@ pub(crate) struct CheckBody {
     notes: Text,
     service_id: Text,
     status: Text,
-    ways: Ways,
+    fields: CheckFields,
     deregister_after: GoDuration,
     success_before_passing: u32,
     failures_before_critical: u32,
-    /// A field that would have no effect, though the verdict depends on it.
-    later: Option<&'static str>,
+    /// A field of later releases that changes the result of the check and isn't supported.
+    unsupported: Option<&'static str>,
 }
 
-/// What a service is registered with.
+/// The body of a service registration.
 #[derive(Debug, Default)]
 pub(crate) struct ServiceBody {
     service: Service,
@@ -38,13 +39,13 @@ pub(crate) struct ServiceBody {
 }
 
 impl CheckBody {
-    /// The check that is meant, or what the client is told about it.
+    /// Validates the body and converts it into a check definition.
     pub(crate) fn definition(self, token: Text) -> Result<CheckDefinition, Response> {
         if self.name.is_empty() {
             return Err(bad_request("Missing check name"));
         }
-        self.refuse_later()?;
-        let check = self.named(token, "Bad check status")?;
+        self.reject_unsupported()?;
+        let check = self.into_definition(token, "Bad check status")?;
         if check.kind.is_none() {
             return Err(bad_request(
                 "Must provide TTL or Script/DockerContainerID/HTTP/TCP and Interval",
@@ -53,17 +54,17 @@ impl CheckBody {
         Ok(check)
     }
 
-    /// A check that would look at something else than its author means is worse than none.
-    fn refuse_later(&self) -> Result<(), Response> {
-        match self.later {
-            Some(field) => Err(bad_request(later_field_refusal(field))),
+    /// Rejects a check with an unsupported field. Without the field it could test something else than intended.
+    fn reject_unsupported(&self) -> Result<(), Response> {
+        match self.unsupported {
+            Some(field) => Err(bad_request(unsupported_field_error(field))),
             None => Ok(()),
         }
     }
 
-    /// The same without a look at what it is called and whether it is complete.
-    fn named(self, token: Text, bad_status: &str) -> Result<CheckDefinition, Response> {
-        let status = match (self.status.is_empty(), Status::named(&self.status)) {
+    /// Converts the body into a check definition without validating its name and its kind.
+    fn into_definition(self, token: Text, bad_status: &str) -> Result<CheckDefinition, Response> {
+        let status = match (self.status.is_empty(), Status::from_name(&self.status)) {
             (true, _) => None,
             (false, Some(status)) => Some(status),
             (false, None) => return Err(bad_request(bad_status)),
@@ -75,7 +76,7 @@ impl CheckBody {
             service_id: self.service_id,
             status,
             token,
-            kind: self.ways.kind(),
+            kind: self.fields.kind(),
             deregister_after: self.deregister_after.to_std(),
             success_before_passing: self.success_before_passing,
             failures_before_critical: self.failures_before_critical,
@@ -84,35 +85,38 @@ impl CheckBody {
 }
 
 impl ServiceBody {
-    /// The service that is meant, or what the client is told about it.
+    /// Validates the body and converts it into a service definition.
     ///
-    /// The original drops checks that name no complete way to a verdict before it looks at anything else of them. So does
-    /// this, with a line in the log.
+    /// As in the original, checks without a complete kind are ignored before their other fields are validated. They are
+    /// logged.
     pub(crate) fn definition(self, token: Text) -> Result<ServiceDefinition, Response> {
         if self.service.name.is_empty() {
             return Err(bad_request("Missing service name"));
         }
-        self.checks.iter().try_for_each(CheckBody::refuse_later)?;
+        self.checks.iter().try_for_each(CheckBody::reject_unsupported)?;
         let name = &self.service.name;
         let complete = |check: &CheckBody| {
-            let is_complete = check.ways.clone().kind().is_some();
-            if !is_complete && check.ways != Ways::default() {
+            let is_complete = check.fields.clone().kind().is_some();
+            if !is_complete && check.fields != CheckFields::default() {
                 tracing::warn!(
-                    "service {name:?} is registered without one of its checks, which lacks a TTL, or an Interval and \
-                     one of HTTP, TCP and Script"
+                    "ignoring a check of service {name:?}: it needs a TTL, or an Interval and one of HTTP, TCP and \
+                     Script"
                 );
             }
             is_complete
         };
         let checks = self.checks.into_iter().filter(complete).map(|check| {
-            // Their ids and names are made from the service's, whatever these say.
+            // The agent derives their ids and names from the service.
             let check = CheckBody {
                 id: Text::default(),
                 name: Text::default(),
                 service_id: Text::default(),
                 ..check
             };
-            check.named(token.clone(), "Status for checks must 'passing', 'warning', 'critical'")
+            check.into_definition(
+                token.clone(),
+                "Status for checks must 'passing', 'warning', 'critical'",
+            )
         });
         Ok(ServiceDefinition {
             checks: checks.collect::<Result<_, _>>()?,
@@ -122,12 +126,12 @@ impl ServiceBody {
     }
 }
 
-/// Reads a check.
+/// Decodes a check.
 pub(crate) fn read_check(reader: &mut Reader<'_>) -> Result<CheckBody, DecodeError> {
     let mut check = CheckBody::default();
     let (mut line, mut list) = (None, None);
     reader.object(|reader, name| {
-        let ways = &mut check.ways;
+        let fields = &mut check.fields;
         match name {
             b"id" => check.id = reader.text()?.unwrap_or_default(),
             b"name" => check.name = reader.text()?.unwrap_or_default(),
@@ -136,55 +140,55 @@ pub(crate) fn read_check(reader: &mut Reader<'_>) -> Result<CheckBody, DecodeErr
             b"status" => check.status = reader.text()?.unwrap_or_default(),
             b"script" => {
                 line = if reader.is_list()? {
-                    words(reader)?
+                    read_args(reader)?
                 } else {
-                    reader.string()?.map(|line| Script::Line(line.into_owned()))
+                    reader.string()?.map(|line| Script::Shell(line.into_owned()))
                 };
             }
-            b"args" | b"scriptargs" | b"script_args" => list = words(reader)?,
-            b"http" => ways.http = string(reader)?,
-            b"tcp" => ways.tcp = string(reader)?,
+            b"args" | b"scriptargs" | b"script_args" => list = read_args(reader)?,
+            b"http" => fields.http = read_string(reader)?,
+            b"tcp" => fields.tcp = read_string(reader)?,
             b"dockercontainerid" | b"docker_container_id" => {
-                ways.docker_container = string(reader)?;
+                fields.docker_container = read_string(reader)?;
             }
-            b"shell" => ways.shell = string(reader)?,
+            b"shell" => fields.shell = read_string(reader)?,
             b"tlsskipverify" | b"tls_skip_verify" => {
-                ways.tls_skip_verify = reader.bool()?.unwrap_or_default();
+                fields.tls_skip_verify = reader.bool()?.unwrap_or_default();
             }
-            b"interval" => ways.interval = reader.duration()?.unwrap_or_default(),
-            b"timeout" => ways.timeout = reader.duration()?.unwrap_or_default(),
-            b"ttl" => ways.ttl = reader.duration()?.unwrap_or_default(),
+            b"interval" => fields.interval = reader.duration()?.unwrap_or_default(),
+            b"timeout" => fields.timeout = reader.duration()?.unwrap_or_default(),
+            b"ttl" => fields.ttl = reader.duration()?.unwrap_or_default(),
             b"deregistercriticalserviceafter" | b"deregister_critical_service_after" => {
                 check.deregister_after = reader.duration()?.unwrap_or_default();
             }
             b"successbeforepassing" | b"success_before_passing" => {
-                check.success_before_passing = count(reader)?;
+                check.success_before_passing = read_threshold(reader)?;
             }
             b"failuresbeforecritical" | b"failures_before_critical" => {
-                check.failures_before_critical = count(reader)?;
+                check.failures_before_critical = read_threshold(reader)?;
             }
-            // What is asked for anyway.
+            // HTTP checks always send GET requests.
             b"method" => {
-                if !matches!(string(reader)?.as_str(), "" | "GET") {
-                    check.later = later_field(name);
+                if !matches!(read_string(reader)?.as_str(), "" | "GET") {
+                    check.unsupported = unsupported_field(name);
                 }
             }
-            // The token of a registration is the request's own.
-            _ => match later_field(name) {
-                Some(field) if reader.skip_given()? => check.later = Some(field),
+            // The field `Token` is ignored: the token of the request is used.
+            _ => match unsupported_field(name) {
+                Some(field) if reader.skip_is_set()? => check.unsupported = Some(field),
                 Some(_) => {}
                 None => reader.skip()?,
             },
         }
         Ok(())
     })?;
-    // A list says exactly what is run, so it counts where there is a line as well.
+    // A list of arguments takes precedence over a shell command.
     let list = list.filter(|list| !list.is_empty());
-    check.ways.script = list.or(line).filter(|script| !script.is_empty());
+    check.fields.script = list.or(line).filter(|script| !script.is_empty());
     Ok(check)
 }
 
-/// Reads a service with its checks, first those of the list and then the single one.
+/// Decodes a service. Its checks are those of `Checks`, followed by `Check`.
 pub(crate) fn read_service(reader: &mut Reader<'_>) -> Result<ServiceBody, DecodeError> {
     let mut service = Service::default();
     let (mut check, mut checks) = (None, Vec::new());
@@ -222,22 +226,22 @@ pub(crate) fn read_service(reader: &mut Reader<'_>) -> Result<ServiceBody, Decod
     Ok(ServiceBody { service, checks })
 }
 
-fn string(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
+fn read_string(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
     Ok(reader.string()?.unwrap_or_default().into_owned())
 }
 
-/// A program and its arguments.
-fn words(reader: &mut Reader<'_>) -> Result<Option<Script>, DecodeError> {
-    let mut words = Vec::new();
-    let is_there = reader.list(|reader| {
-        words.push(string(reader)?);
+/// Decodes a program and its arguments.
+fn read_args(reader: &mut Reader<'_>) -> Result<Option<Script>, DecodeError> {
+    let mut arguments = Vec::new();
+    let is_present = reader.list(|reader| {
+        arguments.push(read_string(reader)?);
         Ok(())
     })?;
-    Ok(is_there.then_some(Script::List(words)))
+    Ok(is_present.then_some(Script::Args(arguments)))
 }
 
-/// How many results in a row; more than can be counted is never reached anyway.
-fn count(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
+/// Decodes a number of consecutive results. Larger numbers than `u32::MAX` are reduced to it.
+fn read_threshold(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
     let count = reader.u64()?.unwrap_or_default();
     Ok(u32::try_from(count).unwrap_or(u32::MAX))
 }
@@ -255,17 +259,17 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 mod tests {
     use std::time::Duration;
 
-    use ::agent::definition::{CheckKind, Every};
+    use ::agent::definition::{CheckKind, Timing};
 
     use super::*;
     use crate::http::ResponseBody;
 
-    /// The text of a refusal.
+    /// The text of an error response.
     fn text(response: Response) -> String {
         assert_eq!(response.status, 400);
         match response.body {
             ResponseBody::Full(bytes) => String::from_utf8(bytes.to_vec()).unwrap(),
-            ResponseBody::Stream(_) => panic!("a refusal is no stream"),
+            ResponseBody::Stream(_) => panic!("error responses are not streamed"),
         }
     }
 
@@ -279,12 +283,12 @@ mod tests {
         service.definition(Text::from("t")).map_err(text)
     }
 
-    const fn every(interval: u64, timeout: u64) -> Every {
-        Every { interval: Duration::from_secs(interval), timeout: Duration::from_secs(timeout) }
+    const fn timing(interval: u64, timeout: u64) -> Timing {
+        Timing { interval: Duration::from_secs(interval), timeout: Duration::from_secs(timeout) }
     }
 
-    /// A check that is told about every ten seconds.
-    fn told() -> CheckDefinition {
+    /// A TTL check of ten seconds.
+    fn ttl_check() -> CheckDefinition {
         CheckDefinition {
             name: Text::from("n"),
             token: Text::from("t"),
@@ -306,10 +310,10 @@ mod tests {
             kind: Some(CheckKind::Docker {
                 container: "c".to_owned(),
                 shell: "/bin/bash".to_owned(),
-                script: Script::Line("true".to_owned()),
-                every: every(10, 1),
+                script: Script::Shell("true".to_owned()),
+                timing: timing(10, 1),
             }),
-            ..told()
+            ..ttl_check()
         };
         for body in [
             r#"{"ID":"i","Name":"n","Notes":"for people","ServiceID":"web-1","Status":"warning","DockerContainerID":"c","Shell":"/bin/bash","Script":"true","Interval":"10s","Timeout":"1s","DeregisterCriticalServiceAfter":"90m","SuccessBeforePassing":3,"FailuresBeforeCritical":2,"Token":"ignored","More":[{}]}"#,
@@ -319,7 +323,7 @@ mod tests {
         }
     }
 
-    /// These decide about the verdict in later releases; without an effect a dead service would be healthy.
+    /// These fields change the result of a check in later releases. Ignoring them could show a failed service as healthy.
     #[test]
     fn fields_of_later_releases_are_refused_by_name() {
         for (fields, named) in [
@@ -333,34 +337,35 @@ mod tests {
             (r#""TCP":"a:1","TCPUseTLS":true,"Interval":"1s""#, "TCPUseTLS"),
             (r#""HTTP":"http://a/","Method":"POST","Interval":"1s""#, "Method"),
             (r#""HTTP":"http://a/","Header":{"A":["b"]},"Interval":"1s""#, "Header"),
-            // Also beside a way that is known.
+            // Together with a supported kind.
             (r#""TTL":"1s","GRPC":"a:1""#, "GRPC"),
         ] {
-            let why = later_field_refusal(named);
+            let error = unsupported_field_error(named);
             let body = format!(r#"{{"Name":"n",{fields}}}"#);
-            assert_eq!(check(&body), Err(why.clone()), "{fields}");
+            assert_eq!(check(&body), Err(error.clone()), "{fields}");
             for embedded in [
                 format!(r#""Check":{{{fields}}}"#),
                 format!(r#""Checks":[{{"TTL":"1s"}},{{{fields}}}]"#),
             ] {
                 let body = format!(r#"{{"Name":"n",{embedded}}}"#);
-                assert_eq!(service(&body), Err(why.clone()), "{embedded}");
+                assert_eq!(service(&body), Err(error.clone()), "{embedded}");
             }
         }
-        // Clients send every field that they know.
+        // Clients also send unset fields.
         let unset = r#"{"Name":"n","HTTP":"http://a/","Interval":"1s","Method":"GET","Header":{},"Body":"","GRPC":"","TCPUseTLS":false,"AliasNode":null,"GRPCUseTLS":true}"#;
         assert!(check(unset).unwrap().kind.is_some());
     }
 
     #[test]
     fn kinds() {
-        let line = |line: &str| Script::Line(line.to_owned());
-        let list =
-            |words: &[&str]| Script::List(words.iter().map(|&word| word.to_owned()).collect());
-        let run = |script| CheckKind::Script { script, every: every(10, 0) };
+        let line = |line: &str| Script::Shell(line.to_owned());
+        let list = |arguments: &[&str]| {
+            Script::Args(arguments.iter().map(|&word| word.to_owned()).collect())
+        };
+        let run = |script| CheckKind::Script { script, timing: timing(10, 0) };
         for (fields, expected) in [
             (r#""TTL":"10s""#, CheckKind::Ttl(Duration::from_secs(10))),
-            // What is named besides does not matter.
+            // A TTL takes precedence over other kinds.
             (
                 r#""Script":"true","Interval":"10s","ttl":1e10"#,
                 CheckKind::Ttl(Duration::from_secs(10)),
@@ -370,7 +375,7 @@ mod tests {
                 CheckKind::Http {
                     url: "http://a/".to_owned(),
                     tls_skip_verify: true,
-                    every: every(10, 2),
+                    timing: timing(10, 2),
                 },
             ),
             (
@@ -378,12 +383,12 @@ mod tests {
                 CheckKind::Http {
                     url: "http://a/".to_owned(),
                     tls_skip_verify: false,
-                    every: every(10, 0),
+                    timing: timing(10, 0),
                 },
             ),
             (
                 r#""TCP":"a:1","Interval":"10s""#,
-                CheckKind::Tcp { address: "a:1".to_owned(), every: every(10, 0) },
+                CheckKind::Tcp { address: "a:1".to_owned(), timing: timing(10, 0) },
             ),
             (r#""Script":"a b","Interval":"10s""#, run(line("a b"))),
             (r#""Script":["a","b c",null],"Interval":"10s""#, run(list(&["a", "b c", ""]))),
@@ -393,7 +398,7 @@ mod tests {
             (r#""Args":[],"Script":"b","Interval":"10s""#, run(line("b"))),
             (r#""Args":null,"Script":"b","Interval":"10s""#, run(line("b"))),
         ] {
-            let expected = CheckDefinition { kind: Some(expected), ..told() };
+            let expected = CheckDefinition { kind: Some(expected), ..ttl_check() };
             let body = format!(r#"{{"Name":"n",{fields}}}"#);
             assert_eq!(check(&body), Ok(expected), "{body}");
         }
@@ -442,12 +447,12 @@ mod tests {
     #[test]
     fn services() {
         let web = Service { id: Text::from("web"), name: Text::from("web"), ..Service::default() };
-        let told = |status, notes: &str, seconds| CheckDefinition {
+        let ttl_check = |status, notes: &str, seconds| CheckDefinition {
             name: Text::default(),
             status,
             notes: Text::from(notes),
             kind: Some(CheckKind::Ttl(Duration::from_secs(seconds))),
-            ..told()
+            ..ttl_check()
         };
         for (body, service_expected, checks) in [
             (r#"{"Name":"web"}"#, web.clone(), vec![]),
@@ -463,11 +468,15 @@ mod tests {
                 },
                 vec![],
             ),
-            // The list comes first; what is incomplete is dropped, whatever status it names.
+            // `Checks` comes first. Incomplete checks are ignored, even with an invalid status.
             (
                 r#"{"name":"web","check":{"ttl":"3s"},"checks":[{"TTL":"1s","ID":"i","Name":"n","ServiceID":"s","Status":"passing"},{"Status":"nonsense"},null,{"TTL":"2s","Notes":"x"}]}"#,
                 web.clone(),
-                vec![told(Some(Status::Passing), "", 1), told(None, "x", 2), told(None, "", 3)],
+                vec![
+                    ttl_check(Some(Status::Passing), "", 1),
+                    ttl_check(None, "x", 2),
+                    ttl_check(None, "", 3),
+                ],
             ),
             (
                 r#"{"Name":"web","Checks":null,"Check":null,"enable_tag_override":false}"#,

@@ -1,12 +1,12 @@
-//! From errors to status codes: the only place that knows which is which.
+//! Error responses, and the status code of each error.
 
 use model::Error;
 
 use crate::http::{BodyError, Response, StatusCode};
 use crate::json::DecodeError;
 
-/// An error of the cluster, as the client sees it.
-pub(crate) fn failed(error: &Error) -> Response {
+/// The response to an error of the cluster.
+pub(crate) fn cluster_error(error: &Error) -> Response {
     Response::text(status(error), error.to_string())
 }
 
@@ -15,7 +15,7 @@ fn status(error: &Error) -> StatusCode {
         Error::PermissionDenied | Error::PermissionDeniedBecause(_) | Error::AclNotFound => {
             StatusCode::FORBIDDEN
         }
-        // The original answers 500 whenever the cause lies behind its own servers; clients retry on it.
+        // The original responds 500 to every error of its servers, and clients retry after it.
         Error::NoLeader
         | Error::NoServers
         | Error::NoPath
@@ -29,40 +29,40 @@ fn status(error: &Error) -> StatusCode {
     }
 }
 
-/// The request makes no sense.
+/// A 400 response: the request is invalid.
 pub(crate) fn bad_request(text: impl Into<String>) -> Response {
     Response::text(StatusCode::BAD_REQUEST, text.into())
 }
 
-/// The request makes no sense to whoever would carry it out.
+/// A 500 response.
 ///
-/// Many refusals of the original come from behind its own RPC, and have this status.
-pub(crate) fn refused(text: impl Into<String>) -> Response {
+/// The original also has this status for invalid requests that its servers reject, not its HTTP API.
+pub(crate) fn internal_error(text: impl Into<String>) -> Response {
     Response::text(StatusCode::INTERNAL_SERVER_ERROR, text.into())
 }
 
-/// Whoever asks may not have it.
+/// A 403 response: the client lacks the permission.
 pub(crate) fn forbidden(text: impl Into<String>) -> Response {
     Response::text(StatusCode::FORBIDDEN, text.into())
 }
 
-/// There is no such thing.
+/// A 404 response.
 pub(crate) fn not_found(text: impl Into<String>) -> Response {
     Response::text(StatusCode::NOT_FOUND, text.into())
 }
 
-/// It is larger than what is taken.
+/// A 413 response: the request exceeds a limit.
 pub(crate) fn too_large(text: impl Into<String>) -> Response {
     Response::text(StatusCode::PAYLOAD_TOO_LARGE, text.into())
 }
 
-/// The body is not what it should be.
-pub(crate) fn not_decoded(error: &DecodeError) -> Response {
+/// The response to a body that can't be decoded.
+pub(crate) fn decode_error(error: &DecodeError) -> Response {
     bad_request(format!("Request decode failed: {error}"))
 }
 
-/// The body could not be read; `too_long` says what it may be at most.
-pub(crate) fn not_read(error: BodyError, too_long: impl FnOnce() -> String) -> Response {
+/// The response to a body that can't be read. `too_long` returns the text for one that is too large.
+pub(crate) fn body_error(error: BodyError, too_long: impl FnOnce() -> String) -> Response {
     match error {
         BodyError::TooLarge => too_large(too_long()),
         BodyError::TimedOut => Response::text(StatusCode::REQUEST_TIMEOUT, error.to_string()),

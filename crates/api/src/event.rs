@@ -1,77 +1,83 @@
-//! `/v1/event/`: user events. Fired through any server; shown is what this agent received and was meant by.
+//! `/v1/event/`: user events. Any server can fire one; the list has those that this agent received and that match it.
 
-use ::agent::KeptEvents;
-use model::{Access, EventFilters, NewEvent, Operated, Operation, Resource, Text, UserEvent};
+use ::agent::EventList;
+use model::{
+    Access, EventFilters, NewEvent, Operation, OperationResponse, Resource, Text, UserEvent,
+};
 use rpc::OperateOptions;
 use rpc::event::SIZE_MAX;
 
-use crate::call::{Answer, Call, json};
-use crate::error::{failed, not_read, refused};
+use crate::call::{Call, ResponseFuture, json};
+use crate::error::{body_error, cluster_error, internal_error};
 use crate::http::{BodyError, Response};
 use crate::json::{Base64, Encode, object};
 
-/// Fires an event; the body is its payload.
-pub(crate) fn fire(call: Call<'_>) -> Result<Answer, Response> {
-    let name = Text::from(call.argument_or("Missing name")?);
-    let filter = |name| Text::from(call.query.filled(name).unwrap_or_default());
+/// Fires an event. The body is its payload.
+pub(crate) fn fire(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let name = Text::from(call.required_path_param("Missing name")?);
+    let filter = |name| Text::from(call.query.non_empty(name).unwrap_or_default());
     let filters =
         EventFilters { node: filter("node"), service: filter("service"), tag: filter("tag") };
     let options =
         OperateOptions { token: call.token(), datacenter: call.datacenter(), stale: false };
     let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
-    Ok(Answer::soon(async move {
-        // What is longer can't be sent in any case; the words are those of who would have to.
+    Ok(ResponseFuture::new(async move {
+        // The server would reject a larger payload with the same text.
         let payload = call.body.collect(SIZE_MAX).await.map_err(|error| match error {
-            BodyError::TooLarge => refused(format!("user event exceeds limit of {SIZE_MAX} bytes")),
-            BodyError::TimedOut | BodyError::Broken => not_read(error, String::new),
+            BodyError::TooLarge => {
+                internal_error(format!("user event exceeds limit of {SIZE_MAX} bytes"))
+            }
+            BodyError::TimedOut | BodyError::Broken => body_error(error, String::new),
         })?;
         let event = NewEvent { name, payload: Text::from(&payload[..]), filters };
-        event.validate().map_err(|error| failed(&error))?;
+        event.validate().map_err(|error| cluster_error(&error))?;
         let operation = Operation::FireEvent(Box::new(event.clone()));
-        let operated = cluster.operate(operation, options).await;
-        match operated.map_err(|error| failed(&error))? {
-            // The original answers before gossip has given it a time, so it shows 0.
-            Operated::Fired(id) => Ok(json(&event.fired(id), pretty)),
-            Operated::Nothing
-            | Operated::Peers(_)
-            | Operated::RaftConfiguration(_)
-            | Operated::Keyring(_)
-            | Operated::Policy(_)
-            | Operated::Session(_) => Err(refused("a server answered another question")),
+        let result = cluster.operate(operation, options).await;
+        match result.map_err(|error| cluster_error(&error))? {
+            // As in the original, the Lamport time is 0: it isn't assigned yet.
+            OperationResponse::Fired(id) => Ok(json(&event.with_id(id), pretty)),
+            OperationResponse::Nothing
+            | OperationResponse::Peers(_)
+            | OperationResponse::RaftConfiguration(_)
+            | OperationResponse::Keyring(_)
+            | OperationResponse::Policy(_)
+            | OperationResponse::Session(_) => {
+                Err(internal_error("unexpected response type from the server"))
+            }
         }
     }))
 }
 
-/// The last events that this agent was meant by, as far as whoever asks may know of them.
-pub(crate) fn list(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns the last events that match this agent and that the token may read.
+pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (index, wait) = call.index_and_wait()?;
-    let name = call.query.filled("name").map(Text::from);
-    let (bearer, pretty) = (call.bearer(), call.pretty());
+    let name = call.query.non_empty("name").map(Text::from);
+    let (authorization, pretty) = (call.authorization(), call.pretty());
     let events = call.api.agent.events().clone();
     let config = &call.api.config;
-    // The original's default is the longest here, and nothing is added to it.
+    // As in the original, the default is the maximum, without a random part.
     let wait = match wait {
         Some(wait) => wait.min(config.wait_max),
         None => config.wait_max,
     };
-    Ok(Answer::soon(async move {
-        let bearer = bearer.await?;
+    Ok(ResponseFuture::new(async move {
+        let authorization = authorization.await?;
         let is_wanted = move |event: &UserEvent| {
             name.as_ref().is_none_or(|name| event.name == *name)
-                && bearer.allows(Resource::Event, &event.name, Access::Read)
+                && authorization.allows(Resource::Event, &event.name, Access::Read)
         };
-        let kept = if index == 0 {
-            events.kept(is_wanted)
+        let buffered = if index == 0 {
+            events.list(is_wanted)
         } else {
-            events.kept_after(index, wait, is_wanted).await
+            events.list_after(index, wait, is_wanted).await
         };
-        Ok(shown(&kept, pretty))
+        Ok(to_response(&buffered, pretty))
     }))
 }
 
-fn shown(kept: &KeptEvents, pretty: bool) -> Response {
-    json(&kept.events, pretty).with_header("X-Consul-Index", kept.index)
+fn to_response(buffered: &EventList, pretty: bool) -> Response {
+    json(&buffered.events, pretty).with_header("X-Consul-Index", buffered.index)
 }
 
 impl Encode for UserEvent {

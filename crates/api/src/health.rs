@@ -1,27 +1,27 @@
-//! `/v1/health/`: checks, and services with what their checks say.
+//! `/v1/health/`: health checks, and service instances with their checks.
 
 use std::sync::Arc;
 
 use model::{Check, HealthChecks, HealthNode, HealthService, HealthState, Instance, Text};
 
-use crate::call::{Answer, Call, json, rendered};
+use crate::call::{Call, ResponseFuture, json, json_bytes};
 use crate::http::Response;
 use crate::json::{Encode, indent, object};
 use crate::translate;
 
-/// The checks of a node.
-pub(crate) fn node(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns the checks of a node.
+pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    let node = Text::from(call.argument_or("Missing node name")?);
-    Ok(call.ask_json(HealthNode { node }, options))
+    let node = Text::from(call.required_path_param("Missing node name")?);
+    Ok(call.read_json(HealthNode { node }, options))
 }
 
-/// The checks of a service.
-pub(crate) fn checks(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns the checks of a service.
+pub(crate) fn checks(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    let service = Text::from(call.argument_or("Missing service name")?);
+    let service = Text::from(call.required_path_param("Missing service name")?);
     let pretty = call.pretty();
-    Ok(call.ask_list(
+    Ok(call.read_list(
         HealthChecks { service },
         options,
         |check| &check.node,
@@ -29,12 +29,12 @@ pub(crate) fn checks(call: Call<'_>) -> Result<Answer, Response> {
     ))
 }
 
-/// The checks in one state.
-pub(crate) fn state(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns the checks in a state.
+pub(crate) fn state(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    let state = Text::from(call.argument_or("Missing check state")?);
+    let state = Text::from(call.required_path_param("Missing check state")?);
     let pretty = call.pretty();
-    Ok(call.ask_list(
+    Ok(call.read_list(
         HealthState { state },
         options,
         |check| &check.node,
@@ -42,35 +42,35 @@ pub(crate) fn state(call: Call<'_>) -> Result<Answer, Response> {
     ))
 }
 
-/// The instances of a service with their nodes and checks.
-pub(crate) fn service(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns the instances of a service with their nodes and checks.
+pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    let question = HealthService {
-        service: Text::from(call.argument_or("Missing service name")?),
+    let request = HealthService {
+        service: Text::from(call.required_path_param("Missing service name")?),
         tag: call.query.get("tag").map(Text::from),
-        // Whatever its value: `passing=false` asks for the same.
+        // As in the original, the value doesn't matter: `passing=false` is the same.
         passing_only: call.query.has("passing"),
     };
     let pretty = call.pretty();
-    let translates = call.translates();
-    Ok(call.ask_list(question, options, node_of, move |mut instances| {
+    let translates = call.uses_wan_addresses();
+    Ok(call.read_list(request, options, node_name, move |mut instances| {
         if translates {
             translate::instances(&mut instances);
         }
-        let joined = joined(&instances);
-        rendered(if pretty { indent(&joined) } else { joined })
+        let joined = encode_instances(&instances);
+        json_bytes(if pretty { indent(&joined) } else { joined })
     }))
 }
 
-fn node_of(instance: &Arc<Instance>) -> &Text {
+fn node_name(instance: &Arc<Instance>) -> &Text {
     &instance.node.name
 }
 
-/// A list of instances, out of what each of them has kept of its last rendering.
+/// Encodes a list of service instances from their cached JSON.
 ///
-/// This is the most asked question of all, and its answer mostly the same as the last time.
-fn joined<I: AsRef<Instance>>(instances: &[I]) -> Vec<u8> {
-    let parts = || instances.iter().map(|instance| part(instance.as_ref()));
+/// This is the most frequent read of a cluster, and its result rarely changes.
+fn encode_instances<I: AsRef<Instance>>(instances: &[I]) -> Vec<u8> {
+    let parts = || instances.iter().map(|instance| encoded_instance(instance.as_ref()));
     let mut out = Vec::with_capacity(2 + parts().map(|part| part.len() + 1).sum::<usize>());
     out.push(b'[');
     for (at, part) in parts().enumerate() {
@@ -83,16 +83,16 @@ fn joined<I: AsRef<Instance>>(instances: &[I]) -> Vec<u8> {
     out
 }
 
-/// Such a list within something else.
-pub(crate) struct Joined<'a>(pub(crate) &'a [Arc<Instance>]);
+/// A list of service instances as a field of another object.
+pub(crate) struct InstanceList<'a>(pub(crate) &'a [Arc<Instance>]);
 
-impl Encode for Joined<'_> {
+impl Encode for InstanceList<'_> {
     fn encode(&self, out: &mut Vec<u8>) {
-        out.append(&mut joined(self.0));
+        out.append(&mut encode_instances(self.0));
     }
 }
 
-fn part(instance: &Instance) -> &[u8] {
+fn encoded_instance(instance: &Instance) -> &[u8] {
     instance.rendered.get_or_init(|| {
         let mut out = Vec::with_capacity(1024);
         object(&mut out, |o| {

@@ -1,67 +1,69 @@
 //! `/v1/kv/`: keys and values.
 
-use model::{Command, KvEntry, KvGet, KvKeys, KvList, KvOp, KvVerb, Reply, Text, VALUE_MAX};
-use rpc::{Answered, Meta};
+use model::{
+    Command, CommandResponse, KvEntry, KvGet, KvKeys, KvList, KvOp, KvVerb, Text, VALUE_MAX,
+};
+use rpc::{Meta, WithMeta};
 
-use crate::call::{Answer, Call, json, with_meta};
-use crate::error::{bad_request, failed, not_read, refused};
+use crate::call::{Call, ResponseFuture, json, with_meta};
+use crate::error::{bad_request, body_error, cluster_error, internal_error};
 use crate::http::{Body, Response, StatusCode};
 use crate::json::{Base64, Encode, Lossy, object};
 use crate::options::parse_u64;
 
 const MISSING_KEY: &str = "Missing key name";
 
-/// An entry, a list of them, or a list of keys.
-pub(crate) fn get(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns an entry, with `?recurse` all entries with a prefix, or with `?keys` their keys.
+pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
-    let key = Text::from(call.argument);
+    let key = Text::from(call.path_param);
     if call.query.has("keys") {
-        // The misspelling is the original's, and clients use it.
+        // The original has this misspelled parameter, and clients use it.
         let separator = call.query.get("separator");
         let separator = separator.or_else(|| call.query.get("seperator")).unwrap_or_default();
-        let question = KvKeys { prefix: key, separator: Text::from(separator) };
-        return Ok(Answer::soon(async move {
-            let everything = question.prefix.is_empty();
-            let answered = cluster.read(question, options).await;
-            let Answered { answer, meta } = answered.map_err(|error| failed(&error))?;
-            let found = everything || !answer.is_empty();
-            Ok(if found { with_meta(json(&answer, pretty), &meta) } else { missing(&meta) })
+        let request = KvKeys { prefix: key, separator: Text::from(separator) };
+        return Ok(ResponseFuture::new(async move {
+            let everything = request.prefix.is_empty();
+            let result = cluster.read(request, options).await;
+            let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
+            let found = everything || !response.is_empty();
+            Ok(if found { with_meta(json(&response, pretty), &meta) } else { key_not_found(&meta) })
         }));
     }
     if call.query.has("recurse") {
-        return Ok(Answer::soon(async move {
-            let answered = cluster.read(KvList { prefix: key }, options).await;
-            let Answered { answer, meta } = answered.map_err(|error| failed(&error))?;
-            let found = !answer.is_empty();
-            Ok(if found { with_meta(json(&answer, pretty), &meta) } else { missing(&meta) })
+        return Ok(ResponseFuture::new(async move {
+            let result = cluster.read(KvList { prefix: key }, options).await;
+            let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
+            let found = !response.is_empty();
+            Ok(if found { with_meta(json(&response, pretty), &meta) } else { key_not_found(&meta) })
         }));
     }
     if key.is_empty() {
         return Err(bad_request(MISSING_KEY));
     }
     let is_raw = call.query.has("raw");
-    Ok(Answer::soon(async move {
-        let answered = cluster.read(KvGet { key }, options).await;
-        // Unlike all others, errors here come without the headers of an index.
-        let Answered { answer, meta } = answered.map_err(|error| failed(&error))?;
-        Ok(match answer {
-            None => missing(&meta),
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.read(KvGet { key }, options).await;
+        // Unlike the errors of other reads, these have no `X-Consul-Index`.
+        let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
+        Ok(match response {
+            None => key_not_found(&meta),
             Some(entry) if is_raw => with_meta(raw(&entry), &meta),
             Some(entry) => with_meta(json(&[entry], pretty), &meta),
         })
     }))
 }
 
-/// No such key, which is news too: the headers say since when.
-fn missing(meta: &Meta) -> Response {
+/// The 404 response for a missing key. Its index lets a blocking query wait for the key.
+fn key_not_found(meta: &Meta) -> Response {
     with_meta(Response::new(StatusCode::NOT_FOUND), meta)
 }
 
-/// The value alone.
+/// The response to `?raw`: the value alone.
 ///
-/// The original guesses a content type, `text/html` among them; ours is one that no browser runs.
+/// The original guesses the content type, which may be `text/html`. This one is never run by a browser.
 fn raw(entry: &KvEntry) -> Response {
     let response = Response::new(StatusCode::OK);
     if entry.value().is_empty() {
@@ -72,13 +74,13 @@ fn raw(entry: &KvEntry) -> Response {
         .with_body(entry.value().to_vec())
 }
 
-/// Writes a key, on a condition or with a lock if asked to.
-pub(crate) fn put(call: Call<'_>) -> Result<Answer, Response> {
+/// Sets a key, with `?cas` only if its index matches, and with `?acquire` or `?release` together with its lock.
+pub(crate) fn put(call: Call<'_>) -> Result<ResponseFuture, Response> {
     call.read_options()?;
-    call.argument_or(MISSING_KEY)?;
-    conflicting(&call, &["cas", "acquire", "release"])?;
-    let flags = number(&call, "flags")?.unwrap_or(0);
-    let verb = if let Some(index) = number(&call, "cas")? {
+    call.required_path_param(MISSING_KEY)?;
+    reject_conflicting(&call, &["cas", "acquire", "release"])?;
+    let flags = parse_number(&call, "flags")?.unwrap_or(0);
+    let verb = if let Some(index) = parse_number(&call, "cas")? {
         KvVerb::Cas(index)
     } else if let Some(session) = call.query.get("acquire") {
         KvVerb::Lock(Text::from(session))
@@ -90,61 +92,61 @@ pub(crate) fn put(call: Call<'_>) -> Result<Answer, Response> {
     write(call, verb, flags)
 }
 
-/// Removes a key, on a condition if asked to, or all that begin so.
-pub(crate) fn delete(call: Call<'_>) -> Result<Answer, Response> {
+/// Deletes a key, with `?cas` only if its index matches, or with `?recurse` all keys with a prefix.
+pub(crate) fn delete(call: Call<'_>) -> Result<ResponseFuture, Response> {
     call.read_options()?;
-    conflicting(&call, &["recurse", "cas"])?;
+    reject_conflicting(&call, &["recurse", "cas"])?;
     let verb = if call.query.has("recurse") {
         KvVerb::DeleteTree
     } else {
-        call.argument_or(MISSING_KEY)?;
-        number(&call, "cas")?.map_or(KvVerb::Delete, KvVerb::DeleteCas)
+        call.required_path_param(MISSING_KEY)?;
+        parse_number(&call, "cas")?.map_or(KvVerb::Delete, KvVerb::DeleteCas)
     };
     write(call, verb, 0)
 }
 
-fn write(call: Call<'_>, verb: KvVerb, flags: u64) -> Result<Answer, Response> {
+fn write(call: Call<'_>, verb: KvVerb, flags: u64) -> Result<ResponseFuture, Response> {
     let options = call.write_options();
-    let key = Text::from(call.argument);
+    let key = Text::from(call.path_param);
     let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
     let has_value =
         matches!(verb, KvVerb::Set | KvVerb::Cas(_) | KvVerb::Lock(_) | KvVerb::Unlock(_));
-    // What cannot fail says true, whatever the reply: so does the original.
-    let is_certain = matches!(verb, KvVerb::Set | KvVerb::Delete | KvVerb::DeleteTree);
-    Ok(Answer::soon(async move {
-        let value = if has_value { value(call.body).await? } else { Text::default() };
+    // As in the original, unconditional writes always return true.
+    let is_unconditional = matches!(verb, KvVerb::Set | KvVerb::Delete | KvVerb::DeleteTree);
+    Ok(ResponseFuture::new(async move {
+        let value = if has_value { read_value(call.body).await? } else { Text::default() };
         let op = KvOp { verb, key, value, flags };
-        let written = cluster.write(Command::Kv(op), options).await;
-        let reply = written.map_err(|error| failed(&error))?;
-        Ok(json(&(is_certain || reply == Reply::Applied(true)), pretty))
+        let result = cluster.write(Command::Kv(op), options).await;
+        let response = result.map_err(|error| cluster_error(&error))?;
+        Ok(json(&(is_unconditional || response == CommandResponse::Applied(true)), pretty))
     }))
 }
 
-/// The body as a value; its real length counts, not the one it claims.
-async fn value(body: Body) -> Result<Text, Response> {
+/// Reads the body as a value of at most [`VALUE_MAX`] bytes.
+async fn read_value(body: Body) -> Result<Text, Response> {
     let bytes = body.collect(VALUE_MAX).await;
     let bytes = bytes
-        .map_err(|error| not_read(error, || format!("Value exceeds {VALUE_MAX} byte limit")))?;
+        .map_err(|error| body_error(error, || format!("Value exceeds {VALUE_MAX} byte limit")))?;
     Ok(Text::from(&*bytes))
 }
 
-/// A parameter that is a number, if it is there; one that is there and is none is a 500, as in the original.
-fn number(call: &Call<'_>, name: &str) -> Result<Option<u64>, Response> {
+/// Parses a numeric parameter; `None` if it is missing. As in the original, an invalid number is a 500.
+fn parse_number(call: &Call<'_>, name: &str) -> Result<Option<u64>, Response> {
     let Some(text) = call.query.get(name) else {
         return Ok(None);
     };
     match parse_u64(text) {
         Some(number) => Ok(Some(number)),
-        None => Err(refused(format!(
+        None => Err(internal_error(format!(
             "cannot parse {name}={:?} as a number",
             String::from_utf8_lossy(text)
         ))),
     }
 }
 
-/// At most one of these parameters makes sense.
-fn conflicting(call: &Call<'_>, names: &[&str]) -> Result<(), Response> {
+/// Rejects a request with more than one of these parameters.
+fn reject_conflicting(call: &Call<'_>, names: &[&str]) -> Result<(), Response> {
     if names.iter().filter(|name| call.query.has(name)).count() < 2 {
         return Ok(());
     }
@@ -157,7 +159,7 @@ impl Encode for KvEntry {
     }
 }
 
-/// An entry that shows this as its value.
+/// Encodes an entry with another value.
 pub(crate) fn encode_entry(entry: &KvEntry, value: &[u8], out: &mut Vec<u8>) {
     out.reserve(200 + entry.key().len() + value.len().div_ceil(3) * 4);
     object(out, |o| {

@@ -1,16 +1,23 @@
-//! `/v1` as HTTP and JSON.
+//! The HTTP API: all endpoints under `/v1`.
 //!
-//! This crate takes requests apart into the questions and commands of `model`, asks the [`Cluster`], and shows what comes back.
-//! It is the only one that knows status codes and how things are spelled in JSON, and it holds no rule of the domain: whether a key may be locked is not known here.
+//! This crate converts HTTP requests to the reads and commands of `model`, sends them to the [`Cluster`], and encodes the results as JSON.
+//! Status codes and JSON are defined here and nowhere else. Domain rules, such as who may lock a key, belong to the servers.
 //!
-//! Start with the table in `routes.rs`; each subject has a file of the name that it has on every other floor.
-//! A new endpoint is a function in such a file and a line in that table.
-//! [`http`] is the engine below: it knows connections and nothing of what is asked.
+//! Start with the table in `routes.rs`. The handlers of each subject are in a file with its name.
+//! To add an endpoint, write its handler there and add a line to the table.
+//! [`http`] is the HTTP server, which knows nothing of the endpoints.
+//!
+//! | endpoints | file |
+//! | --- | --- |
+//! | `/v1/agent/self`, `members`, `join`, `leave`, `reload`, `monitor` … | `agent.rs` |
+//! | `/v1/agent/services`, `checks`, `service/…`, `check/…`, `maintenance` | `agent_services.rs`, with the bodies in `definition.rs` |
+//! | `/v1/agent/metrics` | `agent_metrics.rs` |
+//! | `/v1/<subject>` | `<subject>.rs` |
 //!
 //! ```
-//! # use agent::{Agent, Identity, JoinError, Member, Neighbours, Parts, Role, Sections, Settings};
+//! # use agent::{Agent, Identity, JoinError, Member, Membership, Parts, Role, Sections, Settings};
 //! # use futures::future::BoxFuture;
-//! use api::http::{Method, Reaction, Request, Service};
+//! use api::http::{Method, Request, Service, ServiceResponse};
 //! # let identity = Identity {
 //! #     node: "n1".to_owned(),
 //! #     datacenter: "dc1".to_owned(),
@@ -23,8 +30,8 @@
 //! #     revision: String::new(),
 //! #     build: String::new(),
 //! # };
-//! # struct Nobody;
-//! # impl Neighbours for Nobody {
+//! # struct NoMembers;
+//! # impl Membership for NoMembers {
 //! #     fn members(&self) -> Vec<Member> { Vec::new() }
 //! #     fn coordinate(&self) -> Option<model::Coordinate> { None }
 //! #     fn join(&self, _: Vec<String>) -> BoxFuture<'static, Result<usize, JoinError>> {
@@ -33,23 +40,23 @@
 //! #     fn force_leave(&self, _: String) -> BoxFuture<'static, ()> { Box::pin(async {}) }
 //! # }
 //! # let parts = Parts {
-//! #     neighbours: Box::new(Nobody),
-//! #     journal: agent::Journal::default(),
-//! #     wishes: tokio::sync::mpsc::channel(1).0,
+//! #     membership: Box::new(NoMembers),
+//! #     log_buffer: agent::LogBuffer::default(),
+//! #     control: tokio::sync::mpsc::channel(1).0,
 //! #     stats: Box::new(Sections::new),
-//! #     figures: Box::new(agent::FiguresSnapshot::default),
-//! #     local: agent::Local::new(agent::LocalConfig::default()).0,
-//! #     tokens: agent::Tokens::unjudged(),
-//! #     events: agent::Events::default(),
+//! #     metrics: Box::new(agent::MetricsSnapshot::default),
+//! #     local: agent::LocalState::new(agent::LocalConfig::default()).0,
+//! #     acl: agent::AclResolver::unenforced(),
+//! #     events: agent::EventBuffer::default(),
 //! # };
 //! # let agent = Agent::new(identity, Settings::default(), parts);
 //!
 //! let fake = testkit::FakeCluster::new();
-//! fake.answer(testkit::Fake::Reply(model::Reply::Applied(true)));
+//! fake.push_response(testkit::FakeResponse::Write(model::CommandResponse::Applied(true)));
 //!
 //! let service = api::service(fake.cluster(), agent, api::Config::default());
 //! let request = Request::new(&Method::PUT, "/v1/kv/color", &[], "blue".into()).unwrap();
-//! assert!(matches!(service.call(request), Reaction::Now(response) if response.status == 200));
+//! assert!(matches!(service.call(request), ServiceResponse::Ready(response) if response.status == 200));
 //! ```
 
 mod routes;
@@ -66,13 +73,13 @@ mod translate;
 
 mod acl;
 mod agent;
+mod agent_metrics;
+mod agent_services;
 mod catalog;
 mod coordinate;
 mod event;
-mod figures;
 mod health;
 mod kv;
-mod local;
 mod operator;
 mod query;
 mod session;
@@ -93,12 +100,12 @@ use rpc::Cluster;
 pub use config::Config;
 pub use routes::{Api, endpoints};
 
-/// What answers requests: `/v1` over this cluster, on this agent.
+/// Creates the service for an [`http::Server`] that responds to API requests.
 pub fn service(cluster: Cluster, agent: Agent, config: Config) -> Arc<Api> {
     Arc::new(Api::new(cluster, agent, config))
 }
 
-/// Reads the bytes as the body of every kind of request, for fuzzing: nothing must panic.
+/// Decodes the bytes as the body of every endpoint, for fuzzing.
 #[doc(hidden)]
 pub fn decode_bodies(bytes: &[u8]) {
     catalog::fuzz(bytes);
@@ -108,10 +115,10 @@ pub fn decode_bodies(bytes: &[u8]) {
     txn::fuzz(bytes);
     operator::fuzz(bytes);
     definition::fuzz(bytes);
-    local::fuzz(bytes);
+    agent_services::fuzz(bytes);
 }
 
-/// Reads the bytes as a request, down to its parameters, for fuzzing: nothing must panic.
+/// Parses the bytes as a request with headers and parameters, for fuzzing.
 #[doc(hidden)]
 pub fn decode_request(bytes: &[u8]) {
     let Some(request) = http::read_request(bytes) else {

@@ -1,77 +1,84 @@
-//! `?near=`: lists in the order of distance from a node.
+//! `?near=`: lists sorted by the distance from a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    Ask, Coordinate, CoordinateLookup, CoordinateNodes, Error, NodeCoordinate, Text, lower,
+    Coordinate, CoordinateLookup, CoordinateNodes, Error, NodeCoordinate, Text, TypedRead,
+    to_lowercase,
 };
-use rpc::{Answered, Cluster, Consistency, ReadOptions};
+use rpc::{Cluster, Consistency, ReadOptions, WithMeta};
 
-use crate::call::{Answer, Call, failed_read, with_meta};
+use crate::call::{Call, ResponseFuture, read_error, with_meta};
 use crate::http::Response;
 
 impl Call<'_> {
-    /// Asks for a list and shows it, nearest first if the client says nearest to what.
+    /// Like [`read`](Self::read) for a list, which is sorted by distance if the request has `?near=`.
     ///
-    /// `node` tells on which node an element is.
-    pub(crate) fn ask_list<Q, T>(
+    /// `node` returns the node of an element.
+    pub(crate) fn read_list<Q, T>(
         &self,
-        question: Q,
+        request: Q,
         options: ReadOptions,
         node: fn(&T) -> &Text,
         show: impl FnOnce(Vec<T>) -> Response + Send + 'static,
-    ) -> Answer
+    ) -> ResponseFuture
     where
-        Q: Ask<Answer = Vec<T>> + 'static,
+        Q: TypedRead<Response = Vec<T>> + 'static,
         T: Send + 'static,
     {
-        let Some(source) = self.near() else {
-            return self.ask(question, options, show);
+        let Some(source) = self.near_node() else {
+            return self.read(request, options, show);
         };
         let cluster = self.api.cluster.clone();
-        Answer::soon(async move {
+        ResponseFuture::new(async move {
             let distances = ReadOptions {
                 token: options.token.clone(),
                 datacenter: options.datacenter.clone(),
-                // Coordinates are estimates; the leader need not vouch for them.
+                // Coordinates are estimates, so stale ones are good enough.
                 consistency: Consistency::Stale,
                 ..ReadOptions::default()
             };
-            let answered = cluster.read(question, options).await;
-            let Answered { mut answer, meta } = answered.map_err(|error| failed_read(&error))?;
-            sort(&cluster, distances, &source, &mut answer, node).await;
-            Ok(with_meta(show(answer), &meta))
+            let result = cluster.read(request, options).await;
+            let WithMeta { response: mut list, meta } =
+                result.map_err(|error| read_error(&error))?;
+            sort_by_distance(&cluster, distances, &source, &mut list, node).await;
+            Ok(with_meta(show(list), &meta))
         })
     }
 
-    /// The node to measure from, in lower case; `None` where distances are not to be had.
-    fn near(&self) -> Option<Text> {
-        let near = self.query.filled("near")?;
+    /// The node of `?near=`, in lower case; `None` without one, for other datacenters, and if coordinates are disabled.
+    fn near_node(&self) -> Option<Text> {
+        let near = self.query.non_empty("near")?;
         let agent = &self.api.agent;
-        let is_here = self
+        let is_local = self
             .query
-            .filled("dc")
+            .non_empty("dc")
             .is_none_or(|datacenter| datacenter == agent.datacenter().as_bytes());
-        if self.api.config.disable_coordinates || !is_here {
+        if self.api.config.disable_coordinates || !is_local {
             return None;
         }
-        Some(if near == b"_agent" { lower(agent.node().as_bytes()) } else { lower(near) })
+        Some(if near == b"_agent" {
+            to_lowercase(agent.node().as_bytes())
+        } else {
+            to_lowercase(near)
+        })
     }
 }
 
-/// Up to this many nodes are asked for by name; beyond, the names would weigh about as much as what they spare.
+/// Maximum number of nodes whose coordinates are read by name. For more nodes it is cheaper to read all coordinates.
 const NAMES_MAX: usize = 256;
 
-/// Puts the list in the order of distance from the source; without a coordinate of the source it stays as it is.
-async fn sort<T>(
+/// Sorts a list by the distance from `source`. Its order stays if the source has no coordinate.
+async fn sort_by_distance<T>(
     cluster: &Cluster,
     options: ReadOptions,
     source: &Text,
     list: &mut [T],
     node: fn(&T) -> &Text,
 ) {
-    let mut nodes: BTreeSet<Text> = list.iter().map(|element| node(element).lower()).collect();
-    // What is all in one place has an order already.
+    let mut nodes: BTreeSet<Text> =
+        list.iter().map(|element| node(element).to_lowercase()).collect();
+    // There is nothing to sort if all elements are on one node.
     if nodes.len() < 2 {
         return;
     }
@@ -79,40 +86,40 @@ async fn sort<T>(
     let coordinates = match coordinates(cluster, nodes, options).await {
         Ok(coordinates) => coordinates,
         Err(error) => {
-            tracing::debug!("an answer is not in the order of distance: {error}");
+            tracing::debug!("failed to read coordinates, ?near= is ignored: {error}");
             return;
         }
     };
     let coordinates: BTreeMap<Text, Coordinate> = coordinates
         .into_iter()
-        .map(|coordinate| (coordinate.node.lower(), coordinate.coord))
+        .map(|coordinate| (coordinate.node.to_lowercase(), coordinate.coord))
         .collect();
     let Some(from) = coordinates.get(source) else {
         return;
     };
-    // Nodes that nobody has measured come last.
+    // Nodes without a coordinate come last.
     list.sort_by_cached_key(|element| {
-        let to = coordinates.get(&node(element).lower());
+        let to = coordinates.get(&node(element).to_lowercase());
         Distance(to.map_or(f64::INFINITY, |to| from.distance_to(to)))
     });
 }
 
-/// The coordinates of at least these nodes.
+/// Reads the coordinates of these nodes, and possibly of others.
 async fn coordinates(
     cluster: &Cluster,
     nodes: BTreeSet<Text>,
     options: ReadOptions,
 ) -> Result<Vec<NodeCoordinate>, Error> {
     if nodes.len() > NAMES_MAX {
-        let answered = cluster.read(CoordinateNodes, options).await?;
-        return Ok(answered.answer);
+        let result = cluster.read(CoordinateNodes, options).await?;
+        return Ok(result.response);
     }
     let nodes = nodes.into_iter().collect();
-    let answered = cluster.read(CoordinateLookup { nodes }, options).await?;
-    Ok(answered.answer)
+    let result = cluster.read(CoordinateLookup { nodes }, options).await?;
+    Ok(result.response)
 }
 
-/// An order of distances.
+/// A distance with a total order.
 #[derive(PartialEq)]
 struct Distance(f64);
 

@@ -1,89 +1,95 @@
-//! `/v1/operator/`: who takes part in consensus, and the keys of gossip.
+//! `/v1/operator/`: the Raft configuration and the gossip keyring.
 
 use std::fmt::Write as _;
 
-use model::{KeyringPool, KeyringVerb, Operated, Operation, RaftConfiguration, RaftServer};
+use model::{
+    KeyringPool, KeyringVerb, Operation, OperationResponse, RaftConfiguration, RaftServer,
+};
 use rpc::OperateOptions;
 
-use crate::call::{Answer, Call, collect_json, decoded, json};
-use crate::error::{bad_request, failed, refused};
+use crate::call::{Call, ResponseFuture, collect_json, decode_body, json};
+use crate::error::{bad_request, cluster_error, internal_error};
 use crate::http::{Response, StatusCode};
 use crate::json::{DecodeError, Encode, Reader, decode, object};
 
-/// Who takes part in consensus.
-pub(crate) fn raft_configuration(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns the Raft configuration.
+pub(crate) fn raft_configuration(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let pretty = call.pretty();
-    Ok(operate(&call, Operation::RaftConfiguration, move |operated| match operated {
-        Operated::RaftConfiguration(configuration) => json(&configuration, pretty),
-        other => unexpected(&other),
+    Ok(operate(&call, Operation::RaftConfiguration, move |result| match result {
+        OperationResponse::RaftConfiguration(configuration) => json(&configuration, pretty),
+        other => unexpected_response(&other),
     }))
 }
 
-/// Takes a server out of consensus.
-pub(crate) fn raft_remove_peer(call: Call<'_>) -> Result<Answer, Response> {
-    let Some(address) = call.query.filled("address") else {
+/// Removes a server from the Raft configuration.
+pub(crate) fn raft_remove_peer(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let Some(address) = call.query.non_empty("address") else {
         return Err(bad_request("Must specify ?address with IP:port of peer to remove"));
     };
     let address = String::from_utf8_lossy(address).into_owned();
     Ok(operate(&call, Operation::RaftRemovePeer(address), |_| Response::new(StatusCode::OK)))
 }
 
-/// Hands the lead over to another server, which may be named as later releases do it.
-pub(crate) fn raft_transfer_leader(call: Call<'_>) -> Result<Answer, Response> {
-    let address = call.query.filled("id");
+/// Transfers the leadership, to the server `?id` if it is given. Later releases have the same endpoint.
+pub(crate) fn raft_transfer_leader(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let address = call.query.non_empty("id");
     let address = address.map(|address| String::from_utf8_lossy(address).into_owned());
     let pretty = call.pretty();
-    Ok(operate(&call, Operation::TransferLeader(address), move |_| json(&Transferred, pretty)))
+    Ok(operate(&call, Operation::TransferLeader(address), move |_| json(&TransferResponse, pretty)))
 }
 
-/// What the answer to a transfer says; one that fails is an error.
-struct Transferred;
+/// The response to a successful leadership transfer.
+struct TransferResponse;
 
-/// The keys of gossip, and how many members have each.
-pub(crate) fn keys(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns the gossip keys with the number of members that have each.
+pub(crate) fn keys(call: Call<'_>) -> Result<ResponseFuture, Response> {
     check_relay_factor(&call)?;
     let pretty = call.pretty();
-    Ok(operate(&call, Operation::Keyring(KeyringVerb::List), move |operated| match operated {
-        Operated::Keyring(pools) => json(&pools, pretty),
-        other => unexpected(&other),
+    Ok(operate(&call, Operation::Keyring(KeyringVerb::List), move |result| match result {
+        OperationResponse::Keyring(pools) => json(&pools, pretty),
+        other => unexpected_response(&other),
     }))
 }
 
-/// Lets all members decrypt with a further key.
-pub(crate) fn install_key(call: Call<'_>) -> Result<Answer, Response> {
+/// Installs a gossip key on all members. They then accept messages that are encrypted with it.
+pub(crate) fn install_key(call: Call<'_>) -> Result<ResponseFuture, Response> {
     change_keys(call, KeyringVerb::Install)
 }
 
-/// Lets all members encrypt with another key.
-pub(crate) fn use_key(call: Call<'_>) -> Result<Answer, Response> {
+/// Makes an installed key the primary one, with which all members encrypt.
+pub(crate) fn use_key(call: Call<'_>) -> Result<ResponseFuture, Response> {
     change_keys(call, KeyringVerb::Use)
 }
 
-/// Lets all members forget a key.
-pub(crate) fn remove_key(call: Call<'_>) -> Result<Answer, Response> {
+/// Removes a gossip key from all members.
+pub(crate) fn remove_key(call: Call<'_>) -> Result<ResponseFuture, Response> {
     change_keys(call, KeyringVerb::Remove)
 }
 
-fn change_keys(call: Call<'_>, verb: fn(String) -> KeyringVerb) -> Result<Answer, Response> {
+fn change_keys(
+    call: Call<'_>,
+    verb: fn(String) -> KeyringVerb,
+) -> Result<ResponseFuture, Response> {
     check_relay_factor(&call)?;
     let options = options(&call);
     let api = call.api.clone();
-    Ok(Answer::soon(async move {
+    Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let operation = Operation::Keyring(verb(decoded(&body, read_key)?));
-        let operated = api.cluster.operate(operation, options).await;
-        match operated.map_err(|error| failed(&error))? {
-            Operated::Keyring(pools) => match refusals(&pools) {
-                Some(text) => Err(refused(text)),
+        let operation = Operation::Keyring(verb(decode_body(&body, read_key)?));
+        let result = api.cluster.operate(operation, options).await;
+        match result.map_err(|error| cluster_error(&error))? {
+            OperationResponse::Keyring(pools) => match pool_errors(&pools) {
+                Some(text) => Err(internal_error(text)),
                 None => Ok(Response::new(StatusCode::OK)),
             },
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }))
 }
 
-/// What went wrong in each pool, in the form that the original gives to several errors at once, and below each what the members say.
-fn refusals(pools: &[KeyringPool]) -> Option<String> {
+/// The errors of all pools, each followed by the messages of its members; `None` without errors. The first lines are in
+/// the format of the original.
+fn pool_errors(pools: &[KeyringPool]) -> Option<String> {
     let failed = || pools.iter().filter(|pool| !pool.error.is_empty());
     let count = failed().count();
     if count == 0 {
@@ -99,9 +105,9 @@ fn refusals(pools: &[KeyringPool]) -> Option<String> {
     Some(text)
 }
 
-/// Answers of members find their way by themselves here; what later clients ask for is checked all the same.
+/// Validates `?relay-factor`, which later clients send. It has no effect: responses of members need no relays here.
 fn check_relay_factor(call: &Call<'_>) -> Result<(), Response> {
-    let Some(text) = call.query.filled("relay-factor") else {
+    let Some(text) = call.query.non_empty("relay-factor") else {
         return Ok(());
     };
     let factor = std::str::from_utf8(text).ok().and_then(|text| text.parse::<u8>().ok());
@@ -109,7 +115,7 @@ fn check_relay_factor(call: &Call<'_>) -> Result<(), Response> {
         Some(0..=5) => Ok(()),
         Some(_) => Err(bad_request("Invalid relay factor: Relay factor must be in range: [0, 5]")),
         None => Err(bad_request(format!(
-            "Error parsing relay factor: {:?} is no number from 0 to 5",
+            "Error parsing relay factor: {:?} is not a number from 0 to 5",
             String::from_utf8_lossy(text)
         ))),
     }
@@ -118,13 +124,13 @@ fn check_relay_factor(call: &Call<'_>) -> Result<(), Response> {
 fn operate(
     call: &Call<'_>,
     operation: Operation,
-    show: impl FnOnce(Operated) -> Response + Send + 'static,
-) -> Answer {
+    show: impl FnOnce(OperationResponse) -> Response + Send + 'static,
+) -> ResponseFuture {
     let options = options(call);
     let cluster = call.api.cluster.clone();
-    Answer::soon(async move {
-        let operated = cluster.operate(operation, options).await;
-        Ok(show(operated.map_err(|error| failed(&error))?))
+    ResponseFuture::new(async move {
+        let result = cluster.operate(operation, options).await;
+        Ok(show(result.map_err(|error| cluster_error(&error))?))
     })
 }
 
@@ -136,11 +142,11 @@ fn options(call: &Call<'_>) -> OperateOptions {
     }
 }
 
-fn unexpected(operated: &Operated) -> Response {
-    refused(format!("a server answered another question: {operated:?}"))
+fn unexpected_response(result: &OperationResponse) -> Response {
+    internal_error(format!("unexpected response type from the server: {result:?}"))
 }
 
-/// `{"Key":"…"}`
+/// Decodes `{"Key":"…"}`.
 fn read_key(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
     let mut key = String::new();
     reader.object(|reader, name| {
@@ -161,7 +167,7 @@ impl Encode for RaftConfiguration {
     }
 }
 
-impl Encode for Transferred {
+impl Encode for TransferResponse {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
             o.field("Success", &true);

@@ -1,4 +1,4 @@
-//! The parameters that all endpoints share: datacenter, token, freshness, waiting.
+//! The parameters that all endpoints share: datacenter, token, consistency mode and blocking queries.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,9 +11,9 @@ use crate::error::bad_request;
 use crate::http::Response;
 
 impl Call<'_> {
-    /// What goes with a question, waiting included.
+    /// The options of a read.
     ///
-    /// Checked in the original's order: freshness, wait, index.
+    /// They are validated in the order of the original: consistency mode, `wait`, `index`.
     pub(crate) fn read_options(&self) -> Result<ReadOptions, Response> {
         let consistency = self.consistency()?;
         let (index, wait) = self.wait()?;
@@ -26,25 +26,25 @@ impl Call<'_> {
         })
     }
 
-    /// What goes with a command.
+    /// The options of a write.
     pub(crate) fn write_options(&self) -> WriteOptions {
         WriteOptions { token: self.token(), datacenter: self.datacenter() }
     }
 
-    /// The datacenter that was asked for; empty for this agent's.
+    /// The value of `?dc`; empty for the agent's datacenter.
     pub(crate) fn datacenter(&self) -> Text {
         self.text_or("dc", || self.api.empty.clone())
     }
 
-    /// The token: the parameter, else the header, else the agent's own.
+    /// The ACL token: `?token`, else `X-Consul-Token`, else the token of the agent.
     pub(crate) fn token(&self) -> Text {
         self.token_or(|| self.api.config.acl_token.clone())
     }
 
-    /// The token that the request brings along; empty if it brings none.
+    /// The ACL token of the request itself; empty without one.
     ///
-    /// For what is kept: the agent's own may be another one by the time it is used.
-    pub(crate) fn token_brought(&self) -> Text {
+    /// Use it for tokens that are stored. The token of the agent may have changed when they are used.
+    pub(crate) fn request_token(&self) -> Text {
         self.token_or(|| self.api.empty.clone())
     }
 
@@ -56,7 +56,7 @@ impl Call<'_> {
     }
 
     fn text_or(&self, name: &str, other: impl FnOnce() -> Text) -> Text {
-        self.query.filled(name).map_or_else(other, Text::from)
+        self.query.non_empty(name).map_or_else(other, Text::from)
     }
 
     fn consistency(&self) -> Result<Consistency, Response> {
@@ -70,9 +70,9 @@ impl Call<'_> {
         }
     }
 
-    /// The index that the request waits from, 0 for none, and how long it says that it waits.
+    /// The values of `?index` (default 0) and `?wait`.
     pub(crate) fn index_and_wait(&self) -> Result<(u64, Option<Duration>), Response> {
-        let wait = match self.query.filled("wait") {
+        let wait = match self.query.non_empty("wait") {
             Some(text) => {
                 match std::str::from_utf8(text).ok().and_then(|text| GoDuration::parse(text).ok()) {
                     Some(wait) => wait.to_std(),
@@ -81,7 +81,7 @@ impl Call<'_> {
             }
             None => Duration::ZERO,
         };
-        let index = match self.query.filled("index") {
+        let index = match self.query.non_empty("index") {
             Some(text) => match parse_u64(text) {
                 Some(index) => index,
                 None => return Err(bad_request("Invalid index")),
@@ -91,7 +91,8 @@ impl Call<'_> {
         Ok((index, Some(wait).filter(|wait| !wait.is_zero())))
     }
 
-    /// The index to wait from, 0 for none, and how long to wait.
+    /// The index of a blocking query (0 for others) and how long it may wait. A random part is added to the
+    /// duration, so that queries that begin together don't end together.
     fn wait(&self) -> Result<(u64, Duration), Response> {
         let (index, wait) = self.index_and_wait()?;
         if index == 0 {
@@ -102,11 +103,11 @@ impl Call<'_> {
             Some(wait) => wait.min(config.wait_max),
             None => config.wait_default,
         };
-        Ok((index, wait + self.api.chance.below(wait / 16)))
+        Ok((index, wait + self.api.rng.duration_below(wait / 16)))
     }
 }
 
-/// Decimal digits and nothing else.
+/// Parses a number without a sign.
 pub(crate) fn parse_u64(text: &[u8]) -> Option<u64> {
     if !text.iter().all(u8::is_ascii_digit) {
         return None;
@@ -114,19 +115,19 @@ pub(crate) fn parse_u64(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Chance good enough to spread waits, from a seed, shared by all threads.
+/// A seeded random number generator (SplitMix64) that all threads share. It isn't cryptographically secure.
 #[derive(Debug)]
-pub(crate) struct Chance(AtomicU64);
+pub(crate) struct Rng(AtomicU64);
 
-impl Chance {
-    /// Begins at the seed.
+impl Rng {
+    /// Creates a generator with this seed.
     pub(crate) fn new(seed: u64) -> Self {
         Self(AtomicU64::new(seed))
     }
 
-    /// Any number.
-    pub(crate) fn draw(&self) -> u64 {
-        // SplitMix64: one addition is all the state there is.
+    /// Returns the next random number.
+    pub(crate) fn next_u64(&self) -> u64 {
+        // The state changes by an addition only, so an atomic one is enough.
         const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
         let mut mixed = self.0.fetch_add(STEP, Ordering::Relaxed).wrapping_add(STEP);
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -134,9 +135,9 @@ impl Chance {
         mixed ^ (mixed >> 31)
     }
 
-    /// A span from zero up to this one.
-    fn below(&self, span: Duration) -> Duration {
-        let mixed = self.draw();
+    /// Returns a random duration less than `span`, or zero if `span` is zero.
+    fn duration_below(&self, span: Duration) -> Duration {
+        let mixed = self.next_u64();
         let nanos = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
         Duration::from_nanos(mixed.checked_rem(nanos).unwrap_or(0))
     }
@@ -162,13 +163,13 @@ mod tests {
     }
 
     #[test]
-    fn chance_is_bounded_and_repeats() {
-        let (one, other) = (Chance::new(7), Chance::new(7));
+    fn random_durations_are_bounded_and_reproducible() {
+        let (one, other) = (Rng::new(7), Rng::new(7));
         let span = Duration::from_secs(1);
-        let drawn: Vec<_> = (0..1_000).map(|_| one.below(span)).collect();
+        let drawn: Vec<_> = (0..1_000).map(|_| one.duration_below(span)).collect();
         assert!(drawn.iter().all(|wait| *wait < span));
         assert!(drawn.iter().any(|wait| *wait > span / 2));
-        assert!(drawn.iter().all(|wait| *wait == other.below(span)));
-        assert_eq!(one.below(Duration::ZERO), Duration::ZERO);
+        assert!(drawn.iter().all(|wait| *wait == other.duration_below(span)));
+        assert_eq!(one.duration_below(Duration::ZERO), Duration::ZERO);
     }
 }

@@ -1,9 +1,9 @@
-//! Whether a request comes from a web page of somebody else.
+//! Protection against cross-site requests that register script checks.
 //!
-//! A browser sends what any page asks it to send, also to an agent that only this machine reaches. A page can do no more
-//! than send, and most of that does no harm; a check that runs a script is as good as an account on this machine.
-//! Browsers say where a page comes from, and a page can't change that. One trick is left to it: its own name may suddenly
-//! mean this machine, and then the request seems to stay where the page is from; but it still says the page's name.
+//! Any web page can make a browser send requests to an agent on the same machine. Most of them do no harm, but a
+//! script check executes code. The header `Origin` has the origin of the page, and a page can't change it.
+//! With DNS rebinding, the domain of the page resolves to this machine, so the request seems to have the same origin.
+//! The header `Host` still has the domain of the page then.
 
 use std::net::IpAddr;
 
@@ -11,27 +11,27 @@ use crate::call::Call;
 use crate::error::forbidden;
 use crate::http::{Request, Response};
 
-/// Why a script is not taken from where this request comes from; `None` if it is.
-pub(crate) fn suspicion(call: &Call<'_>) -> Option<Response> {
+/// The response to a script check in this request if another web site may have sent it; `None` if scripts are accepted.
+pub(crate) fn check_origin(call: &Call<'_>) -> Option<Response> {
     let agent = &call.api.agent;
     let settings = agent.settings();
-    let sender = Sender::of(call.request);
-    let text = sender.suspicion(&[agent.node()], &settings.domain)?;
+    let sender = RequestSource::of(call.request);
+    let text = sender.rejection(&[agent.node()], &settings.domain)?;
     Some(forbidden(text))
 }
 
-/// What a request says of where it comes from.
+/// The properties of a request that identify its sender.
 #[derive(Debug, Default)]
-struct Sender<'a> {
-    /// What a browser says about the page.
+struct RequestSource<'a> {
+    /// The header `Origin`, which browsers set.
     origin: Option<&'a [u8]>,
-    /// Whom it thinks it asks.
+    /// The header `Host`.
     host: &'a [u8],
-    /// Whether it comes over this machine's loopback interface.
+    /// Whether the client has a loopback address.
     is_on_loopback: bool,
 }
 
-impl<'a> Sender<'a> {
+impl<'a> RequestSource<'a> {
     fn of(request: &'a Request) -> Self {
         let on_loopback = |ip: IpAddr| ip.to_canonical().is_loopback();
         Self {
@@ -41,21 +41,21 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// What to tell it; `None` if it may be trusted as far as this goes.
+    /// The error text if the request may come from another web site.
     ///
-    /// `names` and what ends in `domain` are names of this agent.
-    fn suspicion(&self, names: &[&str], domain: &str) -> Option<String> {
+    /// `names` and all names in `domain` belong to this agent.
+    fn rejection(&self, names: &[&str], domain: &str) -> Option<String> {
         if let Some(origin) = self.origin
-            && !is_of(origin, self.host)
+            && !is_same_origin(origin, self.host)
         {
             let origin = String::from_utf8_lossy(origin);
             return Some(format!(
-                "a check with a script is not taken from a web page of {origin:?}, which is not this agent"
+                "cannot register a script check from origin {origin:?}, which is not this agent"
             ));
         }
-        // A program that asks by a name of its own choice says no origin, unless it is a page after all.
-        let could_be_a_page = self.origin.is_some() || self.is_on_loopback;
-        if could_be_a_page && is_foreign(self.host, names, domain) {
+        // Other programs than browsers send no `Origin` and may use any host name for a remote agent.
+        let may_be_browser = self.origin.is_some() || self.is_on_loopback;
+        if may_be_browser && is_external_name(self.host, names, domain) {
             let host = String::from_utf8_lossy(self.host);
             return Some(format!(
                 "a check with a script is not taken by the name {host:?}, which may be that of a web page; ask by the agent's address, as localhost or by its node name"
@@ -65,15 +65,15 @@ impl<'a> Sender<'a> {
     }
 }
 
-/// Whether a page from there was loaded from this host.
-fn is_of(origin: &[u8], host: &[u8]) -> bool {
+/// Whether the origin has this host.
+fn is_same_origin(origin: &[u8], host: &[u8]) -> bool {
     let after_scheme = memchr::memmem::find(origin, b"://").map(|at| &origin[at + 3..]);
     after_scheme.is_some_and(|authority| authority.eq_ignore_ascii_case(host))
 }
 
-/// Whether it is a name that anybody could own.
-fn is_foreign(host: &[u8], names: &[&str], domain: &str) -> bool {
-    // What is no text is no name either, and no browser sends it.
+/// Whether the host is a domain name that somebody else may own.
+fn is_external_name(host: &[u8], names: &[&str], domain: &str) -> bool {
+    // Host names are ASCII; browsers send nothing else.
     let Ok(host) = std::str::from_utf8(host) else {
         return false;
     };
@@ -87,16 +87,16 @@ fn is_foreign(host: &[u8], names: &[&str], domain: &str) -> bool {
     }
     let name = name.strip_suffix('.').unwrap_or(name);
     let domain = domain.strip_suffix('.').unwrap_or(domain);
-    // Nobody else can own a name without a dot; and some programs name a socket's path here.
-    let could_be_owned = name.contains('.') && !name.contains('/') && !name.contains('%');
-    could_be_owned
-        && !ends_with_label(name, "localhost")
-        && (domain.is_empty() || !ends_with_label(name, domain))
+    // A name without a dot isn't a public domain. Some programs send the path of a unix socket here.
+    let is_registrable = name.contains('.') && !name.contains('/') && !name.contains('%');
+    is_registrable
+        && !is_in_domain(name, "localhost")
+        && (domain.is_empty() || !is_in_domain(name, domain))
         && !names.iter().any(|own| own.eq_ignore_ascii_case(name))
 }
 
-/// Whether the name is this one or below it.
-fn ends_with_label(name: &str, end: &str) -> bool {
+/// Whether the name is the domain `end` or in it.
+fn is_in_domain(name: &str, end: &str) -> bool {
     let Some(at) = name.len().checked_sub(end.len()) else {
         return false;
     };
@@ -108,14 +108,17 @@ fn ends_with_label(name: &str, end: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn is_suspicious(origin: Option<&str>, host: &str, is_on_loopback: bool) -> bool {
-        let sender =
-            Sender { origin: origin.map(str::as_bytes), host: host.as_bytes(), is_on_loopback };
-        sender.suspicion(&["n1.corp.net"], "consul.").is_some()
+    fn is_rejected(origin: Option<&str>, host: &str, is_on_loopback: bool) -> bool {
+        let sender = RequestSource {
+            origin: origin.map(str::as_bytes),
+            host: host.as_bytes(),
+            is_on_loopback,
+        };
+        sender.rejection(&["n1.corp.net"], "consul.").is_some()
     }
 
     #[test]
-    fn pages_of_others_are_told_apart() {
+    fn requests_of_other_web_sites_are_rejected() {
         for (origin, host, expected) in [
             (Some("http://evil.example"), "127.0.0.1:8500", true),
             (Some("null"), "127.0.0.1:8500", true),
@@ -126,7 +129,7 @@ mod tests {
             (Some("http://LocalHost:8500"), "localhost:8500", false),
             (Some("http://[::1]:8500"), "[::1]:8500", false),
             (Some("https://consul.service.consul"), "consul.service.consul", false),
-            // The name of a page that means this machine all of a sudden.
+            // DNS rebinding.
             (Some("http://evil.example:8500"), "evil.example:8500", true),
             (None, "evil.example:8500", true),
             (None, "evil.example", true),
@@ -146,10 +149,10 @@ mod tests {
             (None, "/run/consul.sock", false),
             (None, "%2Frun%2Fconsul.sock", false),
         ] {
-            assert_eq!(is_suspicious(origin, host, true), expected, "{origin:?} {host}");
+            assert_eq!(is_rejected(origin, host, true), expected, "{origin:?} {host}");
         }
-        // From elsewhere, only a browser is suspicious.
-        assert!(!is_suspicious(None, "agent.example:8500", false));
-        assert!(is_suspicious(Some("http://a.example"), "a.example", false));
+        // From remote addresses, only browsers are rejected.
+        assert!(!is_rejected(None, "agent.example:8500", false));
+        assert!(is_rejected(Some("http://a.example"), "a.example", false));
     }
 }

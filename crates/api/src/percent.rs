@@ -7,13 +7,13 @@ use memchr::memchr2;
 /// The part of a URL that is decoded or encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// A plus is a plus.
+    /// The path, where a plus is a plus.
     Path,
-    /// A plus is a space.
+    /// The query string, where a plus is a space.
     Query,
 }
 
-/// Decodes once; `None` if a `%` is not followed by two hexadecimal digits.
+/// Decodes percent-encoded bytes; `None` if a `%` isn't followed by two hexadecimal digits.
 pub(crate) fn decode(bytes: &[u8], part: Part) -> Option<Cow<'_, [u8]>> {
     let space = if part == Part::Query { b'+' } else { b'%' };
     let Some(first) = memchr2(b'%', space, bytes) else {
@@ -37,7 +37,7 @@ pub(crate) fn decode(bytes: &[u8], part: Part) -> Option<Cow<'_, [u8]>> {
     Some(Cow::Owned(out))
 }
 
-/// Appends the bytes as they may stand in that part of a URL.
+/// Percent-encodes bytes for a part of a URL and appends them.
 pub(crate) fn encode(bytes: &[u8], part: Part, out: &mut String) {
     const HEX: &[u8; 16] = b"0123456789ABCDEF";
     for byte in bytes {

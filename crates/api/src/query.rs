@@ -1,221 +1,224 @@
-//! `/v1/query`: prepared queries, their definitions and what they find.
+//! `/v1/query`: prepared queries.
 
 use model::{
-    Command, Error, Executed, Execution, Explained, FoundInstances, Portion, PreparedQuery,
-    QueryExecute, QueryExplain, QueryGet, QueryList, QueryService, QuerySet, QuerySource,
-    QueryTemplate, Text, Uuid, parse_typed_uuid,
+    Command, Error, ExecuteOptions, ExplainedQuery, PreparedQuery, QueryExecute, QueryExplain,
+    QueryGet, QueryInstances, QueryList, QueryResult, QueryService, QuerySet, QuerySource,
+    QueryTemplate, ResultDetail, Text, Uuid, parse_typed_uuid,
 };
-use rpc::{Answered, Meta};
+use rpc::{Meta, WithMeta};
 
-use crate::call::{Answer, Call, collect_json, decoded, json};
-use crate::error::{failed, not_found, refused};
-use crate::health::Joined;
+use crate::call::{Call, ResponseFuture, collect_json, decode_body, json};
+use crate::error::{cluster_error, internal_error, not_found};
+use crate::health::InstanceList;
 use crate::http::{Response, StatusCode};
 use crate::json::{DecodeError, Encode, Object, Reader, decode, object};
-use crate::session::Created;
+use crate::session::CreatedId;
 use crate::translate;
 
-/// Creates a query.
-pub(crate) fn create(call: Call<'_>) -> Result<Answer, Response> {
+/// Creates a prepared query.
+pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.write_options();
     let pretty = call.pretty();
     let api = call.api.clone();
-    Ok(Answer::soon(async move {
+    Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let given = decoded(&body, Given::read)?;
+        let definition = decode_body(&body, QueryBody::read)?;
         drop(body);
-        if !given.id.is_empty() {
-            return Err(refused("ID must be empty when creating a new prepared query"));
+        if !definition.id.is_empty() {
+            return Err(internal_error("ID must be empty when creating a new prepared query"));
         }
-        let query = given.with_id(Uuid::nil())?;
+        let query = definition.with_id(Uuid::nil())?;
         let command = Command::QuerySet(Box::new(QuerySet { query, create: true }));
-        let reply = api.cluster.write(command, options).await.map_err(|error| failed(&error))?;
-        Ok(json(&Created(&reply), pretty))
+        let response =
+            api.cluster.write(command, options).await.map_err(|error| cluster_error(&error))?;
+        Ok(json(&CreatedId(&response), pretty))
     }))
 }
 
-/// Replaces a query.
-pub(crate) fn update(call: Call<'_>) -> Result<Answer, Response> {
-    only_definitions(&call)?;
+/// Replaces a prepared query.
+pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    reject_execution(&call)?;
     let options = call.write_options();
-    let id = existing(&call)?;
+    let id = existing_id(&call)?;
     let api = call.api.clone();
-    Ok(Answer::soon(async move {
+    Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let query = decoded(&body, Given::read)?.with_id(id)?;
+        let query = decode_body(&body, QueryBody::read)?.with_id(id)?;
         drop(body);
         let command = Command::QuerySet(Box::new(QuerySet { query, create: false }));
-        api.cluster.write(command, options).await.map_err(|error| failed(&error))?;
+        api.cluster.write(command, options).await.map_err(|error| cluster_error(&error))?;
         Ok(Response::new(StatusCode::OK))
     }))
 }
 
-/// Removes a query.
-pub(crate) fn delete(call: Call<'_>) -> Result<Answer, Response> {
-    only_definitions(&call)?;
+/// Deletes a prepared query.
+pub(crate) fn delete(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    reject_execution(&call)?;
     let options = call.write_options();
-    let id = existing(&call)?;
+    let id = existing_id(&call)?;
     let cluster = call.api.cluster.clone();
-    Ok(Answer::soon(async move {
-        let written = cluster.write(Command::QueryDelete(id), options).await;
-        written.map_err(|error| failed(&error))?;
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.write(Command::QueryDelete(id), options).await;
+        result.map_err(|error| cluster_error(&error))?;
         Ok(Response::new(StatusCode::OK))
     }))
 }
 
-/// All queries. Unlike other reads, these come without the headers of an index.
-pub(crate) fn list(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns all prepared queries. Unlike other reads, the response has no `X-Consul-Index`.
+pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
-    Ok(Answer::soon(async move {
-        let answered = cluster.read(QueryList, options).await;
-        let Answered { answer, .. } = answered.map_err(|error| failed(&error))?;
-        Ok(json(&answer, pretty))
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.read(QueryList, options).await;
+        let WithMeta { response, .. } = result.map_err(|error| cluster_error(&error))?;
+        Ok(json(&response, pretty))
     }))
 }
 
-/// One query, or what it finds, or what it means.
-pub(crate) fn get(call: Call<'_>) -> Result<Answer, Response> {
-    match call.argument {
+/// Returns a prepared query, executes it, or explains it, depending on the end of the path.
+pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    match call.path_param {
         [query @ .., b'/', b'e', b'x', b'e', b'c', b'u', b't', b'e'] => execute(&call, query),
         [query @ .., b'/', b'e', b'x', b'p', b'l', b'a', b'i', b'n'] => explain(&call, query),
         id => definition(&call, id),
     }
 }
 
-fn definition(call: &Call<'_>, id: &[u8]) -> Result<Answer, Response> {
+fn definition(call: &Call<'_>, id: &[u8]) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let Some(id) = parse_typed_uuid(id) else {
         let shown = String::from_utf8_lossy(id);
-        return Err(refused(format!("failed prepared query lookup: {shown:?} is no UUID")));
+        return Err(internal_error(format!(
+            "failed prepared query lookup: {shown:?} is not a UUID"
+        )));
     };
     let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
-    Ok(Answer::soon(async move {
-        let answered = cluster.read(QueryGet { id }, options).await;
-        let Answered { answer, .. } = answered.map_err(|error| failed(&error))?;
-        let query = answer.map_err(|error| unresolved(&error))?;
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.read(QueryGet { id }, options).await;
+        let WithMeta { response, .. } = result.map_err(|error| cluster_error(&error))?;
+        let query = response.map_err(|error| query_error(&error))?;
         Ok(json(&[query], pretty))
     }))
 }
 
-/// Finds instances. It doesn't wait, and has no headers of an index.
-fn execute(call: &Call<'_>, query: &[u8]) -> Result<Answer, Response> {
+/// Executes a prepared query. This doesn't block, and the response has no `X-Consul-Index`.
+fn execute(call: &Call<'_>, query: &[u8]) -> Result<ResponseFuture, Response> {
     let mut options = call.read_options()?;
     options.index = 0;
     let agent = &call.api.agent;
     let here = Text::from(agent.datacenter());
-    let question = QueryExecute {
+    let request = QueryExecute {
         query: Text::from(query),
-        execution: Execution {
-            datacenter: call.query.filled("dc").map_or(here.clone(), Text::from),
+        options: ExecuteOptions {
+            datacenter: call.query.non_empty("dc").map_or(here.clone(), Text::from),
             source: QuerySource {
                 datacenter: here.clone(),
                 node: Text::from(agent.node()),
-                near: call.query.filled("near").map(Text::from).unwrap_or_default(),
+                near: call.query.non_empty("near").map(Text::from).unwrap_or_default(),
             },
             limit: limit(call)?,
-            portion: Portion::Whole,
-            seed: call.api.chance.draw(),
+            detail: ResultDetail::Full,
+            seed: call.api.rng.next_u64(),
         },
     };
     let pretty = call.pretty();
     let api = call.api.clone();
-    Ok(Answer::soon(async move {
-        let answered = api.cluster.read(question, options).await;
-        let Answered { answer, meta } = answered.map_err(|error| failed(&error))?;
-        let mut executed = answer.map_err(|error| unresolved(&error))?;
+    Ok(ResponseFuture::new(async move {
+        let result = api.cluster.read(request, options).await;
+        let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
+        let mut result = response.map_err(|error| query_error(&error))?;
         if api.config.translate_wan_addrs
-            && executed.datacenter != here
-            && let FoundInstances::Whole(instances) = &mut executed.found
+            && result.datacenter != here
+            && let QueryInstances::Full(instances) = &mut result.instances
         {
             translate::instances(instances);
         }
-        Ok(json(&ExecutedThen(executed, meta), pretty))
+        Ok(json(&ExecuteResponse(result, meta), pretty))
     }))
 }
 
-/// How many instances are wanted at most, 0 for all.
+/// The value of `?limit`: the maximum number of instances, or 0 for all.
 fn limit(call: &Call<'_>) -> Result<usize, Response> {
-    let Some(text) = call.query.filled("limit") else {
+    let Some(text) = call.query.non_empty("limit") else {
         return Ok(0);
     };
     let number = std::str::from_utf8(text).ok().and_then(|it| it.parse().ok());
     let number: i64 = number.ok_or_else(|| {
         let shown = String::from_utf8_lossy(text);
-        refused(format!("Bad limit: {shown:?} is no number"))
+        internal_error(format!("Bad limit: {shown:?} is not a number"))
     })?;
-    // As in the original, less than nothing is no limit.
+    // As in the original, a negative number means no limit.
     Ok(usize::try_from(number).unwrap_or(0))
 }
 
-/// Shows what a name stands for, with everything filled in.
-fn explain(call: &Call<'_>, query: &[u8]) -> Result<Answer, Response> {
+/// Returns the query that a name resolves to, with the variables of a template replaced.
+fn explain(call: &Call<'_>, query: &[u8]) -> Result<ResponseFuture, Response> {
     let mut options = call.read_options()?;
     options.index = 0;
     let query = Text::from(query);
     let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
-    Ok(Answer::soon(async move {
-        let answered = cluster.read(QueryExplain { query }, options).await;
-        let Answered { answer, meta } = answered.map_err(|error| failed(&error))?;
-        let Explained(query) = answer.map_err(|error| unresolved(&error))?;
-        Ok(json(&ExplainedThen(&query, meta), pretty))
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.read(QueryExplain { query }, options).await;
+        let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
+        let ExplainedQuery(query) = response.map_err(|error| query_error(&error))?;
+        Ok(json(&ExplainResponse(&query, meta), pretty))
     }))
 }
 
-/// There is no such query, or it can't be had like this. Said by whoever was asked, so that it is the same everywhere.
-fn unresolved(error: &Error) -> Response {
+/// The response to an error about a prepared query. The text comes from the servers.
+fn query_error(error: &Error) -> Response {
     match error.kind() {
         Error::NotFound(text) => not_found(text.as_str()),
-        _ => failed(error),
+        _ => cluster_error(error),
     }
 }
 
-/// Whether it is not about a definition but about what it finds.
-fn is_question(argument: &[u8]) -> bool {
-    argument.ends_with(b"/execute") || argument.ends_with(b"/explain")
+/// Whether the path parameter ends with `/execute` or `/explain`.
+fn is_execution(path_param: &[u8]) -> bool {
+    path_param.ends_with(b"/execute") || path_param.ends_with(b"/explain")
 }
 
-/// What a definition finds can only be read.
-fn only_definitions(call: &Call<'_>) -> Result<(), Response> {
-    if is_question(call.argument) {
+/// Rejects the paths for execute and explain, which only accept GET.
+fn reject_execution(call: &Call<'_>) -> Result<(), Response> {
+    if is_execution(call.path_param) {
         return Err(Response::new(StatusCode::METHOD_NOT_ALLOWED));
     }
     Ok(())
 }
 
-/// An id that something may have.
-fn possible_id(text: &[u8]) -> Option<Uuid> {
+/// Parses the id of an object. The maximum UUID (all ones) is never one.
+fn parse_id(text: &[u8]) -> Option<Uuid> {
     parse_typed_uuid(text).filter(|id| !id.is_max())
 }
 
-/// The argument as the id of a query, which must exist; what is no id can't.
-fn existing(call: &Call<'_>) -> Result<Uuid, Response> {
-    possible_id(call.argument).ok_or_else(|| {
-        let shown = String::from_utf8_lossy(call.argument);
-        refused(format!("Cannot modify non-existent prepared query: '{shown}'"))
+/// Parses the path parameter as the id of an existing query. An invalid id has the error of an unknown one.
+fn existing_id(call: &Call<'_>) -> Result<Uuid, Response> {
+    parse_id(call.path_param).ok_or_else(|| {
+        let shown = String::from_utf8_lossy(call.path_param);
+        internal_error(format!("Cannot modify non-existent prepared query: '{shown}'"))
     })
 }
 
-/// A definition as a client gives it.
+/// The body of a prepared query definition.
 #[derive(Default)]
-struct Given {
+struct QueryBody {
     id: Text,
     session: Text,
     query: PreparedQuery,
 }
 
-impl Given {
+impl QueryBody {
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let mut given = Self::default();
-        let query = &mut given.query;
+        let mut definition = Self::default();
+        let query = &mut definition.query;
         reader.object(|reader, name| {
             match name {
-                b"id" => given.id = reader.text()?.unwrap_or_default(),
+                b"id" => definition.id = reader.text()?.unwrap_or_default(),
                 b"name" => query.name = reader.text()?.unwrap_or_default(),
-                b"session" => given.session = reader.text()?.unwrap_or_default(),
+                b"session" => definition.session = reader.text()?.unwrap_or_default(),
                 b"token" => query.token = reader.text()?.unwrap_or_default(),
                 b"template" => query.template = read_template(reader)?,
                 b"service" => query.service = read_service(reader)?,
@@ -224,24 +227,24 @@ impl Given {
             }
             Ok(())
         })?;
-        Ok(given)
+        Ok(definition)
     }
 
     fn with_id(self, id: Uuid) -> Result<PreparedQuery, Response> {
         let session = if self.session.is_empty() {
             None
         } else {
-            match possible_id(&self.session) {
+            match parse_id(&self.session) {
                 Some(session) => Some(session),
-                None => return Err(refused(format!("invalid session {:?}", self.session))),
+                None => return Err(internal_error(format!("invalid session {:?}", self.session))),
             }
         };
         Ok(PreparedQuery { id, session, ..self.query })
     }
 }
 
-/// What later releases' definitions also say, and this one would find other instances without.
-const LATER_FIELDS: &[&[u8]] = &[
+/// Fields of later releases that change the result of a query and aren't supported.
+const UNSUPPORTED_FIELDS: &[&[u8]] = &[
     b"connect",
     b"ignorecheckids",
     b"peer",
@@ -251,10 +254,10 @@ const LATER_FIELDS: &[&[u8]] = &[
     b"targets",
 ];
 
-/// Skips a field that isn't known, unless it would change what is found.
+/// Skips an unknown field. An unsupported field that is set is an error.
 fn skip_unknown(reader: &mut Reader<'_>, name: &[u8]) -> Result<(), DecodeError> {
-    let is_given = reader.skip_given()?;
-    if is_given && LATER_FIELDS.contains(&name) {
+    let is_given = reader.skip_is_set()?;
+    if is_given && UNSUPPORTED_FIELDS.contains(&name) {
         return Err(DecodeError::Value("belongs to later releases and isn't supported".to_owned()));
     }
     Ok(())
@@ -347,51 +350,52 @@ impl Encode for PreparedQuery {
     }
 }
 
-/// What was found, and how that stands in time.
-struct ExecutedThen(Executed, Meta);
+/// The response to an execution.
+struct ExecuteResponse(QueryResult, Meta);
 
-impl Encode for ExecutedThen {
+impl Encode for ExecuteResponse {
     fn encode(&self, out: &mut Vec<u8>) {
-        let Self(executed, meta) = self;
-        let nodes = match &executed.found {
-            FoundInstances::Whole(instances) => instances.as_slice(),
-            // Not what was asked for.
-            FoundInstances::Places(_) => &[],
+        let Self(result, meta) = self;
+        let nodes = match &result.instances {
+            QueryInstances::Full(instances) => instances.as_slice(),
+            // This wasn't requested.
+            QueryInstances::Endpoints(_) => &[],
         };
         object(out, |o| {
-            o.field("Service", &executed.service)
-                .field("Nodes", &Joined(nodes))
+            o.field("Service", &result.service)
+                .field("Nodes", &InstanceList(nodes))
                 .object("DNS", |o| {
-                    o.field("TTL", &executed.dns_ttl);
+                    o.field("TTL", &result.dns_ttl);
                 })
-                .field("Datacenter", &executed.datacenter)
-                .field("Failovers", &executed.failovers);
-            contact(o, meta);
+                .field("Datacenter", &result.datacenter)
+                .field("Failovers", &result.failovers);
+            write_meta(o, meta);
         });
     }
 }
 
-/// A definition, and how it stands in time.
-struct ExplainedThen<'a>(&'a PreparedQuery, Meta);
+/// The response to an explanation.
+struct ExplainResponse<'a>(&'a PreparedQuery, Meta);
 
-impl Encode for ExplainedThen<'_> {
+impl Encode for ExplainResponse<'_> {
     fn encode(&self, out: &mut Vec<u8>) {
         let Self(query, meta) = self;
         object(out, |o| {
             o.field("Query", query);
-            contact(o, meta);
+            write_meta(o, meta);
         });
     }
 }
 
-/// What elsewhere stands in headers; the index never does.
-fn contact(o: &mut Object<'_>, meta: &Meta) {
+/// Writes the fields that other responses have as headers. As in the original, the index is always 0.
+fn write_meta(o: &mut Object<'_>, meta: &Meta) {
     let nanos = u64::try_from(meta.last_contact.as_nanos()).unwrap_or(u64::MAX);
     o.field("Index", &0_u64).field("LastContact", &nanos).field("KnownLeader", &meta.known_leader);
 }
 
 pub(crate) fn fuzz(bytes: &[u8]) {
-    let _ = decode(bytes, Given::read).map(|given| given.with_id(Uuid::nil()).is_ok());
+    let _ =
+        decode(bytes, QueryBody::read).map(|definition| definition.with_id(Uuid::nil()).is_ok());
 }
 
 #[cfg(test)]
@@ -406,21 +410,21 @@ mod tests {
             (r#""Service":{"IgnoreCheckIDs":["a"]}"#, "Service.IgnoreCheckIDs"),
             (r#""Service":{"Failover":{"Targets":[{"Peer":"a"}]}}"#, "Service.Failover.Targets"),
             (r#""Template":{"RemoveEmptyTags":true}"#, "Template.RemoveEmptyTags"),
-            // Clients send every field that they know.
+            // Clients also send unset fields.
             (
                 r#""Service":{"ServiceMeta":null,"Connect":false,"IgnoreCheckIDs":[],"Failover":{"Targets":null},"Other":1}"#,
                 "",
             ),
         ] {
-            let read = decode(format!("{{{fields}}}").as_bytes(), Given::read);
-            let why = read.err().map(|error| error.to_string()).unwrap_or_default();
+            let read = decode(format!("{{{fields}}}").as_bytes(), QueryBody::read);
+            let reason = read.err().map(|error| error.to_string()).unwrap_or_default();
             let expected = match refused {
                 "" => String::new(),
                 field => {
                     format!("field {field:?}: belongs to later releases and isn't supported")
                 }
             };
-            assert_eq!(why, expected, "{fields}");
+            assert_eq!(reason, expected, "{fields}");
         }
     }
 }

@@ -1,13 +1,13 @@
-//! What follows the `?`.
+//! Query strings.
 
 use std::borrow::Cow;
 
 use crate::percent::{self, Part};
 
-/// More parameters than any client sends; a string of bare ampersands must not cost memory.
+/// Maximum number of parameters. It bounds the memory for a query string like `a&a&a`.
 const PARAMETERS_MAX: usize = 256;
 
-/// The parameters of a request, decoded, in their order.
+/// The decoded parameters of a request, in their original order.
 #[derive(Debug, Default)]
 pub(crate) struct QueryString<'a>(Vec<Parameter<'a>>);
 
@@ -15,18 +15,18 @@ pub(crate) struct QueryString<'a>(Vec<Parameter<'a>>);
 type Parameter<'a> = (Cow<'a, [u8]>, Cow<'a, [u8]>);
 
 impl<'a> QueryString<'a> {
-    /// Takes the string apart; `None` if it has a bad escape or too many parameters.
+    /// Parses a query string; `None` if it has an invalid escape or too many parameters.
     pub(crate) fn parse(raw: Option<&'a [u8]>) -> Option<Self> {
         let mut parameters = Vec::new();
-        // The original takes a semicolon for an ampersand, as HTML once recommended.
-        let pieces = raw.unwrap_or_default().split(|byte| matches!(byte, b'&' | b';'));
-        for piece in pieces.filter(|piece| !piece.is_empty()) {
+        // The original accepts semicolons as separators, which HTML 4 recommended.
+        let chunks = raw.unwrap_or_default().split(|byte| matches!(byte, b'&' | b';'));
+        for chunk in chunks.filter(|chunk| !chunk.is_empty()) {
             if parameters.len() == PARAMETERS_MAX {
                 return None;
             }
-            let (name, value) = match memchr::memchr(b'=', piece) {
-                Some(at) => (&piece[..at], &piece[at + 1..]),
-                None => (piece, &b""[..]),
+            let (name, value) = match memchr::memchr(b'=', chunk) {
+                Some(at) => (&chunk[..at], &chunk[at + 1..]),
+                None => (chunk, &b""[..]),
             };
             let name = percent::decode(name, Part::Query)?;
             parameters.push((name, percent::decode(value, Part::Query)?));
@@ -34,29 +34,29 @@ impl<'a> QueryString<'a> {
         Some(Self(parameters))
     }
 
-    /// The first value of that name.
+    /// The first value of a parameter.
     pub(crate) fn get(&self, name: &str) -> Option<&[u8]> {
         let found = self.0.iter().find(|(known, _)| **known == *name.as_bytes())?;
         Some(&found.1)
     }
 
-    /// All values of that name, in their order.
+    /// All values of a parameter, in their original order.
     pub(crate) fn all<'s>(&'s self, name: &'s str) -> impl Iterator<Item = &'s [u8]> {
         let named = move |(known, _): &&Parameter<'_>| **known == *name.as_bytes();
         self.0.iter().filter(named).map(|(_, value)| &**value)
     }
 
-    /// The first value of that name, or nothing if it is empty.
-    pub(crate) fn filled(&self, name: &str) -> Option<&[u8]> {
+    /// The first value of a parameter; `None` if it is empty.
+    pub(crate) fn non_empty(&self, name: &str) -> Option<&[u8]> {
         self.get(name).filter(|value| !value.is_empty())
     }
 
-    /// Whether the name is there, with or without a value.
+    /// Whether a parameter is present, with or without a value.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.get(name).is_some()
     }
 
-    /// Written anew, sorted by name.
+    /// Encodes the parameters, sorted by name.
     pub(crate) fn sorted(&self) -> String {
         let mut parameters: Vec<_> = self.0.iter().collect();
         parameters.sort_by(|a, b| a.0.cmp(&b.0));
@@ -83,7 +83,7 @@ mod tests {
         assert_eq!(query.get("b"), Some(&b"2"[..]));
         assert_eq!(query.get("a"), Some(&b""[..]));
         assert_eq!(query.all("a").collect::<Vec<_>>(), [&b""[..], b"1"]);
-        assert_eq!(query.filled("a"), None);
+        assert_eq!(query.non_empty("a"), None);
         assert_eq!(query.get("c"), Some(&b"  x"[..]));
         assert!(!query.has("d"));
         assert_eq!(query.sorted(), "a=&a=1&b=2&c=++x");

@@ -1,6 +1,6 @@
-//! From a request to its handler: the one table of everything under `/v1/`, and how paths are read.
+//! The router: the table of all endpoints, and the dispatch of requests to their handlers.
 //!
-//! The original routes by prefix on the decoded path, checks methods per handler, and redirects paths that could be written shorter; clients see all of that.
+//! As in the original, routes match prefixes of the decoded path, each handler has its methods, and paths that aren't clean are redirected.
 
 use std::borrow::Cow;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -13,21 +13,21 @@ use model::Text;
 use rpc::Cluster;
 use tokio::sync::Semaphore;
 
-use crate::call::{Answer, Call, Handler};
+use crate::call::{Call, Handler, ResponseFuture};
 use crate::config::Config;
-use crate::http::{HeaderValue, Method, Reaction, Request, Response, Service, StatusCode};
-use crate::options::Chance;
+use crate::http::{HeaderValue, Method, Request, Response, Service, ServiceResponse, StatusCode};
+use crate::options::Rng;
 use crate::percent::{self, Part};
 use crate::query_string::QueryString;
 use crate::{
-    acl, agent, catalog, coordinate, event, figures, health, kv, local, operator, query, session,
-    snapshot, status, txn,
+    acl, agent, agent_metrics, agent_services, catalog, coordinate, event, health, kv, operator,
+    query, session, snapshot, status, txn,
 };
-use Path::{Exact, Under};
+use Path::{Exact, Prefix};
 use Policy::{Read, Stream, Write};
 use Verb::{Any, Delete, Get, Post, Put};
 
-/// A line of the table.
+/// An endpoint.
 struct Route {
     verb: Verb,
     path: Path,
@@ -35,10 +35,10 @@ struct Route {
     handler: Handler,
 }
 
-/// Which methods a line is for.
+/// The method of a route.
 #[derive(Clone, Copy)]
 enum Verb {
-    /// All of them: most handlers of the original do not look.
+    /// Any method: most handlers of the original don't check it.
     Any,
     Get,
     Put,
@@ -46,105 +46,111 @@ enum Verb {
     Delete,
 }
 
-/// Which paths a line is for.
+/// The path of a route.
 #[derive(Clone, Copy)]
 enum Path {
-    /// This one.
+    /// Exactly this path.
     Exact(&'static str),
-    /// All that begin so; the rest is the handler's argument.
-    Under(&'static str),
+    /// All paths with this prefix. The rest is the path parameter of the handler.
+    Prefix(&'static str),
 }
 
-/// What becomes of an answer that takes its time.
+/// What happens to a pending response when the client disconnects, and whether its request body is in memory.
 #[derive(Clone, Copy)]
 enum Policy {
-    /// Nothing is lost when it is dropped because nobody waits for it any more.
+    /// The request is cancelled.
     Read,
-    /// It is carried through, and its body is held while it is.
+    /// The request runs to completion. Its body is held in memory.
     Write,
-    /// It is carried through, and its body passes by.
+    /// The request runs to completion. Its body is streamed.
     Stream,
 }
 
-const fn on(verb: Verb, path: Path, policy: Policy, handler: Handler) -> Route {
+const fn route(verb: Verb, path: Path, policy: Policy, handler: Handler) -> Route {
     Route { verb, path, policy, handler }
 }
 
-/// Every endpoint.
+/// All endpoints.
 const ROUTES: &[Route] = &[
-    on(Get, Under(KV), Read, kv::get),
-    on(Put, Under(KV), Write, kv::put),
-    on(Delete, Under(KV), Write, kv::delete),
-    // a transaction that only reads may be dropped as well, but which it is shows only in its body
-    on(Put, Exact("/v1/txn"), Write, txn::txn),
-    on(Any, Under("/v1/health/service/"), Read, health::service),
-    on(Any, Under("/v1/health/node/"), Read, health::node),
-    on(Any, Under("/v1/health/checks/"), Read, health::checks),
-    on(Any, Under("/v1/health/state/"), Read, health::state),
-    on(Any, Exact("/v1/catalog/register"), Write, catalog::register),
-    on(Any, Exact("/v1/catalog/deregister"), Write, catalog::deregister),
-    on(Any, Exact("/v1/catalog/datacenters"), Read, catalog::datacenters),
-    on(Any, Exact("/v1/catalog/nodes"), Read, catalog::nodes),
-    on(Any, Exact("/v1/catalog/services"), Read, catalog::services),
-    on(Any, Under("/v1/catalog/service/"), Read, catalog::service),
-    on(Any, Under("/v1/catalog/node/"), Read, catalog::node),
-    on(Put, Exact("/v1/session/create"), Write, session::create),
-    on(Put, Under("/v1/session/destroy/"), Write, session::destroy),
-    on(Put, Under("/v1/session/renew/"), Write, session::renew),
-    on(Any, Under("/v1/session/info/"), Read, session::info),
-    on(Any, Under("/v1/session/node/"), Read, session::node),
-    on(Any, Exact("/v1/session/list"), Read, session::list),
-    on(Post, Exact("/v1/query"), Write, query::create),
-    on(Get, Exact("/v1/query"), Read, query::list),
-    on(Get, Under("/v1/query/"), Read, query::get),
-    on(Put, Under("/v1/query/"), Write, query::update),
-    on(Delete, Under("/v1/query/"), Write, query::delete),
-    on(Put, Exact("/v1/acl/create"), Write, acl::create),
-    on(Put, Exact("/v1/acl/update"), Write, acl::update),
-    on(Put, Under("/v1/acl/destroy/"), Write, acl::destroy),
-    on(Put, Under("/v1/acl/clone/"), Write, acl::clone),
-    on(Any, Under("/v1/acl/info/"), Read, acl::info),
-    on(Any, Exact("/v1/acl/list"), Read, acl::list),
-    on(Any, Exact("/v1/acl/replication"), Read, acl::replication),
-    on(Put, Under("/v1/event/fire/"), Write, event::fire),
-    on(Any, Exact("/v1/event/list"), Read, event::list),
-    on(Any, Exact("/v1/coordinate/datacenters"), Read, coordinate::datacenters),
-    on(Any, Exact("/v1/coordinate/nodes"), Read, coordinate::nodes),
-    on(Any, Exact("/v1/status/leader"), Read, status::leader),
-    on(Any, Exact("/v1/status/peers"), Read, status::peers),
-    on(Any, Exact("/v1/agent/self"), Read, agent::this),
-    on(Any, Exact("/v1/agent/members"), Read, agent::members),
-    on(Any, Under("/v1/agent/join/"), Write, agent::join),
-    on(Any, Under("/v1/agent/force-leave/"), Write, agent::force_leave),
-    on(Put, Exact("/v1/agent/leave"), Write, agent::leave),
-    on(Put, Exact("/v1/agent/reload"), Write, agent::reload),
-    on(Get, Exact("/v1/agent/monitor"), Read, agent::monitor),
-    on(Get, Exact("/v1/agent/metrics"), Read, figures::metrics),
-    on(Any, Exact("/v1/agent/services"), Read, local::services),
-    on(Any, Exact("/v1/agent/checks"), Read, local::checks),
-    on(Any, Exact("/v1/agent/check/register"), Write, local::register_check),
-    on(Any, Under("/v1/agent/check/deregister/"), Write, local::deregister_check),
-    on(Any, Under("/v1/agent/check/pass/"), Write, local::pass),
-    on(Any, Under("/v1/agent/check/warn/"), Write, local::warn),
-    on(Any, Under("/v1/agent/check/fail/"), Write, local::fail),
-    on(Put, Under("/v1/agent/check/update/"), Write, local::update),
-    on(Any, Exact("/v1/agent/service/register"), Write, local::register_service),
-    on(Any, Under("/v1/agent/service/deregister/"), Write, local::deregister_service),
-    on(Put, Under("/v1/agent/service/maintenance/"), Write, local::service_maintenance),
-    on(Put, Exact("/v1/agent/maintenance"), Write, local::node_maintenance),
-    on(Get, Exact("/v1/operator/raft/configuration"), Read, operator::raft_configuration),
-    on(Delete, Exact("/v1/operator/raft/peer"), Write, operator::raft_remove_peer),
-    on(Post, Exact("/v1/operator/raft/transfer-leader"), Write, operator::raft_transfer_leader),
-    on(Get, Exact("/v1/operator/keyring"), Read, operator::keys),
-    on(Post, Exact("/v1/operator/keyring"), Write, operator::install_key),
-    on(Put, Exact("/v1/operator/keyring"), Write, operator::use_key),
-    on(Delete, Exact("/v1/operator/keyring"), Write, operator::remove_key),
-    on(Get, Exact("/v1/snapshot"), Read, snapshot::save),
-    on(Put, Exact("/v1/snapshot"), Stream, snapshot::restore),
-    on(Put, Exact("/v1/snapshot/part"), Stream, snapshot::restore_part),
+    route(Get, Prefix(KV_PREFIX), Read, kv::get),
+    route(Put, Prefix(KV_PREFIX), Write, kv::put),
+    route(Delete, Prefix(KV_PREFIX), Write, kv::delete),
+    // A transaction that only reads could be cancelled, but only its body shows that it does.
+    route(Put, Exact("/v1/txn"), Write, txn::txn),
+    route(Any, Prefix("/v1/health/service/"), Read, health::service),
+    route(Any, Prefix("/v1/health/node/"), Read, health::node),
+    route(Any, Prefix("/v1/health/checks/"), Read, health::checks),
+    route(Any, Prefix("/v1/health/state/"), Read, health::state),
+    route(Any, Exact("/v1/catalog/register"), Write, catalog::register),
+    route(Any, Exact("/v1/catalog/deregister"), Write, catalog::deregister),
+    route(Any, Exact("/v1/catalog/datacenters"), Read, catalog::datacenters),
+    route(Any, Exact("/v1/catalog/nodes"), Read, catalog::nodes),
+    route(Any, Exact("/v1/catalog/services"), Read, catalog::services),
+    route(Any, Prefix("/v1/catalog/service/"), Read, catalog::service),
+    route(Any, Prefix("/v1/catalog/node/"), Read, catalog::node),
+    route(Put, Exact("/v1/session/create"), Write, session::create),
+    route(Put, Prefix("/v1/session/destroy/"), Write, session::destroy),
+    route(Put, Prefix("/v1/session/renew/"), Write, session::renew),
+    route(Any, Prefix("/v1/session/info/"), Read, session::info),
+    route(Any, Prefix("/v1/session/node/"), Read, session::node),
+    route(Any, Exact("/v1/session/list"), Read, session::list),
+    route(Post, Exact("/v1/query"), Write, query::create),
+    route(Get, Exact("/v1/query"), Read, query::list),
+    route(Get, Prefix("/v1/query/"), Read, query::get),
+    route(Put, Prefix("/v1/query/"), Write, query::update),
+    route(Delete, Prefix("/v1/query/"), Write, query::delete),
+    route(Put, Exact("/v1/acl/create"), Write, acl::create),
+    route(Put, Exact("/v1/acl/update"), Write, acl::update),
+    route(Put, Prefix("/v1/acl/destroy/"), Write, acl::destroy),
+    route(Put, Prefix("/v1/acl/clone/"), Write, acl::clone),
+    route(Any, Prefix("/v1/acl/info/"), Read, acl::info),
+    route(Any, Exact("/v1/acl/list"), Read, acl::list),
+    route(Any, Exact("/v1/acl/replication"), Read, acl::replication),
+    route(Put, Prefix("/v1/event/fire/"), Write, event::fire),
+    route(Any, Exact("/v1/event/list"), Read, event::list),
+    route(Any, Exact("/v1/coordinate/datacenters"), Read, coordinate::datacenters),
+    route(Any, Exact("/v1/coordinate/nodes"), Read, coordinate::nodes),
+    route(Any, Exact("/v1/status/leader"), Read, status::leader),
+    route(Any, Exact("/v1/status/peers"), Read, status::peers),
+    route(Any, Exact("/v1/agent/self"), Read, agent::agent_self),
+    route(Any, Exact("/v1/agent/members"), Read, agent::members),
+    route(Any, Prefix("/v1/agent/join/"), Write, agent::join),
+    route(Any, Prefix("/v1/agent/force-leave/"), Write, agent::force_leave),
+    route(Put, Exact("/v1/agent/leave"), Write, agent::leave),
+    route(Put, Exact("/v1/agent/reload"), Write, agent::reload),
+    route(Get, Exact("/v1/agent/monitor"), Read, agent::monitor),
+    route(Get, Exact("/v1/agent/metrics"), Read, agent_metrics::metrics),
+    route(Any, Exact("/v1/agent/services"), Read, agent_services::services),
+    route(Any, Exact("/v1/agent/checks"), Read, agent_services::checks),
+    route(Any, Exact("/v1/agent/check/register"), Write, agent_services::register_check),
+    route(Any, Prefix("/v1/agent/check/deregister/"), Write, agent_services::deregister_check),
+    route(Any, Prefix("/v1/agent/check/pass/"), Write, agent_services::pass),
+    route(Any, Prefix("/v1/agent/check/warn/"), Write, agent_services::warn),
+    route(Any, Prefix("/v1/agent/check/fail/"), Write, agent_services::fail),
+    route(Put, Prefix("/v1/agent/check/update/"), Write, agent_services::update),
+    route(Any, Exact("/v1/agent/service/register"), Write, agent_services::register_service),
+    route(Any, Prefix("/v1/agent/service/deregister/"), Write, agent_services::deregister_service),
+    route(
+        Put,
+        Prefix("/v1/agent/service/maintenance/"),
+        Write,
+        agent_services::service_maintenance,
+    ),
+    route(Put, Exact("/v1/agent/maintenance"), Write, agent_services::node_maintenance),
+    route(Get, Exact("/v1/operator/raft/configuration"), Read, operator::raft_configuration),
+    route(Delete, Exact("/v1/operator/raft/peer"), Write, operator::raft_remove_peer),
+    route(Post, Exact("/v1/operator/raft/transfer-leader"), Write, operator::raft_transfer_leader),
+    route(Get, Exact("/v1/operator/keyring"), Read, operator::keys),
+    route(Post, Exact("/v1/operator/keyring"), Write, operator::install_key),
+    route(Put, Exact("/v1/operator/keyring"), Write, operator::use_key),
+    route(Delete, Exact("/v1/operator/keyring"), Write, operator::remove_key),
+    route(Get, Exact("/v1/snapshot"), Read, snapshot::save),
+    route(Put, Exact("/v1/snapshot"), Stream, snapshot::restore),
+    route(Put, Exact("/v1/snapshot/part"), Stream, snapshot::restore_part),
 ];
 
-/// Every endpoint: its method, `ANY` where the handler doesn't look, and its path, which goes on if it ends in a slash.
+/// The method and path of every endpoint. The method is `ANY` if all are accepted. A path that ends with a slash is a
+/// prefix.
 pub fn endpoints() -> impl Iterator<Item = (&'static str, &'static str)> {
     ROUTES.iter().map(|route| {
         let method = match route.verb {
@@ -154,19 +160,19 @@ pub fn endpoints() -> impl Iterator<Item = (&'static str, &'static str)> {
             Post => "POST",
             Delete => "DELETE",
         };
-        let (Exact(path) | Under(path)) = route.path;
+        let (Exact(path) | Prefix(path)) = route.path;
         (method, path)
     })
 }
 
-/// The methods whose requests are timed.
+/// The methods that have a latency metric.
 const METHODS: [Method; 5] = [Method::GET, Method::PUT, Method::POST, Method::DELETE, Method::HEAD];
 
-/// The figures of a line: `consul.http.GET.v1.kv._`, as the original calls them.
+/// The latency metrics of a route, with the names of the original, such as `consul.http.GET.v1.kv._`.
 fn timers(route: &Route) -> [Histogram; METHODS.len()] {
     let path = match route.path {
         Exact(path) => path.to_owned(),
-        Under(prefix) => format!("{prefix}_"),
+        Prefix(prefix) => format!("{prefix}_"),
     };
     let path = path.replace('/', ".");
     METHODS.map(|method| {
@@ -178,26 +184,26 @@ fn timers(route: &Route) -> [Histogram; METHODS.len()] {
     })
 }
 
-/// Runs from the moment at which a request was read.
+/// Measures the time from a request to its response.
 struct Timer {
     histogram: Histogram,
     began: Instant,
 }
 
 impl Timer {
-    /// The answer is there.
+    /// Records the elapsed time.
     fn stop(self) {
-        // In milliseconds, as the original's.
+        // In milliseconds, as in the original.
         self.histogram.record(self.began.elapsed().as_secs_f64() * 1000.0);
     }
 }
 
-/// What follows is a key, and opaque here: which key `//a` or `b/../a` names depends on those that there are, so servers
-/// say it.
-const KV: &str = "/v1/kv/";
+/// The prefix of keys. Paths below it are never redirected: which key `//a` or `b/../a` means depends on the existing
+/// keys, so the servers resolve it.
+const KV_PREFIX: &str = "/v1/kv/";
 
-/// A subject that is switched off answers 401, whatever is asked of it.
-fn switched_off(config: &Config, path: &[u8]) -> Option<&'static str> {
+/// The text of the 401 response if the feature of this path is disabled.
+fn disabled_message(config: &Config, path: &[u8]) -> Option<&'static str> {
     if config.acl_datacenter.is_empty() && path.starts_with(b"/v1/acl/") {
         return Some("ACL support disabled");
     }
@@ -207,23 +213,23 @@ fn switched_off(config: &Config, path: &[u8]) -> Option<&'static str> {
     None
 }
 
-/// `/v1` over a cluster, on an agent. Made by [`service`](crate::service).
+/// The HTTP API. Created by [`service`](crate::service).
 #[derive(Debug)]
 pub struct Api {
     pub(crate) cluster: Cluster,
     pub(crate) agent: Agent,
     pub(crate) config: Config,
-    pub(crate) chance: Chance,
-    /// So that a request that names no datacenter costs no allocation for saying so.
+    pub(crate) rng: Rng,
+    /// A shared empty text, so that requests without `?dc` need no allocation.
     pub(crate) empty: Text,
     headers: RwLock<Headers>,
-    /// How long each line of the table takes, by method: in the order of [`ROUTES`], and of [`METHODS`].
+    /// The latency metrics, indexed like [`ROUTES`] and then like [`METHODS`].
     timers: Vec<[Histogram; METHODS.len()]>,
-    /// Room for large bodies, in bytes.
-    room: Arc<Semaphore>,
+    /// Limits the total size of large request bodies in memory. One permit is one byte.
+    body_permits: Arc<Semaphore>,
 }
 
-/// Bodies up to this size are not counted: together with their connections they are bounded well enough.
+/// Maximum size of a body that needs no permits. The limit of connections bounds the memory for these.
 const SMALL_BODY: usize = 16 * 1024;
 
 impl Api {
@@ -232,74 +238,78 @@ impl Api {
         Self {
             cluster,
             agent,
-            chance: Chance::new(config.seed),
+            rng: Rng::new(config.seed),
             empty: Text::default(),
             headers: RwLock::new(headers),
             timers: ROUTES.iter().map(timers).collect(),
-            room: Arc::new(Semaphore::new(config.bodies_bytes_max as usize)),
+            body_permits: Arc::new(Semaphore::new(config.bodies_bytes_max as usize)),
             config,
         }
     }
 }
 
 impl Service for Arc<Api> {
-    fn call(&self, mut request: Request) -> Reaction {
+    fn call(&self, mut request: Request) -> ServiceResponse {
         let body = request.take_body();
-        // One that does not say its length may be as long as it is let.
+        // A chunked body may be as large as the limit.
         let length = body.length().and_then(|length| usize::try_from(length).ok());
         let length = length.unwrap_or(usize::MAX).min(self.config.json_bytes_max);
-        // The engine lets no bad escape through; a path that had one would be none of ours.
+        // The HTTP server has validated the escapes, so this doesn't fail.
         let Some(path) = percent::decode(request.path(), Part::Path) else {
             return Response::new(StatusCode::BAD_REQUEST).into();
         };
-        if !path.starts_with(KV.as_bytes())
-            && let Some(clean) = cleaned(&path)
+        if !path.starts_with(KV_PREFIX.as_bytes())
+            && let Some(clean) = clean_path(&path)
         {
-            return moved(&request, &clean).into();
+            return redirect(&request, &clean).into();
         }
         let began = Instant::now();
-        let (place, argument) = match find(request.method(), &path) {
-            Found::Route(place, argument) => (place, argument),
-            Found::OtherMethods => {
-                let status = match switched_off(&self.config, &path) {
+        let (index, path_param) = match find_route(request.method(), &path) {
+            RouteMatch::Route(index, path_param) => (index, path_param),
+            RouteMatch::MethodNotAllowed => {
+                let status = match disabled_message(&self.config, &path) {
                     Some(text) => Response::text(StatusCode::UNAUTHORIZED, text),
                     None => Response::new(StatusCode::METHOD_NOT_ALLOWED),
                 };
                 return with_headers(status, &self.headers()).into();
             }
-            Found::ParentOf(subtree) => return moved(&request, subtree).into(),
-            Found::Nothing if *path == *b"/" => {
+            RouteMatch::MissingSlash(subtree) => return redirect(&request, subtree).into(),
+            RouteMatch::NotFound if *path == *b"/" => {
                 return Response::text(StatusCode::OK, "Consul Agent").into();
             }
-            Found::Nothing => return Response::new(StatusCode::NOT_FOUND).into(),
+            RouteMatch::NotFound => return Response::new(StatusCode::NOT_FOUND).into(),
         };
-        let route = &ROUTES[place];
-        let timer = Timer { histogram: self.timer(place, request.method()), began };
-        let answer = if let Some(text) = switched_off(&self.config, &path) {
+        let route = &ROUTES[index];
+        let timer = Timer { histogram: self.timer(index, request.method()), began };
+        let response = if let Some(text) = disabled_message(&self.config, &path) {
             Response::text(StatusCode::UNAUTHORIZED, text).into()
         } else if let Some(query) = QueryString::parse(request.query()) {
-            let call = Call { api: self, request: &request, argument, query, body };
-            (route.handler)(call).unwrap_or_else(Answer::Now)
+            let call = Call { api: self, request: &request, path_param, query, body };
+            (route.handler)(call).unwrap_or_else(ResponseFuture::Ready)
         } else {
             Response::new(StatusCode::INTERNAL_SERVER_ERROR).into()
         };
-        match (answer, route.policy) {
-            (Answer::Now(response), _) => {
+        match (response, route.policy) {
+            (ResponseFuture::Ready(response), _) => {
                 timer.stop();
                 with_headers(response, &self.headers()).into()
             }
-            (Answer::Soon(response), Read) => Reaction::Park(self.finished(timer, response)),
-            (Answer::Soon(response), Write) => {
-                Reaction::Later(self.finished(timer, self.in_room(length, response)))
+            (ResponseFuture::Pending(response), Read) => {
+                ServiceResponse::LongPoll(self.finish(timer, response))
             }
-            (Answer::Soon(response), Stream) => Reaction::Later(self.finished(timer, response)),
+            (ResponseFuture::Pending(response), Write) => ServiceResponse::Deferred(
+                self.finish(timer, self.with_body_permit(length, response)),
+            ),
+            (ResponseFuture::Pending(response), Stream) => {
+                ServiceResponse::Deferred(self.finish(timer, response))
+            }
         }
     }
 }
 
 impl Api {
-    /// The same answer once there is room for a body of this length; until then nobody reads it.
-    fn in_room(
+    /// Delays a handler until the permits for a body of this length are available.
+    fn with_body_permit(
         &self,
         length: usize,
         response: BoxFuture<'static, Response>,
@@ -307,18 +317,18 @@ impl Api {
         if length <= SMALL_BODY {
             return response;
         }
-        let room = Arc::clone(&self.room);
+        let permits = Arc::clone(&self.body_permits);
         let length = u32::try_from(length).unwrap_or(u32::MAX);
         let length = length.min(self.config.bodies_bytes_max);
         Box::pin(async move {
-            // It is never closed; and without it the answer would come all the same.
-            let _room = room.acquire_many_owned(length).await;
+            // This fails only if the semaphore is closed, which never happens.
+            let _permit = permits.acquire_many_owned(length).await;
             response.await
         })
     }
 
-    /// The same answer with the configured headers, and timed.
-    fn finished(
+    /// Adds the configured headers to a response and records its latency.
+    fn finish(
         &self,
         timer: Timer,
         response: BoxFuture<'static, Response>,
@@ -331,7 +341,7 @@ impl Api {
         })
     }
 
-    /// Sends these headers with every answer from now on.
+    /// Replaces the configured headers of all further responses.
     pub fn set_response_headers(&self, headers: &[(String, String)]) {
         let headers = response_headers(headers);
         *self.headers.write().unwrap_or_else(PoisonError::into_inner) = headers;
@@ -342,29 +352,31 @@ impl Api {
         Arc::clone(&headers)
     }
 
-    fn timer(&self, place: usize, method: &Method) -> Histogram {
+    fn timer(&self, index: usize, method: &Method) -> Histogram {
         let method = METHODS.iter().position(|known| known == method);
         match method {
-            Some(method) => self.timers[place][method].clone(),
+            Some(method) => self.timers[index][method].clone(),
             None => Histogram::noop(),
         }
     }
 }
 
-/// The configured headers, ready to be sent.
+/// The validated headers of the configuration.
 type Headers = Arc<[(Cow<'static, str>, HeaderValue)]>;
 
 fn response_headers(configured: &[(String, String)]) -> Headers {
-    let fit = configured.iter().filter(|(name, _)| is_configurable(name));
-    fit.map(|(name, value)| (Cow::Owned(title_case(name)), HeaderValue::from(value.clone())))
+    let allowed = configured.iter().filter(|(name, _)| is_configurable(name));
+    allowed
+        .map(|(name, value)| (Cow::Owned(title_case(name)), HeaderValue::from(value.clone())))
         .collect()
 }
 
 /// Whether a header may be configured.
 ///
-/// What a body is and where it ends is not for configuration to say: with `text/html` on every answer a browser would run what an error repeats of its request.
+/// Headers that describe the body may not. With `Content-Type: text/html` a browser would run HTML that an error
+/// message repeats from its request.
 fn is_configurable(name: &str) -> bool {
-    const OURS: [&str; 5] = [
+    const RESERVED: [&str; 5] = [
         "Content-Type",
         "X-Content-Type-Options",
         "Content-Length",
@@ -372,16 +384,16 @@ fn is_configurable(name: &str) -> bool {
         "Connection",
     ];
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
-    let is_fit = !name.is_empty()
+    let is_valid = !name.is_empty()
         && name.bytes().all(is_name)
-        && !OURS.iter().any(|ours| ours.eq_ignore_ascii_case(name));
-    if !is_fit {
-        tracing::warn!("the response header {name:?} can't be configured and is left out");
+        && !RESERVED.iter().any(|ours| ours.eq_ignore_ascii_case(name));
+    if !is_valid {
+        tracing::warn!("ignoring response header {name:?}: it is invalid or can't be configured");
     }
-    is_fit
+    is_valid
 }
 
-/// The name as the original writes it: `X-Frame-Options`.
+/// Converts a header name to the case of the original, such as `X-Frame-Options`.
 fn title_case(name: &str) -> String {
     let mut upper = true;
     let case = |c: char| {
@@ -392,7 +404,7 @@ fn title_case(name: &str) -> String {
     name.chars().map(case).collect()
 }
 
-/// The configured headers do not replace those that the answer needs.
+/// Adds the configured headers. They don't replace headers of the response.
 fn with_headers(mut response: Response, headers: &[(Cow<'static, str>, HeaderValue)]) -> Response {
     for (name, value) in headers {
         if response.header(name).is_none() {
@@ -402,28 +414,28 @@ fn with_headers(mut response: Response, headers: &[(Cow<'static, str>, HeaderVal
     response
 }
 
-enum Found<'a> {
-    /// The line at this place, and what follows its path.
+enum RouteMatch<'a> {
+    /// The index of the route, and the path parameter.
     Route(usize, &'a [u8]),
-    /// The path is known, but not with this method.
-    OtherMethods,
-    /// The path lacks only the slash of this one.
-    ParentOf(&'static [u8]),
-    Nothing,
+    /// The path has a route, but not for this method.
+    MethodNotAllowed,
+    /// The path is the prefix of a route without its final slash. The value is the whole prefix.
+    MissingSlash(&'static [u8]),
+    NotFound,
 }
 
-fn find<'a>(method: &Method, path: &'a [u8]) -> Found<'a> {
-    let mut found = Found::Nothing;
-    for (place, route) in ROUTES.iter().enumerate() {
-        let argument = match route.path {
+fn find_route<'a>(method: &Method, path: &'a [u8]) -> RouteMatch<'a> {
+    let mut found = RouteMatch::NotFound;
+    for (index, route) in ROUTES.iter().enumerate() {
+        let path_param = match route.path {
             Exact(exact) if *path == *exact.as_bytes() => &[],
-            Under(prefix) => match path.strip_prefix(prefix.as_bytes()) {
-                Some(argument) => argument,
+            Prefix(prefix) => match path.strip_prefix(prefix.as_bytes()) {
+                Some(path_param) => path_param,
                 None => {
                     if prefix.as_bytes().strip_suffix(b"/") == Some(path)
-                        && matches!(found, Found::Nothing)
+                        && matches!(found, RouteMatch::NotFound)
                     {
-                        found = Found::ParentOf(prefix.as_bytes());
+                        found = RouteMatch::MissingSlash(prefix.as_bytes());
                     }
                     continue;
                 }
@@ -431,9 +443,9 @@ fn find<'a>(method: &Method, path: &'a [u8]) -> Found<'a> {
             Exact(_) => continue,
         };
         if route.verb.is(method) {
-            return Found::Route(place, argument);
+            return RouteMatch::Route(index, path_param);
         }
-        found = Found::OtherMethods;
+        found = RouteMatch::MethodNotAllowed;
     }
     found
 }
@@ -450,10 +462,10 @@ impl Verb {
     }
 }
 
-/// The path without empty, `.` and `..` segments; `None` if it has none.
+/// Removes empty, `.` and `..` segments from a path; `None` if it has none.
 ///
-/// A key is left alone as soon as what stands before it is clean.
-fn cleaned(path: &[u8]) -> Option<Vec<u8>> {
+/// The part after `/v1/kv/` is a key and stays unchanged.
+fn clean_path(path: &[u8]) -> Option<Vec<u8>> {
     let is_clean = |segment: &[u8]| !matches!(segment, b"" | b"." | b"..");
     let (first, last) = (path.first() == Some(&b'/'), path.last() == Some(&b'/'));
     let inner = path.strip_prefix(b"/").unwrap_or(path);
@@ -487,13 +499,13 @@ fn cleaned(path: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// A redirect to this path, with the request's own query string.
-fn moved(request: &Request, path: &[u8]) -> Response {
+/// A redirect to this path with the query string of the request.
+fn redirect(request: &Request, path: &[u8]) -> Response {
     let mut location = String::new();
     percent::encode(path, Part::Path, &mut location);
     if let Some(query) = request.query() {
         location.push('?');
-        // Nothing but visible ASCII belongs into a header.
+        // A header may have visible ASCII characters only.
         for byte in query {
             match byte {
                 0x21..0x7f => location.push(char::from(*byte)),
@@ -544,11 +556,11 @@ mod tests {
             ("/../../v1", Some("/v1")),
             ("/..", Some("/")),
             ("/v1/catalog/service//", Some("/v1/catalog/service/")),
-            // a key stays as it is
+            // Keys stay unchanged.
             ("//v1/kv/a//b/../c/", Some("/v1/kv/a//b/../c/")),
             ("//v1/kv", Some("/v1/kv")),
         ] {
-            let clean = cleaned(path.as_bytes()).map(|clean| String::from_utf8(clean).unwrap());
+            let clean = clean_path(path.as_bytes()).map(|clean| String::from_utf8(clean).unwrap());
             assert_eq!(clean.as_deref(), expected, "{path}");
         }
     }

@@ -1,114 +1,116 @@
-//! `/v1/session/`: sessions, which hold locks.
+//! `/v1/session/`: sessions, the holders of locks.
 
 use std::time::Duration;
 
 use model::{
-    Behavior, Command, GoDuration, Operated, Operation, Reply, SERF_HEALTH, Session, SessionInfo,
-    SessionList, SessionNode, SessionStanding, Text, Uuid, parse_typed_uuid,
+    Behavior, Command, CommandResponse, GoDuration, Operation, OperationResponse, SERF_HEALTH,
+    Session, SessionInfo, SessionList, SessionNode, SessionStatus, Text, Uuid, parse_typed_uuid,
 };
 use rpc::OperateOptions;
 
-use crate::call::{Answer, Call, collect_json, decoded_if_any, json};
-use crate::error::{failed, not_found, refused};
+use crate::call::{Call, ResponseFuture, collect_json, decode_optional_body, json};
+use crate::error::{cluster_error, internal_error, not_found};
 use crate::http::Response;
 use crate::json::{DecodeError, Encode, Object, Reader, decode, object};
 
 const MISSING_SESSION: &str = "Missing session";
 
-/// How long a key stays locked after a session that says nothing about it.
+/// The lock delay of sessions that don't set one.
 const LOCK_DELAY_DEFAULT: GoDuration = GoDuration(15_000_000_000);
 
 /// Creates a session.
-pub(crate) fn create(call: Call<'_>) -> Result<Answer, Response> {
+pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.write_options();
     let pretty = call.pretty();
     let api = call.api.clone();
-    Ok(Answer::soon(async move {
+    Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let wish = decoded_if_any(&body, Wish::read)?;
+        let request = decode_optional_body(&body, SessionBody::read)?;
         drop(body);
-        let Some(behavior) = Behavior::parse(&wish.behavior) else {
-            return Err(refused(format!("Invalid Behavior setting '{}'", wish.behavior)));
+        let Some(behavior) = Behavior::parse(&request.behavior) else {
+            return Err(internal_error(format!("Invalid Behavior setting '{}'", request.behavior)));
         };
         let session = Session {
-            name: wish.name,
-            node: wish.node.unwrap_or_else(|| Text::from(api.agent.node())),
-            checks: wish.checks.unwrap_or_else(|| vec![Text::from(SERF_HEALTH)]),
-            lock_delay: wish.lock_delay.unwrap_or(LOCK_DELAY_DEFAULT).0,
+            name: request.name,
+            node: request.node.unwrap_or_else(|| Text::from(api.agent.node())),
+            checks: request.checks.unwrap_or_else(|| vec![Text::from(SERF_HEALTH)]),
+            lock_delay: request.lock_delay.unwrap_or(LOCK_DELAY_DEFAULT).0,
             behavior,
-            ttl: wish.ttl,
+            ttl: request.ttl,
             ..Session::default()
         };
-        let written = api.cluster.write(Command::SessionCreate(Box::new(session)), options).await;
-        let reply = written.map_err(|error| failed(&error))?;
-        Ok(json(&Created(&reply), pretty))
+        let result = api.cluster.write(Command::SessionCreate(Box::new(session)), options).await;
+        let response = result.map_err(|error| cluster_error(&error))?;
+        Ok(json(&CreatedId(&response), pretty))
     }))
 }
 
-/// Ends a session; there need not be one.
-pub(crate) fn destroy(call: Call<'_>) -> Result<Answer, Response> {
+/// Destroys a session. An unknown id is no error.
+pub(crate) fn destroy(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.write_options();
-    let id = id(&call)?;
+    let id = session_id(&call)?;
     let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
-    Ok(Answer::soon(async move {
-        let written = cluster.write(Command::SessionDestroy(id), options).await;
-        written.map_err(|error| failed(&error))?;
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.write(Command::SessionDestroy(id), options).await;
+        result.map_err(|error| cluster_error(&error))?;
         Ok(json(&true, pretty))
     }))
 }
 
-/// Says that whoever holds the session is still there.
-pub(crate) fn renew(call: Call<'_>) -> Result<Answer, Response> {
+/// Renews a session: its TTL begins again.
+pub(crate) fn renew(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options =
         OperateOptions { token: call.token(), datacenter: call.datacenter(), stale: false };
-    let id = id(&call)?;
-    let typed = String::from_utf8_lossy(call.argument).into_owned();
+    let id = session_id(&call)?;
+    let typed = String::from_utf8_lossy(call.path_param).into_owned();
     let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
-    Ok(Answer::soon(async move {
-        let operated = cluster.operate(Operation::SessionRenew(id), options).await;
-        match operated.map_err(|error| failed(&error))? {
-            Operated::Session(Some(session)) => Ok(json(&[session], pretty)),
-            Operated::Session(None) => Err(not_found(format!("Session id '{typed}' not found"))),
-            _ => Err(refused("the servers answered another question")),
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.operate(Operation::SessionRenew(id), options).await;
+        match result.map_err(|error| cluster_error(&error))? {
+            OperationResponse::Session(Some(session)) => Ok(json(&[session], pretty)),
+            OperationResponse::Session(None) => {
+                Err(not_found(format!("Session id '{typed}' not found")))
+            }
+            _ => Err(internal_error("unexpected response type from the server")),
         }
     }))
 }
 
-/// One session, or an empty list.
-pub(crate) fn info(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns a list with the session, or an empty one if it doesn't exist.
+pub(crate) fn info(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    let id = id(&call)?;
+    let id = session_id(&call)?;
     let pretty = call.pretty();
-    Ok(call.ask(SessionInfo { id }, options, move |standing| json(standing.as_slice(), pretty)))
+    Ok(call.read(SessionInfo { id }, options, move |session| json(session.as_slice(), pretty)))
 }
 
-/// The sessions of a node.
-pub(crate) fn node(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns the sessions of a node.
+pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    let node = Text::from(call.argument_or("Missing node name")?);
-    Ok(call.ask_json(SessionNode { node }, options))
+    let node = Text::from(call.required_path_param("Missing node name")?);
+    Ok(call.read_json(SessionNode { node }, options))
 }
 
-/// All sessions.
-pub(crate) fn list(call: Call<'_>) -> Result<Answer, Response> {
+/// Returns all sessions.
+pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    Ok(call.ask_json(SessionList, options))
+    Ok(call.read_json(SessionList, options))
 }
 
-/// The argument as an id; what is none is a 500, as it is behind the original's RPC.
-fn id(call: &Call<'_>) -> Result<Uuid, Response> {
-    let text = call.argument_or(MISSING_SESSION)?;
+/// Parses the path parameter as an id. As in the original, an invalid id is a 500.
+fn session_id(call: &Call<'_>) -> Result<Uuid, Response> {
+    let text = call.required_path_param(MISSING_SESSION)?;
     parse_typed_uuid(text).ok_or_else(|| {
         let shown = String::from_utf8_lossy(text);
-        refused(format!("failed session lookup: {shown:?} is no UUID"))
+        internal_error(format!("failed session lookup: {shown:?} is not a UUID"))
     })
 }
 
-/// What a client may say about a session that it wants.
+/// The body of a request that creates a session.
 #[derive(Default)]
-struct Wish {
+struct SessionBody {
     name: Text,
     node: Option<Text>,
     checks: Option<Vec<Text>>,
@@ -117,39 +119,41 @@ struct Wish {
     ttl: Text,
 }
 
-impl Wish {
+impl SessionBody {
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let mut wish = Self::default();
+        let mut request = Self::default();
         reader.object(|reader, name| {
             match name {
-                b"name" => wish.name = reader.text()?.unwrap_or_default(),
-                b"node" => wish.node = reader.text()?,
-                b"checks" => wish.checks = reader.texts()?,
-                b"lockdelay" => wish.lock_delay = reader.duration()?.map(seconds_if_small),
-                b"behavior" => wish.behavior = reader.text()?.unwrap_or_default(),
-                b"ttl" => wish.ttl = reader.text()?.unwrap_or_default(),
+                b"name" => request.name = reader.text()?.unwrap_or_default(),
+                b"node" => request.node = reader.text()?,
+                b"checks" => request.checks = reader.texts()?,
+                b"lockdelay" => request.lock_delay = reader.duration()?.map(seconds_if_small),
+                b"behavior" => request.behavior = reader.text()?.unwrap_or_default(),
+                b"ttl" => request.ttl = reader.text()?.unwrap_or_default(),
                 _ => reader.skip()?,
             }
             Ok(())
         })?;
-        Ok(wish)
+        Ok(request)
     }
 }
 
-/// The original takes a number below a thousand for seconds, since nobody means nanoseconds.
+/// Converts a delay below 1000 ns: as in the original, such a number is in seconds.
 fn seconds_if_small(delay: GoDuration) -> GoDuration {
     if delay.0 < 1_000 { GoDuration(delay.0.saturating_mul(1_000_000_000)) } else { delay }
 }
 
-/// The id of what was created.
-pub(crate) struct Created<'a>(pub(crate) &'a Reply);
+/// The response to a request that creates an object: its id.
+pub(crate) struct CreatedId<'a>(pub(crate) &'a CommandResponse);
 
-impl Encode for Created<'_> {
+impl Encode for CreatedId<'_> {
     fn encode(&self, out: &mut Vec<u8>) {
         let none = Text::default();
         let id = match self.0 {
-            Reply::Id(id) => id,
-            Reply::Nothing | Reply::Applied(_) | Reply::Txn(_) => &none,
+            CommandResponse::Id(id) => id,
+            CommandResponse::Nothing | CommandResponse::Applied(_) | CommandResponse::Txn(_) => {
+                &none
+            }
         };
         object(out, |o| {
             o.field("ID", id);
@@ -159,17 +163,17 @@ impl Encode for Created<'_> {
 
 impl Encode for Session {
     fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| fields(self, o));
+        object(out, |o| write_fields(self, o));
     }
 }
 
-/// With what the original doesn't tell: how long it has, if whoever answered knows.
-impl Encode for SessionStanding {
+/// Adds `TTLLeft` to the fields of the original, if the server knows the remaining time.
+impl Encode for SessionStatus {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
-            fields(&self.session, o);
-            if let Some(left) = self.left {
-                // To the millisecond, for what is told is on its way for longer than that.
+            write_fields(&self.session, o);
+            if let Some(left) = self.expires_in {
+                // Milliseconds are enough: the response takes about as long to arrive.
                 let left =
                     Duration::from_millis(u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
                 o.field("TTLLeft", GoDuration::from(left).to_string().as_str());
@@ -178,7 +182,7 @@ impl Encode for SessionStanding {
     }
 }
 
-fn fields(session: &Session, o: &mut Object<'_>) {
+fn write_fields(session: &Session, o: &mut Object<'_>) {
     o.field("ID", &session.id)
         .field("Name", &session.name)
         .field("Node", &session.node)
@@ -191,7 +195,7 @@ fn fields(session: &Session, o: &mut Object<'_>) {
 }
 
 pub(crate) fn fuzz(bytes: &[u8]) {
-    let _ = decode(bytes, Wish::read);
+    let _ = decode(bytes, SessionBody::read);
 }
 
 #[cfg(test)]
@@ -209,8 +213,8 @@ mod tests {
             (br#"{"LockDelay":0}"#, 0),
             (br#"{"LockDelay":-1}"#, -1_000_000_000),
         ] {
-            let wish = decode(body, Wish::read).unwrap();
-            assert_eq!(wish.lock_delay, Some(GoDuration(nanos)), "{}", body.escape_ascii());
+            let request = decode(body, SessionBody::read).unwrap();
+            assert_eq!(request.lock_delay, Some(GoDuration(nanos)), "{}", body.escape_ascii());
         }
     }
 }

@@ -1,54 +1,56 @@
-//! `/v1/snapshot`: everything at once, out and in. Streamed: neither way is anything held whole.
+//! `/v1/snapshot`: saves and restores snapshots. Archives are streamed and never held in memory as a whole.
 
 use futures::StreamExt;
-use model::{PartWish, RestorePart};
+use model::{PartParams, RestorePart};
 use rpc::{ByteSender, RestoreOptions, SaveOptions, StreamError, byte_stream};
 
-use crate::call::{Answer, Call, json, with_meta};
-use crate::error::{bad_request, failed, refused};
+use crate::call::{Call, ResponseFuture, json, with_meta};
+use crate::error::{bad_request, cluster_error, internal_error};
 use crate::http::{Body, Response, StatusCode};
 use crate::json::{Encode, object};
 
-/// Takes a snapshot and sends it.
-pub(crate) fn save(call: Call<'_>) -> Result<Answer, Response> {
+/// Takes a snapshot and streams its archive.
+pub(crate) fn save(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = SaveOptions {
         token: call.token(),
         datacenter: call.datacenter(),
         stale: call.query.has("stale"),
     };
     let cluster = call.api.cluster.clone();
-    Ok(Answer::soon(async move {
-        let save = cluster.save(options).await.map_err(|error| failed(&error))?;
-        let pieces = futures::stream::unfold(save.archive, |mut archive| async move {
-            archive.next().await.map(|piece| (piece, archive))
+    Ok(ResponseFuture::new(async move {
+        let save = cluster.save(options).await.map_err(|error| cluster_error(&error))?;
+        let chunks = futures::stream::unfold(save.archive, |mut archive| async move {
+            archive.next().await.map(|chunk| (chunk, archive))
         });
         let response = Response::new(StatusCode::OK)
             .with_header("Content-Type", "application/x-gzip")
-            .with_stream(pieces.boxed());
+            .with_stream(chunks.boxed());
         Ok(with_meta(response, &save.meta))
     }))
 }
 
-/// Parameters that name a part.
-const OF_PARTS: [&str; 5] = ["only", "skip", "kv-prefix", "into-prefix", "mode"];
+/// The parameters that select a part of a snapshot.
+const PART_PARAMETERS: [&str; 5] = ["only", "skip", "kv-prefix", "into-prefix", "mode"];
 
-/// Replaces everything by the snapshot in the body.
-pub(crate) fn restore(call: Call<'_>) -> Result<Answer, Response> {
-    if let Some(name) = OF_PARTS.into_iter().find(|name| call.query.has(name)) {
-        // The original takes no notice of such a parameter, and of a habit of giving it here nobody would be safe there.
+/// Replaces the state of the cluster by the snapshot in the body.
+pub(crate) fn restore(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    if let Some(name) = PART_PARAMETERS.into_iter().find(|name| call.query.has(name)) {
+        // The original ignores these parameters and restores everything. Rejecting them here keeps users from relying on
+        // this path for a part.
         return Err(bad_request(format!(
             "{name} is a parameter of /v1/snapshot/part; this path restores everything"
         )));
     }
-    restore_what(call, None)
+    restore_archive(call, None)
 }
 
 /// Restores a part of the snapshot in the body.
 ///
-/// It has a path of its own since the original, and whoever else knows no parts, refuses that one.
-pub(crate) fn restore_part(call: Call<'_>) -> Result<Answer, Response> {
+/// This has its own path, which the original and older agents reject. With a parameter of [`restore`] they would restore
+/// everything.
+pub(crate) fn restore_part(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let prefixes: Vec<&[u8]> = call.query.all("kv-prefix").collect();
-    let part = RestorePart::parse(PartWish {
+    let part = RestorePart::parse(PartParams {
         only: call.query.get("only"),
         skip: call.query.get("skip"),
         kv_prefixes: &prefixes,
@@ -56,38 +58,38 @@ pub(crate) fn restore_part(call: Call<'_>) -> Result<Answer, Response> {
         mode: call.query.get("mode"),
     });
     let part = part.map_err(|error| bad_request(error.to_string()))?;
-    restore_what(call, Some(part))
+    restore_archive(call, Some(part))
 }
 
-fn restore_what(call: Call<'_>, part: Option<RestorePart>) -> Result<Answer, Response> {
+fn restore_archive(call: Call<'_>, part: Option<RestorePart>) -> Result<ResponseFuture, Response> {
     if call.query.has("stale") {
-        return Err(refused("stale not allowed for restore"));
+        return Err(internal_error("stale not allowed for restore"));
     }
     let skip_unknown = call.query.has("skip-unknown");
-    // Who asked for a part is told that this is what happened, as by no server that knows none.
-    let tells = skip_unknown || part.is_some();
+    // The response to a partial restore has a body, which confirms that only a part was restored.
+    let has_body = skip_unknown || part.is_some();
     let pretty = call.pretty();
     let options =
         RestoreOptions { token: call.token(), datacenter: call.datacenter(), skip_unknown, part };
     let cluster = call.api.cluster.clone();
-    Ok(Answer::soon(async move {
+    Ok(ResponseFuture::new(async move {
         let (sender, archive) = byte_stream();
         let restore = std::pin::pin!(cluster.restore(options, archive));
-        let pump = std::pin::pin!(pump(call.body, sender));
-        // The restore has the last word: it may refuse before it has read all, or go on long after.
+        let pump = std::pin::pin!(forward_body(call.body, sender));
+        // The restore determines the response. It can fail before the whole body is read, or complete long after.
         let outcome = match futures::future::select(restore, pump).await {
             futures::future::Either::Left((outcome, _)) => outcome,
             futures::future::Either::Right(((), restore)) => restore.await,
         };
-        let restored = outcome.map_err(|error| failed(&error))?;
-        if !tells {
+        let restored = outcome.map_err(|error| cluster_error(&error))?;
+        if !has_body {
             return Ok(Response::new(StatusCode::OK));
         }
         Ok(json(&Skipped(&restored.skipped), pretty))
     }))
 }
 
-/// What was left out, for those who asked for it; the original's answer to a restore is empty.
+/// The body of the response to a partial restore, or one with `?skip-unknown`: the number of skipped records by type.
 struct Skipped<'a>(&'a [(String, u64)]);
 
 impl Encode for Skipped<'_> {
@@ -110,12 +112,12 @@ impl Encode for SkippedKind<'_> {
     }
 }
 
-/// Hands the body over, piece by piece, until it ends or nobody wants more.
-async fn pump(mut body: Body, archive: ByteSender) {
-    while let Some(piece) = body.next().await {
-        let piece = piece.map_err(|error| StreamError(error.to_string()));
-        let is_broken = piece.is_err();
-        if !archive.send(piece).await || is_broken {
+/// Forwards the request body to the restore until either of them ends.
+async fn forward_body(mut body: Body, archive: ByteSender) {
+    while let Some(chunk) = body.next().await {
+        let chunk = chunk.map_err(|error| StreamError(error.to_string()));
+        let is_broken = chunk.is_err();
+        if !archive.send(chunk).await || is_broken {
             return;
         }
     }

@@ -1,26 +1,26 @@
-//! `/v1/status/`: who leads, who votes. Answered by whichever server is asked.
+//! `/v1/status/`: the Raft leader and peers. Any server can respond.
 
 use model::Peers;
 
-use crate::call::{Answer, Call, json};
-use crate::error::failed;
+use crate::call::{Call, ResponseFuture, json};
+use crate::error::cluster_error;
 use crate::http::Response;
 
-/// The leader's address, or an empty string.
-pub(crate) fn leader(call: Call<'_>) -> Result<Answer, Response> {
-    Ok(ask(&call, |peers, pretty| json(&peers.leader, pretty)))
+/// Returns the address of the leader, or an empty string without one.
+pub(crate) fn leader(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Ok(read_peers(&call, |peers, pretty| json(&peers.leader, pretty)))
 }
 
-/// The addresses of all voters.
-pub(crate) fn peers(call: Call<'_>) -> Result<Answer, Response> {
-    Ok(ask(&call, |peers, pretty| json(&peers.servers, pretty)))
+/// Returns the addresses of all voters.
+pub(crate) fn peers(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Ok(read_peers(&call, |peers, pretty| json(&peers.servers, pretty)))
 }
 
-fn ask(call: &Call<'_>, render: fn(&Peers, bool) -> Response) -> Answer {
+fn read_peers(call: &Call<'_>, render: fn(&Peers, bool) -> Response) -> ResponseFuture {
     let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
-    Answer::soon(async move {
-        let peers = cluster.peers().await.map_err(|error| failed(&error))?;
+    ResponseFuture::new(async move {
+        let peers = cluster.peers().await.map_err(|error| cluster_error(&error))?;
         Ok(render(&peers, pretty))
     })
 }

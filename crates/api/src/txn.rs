@@ -1,90 +1,91 @@
-//! `/v1/txn`: several operations on keys, all or none.
+//! `/v1/txn`: transactions on keys.
 
 use std::borrow::Cow;
 
 use model::{
-    Command, Error, KvOp, KvVerb, Reply, TXN_OPS_MAX, Text, TxnError, TxnOutcome, TxnRead,
-    TxnResult, VALUE_MAX,
+    Command, CommandResponse, Error, KvOp, KvVerb, TXN_OPS_MAX, Text, TxnError, TxnOutcome,
+    TxnRead, TxnResult, VALUE_MAX,
 };
 use rpc::Meta;
 
-use crate::call::{Answer, Call, collect_json, rendered, set_contact};
-use crate::error::{bad_request, failed, too_large};
+use crate::call::{Call, ResponseFuture, collect_json, json_bytes, set_contact_headers};
+use crate::error::{bad_request, cluster_error, too_large};
 use crate::http::{Response, StatusCode};
 use crate::json::{DecodeError, Encode, Reader, decode, indent, object};
 use crate::kv::encode_entry;
 
-/// Carries out the operations in the body.
-pub(crate) fn txn(call: Call<'_>) -> Result<Answer, Response> {
+/// Executes the operations in the body atomically.
+pub(crate) fn txn(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let mut read_options = call.read_options()?;
     read_options.index = 0;
     let options = call.write_options();
     let pretty = call.pretty();
     let api = call.api.clone();
-    Ok(Answer::soon(async move {
+    Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let operations = decode(&body, Operations::read);
+        let operations = decode(&body, TxnBody::read);
         drop(body);
         let operations =
             operations.map_err(|error| bad_request(format!("Failed to parse body: {error}")))?;
         operations.check_sizes()?;
         if !operations.errors.is_empty() {
             let outcome = TxnOutcome { results: Vec::new(), errors: operations.errors };
-            return Ok(shown(&outcome, None, pretty));
+            return Ok(to_response(&outcome, None, pretty));
         }
         let ops = operations.ops;
         if ops.iter().any(|op| op.verb.is_write()) {
             return match api.cluster.write(Command::Txn(ops), options).await {
-                Ok(Reply::Txn(outcome)) => Ok(shown(&outcome, None, pretty)),
+                Ok(CommandResponse::Txn(outcome)) => Ok(to_response(&outcome, None, pretty)),
                 Ok(_) => {
-                    let error = Error::Internal("a transaction had another reply".to_owned());
-                    Err(failed(&error))
+                    let error =
+                        Error::Internal("unexpected response type for a transaction".to_owned());
+                    Err(cluster_error(&error))
                 }
-                Err(error) => Err(failed(&error)),
+                Err(error) => Err(cluster_error(&error)),
             };
         }
         match api.cluster.read(TxnRead { ops }, read_options).await {
-            Ok(answered) => Ok(shown(&answered.answer, Some(&answered.meta), pretty)),
+            Ok(result) => Ok(to_response(&result.response, Some(&result.meta), pretty)),
             Err(error) => {
-                let mut response = failed(&error);
-                set_contact(&mut response, &Meta::default());
+                let mut response = cluster_error(&error);
+                set_contact_headers(&mut response, &Meta::default());
                 Err(response)
             }
         }
     }))
 }
 
-/// What the body asks for.
+/// The body of a transaction.
 #[derive(Default)]
-struct Operations {
-    /// The operations, up to the first that is too many.
+struct TxnBody {
+    /// The operations, at most [`TXN_OPS_MAX`].
     ops: Vec<KvOp>,
-    /// How many there are, those included that say nothing.
+    /// The number of all elements, including empty ones and those beyond the limit.
     count: usize,
-    /// The first value that is too large by itself: its key and its size.
+    /// Key and size of the first value that exceeds its limit.
     oversized: Option<(Text, usize)>,
-    /// The size of all values.
+    /// The total size of the values.
     size: usize,
-    /// Operations that no server knows.
+    /// The errors of invalid operations.
     errors: Vec<TxnError>,
 }
 
-impl Operations {
+impl TxnBody {
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut operations = Self::default();
         let mut keyless = Vec::new();
         let is_list = reader.list(|reader| {
             operations.count += 1;
-            let mut given = None;
+            let mut op_body = None;
             let is_object = reader.object(|reader, name| match name {
-                b"kv" => Given::read(reader).map(|read| given = read),
+                b"kv" => TxnOp::read(reader).map(|read| op_body = read),
                 _ => reader.skip(),
             })?;
             if !is_object {
                 return Err(DecodeError::Type { expected: "an object", found: "null" });
             }
-            // Operations without content are dropped, and those behind them move up.
-            if let Some(Given { op, unknown_verb }) = given
+            // Empty operations are dropped, which changes the index of later ones.
+            if let Some(TxnOp { op, unknown_verb }) = op_body
                 && operations.count <= TXN_OPS_MAX
             {
                 if op.key.is_empty() && op.verb != KvVerb::DeleteTree {
@@ -105,7 +106,7 @@ impl Operations {
         if !is_list {
             return Err(DecodeError::Type { expected: "a list", found: "null" });
         }
-        // Servers look at the keys of all operations before they look at any verb.
+        // The original validates all keys before any verb.
         if !operations.errors.is_empty() && !keyless.is_empty() {
             operations.errors = keyless;
         }
@@ -122,7 +123,7 @@ impl Operations {
         if let Some((key, size)) = &self.oversized {
             return Err(too_large(format!(
                 "Value for key {:?} is too large ({size} > {VALUE_MAX} bytes)",
-                key.to_lossy()
+                key.to_str_lossy()
             )));
         }
         if self.size > VALUE_MAX {
@@ -139,20 +140,20 @@ fn error(op_index: usize, what: String) -> TxnError {
     TxnError { op_index, what }
 }
 
-/// One operation as it was given.
-struct Given<'a> {
+/// A decoded operation.
+struct TxnOp<'a> {
     op: KvOp,
-    /// Its verb if there is no such verb; that of `op` means nothing then.
+    /// The verb if it is unknown. The verb of `op` has no meaning then.
     unknown_verb: Option<Cow<'a, str>>,
 }
 
-impl<'a> Given<'a> {
-    /// `None` for `null`.
+impl<'a> TxnOp<'a> {
+    /// Decodes an operation; `None` for `null`.
     fn read(reader: &mut Reader<'a>) -> Result<Option<Self>, DecodeError> {
         let mut verb = Cow::Borrowed("");
         let (mut key, mut value, mut session) = (None, None, None);
         let (mut flags, mut index) = (0, 0);
-        let is_there = reader.object(|reader, name| {
+        let is_present = reader.object(|reader, name| {
             match name {
                 b"verb" => verb = reader.string()?.unwrap_or_default(),
                 b"key" => key = reader.text()?,
@@ -164,7 +165,7 @@ impl<'a> Given<'a> {
             }
             Ok(())
         })?;
-        if !is_there {
+        if !is_present {
             return Ok(None);
         }
         let session = || session.unwrap_or_default();
@@ -192,8 +193,8 @@ impl<'a> Given<'a> {
     }
 }
 
-/// The outcome; that of a transaction which only read says how it stands in time.
-fn shown(outcome: &TxnOutcome, meta: Option<&Meta>, pretty: bool) -> Response {
+/// The response to a transaction. A read-only one has `meta`, which is added to body and headers.
+fn to_response(outcome: &TxnOutcome, meta: Option<&Meta>, pretty: bool) -> Response {
     let failed = !outcome.errors.is_empty();
     let mut out = Vec::with_capacity(256);
     object(&mut out, |o| {
@@ -201,18 +202,18 @@ fn shown(outcome: &TxnOutcome, meta: Option<&Meta>, pretty: bool) -> Response {
             .field("Errors", &failed.then_some(&outcome.errors));
         if let Some(meta) = meta {
             let contact = u64::try_from(meta.last_contact.as_nanos()).unwrap_or(u64::MAX);
-            // The original never fills in the index here.
+            // As in the original, the index is always 0.
             o.field("Index", &0u64)
                 .field("LastContact", &contact)
                 .field("KnownLeader", &meta.known_leader);
         }
     });
-    let mut response = rendered(if pretty { indent(&out) } else { out });
+    let mut response = json_bytes(if pretty { indent(&out) } else { out });
     if failed {
         response.status = StatusCode::CONFLICT;
     }
     if let Some(meta) = meta {
-        set_contact(&mut response, meta);
+        set_contact_headers(&mut response, meta);
     }
     response
 }
@@ -235,5 +236,5 @@ impl Encode for TxnError {
 }
 
 pub(crate) fn fuzz(bytes: &[u8]) {
-    let _ = decode(bytes, Operations::read).map(|operations| operations.check_sizes().is_ok());
+    let _ = decode(bytes, TxnBody::read).map(|operations| operations.check_sizes().is_ok());
 }

@@ -1,41 +1,41 @@
-//! A snapshot as lines of JSON: first what it says of itself, then a line for each record, for people and for other programs.
+//! Decodes a snapshot to JSON, one line per record.
 //!
-//! Records are shown as they are written, fields of later releases and records that nobody here knows included.
+//! Records are shown as they are stored, including fields and record types of later releases.
 
 use std::io::{self, Read, Write};
 
 use serde_json::{Map, Value, json};
-use store::archive::{Kind, TypeName};
-use wire::msgpack::{Decoder, Problem, RecordReader, Shape};
+use store::archive::{RecordKind, TypeName};
+use wire::msgpack::{DecodeErrorKind, Decoder, RecordReader, Shape};
 
-use crate::items::Unreadable;
-use crate::pipe::{PieceReader, unpack};
+use crate::items::SnapshotError;
+use crate::pipe::{PipeReader, unpack};
 
-/// Why a snapshot isn't shown to its end.
+/// Why decoding failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// It can't be read.
+    /// The snapshot is invalid or can't be read.
     #[error(transparent)]
-    Unreadable(#[from] Unreadable),
-    /// Nobody takes the lines.
-    #[error("writing what was decoded: {0}")]
+    Unreadable(#[from] SnapshotError),
+    /// The output can't be written.
+    #[error("cannot write the output: {0}")]
     Write(#[from] io::Error),
 }
 
-/// How deep records may be nested; those of the original are four deep.
+/// The maximum nesting depth of records; the original's have four levels.
 const DEPTH_MAX: usize = 32;
 
 /// Writes a line of JSON for each record of an archive: `{"Data":{…},"Type":"KVS"}`.
 ///
-/// That the archive is sound is known only when this returns without an error.
+/// The output is valid only if this returns no error, since an archive is verified at its end.
 ///
 /// # Errors
-/// [`DecodeError`].
+/// If the archive is invalid or the output can't be written.
 pub fn decode(input: impl Read, output: impl Write + Send) -> Result<(), DecodeError> {
     let (contents, decoded) = unpack(input, |state| decode_records(state, output));
-    let contents = contents.map(drop).map_err(Unreadable::from);
+    let contents = contents.map(drop).map_err(SnapshotError::from);
     match decoded {
-        // Who isn't listened to has nothing to say about the file.
+        // After a write error the rest of the archive wasn't decoded, so its result is meaningless.
         Err(DecodeError::Write(why)) => Err(DecodeError::Write(why)),
         decoded => {
             contents?;
@@ -44,11 +44,11 @@ pub fn decode(input: impl Read, output: impl Write + Send) -> Result<(), DecodeE
     }
 }
 
-fn decode_records(state: &mut PieceReader, mut output: impl Write) -> Result<(), DecodeError> {
-    let refused = |why: &dyn ToString| Unreadable::State(why.to_string());
+fn decode_records(state: &mut PipeReader, mut output: impl Write) -> Result<(), DecodeError> {
+    let refused = |why: &dyn ToString| SnapshotError::State(why.to_string());
     let mut reader = RecordReader::open(state).map_err(|why| refused(&why))?;
     while let Some(record) = reader.next_record().map_err(|why| refused(&why))? {
-        let is_key = record.kind == Kind::Kvs.byte();
+        let is_key = record.kind == RecordKind::Kvs.byte();
         let data = value(&mut Decoder::new(record.bytes), is_key, DEPTH_MAX)
             .map_err(|why| refused(&why))?;
         let line = json!({"Data": data, "Type": TypeName(record.kind).to_string()});
@@ -59,11 +59,11 @@ fn decode_records(state: &mut PieceReader, mut output: impl Write) -> Result<(),
     Ok(())
 }
 
-/// The value that comes next. The value of a key is bytes, which old snapshots don't tell from text.
+/// Decodes the next value. The value of a key is binary; old snapshots don't distinguish binary from text.
 fn value(input: &mut Decoder<'_>, is_key: bool, depth: usize) -> Result<Value, String> {
     let wrong = |why: wire::msgpack::DecodeError| why.to_string();
     let Some(first) = input.peek() else {
-        return Err(Problem::Eof.to_string());
+        return Err(DecodeErrorKind::Eof.to_string());
     };
     Ok(match first {
         0xc0 => {
@@ -77,7 +77,7 @@ fn value(input: &mut Decoder<'_>, is_key: bool, depth: usize) -> Result<Value, S
         0xd0..=0xd3 | 0xe0..=0xff => json!(input.int().map_err(wrong)?),
         0x00..=0x7f | 0xcc..=0xcf => json!(input.uint().map_err(wrong)?),
         0x80..=0x9f | 0xdc..=0xdf => {
-            let deeper = (depth.checked_sub(1)).ok_or("a record is nested too deep to be shown")?;
+            let deeper = (depth.checked_sub(1)).ok_or("a record is nested too deeply")?;
             match input.shape().map_err(wrong)? {
                 None => Value::Null,
                 Some(Shape::Map(count)) => {
@@ -104,7 +104,7 @@ fn value(input: &mut Decoder<'_>, is_key: bool, depth: usize) -> Result<Value, S
                 }
             }
         }
-        // Of the types that everybody may make up for himself nothing is known but where they end.
+        // Extension types have no defined meaning, so they are skipped.
         0xc1 | 0xc7..=0xc9 | 0xd4..=0xd8 => {
             input.skip().map_err(wrong)?;
             Value::Null

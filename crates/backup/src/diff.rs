@@ -1,4 +1,4 @@
-//! What would change if one snapshot took the place of another.
+//! Compares two snapshots: what would change if the second one replaced the first.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -7,56 +7,56 @@ use std::io::Read;
 use std::thread;
 
 use store::View;
-use store::archive::{Item, Subject, Teller};
+use store::archive::{Item, ItemKind, ItemVisitor};
 
-use crate::items::{Unreadable, each_item};
-use crate::pipe::join;
-use crate::prints::{Names, Print, Prints};
+use crate::fingerprints::{Fingerprint, Fingerprints, NameBuffer};
+use crate::items::{SnapshotError, for_each_item};
+use crate::pipe::join_thread;
 
-/// How two snapshots differ, by kind of thing.
+/// The differences between two snapshots, by kind of object.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Difference {
-    /// What there is in both and says the same, counted.
-    pub same: BTreeMap<Subject, u64>,
-    /// What differs, by kind and name.
-    pub changes: BTreeMap<Subject, BTreeMap<String, Change>>,
-    /// What differs beyond the first [`NAMED_MAX`] of them, counted.
-    pub unnamed: BTreeMap<(Subject, Change), u64>,
+    /// The number of unchanged objects.
+    pub same: BTreeMap<ItemKind, u64>,
+    /// The changed objects, by kind and name.
+    pub changes: BTreeMap<ItemKind, BTreeMap<String, Change>>,
+    /// The number of further changes, beyond the first [`LISTED_MAX`].
+    pub unlisted: BTreeMap<(ItemKind, Change), u64>,
 }
 
-/// What became of a thing.
+/// How an object changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// It is only in the second.
+    /// It exists only in the second snapshot.
     Added,
-    /// It is in both, and says something else.
+    /// It exists in both snapshots with different contents.
     Changed,
-    /// It is only in the first.
+    /// It exists only in the first snapshot.
     Removed,
 }
 
-/// How many differences are named; the rest is counted.
-pub const NAMED_MAX: usize = 1_000_000;
+/// The maximum number of changes that are listed by name; others are only counted.
+pub const LISTED_MAX: usize = 1_000_000;
 
 impl Difference {
-    /// Whether they hold the same, indexes aside.
+    /// Returns whether the snapshots have the same contents, apart from indexes.
     pub fn is_empty(&self) -> bool {
-        self.changes.is_empty() && self.unnamed.is_empty()
+        self.changes.is_empty() && self.unlisted.is_empty()
     }
 
-    /// How many things of a kind became so.
-    pub fn count(&self, subject: Subject, change: Change) -> u64 {
+    /// Returns the number of objects of a kind that changed in this way.
+    pub fn count(&self, subject: ItemKind, change: Change) -> u64 {
         let named = self
             .changes
             .get(&subject)
             .map_or(0, |changes| changes.values().filter(|it| **it == change).count() as u64);
-        named + self.unnamed.get(&(subject, change)).copied().unwrap_or(0)
+        named + self.unlisted.get(&(subject, change)).copied().unwrap_or(0)
     }
 
-    fn name(&mut self, found: impl IntoIterator<Item = Found>) {
-        // Names of people aren't always unique, as those of tokens are not.
-        let mut repeats: BTreeMap<(Subject, String), u64> = BTreeMap::new();
-        for Found { subject, name, change } in found {
+    fn name(&mut self, found: impl IntoIterator<Item = NamedChange>) {
+        // Names that users choose, such as those of tokens, aren't always unique.
+        let mut repeats: BTreeMap<(ItemKind, String), u64> = BTreeMap::new();
+        for NamedChange { subject, name, change } in found {
             let changes = self.changes.entry(subject).or_default();
             let name = match changes.entry(name) {
                 Entry::Vacant(free) => {
@@ -77,10 +77,10 @@ impl Difference {
         }
     }
 
-    /// Those that are named; the rest is counted.
-    fn bound<'m>(&mut self, gone: &'m [Mark], come: &'m [Mark]) -> (&'m [Mark], &'m [Mark]) {
-        let (come, come_unnamed) = come.split_at(come.len().min(NAMED_MAX));
-        let (gone, gone_unnamed) = gone.split_at(gone.len().min(NAMED_MAX - come.len()));
+    /// Returns the changes to list by name, and counts the others.
+    fn limit<'m>(&mut self, removed: &'m [Mark], changed: &'m [Mark]) -> (&'m [Mark], &'m [Mark]) {
+        let (come, come_unnamed) = changed.split_at(changed.len().min(LISTED_MAX));
+        let (gone, gone_unnamed) = removed.split_at(removed.len().min(LISTED_MAX - come.len()));
         self.count_unnamed(come_unnamed);
         self.count_unnamed(gone_unnamed);
         (gone, come)
@@ -88,34 +88,34 @@ impl Difference {
 
     fn count_unnamed(&mut self, marks: &[Mark]) {
         for mark in marks {
-            *self.unnamed.entry((mark.subject, mark.change)).or_default() += 1;
+            *self.unlisted.entry((mark.subject, mark.change)).or_default() += 1;
         }
     }
 }
 
-/// Something that differs, known by its place in the archive that is to name it.
+/// A changed object, identified by its position in the archive that has its name.
 #[derive(Debug, Clone, Copy)]
 struct Mark {
     ordinal: u64,
-    subject: Subject,
+    subject: ItemKind,
     change: Change,
 }
 
 impl Mark {
-    fn new(print: &Print, change: Change) -> Self {
+    fn new(print: &Fingerprint, change: Change) -> Self {
         Self { ordinal: print.ordinal, subject: print.subject, change }
     }
 }
 
-/// Something that differs, by name.
+/// A changed object with its name.
 #[derive(Debug)]
-struct Found {
-    subject: Subject,
+struct NamedChange {
+    subject: ItemKind,
     name: String,
     change: Change,
 }
 
-impl Found {
+impl NamedChange {
     fn new(mark: &Mark, name: &[u8]) -> Self {
         Self {
             subject: mark.subject,
@@ -125,30 +125,32 @@ impl Found {
     }
 }
 
-/// How many bytes of names are kept of each archive, so that it need not be read again: enough for a million of common length.
-const NAMES_ROOM: usize = 64 << 20;
+/// The memory for the names of each archive, enough for a million of average length. If they fit, the archive isn't read again.
+const NAME_BUFFER_SIZE: usize = 64 << 20;
 
-/// Compares two snapshots. Each is opened twice at most, from different threads, and none of what it holds is kept but fingerprints and names.
+/// Compares two snapshots. Each one is opened at most twice, from different threads. Only fingerprints and names are kept in
+/// memory.
 ///
 /// # Errors
-/// If one of them can't be read to its end.
+/// If one of them is invalid or can't be read.
 pub fn diff<R: Read, S: Read>(
-    first: impl Fn() -> Result<R, Unreadable> + Sync,
-    second: impl Fn() -> Result<S, Unreadable> + Sync,
-) -> Result<Difference, Unreadable> {
-    diff_within(NAMES_ROOM, first, second)
+    first: impl Fn() -> Result<R, SnapshotError> + Sync,
+    second: impl Fn() -> Result<S, SnapshotError> + Sync,
+) -> Result<Difference, SnapshotError> {
+    diff_with_buffer(NAME_BUFFER_SIZE, first, second)
 }
 
-fn diff_within<R: Read, S: Read>(
+fn diff_with_buffer<R: Read, S: Read>(
     room: usize,
-    first: impl Fn() -> Result<R, Unreadable> + Sync,
-    second: impl Fn() -> Result<S, Unreadable> + Sync,
-) -> Result<Difference, Unreadable> {
-    let (before, after) = both(|| Side::read(&first, room), || Side::read(&second, room));
+    first: impl Fn() -> Result<R, SnapshotError> + Sync,
+    second: impl Fn() -> Result<S, SnapshotError> + Sync,
+) -> Result<Difference, SnapshotError> {
+    let (before, after) =
+        in_parallel(|| ArchiveIndex::read(&first, room), || ArchiveIndex::read(&second, room));
     let (before, after) = (before?, after?);
     let (mut difference, gone, come) = compare(&before.prints, &after.prints);
-    let (gone, come) = difference.bound(&gone, &come);
-    let (gone, come) = both(|| before.name(gone, &first), || after.name(come, &second));
+    let (gone, come) = difference.limit(&gone, &come);
+    let (gone, come) = in_parallel(|| before.name(gone, &first), || after.name(come, &second));
     for (found, unnamed) in [come?, gone?] {
         difference.name(found);
         difference.count_unnamed(unnamed);
@@ -156,77 +158,78 @@ fn diff_within<R: Read, S: Read>(
     Ok(difference)
 }
 
-/// One of two archives.
-struct Side {
-    /// By key.
-    prints: Vec<Print>,
-    names: Names,
+/// The fingerprints and names of an archive.
+struct ArchiveIndex {
+    /// Sorted by key.
+    prints: Vec<Fingerprint>,
+    names: NameBuffer,
 }
 
-impl Side {
+impl ArchiveIndex {
     fn read<R: Read>(
-        open: impl Fn() -> Result<R, Unreadable>,
+        open: impl Fn() -> Result<R, SnapshotError>,
         room: usize,
-    ) -> Result<Self, Unreadable> {
-        let mut prints = Prints::default();
-        let mut names = Names::new(room);
-        each_item(open()?, |item| {
+    ) -> Result<Self, SnapshotError> {
+        let mut prints = Fingerprints::default();
+        let mut names = NameBuffer::new(room);
+        for_each_item(open()?, |item| {
             prints.add(item);
             names.add(item.name);
         })?;
-        Ok(Self { prints: prints.settle(), names })
+        Ok(Self { prints: prints.into_unique(), names })
     }
 
-    /// The names of what was marked, in the order of the marks; and the marks for which there are none any more, since the archive is another one now.
+    /// Returns the changes with their names, in order, and the ones whose names are missing because the archive was replaced in the
+    /// meantime.
     fn name<'m, R: Read>(
         &self,
         marks: &'m [Mark],
-        open: impl Fn() -> Result<R, Unreadable>,
-    ) -> Result<(Vec<Found>, &'m [Mark]), Unreadable> {
-        let kept: Option<Vec<Found>> = marks
+        open: impl Fn() -> Result<R, SnapshotError>,
+    ) -> Result<(Vec<NamedChange>, &'m [Mark]), SnapshotError> {
+        let kept: Option<Vec<NamedChange>> = marks
             .iter()
-            .map(|mark| Some(Found::new(mark, self.names.get(mark.ordinal)?)))
+            .map(|mark| Some(NamedChange::new(mark, self.names.get(mark.ordinal)?)))
             .collect();
         if let Some(found) = kept {
             return Ok((found, &[]));
         }
-        let mut naming = Naming::new(marks);
-        each_item(open()?, |item| naming.take(item))?;
-        let Naming { found, .. } = naming;
+        let mut naming = NameLookup::new(marks);
+        for_each_item(open()?, |item| naming.take(item))?;
+        let NameLookup { found, .. } = naming;
         let unnamed = &marks[found.len()..];
         Ok((found, unnamed))
     }
 }
 
-/// Compares two states that are in memory.
+/// Compares two states in memory.
 pub(crate) fn diff_views(before: &View, after: &View) -> Difference {
     let prints = |view| {
-        let mut prints = Prints::default();
-        Teller::default().tell_view(view, &mut |item| prints.add(item));
-        prints.settle()
+        let mut prints = Fingerprints::default();
+        ItemVisitor::default().visit_view(view, &mut |item| prints.add(item));
+        prints.into_unique()
     };
     let (mut difference, gone, come) = compare(&prints(before), &prints(after));
-    let (gone, come) = difference.bound(&gone, &come);
+    let (gone, come) = difference.limit(&gone, &come);
     for (view, marks) in [(after, come), (before, gone)] {
-        let mut naming = Naming::new(marks);
-        Teller::default().tell_view(view, &mut |item| naming.take(item));
+        let mut naming = NameLookup::new(marks);
+        ItemVisitor::default().visit_view(view, &mut |item| naming.take(item));
         difference.name(naming.found);
     }
     difference
 }
 
-/// Does two things at once.
-fn both<T: Send, U>(one: impl FnOnce() -> T + Send, other: impl FnOnce() -> U) -> (T, U) {
+/// Runs two closures in parallel.
+fn in_parallel<T: Send, U>(one: impl FnOnce() -> T + Send, other: impl FnOnce() -> U) -> (T, U) {
     thread::scope(|scope| {
         let one = scope.spawn(one);
         let other = other();
-        (join(one), other)
+        (join_thread(one), other)
     })
 }
 
-/// What is the same, counted; what the first is to name; what the second is to name, both in order. What is compared is
-/// sorted by key.
-fn compare(before: &[Print], after: &[Print]) -> (Difference, Vec<Mark>, Vec<Mark>) {
+/// Compares fingerprints sorted by key. Returns the unchanged objects, the changes that the first archive has names for, and
+/// those that the second one has names for, both in the archive's order.
+fn compare(before: &[Fingerprint], after: &[Fingerprint]) -> (Difference, Vec<Mark>, Vec<Mark>) {
     let mut difference = Difference::default();
     let (mut gone, mut come) = (Vec::new(), Vec::new());
     let (mut before, mut after) = (before.iter().peekable(), after.iter().peekable());
@@ -256,14 +259,14 @@ fn compare(before: &[Print], after: &[Print]) -> (Difference, Vec<Mark>, Vec<Mar
     }
 }
 
-/// Finds the names of what was marked as it comes by again.
-struct Naming<'m> {
+/// Looks up names by position while an archive is read again.
+struct NameLookup<'m> {
     marks: &'m [Mark],
-    found: Vec<Found>,
+    found: Vec<NamedChange>,
     ordinal: u64,
 }
 
-impl<'m> Naming<'m> {
+impl<'m> NameLookup<'m> {
     fn new(marks: &'m [Mark]) -> Self {
         Self { marks, found: Vec::new(), ordinal: 0 }
     }
@@ -272,7 +275,7 @@ impl<'m> Naming<'m> {
         if let Some(mark) = self.marks.get(self.found.len())
             && mark.ordinal == self.ordinal
         {
-            self.found.push(Found::new(mark, item.name));
+            self.found.push(NamedChange::new(mark, item.name));
         }
         self.ordinal += 1;
     }
@@ -288,8 +291,8 @@ mod tests {
 
     fn between(first: &[u8], second: &[u8]) -> Difference {
         let difference = diff(|| Ok(first), || Ok(second)).unwrap();
-        // Whether names were kept or are read again makes no difference.
-        let again = diff_within(50, || Ok(first), || Ok(second)).unwrap();
+        // The result doesn't depend on whether the names fitted in memory.
+        let again = diff_with_buffer(50, || Ok(first), || Ok(second)).unwrap();
         assert_eq!(again, difference);
         difference
     }
@@ -303,14 +306,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_added_one_way_is_removed_the_other() {
+    fn the_diff_is_symmetric() {
         let all = sound();
         let mut some_differ = false;
         for (at, (first, one)) in all.iter().enumerate() {
             for (second, other) in &all[at..] {
                 let (there, back) = (between(one, other), between(other, one));
                 assert_eq!(there.same, back.same, "{first} {second}");
-                for subject in Subject::ALL {
+                for subject in ItemKind::ALL {
                     let count = |difference: &Difference, change| difference.count(subject, change);
                     assert_eq!(count(&there, Change::Added), count(&back, Change::Removed));
                     assert_eq!(count(&there, Change::Changed), count(&back, Change::Changed));
@@ -339,12 +342,12 @@ mod tests {
         })
     }
 
-    fn named(difference: &Difference, subject: Subject) -> Vec<(&str, Change)> {
+    fn named(difference: &Difference, subject: ItemKind) -> Vec<(&str, Change)> {
         let changes = difference.changes.get(&subject).into_iter().flatten();
         changes.map(|(name, change)| (name.as_str(), *change)).collect()
     }
 
-    /// A node comes with each of its services, and is one all the same; what was said last of it counts.
+    /// A node is repeated with each of its services and counts once; its last occurrence wins.
     #[test]
     fn a_node_is_counted_once() {
         let first = archive_of(&[
@@ -360,31 +363,31 @@ mod tests {
             node("web", "10.0.0.9", "d"),
         ]);
         let difference = between(&first, &second);
-        assert_eq!(named(&difference, Subject::Node), [("web", Change::Changed)]);
+        assert_eq!(named(&difference, ItemKind::Node), [("web", Change::Changed)]);
         assert_eq!(
-            named(&difference, Subject::Service),
+            named(&difference, ItemKind::Service),
             [("web/c", Change::Removed), ("web/d", Change::Added)]
         );
-        assert_eq!(difference.same[&Subject::Node], 1);
-        assert_eq!(difference.same[&Subject::Service], 2);
+        assert_eq!(difference.same[&ItemKind::Node], 1);
+        assert_eq!(difference.same[&ItemKind::Service], 2);
         assert_eq!(crate::digest(&first[..]).unwrap().digest.counts["nodes"], 2);
-        assert_eq!(crate::prove(&first[..]).unwrap(), crate::digest(&first[..]).unwrap());
+        assert_eq!(crate::verify_restore(&first[..]).unwrap(), crate::digest(&first[..]).unwrap());
     }
 
-    /// Neither of the two could be told from the other by a name that is put together with slashes.
+    /// Joined with slashes, these names would be ambiguous.
     #[test]
     fn names_with_slashes_are_told_apart() {
         let first = archive_of(&[node("a", "", "b/c"), node("a/b", "", "")]);
         let second = archive_of(&[node("a", "", ""), node("a/b", "", "c")]);
         let difference = between(&first, &second);
         assert_eq!(
-            named(&difference, Subject::Service),
+            named(&difference, ItemKind::Service),
             [("a/b/c", Change::Added), ("a/b/c (2)", Change::Removed)]
         );
     }
 
     #[test]
-    fn what_has_the_same_name_is_numbered() {
+    fn duplicate_names_are_numbered() {
         let first = archive_of(&[token("1", "ops", ""), token("2", "ops (2)", "")]);
         let second = archive_of(&[
             token("1", "ops", "other"),
@@ -394,7 +397,7 @@ mod tests {
             token("5", "", ""),
         ]);
         assert_eq!(
-            named(&between(&first, &second), Subject::Token),
+            named(&between(&first, &second), ItemKind::Token),
             [
                 ("(no name)", Change::Added),
                 ("ops", Change::Changed),
@@ -405,9 +408,9 @@ mod tests {
         );
     }
 
-    /// An archive may be another one when it is read again; what was found is told all the same.
+    /// If an archive is replaced between the two reads, changes without a name are still counted.
     #[test]
-    fn what_can_not_be_named_any_more_is_counted() {
+    fn changes_whose_name_is_gone_on_rereading_are_counted() {
         let first = archive_of(&[]);
         let second = archive_of(&[token("1", "a", ""), token("2", "b", "")]);
         let less = archive_of(&[token("1", "a", "")]);
@@ -416,13 +419,13 @@ mod tests {
             let time = opened.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             Ok(if time == 0 { &second[..] } else { &less[..] })
         };
-        let difference = diff_within(0, || Ok(&first[..]), again).unwrap();
-        assert_eq!(named(&difference, Subject::Token), [("a", Change::Added)]);
-        assert_eq!(difference.count(Subject::Token, Change::Added), 2);
+        let difference = diff_with_buffer(0, || Ok(&first[..]), again).unwrap();
+        assert_eq!(named(&difference, ItemKind::Token), [("a", Change::Added)]);
+        assert_eq!(difference.count(ItemKind::Token, Change::Added), 2);
     }
 
     #[test]
-    fn what_can_not_be_read_is_no_difference() {
+    fn an_unreadable_archive_is_an_error() {
         let sound = archive_of(&[]);
         let cut = &sound[..sound.len() - 1];
         diff(|| Ok(&sound[..]), || Ok(cut)).unwrap_err();

@@ -1,4 +1,4 @@
-//! The real snapshots that tests read.
+//! Snapshots for tests, most of them written by the original.
 
 use std::fs;
 use std::io::Write;
@@ -8,7 +8,7 @@ use store::archive::Record;
 use wire::archive::{Compression, Meta, Writer};
 use wire::msgpack::Encoder;
 
-/// One of them.
+/// Reads a fixture.
 pub(crate) fn snapshot(name: &str) -> Vec<u8> {
     fs::read(folder().join(name)).unwrap()
 }
@@ -17,21 +17,21 @@ fn folder() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../fixtures/snapshots")
 }
 
-/// Those that can be restored, by name.
+/// Returns the fixtures that can be restored, with their paths.
 pub(crate) fn sound() -> Vec<(String, Vec<u8>)> {
     let mut found: Vec<(String, Vec<u8>)> = fs::read_dir(folder())
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|it| it == "snap"))
         .map(|path| (path.display().to_string(), fs::read(path).unwrap()))
-        .filter(|(_, bytes)| crate::prove(&bytes[..]).is_ok())
+        .filter(|(_, bytes)| crate::verify_restore(&bytes[..]).is_ok())
         .collect();
     found.sort();
     assert!(found.len() > 2);
     found
 }
 
-/// An archive of these records.
+/// Creates an archive with these records.
 pub(crate) fn archive_of(records: &[Record<'_>]) -> Vec<u8> {
     let mut state = Vec::new();
     Encoder::new(&mut state).map_len(1).raw(b"LastIndex").uint(9);

@@ -1,7 +1,7 @@
-//! What is in a snapshot: proven sound, and counted by type and by prefix of the keys.
+//! Verifies a snapshot and counts its records by type and by key prefix.
 //!
-//! The archive is read once, from front to end. What it holds of state goes, piece by piece, to a thread that counts and to one that judges;
-//! so memory doesn't grow with the snapshot, and nothing is written anywhere.
+//! The archive is read once. Its state is passed in chunks to one thread that counts and one that validates, so memory use doesn't
+//! grow with the snapshot, and nothing is written to disk.
 
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
@@ -9,76 +9,76 @@ use std::sync::mpsc::SyncSender;
 use std::thread;
 
 use bytes::Bytes;
-use store::archive::{Kind, TypeName, Unknown};
+use store::archive::{RecordKind, TypeName, UnknownRecords};
 use wire::archive::{self, ArchiveError, Contents, Meta};
 use wire::msgpack::{DecodeError, Decoder, RecordError, RecordReader};
 
-use crate::pipe::{PieceReader, join, pipe};
+use crate::pipe::{PipeReader, join_thread, pipe};
 
-/// What to count beside the types.
+/// What to count in addition to the types.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Options {
-    /// Counts keys by prefix, if given.
+    /// Counts keys by prefix, if set.
     pub keys: Option<KeyDetails>,
 }
 
-/// How keys are counted.
+/// How to count keys by prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyDetails {
-    /// How many `/`-separated parts of a key make its prefix, at least 1.
+    /// The number of `/`-separated components in a prefix, at least 1.
     pub depth: usize,
-    /// Only keys that begin with this count.
+    /// Only keys with this prefix are counted.
     pub filter: Vec<u8>,
 }
 
-/// What a snapshot holds.
+/// The result of an inspection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// The snapshot's description of itself.
+    /// The archive's metadata.
     pub meta: Meta,
-    /// How long its state really is.
+    /// The actual size of the state, in bytes.
     pub state_size: u64,
-    /// The first thing in the state that a restore would refuse, types of other releases aside.
-    /// The counts go as far as records can be told apart.
+    /// The first reason why a restore would reject the state; unknown types of other releases don't count.
+    /// The counts then cover the records before the first one that can't be parsed.
     pub fault: Option<String>,
-    /// The records that this program has a table for, by type, the largest first.
-    pub types: Vec<Tally>,
-    /// The records of other releases, by type, the largest first.
-    pub skipped: Vec<Tally>,
-    /// The keys by prefix, the largest first; empty unless asked for.
-    pub keys: Vec<Tally>,
+    /// The records that this release supports, by type, largest total first.
+    pub types: Vec<Usage>,
+    /// The records of other releases, by type, largest total first.
+    pub skipped: Vec<Usage>,
+    /// The keys by prefix, largest total first; empty unless requested.
+    pub keys: Vec<Usage>,
 }
 
-/// Some records and what they amount to.
+/// The number and size of a group of records.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tally {
-    /// What the records have in common.
+pub struct Usage {
+    /// The type or prefix that the records share.
     pub name: String,
-    /// How many there are.
+    /// The number of records.
     pub count: u64,
-    /// How many bytes they take, type bytes included.
+    /// Their size in bytes, including the type bytes.
     pub size: u64,
 }
 
-/// Reads an archive to its end, proves that all of it agrees, and counts what it holds.
+/// Verifies an archive and counts its contents.
 ///
 /// # Errors
-/// What is wrong with the archive. A sound archive whose state isn't sound is a [`Report`] with a fault.
+/// If the archive is invalid. For a valid archive with invalid state, the [`Report`] has a `fault` instead.
 pub fn inspect(input: impl Read, options: &Options) -> Result<Report, ArchiveError> {
     thread::scope(|scope| {
         let (to_counting, counting) = pipe();
         let (to_judging, judging) = pipe();
         let counting = scope.spawn(move || count(counting, options));
-        let judging = scope.spawn(move || judge(judging));
-        let contents = archive::unpack(input, &mut Both(to_counting, to_judging));
-        // Should a thread panic, so do we: that would be a mistake of ours, not of the file.
-        let counts = join(counting);
-        let fault = join(judging);
+        let judging = scope.spawn(move || verify_state(judging));
+        let contents = archive::unpack(input, &mut TeeWriter(to_counting, to_judging));
+        // Joining resumes a thread's panic: that is a bug of this program, not a damaged file.
+        let counts = join_thread(counting);
+        let fault = join_thread(judging);
         let Contents { meta, state_size } = contents?;
         let (types, skipped) = counts
             .kinds
             .into_iter()
-            .partition::<Vec<_>, _>(|(byte, _, _)| Kind::from_byte(*byte).is_some());
+            .partition::<Vec<_>, _>(|(byte, _, _)| RecordKind::from_byte(*byte).is_some());
         Ok(Report {
             meta,
             state_size,
@@ -90,37 +90,37 @@ pub fn inspect(input: impl Read, options: &Options) -> Result<Report, ArchiveErr
     })
 }
 
-fn named((byte, count, size): (u8, u64, u64)) -> Tally {
-    Tally { name: TypeName(byte).to_string(), count, size }
+fn named((byte, count, size): (u8, u64, u64)) -> Usage {
+    Usage { name: TypeName(byte).to_string(), count, size }
 }
 
-fn sorted(tallies: impl IntoIterator<Item = Tally>) -> Vec<Tally> {
-    let mut tallies: Vec<Tally> = tallies.into_iter().collect();
+fn sorted(tallies: impl IntoIterator<Item = Usage>) -> Vec<Usage> {
+    let mut tallies: Vec<Usage> = tallies.into_iter().collect();
     tallies.sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.name.cmp(&b.name)));
     tallies
 }
 
-/// What a restore would have against the state, if anything.
-fn judge(mut state: PieceReader) -> Option<String> {
-    let verdict = store::archive::verify(&mut state, Unknown::Skip);
+/// Returns why a restore would reject the state, if it would.
+fn verify_state(mut state: PipeReader) -> Option<String> {
+    let verdict = store::archive::verify(&mut state, UnknownRecords::Skip);
     state.drain();
     verdict.err().map(|why| why.to_string())
 }
 
 #[derive(Debug)]
 struct Counts {
-    /// Type byte, count and size of each type that occurs.
+    /// The type byte, count and size of each type that occurs.
     kinds: Vec<(u8, u64, u64)>,
-    keys: Vec<Tally>,
+    keys: Vec<Usage>,
 }
 
-fn count(mut state: PieceReader, options: &Options) -> Counts {
+fn count(mut state: PipeReader, options: &Options) -> Counts {
     let mut by_kind = [(0_u64, 0_u64); 256];
     let mut prefixes = Prefixes::default();
-    // How far it got is all that counts here; what stopped it is for the judging side to tell.
+    // An error only ends the count; `verify_state` reports it.
     let _: Result<(), RecordError> = (|| {
         let mut records = RecordReader::open(&mut state)?;
-        // The header has no line of its own; its bytes count with the first record.
+        // The size of the header is added to the first record.
         let mut header_size = records.header().len() as u64;
         while let Some(record) = records.next_record()? {
             let size = 1 + record.bytes.len() as u64 + std::mem::take(&mut header_size);
@@ -128,7 +128,7 @@ fn count(mut state: PieceReader, options: &Options) -> Counts {
             *count += 1;
             *sum += size;
             if let Some(details) = &options.keys
-                && record.kind == Kind::Kvs.byte()
+                && record.kind == RecordKind::Kvs.byte()
                 && let Ok(key) = key_of(record.bytes)
                 && key.starts_with(&details.filter)
             {
@@ -149,7 +149,7 @@ fn count(mut state: PieceReader, options: &Options) -> Counts {
 }
 
 fn key_of(record: &[u8]) -> Result<&[u8], DecodeError> {
-    // In the order in which the original declares them, up to the one that we want.
+    // The fields in the original's order, up to the key.
     const FIELDS: &[&str] = &["LockIndex", "Key"];
     let mut key: &[u8] = &[];
     Decoder::new(record).fields(FIELDS, |value, field| {
@@ -163,7 +163,7 @@ fn key_of(record: &[u8]) -> Result<&[u8], DecodeError> {
     Ok(key)
 }
 
-/// The first `depth` parts of a key.
+/// Returns the first `depth` components of a key.
 fn prefix(key: &[u8], depth: usize) -> &[u8] {
     let end = key.iter().enumerate().filter(|(_, byte)| **byte == b'/').nth(depth.max(1) - 1);
     match end {
@@ -172,19 +172,19 @@ fn prefix(key: &[u8], depth: usize) -> &[u8] {
     }
 }
 
-/// Keys counted by prefix, within a bound.
+/// Counts keys by prefix, with bounded memory.
 #[derive(Debug, Default)]
 struct Prefixes {
     counts: HashMap<Box<[u8]>, (u64, u64)>,
     names_size: usize,
-    /// Keys whose prefix came when there was no room left.
+    /// The count and size of keys whose prefix didn't fit.
     others: (u64, u64),
 }
 
 impl Prefixes {
-    /// The most memory that the names of prefixes take, their place in the map included.
+    /// The maximum memory for prefixes, including the overhead of the map.
     const SIZE_MAX: usize = 64 << 20;
-    /// What a prefix takes beside its name.
+    /// The estimated overhead per prefix.
     const OVERHEAD: usize = 64;
 
     fn add(&mut self, name: &[u8], size: u64) {
@@ -200,13 +200,13 @@ impl Prefixes {
         *sum += size;
     }
 
-    fn into_tallies(self) -> Vec<Tally> {
-        let others = (self.others.0 > 0).then(|| Tally {
+    fn into_tallies(self) -> Vec<Usage> {
+        let others = (self.others.0 > 0).then(|| Usage {
             name: "(other prefixes)".to_owned(),
             count: self.others.0,
             size: self.others.1,
         });
-        let known = self.counts.into_iter().map(|(name, (count, size))| Tally {
+        let known = self.counts.into_iter().map(|(name, (count, size))| Usage {
             name: String::from_utf8_lossy(&name).into_owned(),
             count,
             size,
@@ -215,10 +215,10 @@ impl Prefixes {
     }
 }
 
-/// The writing ends of two pipes, which get the same.
-struct Both(SyncSender<Bytes>, SyncSender<Bytes>);
+/// Writes the same bytes to two pipes.
+struct TeeWriter(SyncSender<Bytes>, SyncSender<Bytes>);
 
-impl Write for Both {
+impl Write for TeeWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let piece = Bytes::copy_from_slice(bytes);
         self.0.send(piece.clone()).map_err(|_| io::ErrorKind::BrokenPipe)?;
@@ -245,11 +245,11 @@ mod tests {
         .unwrap()
     }
 
-    fn shown(tallies: &[Tally]) -> Vec<(&str, u64, u64)> {
+    fn shown(tallies: &[Usage]) -> Vec<(&str, u64, u64)> {
         tallies.iter().map(|tally| (tally.name.as_str(), tally.count, tally.size)).collect()
     }
 
-    /// Counts and bytes by type, from the decoded lines that another program made of the same file.
+    /// Computes count and size per type from the records that another decoder extracted from the same file.
     fn expected(lines: &str) -> Vec<(String, u64, u64)> {
         let mut kinds: Vec<(String, u64, u64)> = Vec::new();
         let mut header = 0;
@@ -260,7 +260,7 @@ mod tests {
                 continue;
             };
             let name = TypeName(u8::try_from(byte).unwrap()).to_string();
-            // Its lengths leave the type byte out.
+            // Those lengths don't include the type byte.
             let size = 1 + line["Len"].as_u64().unwrap() + std::mem::take(&mut header);
             match kinds.iter_mut().find(|(known, _, _)| *known == name) {
                 Some((_, count, sum)) => (*count, *sum) = (*count + 1, *sum + size),
@@ -336,18 +336,18 @@ mod tests {
         assert_eq!(tallies.iter().map(|tally| tally.count).sum::<u64>(), 66);
     }
 
-    /// What the original says about each archive is on record; ours says the same, and never panics.
+    /// Compares the verdict on each edge case with the recorded one of the original, and never panics.
     #[test]
     fn judges_the_edge_files_as_the_original_does() {
         let observed: serde_json::Value =
             serde_json::from_slice(&fixture("edge/observed-0.7.1.json")).unwrap();
         let observed = observed.as_object().unwrap();
         assert!(observed.len() > 50);
-        // Texts of another language's standard library, and random choices, can't be ours.
+        // These texts come from Go's standard library or depend on random choices.
         let own_text = ["reject-meta-not-json", "reject-gzip-of-nothing", "reject-missing-sums"];
-        // Ours refuses these on purpose.
+        // These are rejected on purpose.
         let stricter = ["accept-cut-gzip-trailer", "accept-junk-after-gzip"];
-        // The original refuses these by mistake.
+        // The original rejects these because of a bug.
         let quirks = ["quirk-meta-object-512", "quirk-meta-object-1536"];
         let mut seen = 0;
         for (name, observation) in observed {
@@ -363,7 +363,7 @@ mod tests {
             } else if let Some(refusal) = refusal {
                 let why = judged.unwrap_err();
                 if !own_text.contains(&name) {
-                    // The record cuts long lines.
+                    // The recorded lines are truncated.
                     assert!(why.starts_with(refusal), "{name}: {why:?} is not {refusal:?}");
                 }
             } else {

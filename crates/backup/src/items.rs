@@ -1,63 +1,66 @@
-//! An archive, one thing at a time.
+//! Iteration over the objects in an archive.
 
 use std::io::Read;
 
-use store::archive::{Item, Items, Position, Refusal, StateError, is_known};
+use store::archive::{InvalidRecord, Item, ItemReader, RecordPosition, StateError, is_known};
 use wire::archive::{ArchiveError, Contents};
 use wire::msgpack::{Record, RecordReader};
 
-use crate::pipe::{PieceReader, unpack};
-use crate::proof::Digest;
+use crate::digest::Digest;
+use crate::pipe::{PipeReader, unpack};
 
-/// Why an archive can't be read to its end.
+/// Why a snapshot can't be read or restored.
 #[derive(Debug, thiserror::Error)]
-pub enum Unreadable {
-    /// It isn't what it says it is.
+pub enum SnapshotError {
+    /// The archive is damaged or isn't a snapshot.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
-    /// It is, but no restore would take what it holds.
-    #[error("the archive is whole, but a restore would refuse it: {0}")]
+    /// The archive is intact, but a restore would reject its state.
+    #[error("the archive is intact, but a restore would reject it: {0}")]
     State(String),
-    /// A restore of the wanted part would be refused by what is there now.
-    #[error("a restore would be refused: {0}")]
-    Refused(String),
-    /// A restore would take it, and have something else then.
+    /// The current state would reject a restore of the selected part.
+    #[error("the restore would be rejected: {0}")]
+    RestoreRejected(String),
+    /// A restore would succeed, but load a different state.
     #[error(
-        "the archive is whole, but what a restore would load isn't what it says (digest {digest} instead of {received})"
+        "the archive is intact, but a restore would load a different state (digest {digest} instead of {received})"
     )]
-    Otherwise {
-        /// What the archive says.
+    DigestMismatch {
+        /// The digest of the archive.
         received: Digest,
-        /// What was loaded.
+        /// The digest of the loaded state.
         digest: Digest,
     },
 }
 
-/// Reads an archive from front to end, proves that all of it agrees, and gives out what it holds. Records of later releases are passed over.
-pub(crate) fn each_item(
+/// Verifies an archive and calls `each` with every object in it. Records of unknown types, from later releases, are skipped.
+pub(crate) fn for_each_item(
     input: impl Read,
     mut each: impl FnMut(Item<'_>) + Send,
-) -> Result<Contents, Unreadable> {
+) -> Result<Contents, SnapshotError> {
     let (contents, read) = unpack(input, |state| read_records(state, &mut each));
     let contents = contents?;
-    read.map_err(Unreadable::State)?;
+    read.map_err(SnapshotError::State)?;
     Ok(contents)
 }
 
-fn read_records(state: &mut PieceReader, each: &mut impl FnMut(Item<'_>)) -> Result<(), String> {
+fn read_records(state: &mut PipeReader, each: &mut impl FnMut(Item<'_>)) -> Result<(), String> {
     let mut reader = RecordReader::open(state).map_err(|why| why.to_string())?;
-    let mut items = Items::default();
+    let mut items = ItemReader::default();
     while let Some(record) = reader.next_record().map_err(|why| why.to_string())? {
         if !is_known(record.kind) {
             continue;
         }
-        items.read(record.kind, record.bytes, each).map_err(|refusal| refused(&record, refusal))?;
+        items
+            .read(record.kind, record.bytes, each)
+            .map_err(|refusal| rejection_text(&record, refusal))?;
     }
     Ok(())
 }
 
-/// What a restore has against a record, with the place where that stands.
-pub(crate) fn refused(record: &Record<'_>, refusal: Refusal) -> String {
-    let position = Position { number: record.number, kind: record.kind, offset: record.offset };
-    StateError::Refused { refusal, position }.to_string()
+/// Describes why a restore would reject a record, with the record's position.
+pub(crate) fn rejection_text(record: &Record<'_>, refusal: InvalidRecord) -> String {
+    let position =
+        RecordPosition { number: record.number, kind: record.kind, offset: record.offset };
+    StateError::Invalid { error: refusal, position }.to_string()
 }

@@ -1,9 +1,10 @@
-//! Snapshots as files: looking into one and proving that it is sound, without a server.
+//! Snapshot files: inspect, verify, compare, redact and encrypt them, and keep them in stores.
 //!
-//! It never talks to a server, and whoever wants a text or JSON of what it found renders that for himself.
-//! What makes a record sound is for `store` to say, since that is who would load it.
+//! Everything but [`agent`] works without a Consul server. Results are values; the callers render them as text or JSON.
+//! Whether a record is valid is decided by the crate `store`, which loads it in a restore.
 //!
-//! Start with [`inspect()`]; [`prove()`] loads a snapshot and tells what came of it, [`diff()`] compares two, [`stores`] keeps them.
+//! Start with [`inspect()`]. [`verify_restore()`] loads a snapshot and returns a digest of the result, [`diff()`] compares two
+//! snapshots, and [`stores`] keeps them.
 //!
 //! ```
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -18,9 +19,11 @@
 pub mod agent;
 mod decode;
 mod diff;
+mod digest;
+mod expiry;
+mod fingerprints;
 #[cfg(test)]
 mod fixtures;
-mod forecast;
 mod inspect;
 mod items;
 pub mod location;
@@ -28,25 +31,23 @@ mod name;
 mod note;
 mod part;
 mod pipe;
-mod prints;
-mod proof;
 mod redact;
 mod retention;
 pub mod seal;
 pub mod stores;
 
 pub use decode::{DecodeError, decode};
-pub use diff::{Change, Difference, NAMED_MAX, diff};
-pub use forecast::{Kept, forecast};
-pub use inspect::{KeyDetails, Options, Report, Tally, inspect};
-pub use items::Unreadable;
+pub use diff::{Change, Difference, LISTED_MAX, diff};
+pub use digest::{Digest, SnapshotDigest, digest, verify_restore};
+pub use expiry::{Expiry, predict_expiry};
+pub use inspect::{KeyDetails, Options, Report, Usage, inspect};
+pub use items::SnapshotError;
 pub use location::Location;
-pub use name::{Name, NotAName};
-pub use note::{NotANote, Note, Rules, Summary};
+pub use name::{Name, ParseNameError};
+pub use note::{Note, ParseNoteError, Rules, Summary};
 pub use part::diff_part;
-pub use pipe::to_thread;
-pub use proof::{Digest, Proof, digest, prove};
+pub use pipe::pipe_to_thread;
 pub use redact::{RedactError, Redacted, redact};
 pub use retention::Retention;
-pub use store::archive::{Subject, TypeName};
+pub use store::archive::{ItemKind, TypeName};
 pub use wire::archive::{ArchiveError, Meta};

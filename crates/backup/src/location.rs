@@ -1,10 +1,11 @@
-//! Where a snapshot is, as people write it on a command line: a file, `-`, or the URL of an object in a cloud.
+//! The location of a snapshot on the command line: a file, `-`, or the URL of an object in a cloud.
 //!
-//! `s3://bucket/key`, `gs://bucket/name`, `az://container/name` with the account from the environment, or
-//! `az://account.blob.core.windows.net/container/name` with the account in the URL: no container has a dot in its name.
-//! What follows the bucket is the object's name as it stands; nothing in it is decoded.
+//! URLs are `s3://bucket/key`, `gs://bucket/name`, `az://container/name` with the account from the environment, or
+//! `az://account.blob.core.windows.net/container/name`. The two Azure forms can be told apart, since container names have no dots.
+//! The key after the bucket is used as it is, without decoding.
 //!
-//! The same with a folder or the beginning of names is a place for many, and one of those is the place, a slash and its name.
+//! A store of several snapshots is a directory or a URL with a key prefix. One of its snapshots is the store, a slash and the
+//! snapshot's name.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -14,34 +15,34 @@ use bytes::{Buf, Bytes};
 use futures::TryStreamExt;
 
 use crate::Name;
-use crate::stores::{self, Azure, AzureCloud, Content, Destination, Gcs, S3, StoreError, Upload};
+use crate::stores::{self, Azure, AzureCloud, Content, Gcs, S3, StoreError, StoreSettings, Upload};
 
-/// Looks up a variable of the environment; an empty one is none.
-pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+/// Looks up an environment variable; an empty one counts as unset.
+pub type EnvLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Where one snapshot is read from or written to.
+/// Where a single snapshot is read from or written to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Location {
-    /// Standard input or output; they belong to whoever asks.
+    /// Standard input or output, which the caller opens.
     Standard,
-    /// A file of this machine, or a device.
+    /// A local file or device.
     File(PathBuf),
     /// An object in a cloud.
     Object(Box<Object>),
 }
 
-/// An object in a cloud, which may be called anything.
+/// An object in a cloud, with any key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Object {
     url: String,
-    destination: Destination,
+    destination: StoreSettings,
     key: String,
 }
 
-/// It names no place.
+/// The text isn't a valid location.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct NotAPlace(String);
+pub struct InvalidLocation(String);
 
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -60,20 +61,20 @@ impl fmt::Display for Object {
 }
 
 impl Location {
-    /// Reads what somebody wrote. The account of an Azure container comes from the environment, if it isn't told.
+    /// Parses a location. The account of an Azure container comes from the environment unless the URL has it.
     ///
     /// # Errors
-    /// If it is a URL that names no object of a cloud that we know.
-    pub fn parse(text: &str, environment: Environment<'_>) -> Result<Self, NotAPlace> {
+    /// If it is a URL with an unsupported scheme or without an object name.
+    pub fn parse(text: &str, environment: EnvLookup<'_>) -> Result<Self, InvalidLocation> {
         if text == "-" {
             return Ok(Self::Standard);
         }
         let Some((cloud, path)) = Cloud::split(text)? else {
             return Ok(Self::File(PathBuf::from(text)));
         };
-        let (destination, key) = cloud.place(text, path, environment)?;
+        let (destination, key) = cloud.parse_bucket(text, path, environment)?;
         if key.is_empty() || key.ends_with('/') {
-            return Err(NotAPlace(format!("{text} names no object; add the object's name to it")));
+            return Err(InvalidLocation(format!("{text} has no object name; append one")));
         }
         Ok(Self::Object(Box::new(Object {
             url: text.to_owned(),
@@ -82,9 +83,9 @@ impl Location {
         })))
     }
 
-    /// The same place under another file name: `change` gets the last part of its path.
+    /// Replaces the file name, which is the last component of the path or key, by the result of `change`.
     #[must_use]
-    pub fn renamed(self, change: impl FnOnce(&str) -> String) -> Self {
+    pub fn map_file_name(self, change: impl FnOnce(&str) -> String) -> Self {
         match self {
             Self::Standard => Self::Standard,
             Self::File(path) => {
@@ -108,44 +109,47 @@ impl Location {
     }
 }
 
-/// Reads where many snapshots are: a folder, or the beginning of their names in a cloud.
+/// Parses the location of a store: a directory, or a URL with a key prefix.
 ///
 /// # Errors
-/// If it is a URL of no cloud that we know.
-pub fn place(text: &str, environment: Environment<'_>) -> Result<Destination, NotAPlace> {
+/// If it is a URL with an unsupported scheme or without a bucket.
+pub fn parse_store(
+    text: &str,
+    environment: EnvLookup<'_>,
+) -> Result<StoreSettings, InvalidLocation> {
     let Some((cloud, path)) = Cloud::split(text)? else {
-        return Ok(Destination::Local(PathBuf::from(text)));
+        return Ok(StoreSettings::Local(PathBuf::from(text)));
     };
-    let (mut destination, prefix) = cloud.place(text, path, environment)?;
+    let (mut destination, prefix) = cloud.parse_bucket(text, path, environment)?;
     let prefix = prefix.trim_end_matches('/').to_owned();
     match &mut destination {
-        Destination::Local(_) => {}
-        Destination::S3(settings) => settings.key_prefix = prefix,
-        Destination::Gcs(settings) => settings.prefix = prefix,
-        Destination::Azure(settings) => settings.prefix = prefix,
+        StoreSettings::Local(_) => {}
+        StoreSettings::S3(settings) => settings.key_prefix = prefix,
+        StoreSettings::Gcs(settings) => settings.prefix = prefix,
+        StoreSettings::Azure(settings) => settings.prefix = prefix,
     }
     Ok(destination)
 }
 
-/// Reads which one of the snapshots of a place is meant: the place, a slash, and its name.
+/// Parses the location of a snapshot in a store: the store, a slash and the snapshot's name.
 ///
 /// # Errors
-/// If it is a URL of no cloud that we know, or what follows the last slash isn't called like a snapshot.
-pub fn place_and_name(
+/// If the store is invalid, or the last component isn't a snapshot name.
+pub fn parse_stored_snapshot(
     text: &str,
-    environment: Environment<'_>,
-) -> Result<(Destination, Name), NotAPlace> {
+    environment: EnvLookup<'_>,
+) -> Result<(StoreSettings, Name), InvalidLocation> {
     let (folder, name) = match text.rfind('/') {
-        // The folder above all others is itself a slash.
+        // The store is the root directory.
         Some(0) => ("/", &text[1..]),
         Some(at) => (&text[..at], &text[at + 1..]),
         None => (".", text),
     };
-    let name = name.parse().map_err(|why| NotAPlace(format!("{name:?} is {why}")))?;
-    Ok((place(folder, environment)?, name))
+    let name = name.parse().map_err(|why| InvalidLocation(format!("{name:?} is {why}")))?;
+    Ok((parse_store(folder, environment)?, name))
 }
 
-/// Whose URL it is.
+/// The cloud that a URL belongs to.
 #[derive(Debug, Clone, Copy)]
 enum Cloud {
     Amazon,
@@ -154,8 +158,8 @@ enum Cloud {
 }
 
 impl Cloud {
-    /// The cloud of a URL and what follows the scheme; nothing for the name of a file.
-    fn split(text: &str) -> Result<Option<(Self, &str)>, NotAPlace> {
+    /// Splits a URL into the cloud and the rest after the scheme; `None` for a file name.
+    fn split(text: &str) -> Result<Option<(Self, &str)>, InvalidLocation> {
         let Some((scheme, rest)) = text.split_once("://") else {
             return Ok(None);
         };
@@ -163,39 +167,39 @@ impl Cloud {
             "s3" => Self::Amazon,
             "gs" => Self::Google,
             "az" => Self::Azure,
-            // A path that merely has it in the middle is a path.
+            // A path that happens to contain `://`.
             _ if !scheme.bytes().all(|byte| byte.is_ascii_alphanumeric()) => return Ok(None),
             _ => {
-                return Err(NotAPlace(format!(
-                    "{scheme}:// is no place for snapshots: those are the name of a file, -, s3://bucket/key, \
-                     gs://bucket/name and az://container/name"
+                return Err(InvalidLocation(format!(
+                    "unsupported URL scheme {scheme}://: expected a file name, -, s3://bucket/key, \
+                     gs://bucket/name or az://container/name"
                 )));
             }
         };
         Ok(Some((cloud, rest)))
     }
 
-    /// The bucket, and what follows it.
-    fn place<'a>(
+    /// Splits the rest of a URL into the settings of the bucket and the key.
+    fn parse_bucket<'a>(
         self,
         url: &str,
         path: &'a str,
-        environment: Environment<'_>,
-    ) -> Result<(Destination, &'a str), NotAPlace> {
+        environment: EnvLookup<'_>,
+    ) -> Result<(StoreSettings, &'a str), InvalidLocation> {
         let var = |names: &[&str]| {
             let found = names.iter().find_map(|name| environment(name));
             found.unwrap_or_default()
         };
         let (bucket, rest) = path.split_once('/').unwrap_or((path, ""));
         let bucket_of = |bucket: &str| match bucket {
-            "" => Err(NotAPlace(format!("{url} names no bucket"))),
+            "" => Err(InvalidLocation(format!("{url} has no bucket name"))),
             _ => Ok(bucket.to_owned()),
         };
         match self {
-            // Where its region and its endpoint aren't told, the environment is asked when it is opened.
+            // If region and endpoint are unset, opening the store reads them from the environment.
             Self::Amazon => {
                 let settings = S3 { bucket: bucket_of(bucket)?, ..S3::default() };
-                Ok((Destination::S3(settings), rest))
+                Ok((StoreSettings::S3(settings), rest))
             }
             Self::Google => {
                 let endpoint = match environment("STORAGE_EMULATOR_HOST") {
@@ -204,7 +208,7 @@ impl Cloud {
                     None => String::new(),
                 };
                 let settings = Gcs { bucket: bucket_of(bucket)?, endpoint, ..Gcs::default() };
-                Ok((Destination::Gcs(settings), rest))
+                Ok((StoreSettings::Gcs(settings), rest))
             }
             Self::Azure => {
                 let mut settings = Azure::default();
@@ -214,25 +218,25 @@ impl Cloud {
                     settings.container_name = bucket_of(container)?;
                     settings.environment = azure_cloud(domain);
                     settings.endpoint = format!("https://{bucket}");
-                    return Ok((Destination::Azure(settings), rest));
+                    return Ok((StoreSettings::Azure(settings), rest));
                 }
                 settings.container_name = bucket_of(bucket)?;
                 settings.account_name =
                     var(&["AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT"]);
                 settings.endpoint = var(&["AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"]);
                 if settings.account_name.is_empty() {
-                    return Err(NotAPlace(format!(
-                        "{url} is in an unknown account; set AZURE_STORAGE_ACCOUNT_NAME, or name it as in \
+                    return Err(InvalidLocation(format!(
+                        "{url} has no storage account; set AZURE_STORAGE_ACCOUNT_NAME, or use \
                          az://account.blob.core.windows.net/container/name"
                     )));
                 }
-                Ok((Destination::Azure(settings), rest))
+                Ok((StoreSettings::Azure(settings), rest))
             }
         }
     }
 }
 
-/// Where the accounts of such a domain sign in.
+/// Returns the Azure cloud with this storage domain.
 fn azure_cloud(domain: &str) -> AzureCloud {
     let clouds = [
         ("chinacloudapi.cn", AzureCloud::China),
@@ -243,38 +247,42 @@ fn azure_cloud(domain: &str) -> AzureCloud {
     found.map_or(AzureCloud::Public, |(_, cloud)| *cloud)
 }
 
-/// Stands for the object in calls that want a name; an object of its own has only one.
-const ANY: Name = Name { id: 0, encrypted: false };
+/// A placeholder for calls that require a name: a store with a single object ignores it.
+const ANY_NAME: Name = Name { id: 0, encrypted: false };
 
 impl Object {
-    fn store(&self, environment: Environment<'_>) -> Result<Box<dyn stores::Store>, StoreError> {
+    fn store(&self, environment: EnvLookup<'_>) -> Result<Box<dyn stores::Store>, StoreError> {
         stores::open_object(&self.destination, &self.key, environment)
     }
 
-    /// Begins to read it, with region, endpoint and credentials from the environment.
+    /// Starts to read the object, with region, endpoint and credentials from the environment.
     ///
     /// # Errors
-    /// If the store doesn't have it, or doesn't let us.
-    pub async fn read(&self, environment: Environment<'_>) -> Result<Content, StoreError> {
+    /// If the object doesn't exist or access is denied.
+    pub async fn read(&self, environment: EnvLookup<'_>) -> Result<Content, StoreError> {
         let store = self.store(environment)?;
-        store.get(ANY).await
+        store.get(ANY_NAME).await
     }
 
-    /// Begins to write it. What has the name now keeps it until the new one is published.
+    /// Starts to write the object. An existing one is replaced when the upload is published.
     ///
     /// # Errors
-    /// If the settings can't be.
-    pub async fn begin(&self, environment: Environment<'_>) -> Result<Box<dyn Upload>, StoreError> {
+    /// If the settings are invalid.
+    pub async fn begin_upload(
+        &self,
+        environment: EnvLookup<'_>,
+    ) -> Result<Box<dyn Upload>, StoreError> {
         let store = self.store(environment)?;
-        store.begin(ANY).await
+        store.begin_upload(ANY_NAME).await
     }
 
-    /// Begins to read it from a thread that may wait. A runtime of its own works while somebody reads and at no other time,
-    /// so nothing of it piles up; it must not be used inside of another runtime.
+    /// Starts to read the object synchronously. The reader must not be used in an async context.
+    ///
+    /// It drives a runtime of its own only during reads, so nothing is buffered in between.
     ///
     /// # Errors
-    /// If the store doesn't have it, or doesn't let us.
-    pub fn reader(&self, environment: Environment<'_>) -> Result<ObjectReader, StoreError> {
+    /// If the object doesn't exist or access is denied.
+    pub fn reader(&self, environment: EnvLookup<'_>) -> Result<ObjectReader, StoreError> {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|why| {
                 StoreError::Failed { what: format!("cannot read {self}"), why: why.to_string() }
@@ -284,9 +292,9 @@ impl Object {
     }
 }
 
-/// An object on its way.
+/// A synchronous reader of an object.
 pub struct ObjectReader {
-    /// Gone once it has ended: it must not be asked again then, and readers are.
+    /// `None` after the end or an error: the stream must not be polled then, while readers may be.
     content: Option<Content>,
     piece: Bytes,
     runtime: tokio::runtime::Runtime,
@@ -333,7 +341,7 @@ mod tests {
         None
     }
 
-    fn object(text: &str) -> (Destination, String) {
+    fn object(text: &str) -> (StoreSettings, String) {
         match Location::parse(text, &environment) {
             Ok(Location::Object(object)) => {
                 assert_eq!(object.to_string(), text);
@@ -354,24 +362,24 @@ mod tests {
 
     #[test]
     fn urls_are_objects() {
-        let (Destination::S3(s3), key) = object("s3://backups/dc1/a%20b.snap") else {
+        let (StoreSettings::S3(s3), key) = object("s3://backups/dc1/a%20b.snap") else {
             panic!("not S3");
         };
         assert_eq!(key, "dc1/a%20b.snap");
         assert_eq!(s3.bucket, "backups");
-        let (Destination::Gcs(gcs), key) = object("gs://b/k") else {
+        let (StoreSettings::Gcs(gcs), key) = object("gs://b/k") else {
             panic!("not Google's");
         };
         assert_eq!((&key[..], &gcs.bucket[..]), ("k", "b"));
         assert_eq!(gcs.endpoint, "http://localhost:4443");
-        let (Destination::Azure(azure), key) = object("az://box/x/y.snap") else {
+        let (StoreSettings::Azure(azure), key) = object("az://box/x/y.snap") else {
             panic!("not Azure's");
         };
         assert_eq!(
             (&key[..], &azure.account_name[..], &azure.container_name[..], &azure.endpoint[..]),
             ("x/y.snap", "acme", "box", "")
         );
-        let (Destination::Azure(azure), key) =
+        let (StoreSettings::Azure(azure), key) =
             object("az://other.blob.core.chinacloudapi.cn/box/y")
         else {
             panic!("not Azure's");
@@ -384,14 +392,14 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_place_is_told_of() {
+    fn invalid_locations_are_reported() {
         for (text, expected) in [
-            ("http://x/y", "http:// is no place for snapshots"),
-            ("s3://", "s3:// names no bucket"),
-            ("s3:///key", "s3:///key names no bucket"),
-            ("s3://bucket", "s3://bucket names no object"),
-            ("gs://bucket/a/", "gs://bucket/a/ names no object"),
-            ("az://a.example.org/", "az://a.example.org/ names no bucket"),
+            ("http://x/y", "unsupported URL scheme http://"),
+            ("s3://", "s3:// has no bucket name"),
+            ("s3:///key", "s3:///key has no bucket name"),
+            ("s3://bucket", "s3://bucket has no object name"),
+            ("gs://bucket/a/", "gs://bucket/a/ has no object name"),
+            ("az://a.example.org/", "az://a.example.org/ has no bucket name"),
         ] {
             let why = Location::parse(text, &environment).unwrap_err().to_string();
             assert!(why.starts_with(expected), "{text}: {why}");
@@ -401,27 +409,27 @@ mod tests {
     }
 
     #[test]
-    fn places_and_names_in_them() {
+    fn parses_stores_and_snapshot_names() {
         let (destination, name) =
-            place_and_name("s3://b/p/q/consul-7.snap.age", &environment).unwrap();
-        assert_eq!(destination, place("s3://b/p/q/", &environment).unwrap());
+            parse_stored_snapshot("s3://b/p/q/consul-7.snap.age", &environment).unwrap();
+        assert_eq!(destination, parse_store("s3://b/p/q/", &environment).unwrap());
         assert_eq!(name.to_string(), "consul-7.snap.age");
-        let Destination::S3(s3) = destination else {
+        let StoreSettings::S3(s3) = destination else {
             panic!("not S3");
         };
         assert_eq!((&s3.bucket[..], &s3.key_prefix[..]), ("b", "p/q"));
         for (text, folder) in
             [("consul-7.snap", "."), ("/consul-7.snap", "/"), ("a/b/consul-7.snap", "a/b")]
         {
-            let (destination, _) = place_and_name(text, &nothing).unwrap();
-            assert_eq!(destination, Destination::Local(PathBuf::from(folder)));
+            let (destination, _) = parse_stored_snapshot(text, &nothing).unwrap();
+            assert_eq!(destination, StoreSettings::Local(PathBuf::from(folder)));
         }
-        let why = place_and_name("a/b.snap", &nothing).unwrap_err();
-        assert!(why.to_string().starts_with("\"b.snap\" is not the name of a snapshot"));
+        let why = parse_stored_snapshot("a/b.snap", &nothing).unwrap_err();
+        assert!(why.to_string().starts_with("\"b.snap\" is not a snapshot name"));
     }
 
     #[test]
-    fn another_name_in_the_same_place() {
+    fn renaming_keeps_the_directory() {
         for (text, expected) in [
             ("-", "-"),
             ("a.snap", "X"),
@@ -430,7 +438,7 @@ mod tests {
             ("s3://b/d/k", "s3://b/d/X"),
         ] {
             let location = Location::parse(text, &environment).unwrap();
-            let renamed = location.renamed(|_| "X".to_owned());
+            let renamed = location.map_file_name(|_| "X".to_owned());
             assert_eq!(renamed.to_string(), expected);
             assert_eq!(renamed, Location::parse(expected, &environment).unwrap());
         }

@@ -1,64 +1,64 @@
-//! What a snapshot is called where several lie together: `consul-<id>.snap`, and `consul-<id>.snap.age` if it is encrypted.
-//! The note beside it has its name and `.json` after it, so that it isn't taken for a snapshot.
+//! Names of snapshots in a store: `consul-<id>.snap`, and `consul-<id>.snap.age` for encrypted ones.
+//! The note beside a snapshot has the same name followed by `.json`.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// The name of one snapshot in a store. Rotation sees nothing that isn't called so.
+/// The name of a snapshot in a store. Rotation ignores objects with other names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name {
-    /// When it was begun, in nanoseconds since 1970; it orders snapshots.
+    /// The start time in nanoseconds since 1970. Snapshots are ordered by it.
     pub id: u64,
-    /// Whether only who has an identity can read it.
+    /// Whether the snapshot is encrypted.
     pub encrypted: bool,
 }
 
-const BEFORE: &str = "consul-";
-const AFTER: &str = ".snap";
-const ENCRYPTED: &str = ".age";
-/// What the name of a note has after the snapshot's.
-pub(crate) const NOTE: &str = ".json";
+const PREFIX: &str = "consul-";
+const SUFFIX: &str = ".snap";
+const ENCRYPTED_SUFFIX: &str = ".age";
+/// The suffix that turns the name of a snapshot into that of its note.
+pub(crate) const NOTE_SUFFIX: &str = ".json";
 
 impl Name {
-    /// What the note beside it is called.
-    pub(crate) fn note(self) -> String {
-        format!("{self}{NOTE}")
+    /// Returns the name of the snapshot's note.
+    pub(crate) fn note_name(self) -> String {
+        format!("{self}{NOTE_SUFFIX}")
     }
 
-    /// Whose note is called so.
-    pub(crate) fn of_note(text: &str) -> Option<Self> {
-        text.strip_suffix(NOTE)?.parse().ok()
+    /// Returns the name of the snapshot that a note with this name belongs to.
+    pub(crate) fn from_note_name(text: &str) -> Option<Self> {
+        text.strip_suffix(NOTE_SUFFIX)?.parse().ok()
     }
 }
 
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{BEFORE}{}{AFTER}", self.id)?;
-        f.write_str(if self.encrypted { ENCRYPTED } else { "" })
+        write!(f, "{PREFIX}{}{SUFFIX}", self.id)?;
+        f.write_str(if self.encrypted { ENCRYPTED_SUFFIX } else { "" })
     }
 }
 
-/// It isn't a snapshot's name.
+/// The text isn't the name of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "not the name of a snapshot: those are called consul-<number>.snap or consul-<number>.snap.age"
-)]
-pub struct NotAName;
+#[error("not a snapshot name: expected consul-<number>.snap or consul-<number>.snap.age")]
+pub struct ParseNameError;
 
 impl FromStr for Name {
-    type Err = NotAName;
+    type Err = ParseNameError;
 
-    fn from_str(text: &str) -> Result<Self, NotAName> {
-        let (rest, encrypted) = match text.strip_suffix(ENCRYPTED) {
+    fn from_str(text: &str) -> Result<Self, ParseNameError> {
+        let (rest, encrypted) = match text.strip_suffix(ENCRYPTED_SUFFIX) {
             Some(rest) => (rest, true),
             None => (text, false),
         };
-        let digits =
-            rest.strip_prefix(BEFORE).and_then(|rest| rest.strip_suffix(AFTER)).ok_or(NotAName)?;
-        let id = digits.parse().map_err(|_| NotAName)?;
+        let digits = rest
+            .strip_prefix(PREFIX)
+            .and_then(|rest| rest.strip_suffix(SUFFIX))
+            .ok_or(ParseNameError)?;
+        let id = digits.parse().map_err(|_| ParseNameError)?;
         let name = Self { id, encrypted };
-        // No sign, no leading zero: one snapshot has one name.
-        if name.to_string() == text { Ok(name) } else { Err(NotAName) }
+        // Rejects signs and leading zeros, so that each snapshot has exactly one name.
+        if name.to_string() == text { Ok(name) } else { Err(ParseNameError) }
     }
 }
 
@@ -87,11 +87,11 @@ mod tests {
             assert_eq!(parsed.map(|name| (name.id, name.encrypted)), expected, "{text}");
             if let Some(name) = parsed {
                 assert_eq!(name.to_string(), text);
-                assert_eq!(Name::of_note(&name.note()), Some(name));
-                assert_eq!(Name::of_note(text), None);
+                assert_eq!(Name::from_note_name(&name.note_name()), Some(name));
+                assert_eq!(Name::from_note_name(text), None);
             }
         }
-        assert_eq!(Name::of_note("consul-07.snap.json"), None);
-        assert_eq!(Name::of_note("consul-7.json"), None);
+        assert_eq!(Name::from_note_name("consul-07.snap.json"), None);
+        assert_eq!(Name::from_note_name("consul-7.json"), None);
     }
 }

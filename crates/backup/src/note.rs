@@ -1,6 +1,6 @@
-//! What is known of a snapshot, as the snapshot agent notes it beside it.
+//! Notes: JSON documents that the snapshot agent stores beside snapshots, with their contents and verification result.
 //!
-//! `docs/snapshot-status.md` describes the format for other programs.
+//! `docs/snapshot-agent.md` describes the format for other programs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,60 +9,60 @@ use jiff::Timestamp;
 use model::GoDuration;
 use serde::{Deserialize, Serialize};
 
-use crate::{Proof, Retention};
+use crate::{Retention, SnapshotDigest};
 
-/// What is known of a snapshot that lies in a store.
+/// The metadata of a stored snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Note {
-    /// Its id.
+    /// The snapshot's id.
     pub id: u64,
-    /// What it holds, as it was when it was received.
+    /// A summary of the snapshot as it was received from the servers.
     pub summary: Summary,
-    /// How long it is where it lies, in bytes.
+    /// The size of the stored file, in bytes.
     pub size: u64,
-    /// When it was looked through where it lies.
+    /// When the stored snapshot was verified.
     pub checked_at: Timestamp,
-    /// What is wrong with it; `None`: it was downloaded, loaded, and found to be what was received.
+    /// Why verification failed; `None` if the stored snapshot was loaded and matched what had been received.
     pub failure: Option<String>,
-    /// By which rules the agent keeps what lies there, if it said so.
+    /// The agent's interval and retention for this store, if known.
     pub rules: Option<Rules>,
 }
 
-/// How an agent saves to a place.
+/// How often an agent saves to a store, and which snapshots it keeps there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rules {
-    /// Which snapshots it keeps.
+    /// The retention rules.
     pub retention: Retention,
-    /// How often it saves; zero if it saved only once.
+    /// The time between snapshots; zero if only one was saved.
     pub interval: Duration,
 }
 
-/// What a snapshot holds, in a few words.
+/// A summary of a snapshot's contents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Summary {
-    /// The index it was taken at.
+    /// The Raft index of the snapshot.
     pub index: u64,
-    /// The term of that index.
+    /// The Raft term of that index.
     pub term: u64,
-    /// How long its state is, in bytes.
+    /// The size of the state, in bytes.
     pub state_size: u64,
-    /// A number that is the same for any two snapshots of the same state, as 32 hexadecimal digits.
+    /// The [digest](crate::Digest) of the state, as 32 hexadecimal digits.
     pub digest: String,
-    /// How many things of each kind there are.
+    /// The number of objects of each kind.
     pub counts: BTreeMap<String, u64>,
 }
 
-/// Why a note can't be read.
+/// A note that can't be parsed.
 #[derive(Debug, thiserror::Error)]
-#[error("the note beside the snapshot makes no sense: {0}")]
-pub struct NotANote(String);
+#[error("invalid snapshot note: {0}")]
+pub struct ParseNoteError(String);
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Written {
+struct NoteJson {
     version: u32,
-    /// Too large for the numbers of many programs.
+    /// A string, since many JSON parsers can't represent such large numbers.
     #[serde(rename = "ID")]
     id: String,
     #[serde(flatten)]
@@ -73,13 +73,13 @@ struct Written {
     #[serde(default)]
     failure: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    rules: Option<WrittenRules>,
+    rules: Option<RulesJson>,
 }
 
-/// The rules by the names of the agent's settings.
+/// The rules, named like the agent's settings.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct WrittenRules {
+struct RulesJson {
     interval: String,
     retain: usize,
     retain_hourly: usize,
@@ -88,7 +88,7 @@ struct WrittenRules {
     retain_monthly: usize,
 }
 
-impl From<Rules> for WrittenRules {
+impl From<Rules> for RulesJson {
     fn from(Rules { retention, interval }: Rules) -> Self {
         Self {
             interval: GoDuration::from(interval).to_string(),
@@ -101,14 +101,14 @@ impl From<Rules> for WrittenRules {
     }
 }
 
-impl TryFrom<WrittenRules> for Rules {
-    type Error = NotANote;
+impl TryFrom<RulesJson> for Rules {
+    type Error = ParseNoteError;
 
-    fn try_from(written: WrittenRules) -> Result<Self, NotANote> {
+    fn try_from(written: RulesJson) -> Result<Self, ParseNoteError> {
         let interval = GoDuration::parse(&written.interval)
             .ok()
             .filter(|interval| interval.0 >= 0)
-            .ok_or_else(|| NotANote(format!("{:?} is no interval", written.interval)))?;
+            .ok_or_else(|| ParseNoteError(format!("invalid interval {:?}", written.interval)))?;
         Ok(Self {
             retention: Retention {
                 newest: written.retain,
@@ -122,12 +122,12 @@ impl TryFrom<WrittenRules> for Rules {
     }
 }
 
-/// The version that is written. Later ones may have more fields; what is there keeps its meaning.
+/// The format version. Later versions may add fields; existing ones keep their meaning.
 pub(crate) const VERSION: u32 = 1;
 
 impl Summary {
-    /// In a few words what was received.
-    pub fn of(received: &Proof) -> Self {
+    /// Summarizes a received snapshot.
+    pub fn from_digest(received: &SnapshotDigest) -> Self {
         let counts = received.digest.counts.iter();
         Self {
             index: received.meta.index,
@@ -140,9 +140,9 @@ impl Summary {
 }
 
 impl Note {
-    /// The note as it lies beside the snapshot.
+    /// Encodes the note as JSON.
     pub fn encode(&self) -> Vec<u8> {
-        let written = Written {
+        let written = NoteJson {
             version: VERSION,
             id: self.id.to_string(),
             summary: self.summary.clone(),
@@ -150,7 +150,7 @@ impl Note {
             checked_at: self.checked_at.to_string(),
             verified: self.failure.is_none(),
             failure: self.failure.clone().unwrap_or_default(),
-            rules: self.rules.map(WrittenRules::from),
+            rules: self.rules.map(RulesJson::from),
         };
         let mut text = serde_json::to_vec_pretty(&written)
             .expect("numbers, texts, and a map whose keys are texts are always JSON");
@@ -158,15 +158,15 @@ impl Note {
         text
     }
 
-    /// Reads what lies there.
+    /// Parses a note.
     ///
     /// # Errors
-    /// If it isn't such a note.
-    pub fn decode(text: &[u8]) -> Result<Self, NotANote> {
-        let read: Written =
-            serde_json::from_slice(text).map_err(|why| NotANote(why.to_string()))?;
-        let no_number = |_| NotANote(format!("{:?} is no id", read.id));
-        let no_time = |_| NotANote(format!("{:?} is no time", read.checked_at));
+    /// If it is invalid.
+    pub fn decode(text: &[u8]) -> Result<Self, ParseNoteError> {
+        let read: NoteJson =
+            serde_json::from_slice(text).map_err(|why| ParseNoteError(why.to_string()))?;
+        let no_number = |_| ParseNoteError(format!("invalid id {:?}", read.id));
+        let no_time = |_| ParseNoteError(format!("invalid time {:?}", read.checked_at));
         Ok(Self {
             id: read.id.parse().map_err(no_number)?,
             summary: read.summary,
@@ -182,11 +182,11 @@ impl Note {
 mod tests {
     use super::*;
 
-    /// The notes that the manual shows.
-    const MANUAL: &str = include_str!("../../../docs/snapshot-status.md");
+    /// The manual page with example notes.
+    const MANUAL: &str = include_str!("../../../docs/snapshot-agent.md");
 
     #[test]
-    fn a_note_is_what_it_was() {
+    fn a_note_round_trips() {
         let note = Note {
             id: u64::MAX,
             summary: Summary {
@@ -218,8 +218,7 @@ mod tests {
 
     #[test]
     fn the_manual_shows_a_note() {
-        let shown = MANUAL.split("```json note\n").nth(1).unwrap();
-        let shown = shown.split("```").next().unwrap();
+        let shown = format!("{}\n", manual::example(MANUAL, "json note"));
         let note = Note::decode(shown.as_bytes()).unwrap();
         assert_eq!(String::from_utf8(note.encode()).unwrap(), shown);
     }

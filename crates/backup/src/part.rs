@@ -1,37 +1,37 @@
-//! What would change if a part of a snapshot were restored.
+//! Computes what restoring a part of a snapshot would change.
 
 use std::io::Read;
 
 use model::RestorePart;
-use store::archive::{Loader, Unknown, load};
+use store::archive::{Loader, UnknownRecords, load};
 
 use crate::diff::{Difference, diff_views};
-use crate::items::Unreadable;
+use crate::items::SnapshotError;
 use crate::pipe::unpack;
 
-/// Tells what restoring a part of `wanted` would change in `present`, which is a snapshot of what there is now.
+/// Computes what restoring a part of `snapshot` would change in `current`, a snapshot of the current state.
 ///
-/// It is the restore itself that is carried out, on a state in memory: locks, sessions that end with what they were bound
-/// to, and what would be refused are in it. So it holds as much as `present` and the part do.
-/// Of what is there now a snapshot doesn't tell which keys must not be locked yet.
+/// It performs the restore on a state in memory, so the result includes its side effects: locks, sessions that end with their
+/// node or checks, and rejections. Memory use is that of `current` and the part.
+/// Lock delays aren't part of a snapshot, so they are ignored.
 ///
 /// # Errors
-/// If one of them can't be read to its end, and [`Unreadable::Refused`] if the restore would be refused.
+/// If one of the snapshots is invalid or can't be read, and [`SnapshotError::RestoreRejected`] if the restore would be rejected.
 pub fn diff_part(
-    present: impl Read,
-    wanted: impl Read,
+    current: impl Read,
+    snapshot: impl Read,
     part: &RestorePart,
-) -> Result<Difference, Unreadable> {
-    let before = loaded(present, None)?.into_view();
-    let after = loaded(wanted, Some(part))?.onto(&before, part);
-    let after = after.map_err(|why| Unreadable::Refused(why.to_string()))?;
+) -> Result<Difference, SnapshotError> {
+    let before = load_archive(current, None)?.into_view();
+    let after = load_archive(snapshot, Some(part))?.restore_onto(&before, part);
+    let after = after.map_err(|why| SnapshotError::RestoreRejected(why.to_string()))?;
     Ok(diff_views(&before, &after))
 }
 
-fn loaded(input: impl Read, part: Option<&RestorePart>) -> Result<Loader, Unreadable> {
-    let (contents, loaded) = unpack(input, |state| load(state, Unknown::Skip, part));
+fn load_archive(input: impl Read, part: Option<&RestorePart>) -> Result<Loader, SnapshotError> {
+    let (contents, loaded) = unpack(input, |state| load(state, UnknownRecords::Skip, part));
     contents?;
-    loaded.map_err(|why| Unreadable::State(why.to_string()))
+    loaded.map_err(|why| SnapshotError::State(why.to_string()))
 }
 
 #[cfg(test)]
@@ -39,7 +39,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use model::{KvParts, RestoreMode, Section, Session, Text, Uuid};
-    use store::archive::{Record, Subject};
+    use store::archive::{ItemKind, Record};
 
     use super::*;
     use crate::diff::Change;
@@ -56,27 +56,27 @@ mod tests {
             .unwrap()
     }
 
-    /// What a restore of everything changes, it changes part by part, and no part changes what belongs to another but
-    /// what depends on it.
+    /// Restoring all parts one by one has the same result as a full restore, and each part changes only its own objects and those
+    /// that depend on them.
     #[test]
     fn parts_add_up_to_the_whole() {
         let all = sound();
-        // Every one of them is restored, over some.
+        // Each fixture is restored over some of the others.
         for (name, present) in all.iter().step_by(7) {
             for (other, wanted) in &all {
                 let whole = crate::diff(|| Ok(&present[..]), || Ok(&wanted[..])).unwrap();
                 for section in Section::ALL {
                     let only = part(&[section], RestoreMode::Replace);
-                    let subjects: &[Subject] = match section {
-                        Section::Catalog => &[Subject::Node, Subject::Service, Subject::Check],
-                        Section::Sessions => &[Subject::Session],
-                        Section::Acl => &[Subject::Token],
-                        Section::Kv => &[Subject::Key],
-                        Section::Queries => &[Subject::Query],
+                    let subjects: &[ItemKind] = match section {
+                        Section::Catalog => &[ItemKind::Node, ItemKind::Service, ItemKind::Check],
+                        Section::Sessions => &[ItemKind::Session],
+                        Section::Acl => &[ItemKind::Token],
+                        Section::Kv => &[ItemKind::Key],
+                        Section::Queries => &[ItemKind::Query],
                     };
                     let found = match diff_part(&present[..], &wanted[..], &only) {
                         Ok(found) => found,
-                        Err(Unreadable::Refused(why)) => {
+                        Err(SnapshotError::RestoreRejected(why)) => {
                             assert_eq!(section, Section::Sessions, "{name} {other}: {why}");
                             continue;
                         }
@@ -85,8 +85,8 @@ mod tests {
                     for subject in subjects {
                         let (ours, theirs) =
                             (found.changes.get(subject), whole.changes.get(subject));
-                        if *subject == Subject::Query || *subject == Subject::Token {
-                            // Queries end with sessions that don't come along; the anonymous token stays.
+                        if *subject == ItemKind::Query || *subject == ItemKind::Token {
+                            // Queries are removed with their session, and the anonymous token is kept.
                             continue;
                         }
                         let names = |changes: Option<&BTreeMap<String, Change>>, change| {
@@ -101,7 +101,7 @@ mod tests {
                                 "{name} {other} {section} {change:?}"
                             );
                         }
-                        if *subject != Subject::Key {
+                        if *subject != ItemKind::Key {
                             assert_eq!(ours, theirs, "{name} {other} {section}");
                         }
                     }
@@ -113,7 +113,7 @@ mod tests {
                     if let Ok(merged) = merged
                         && section != Section::Catalog
                     {
-                        let removed = Subject::ALL.map(|it| merged.count(it, Change::Removed));
+                        let removed = ItemKind::ALL.map(|it| merged.count(it, Change::Removed));
                         assert_eq!(removed, [0; 8], "{name} {other} {section}");
                     }
                 }
@@ -126,16 +126,16 @@ mod tests {
     }
 
     fn keys(found: &Difference) -> Vec<(&str, Change)> {
-        let changes = found.changes.get(&Subject::Key).into_iter().flatten();
+        let changes = found.changes.get(&ItemKind::Key).into_iter().flatten();
         changes.map(|(name, it)| (name.as_str(), *it)).collect()
     }
 
     #[test]
-    fn keys_by_prefix_and_to_another_one() {
+    fn keys_are_selected_and_moved_by_prefix() {
         let present =
             archive_of(&[key("a/1", "x"), key("a/2", "x"), key("b/1", "x"), key("c", "x")]);
         let wanted = archive_of(&[key("a/1", "y"), key("a/3", "y"), key("c", "y")]);
-        let told = |part: RestorePart| {
+        let changes_of = |part: RestorePart| {
             let found = diff_part(&present[..], &wanted[..], &part).unwrap();
             keys(&found)
                 .into_iter()
@@ -143,22 +143,25 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         assert_eq!(
-            told(of_keys("a/", None, RestoreMode::Replace)),
+            changes_of(of_keys("a/", None, RestoreMode::Replace)),
             ["a/1 Changed", "a/2 Removed", "a/3 Added"]
         );
-        assert_eq!(told(of_keys("a/", None, RestoreMode::Merge)), ["a/1 Changed", "a/3 Added"]);
         assert_eq!(
-            told(of_keys("a/", Some("b/"), RestoreMode::Replace)),
+            changes_of(of_keys("a/", None, RestoreMode::Merge)),
+            ["a/1 Changed", "a/3 Added"]
+        );
+        assert_eq!(
+            changes_of(of_keys("a/", Some("b/"), RestoreMode::Replace)),
             ["b/1 Changed", "b/3 Added"]
         );
-        assert_eq!(told(of_keys("a/", Some(""), RestoreMode::Merge)), ["1 Added", "3 Added"]);
-        assert_eq!(told(of_keys("none", None, RestoreMode::Replace)), [""; 0]);
+        assert_eq!(changes_of(of_keys("a/", Some(""), RestoreMode::Merge)), ["1 Added", "3 Added"]);
+        assert_eq!(changes_of(of_keys("none", None, RestoreMode::Replace)), [""; 0]);
         let broken = &wanted[..wanted.len() - 1];
         diff_part(&present[..], broken, &of_keys("a/", None, RestoreMode::Merge)).unwrap_err();
     }
 
     #[test]
-    fn what_would_be_refused_is_told() {
+    fn a_rejected_restore_is_reported() {
         let session = Record::Session(Session {
             id: Uuid::from_u128(1),
             node: Text::from("nowhere"),
@@ -169,7 +172,7 @@ mod tests {
         let why = diff_part(&present[..], &wanted[..], &only).unwrap_err();
         assert_eq!(
             why.to_string(),
-            "a restore would be refused: session 00000000-0000-0000-0000-000000000001 on node \"nowhere\" can't be \
+            "the restore would be rejected: session 00000000-0000-0000-0000-000000000001 on node \"nowhere\" can't be \
              restored: Missing node registration; nothing was changed"
         );
     }

@@ -1,4 +1,4 @@
-//! Threads that read an archive together: one unpacks, the others take what it holds piece by piece.
+//! Pipes that pass an archive between threads: one thread unpacks it, others process its state in chunks.
 
 use std::io::{self, Read, Write};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -8,61 +8,61 @@ use bytes::{Buf, Bytes};
 use tokio::sync::mpsc;
 use wire::archive::{self, ArchiveError, Contents};
 
-/// Few pieces on the way are enough to keep both sides busy; when so many wait, who sends waits as well.
-const WAITING_MAX: usize = 8;
+/// The capacity of a pipe, in chunks. A few keep both threads busy; when it is full, the sender waits.
+const CHUNKS_MAX: usize = 8;
 
-/// Takes an archive apart on this thread while another takes its state in, and gives what both came to.
+/// Unpacks an archive on this thread while `consume` processes its state on another, and returns both results.
 ///
-/// Nothing that was made of the state is to be believed unless the archive is sound.
+/// The result of `consume` is meaningful only if the archive is valid.
 pub(crate) fn unpack<T: Send>(
     input: impl Read,
-    take: impl FnOnce(&mut PieceReader) -> T + Send,
+    consume: impl FnOnce(&mut PipeReader) -> T + Send,
 ) -> (Result<Contents, ArchiveError>, T) {
     thread::scope(|scope| {
         let (sender, mut reader) = pipe();
         let taking = scope.spawn(move || {
-            let taken = take(&mut reader);
-            // What unpacks must get to the end whatever became of this side.
+            let taken = consume(&mut reader);
+            // The archive has to be verified to its end even if `consume` returned early.
             reader.drain();
             taken
         });
-        let contents = archive::unpack(input, &mut Sender(sender));
-        (contents, join(taking))
+        let contents = archive::unpack(input, &mut PipeWriter(sender));
+        (contents, join_thread(taking))
     })
 }
 
-/// What a thread came to. Should it have panicked, so do we: that would be a mistake of ours, not of the file.
-pub(crate) fn join<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
+/// Joins a thread and resumes its panic, if any: that is a bug of this program, not a damaged file.
+pub(crate) fn join_thread<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// A stream from one thread to another.
-pub(crate) fn pipe() -> (SyncSender<Bytes>, PieceReader) {
-    let (sender, receiver) = sync_channel(WAITING_MAX);
-    (sender, PieceReader { receiver, piece: Bytes::new() })
+/// Creates a pipe between two threads.
+pub(crate) fn pipe() -> (SyncSender<Bytes>, PipeReader) {
+    let (sender, receiver) = sync_channel(CHUNKS_MAX);
+    (sender, PipeReader { receiver, piece: Bytes::new() })
 }
 
-/// From a task to a thread, where a few pieces may wait: what is sent to the one end is read at the other, until the
-/// sender is gone. The reader must not be used in a task.
-pub fn to_thread() -> (mpsc::Sender<Bytes>, impl Read + Send + 'static) {
-    let (sender, receiver) = mpsc::channel(WAITING_MAX);
-    (sender, Arriving { receiver, piece: Bytes::new() })
+/// Creates a pipe from an async task to a thread, with a capacity of a few chunks. The reader reaches its end when the sender is
+/// dropped; it must not be used in an async context.
+pub fn pipe_to_thread() -> (mpsc::Sender<Bytes>, impl Read + Send + 'static) {
+    let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
+    (sender, TaskReader { receiver, piece: Bytes::new() })
 }
 
-/// What a task sends.
-struct Arriving {
+/// The reading end of a pipe from a task.
+struct TaskReader {
     receiver: mpsc::Receiver<Bytes>,
     piece: Bytes,
 }
 
-impl Read for Arriving {
+impl Read for TaskReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        read_pieces(&mut self.piece, out, || self.receiver.blocking_recv())
+        read_chunks(&mut self.piece, out, || self.receiver.blocking_recv())
     }
 }
 
-/// Reads from a piece, and from the next one when it is used up, until there is none.
-fn read_pieces(
+/// Reads from the current chunk, and takes the next one when it is used up.
+fn read_chunks(
     piece: &mut Bytes,
     out: &mut [u8],
     mut next: impl FnMut() -> Option<Bytes>,
@@ -70,7 +70,7 @@ fn read_pieces(
     while piece.is_empty() && !out.is_empty() {
         match next() {
             Some(more) => *piece = more,
-            // Who sends is done.
+            // The sender was dropped.
             None => return Ok(0),
         }
     }
@@ -79,29 +79,29 @@ fn read_pieces(
     Ok(size)
 }
 
-/// The reading end of a pipe.
-pub(crate) struct PieceReader {
+/// The reading end of a pipe between threads.
+pub(crate) struct PipeReader {
     receiver: Receiver<Bytes>,
     piece: Bytes,
 }
 
-impl PieceReader {
-    /// Lets the writing side finish, whatever the reader thinks of the rest.
+impl PipeReader {
+    /// Discards the rest, so that the writing side can finish.
     pub(crate) fn drain(self) {
         while self.receiver.recv().is_ok() {}
     }
 }
 
-impl Read for PieceReader {
+impl Read for PipeReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        read_pieces(&mut self.piece, out, || self.receiver.recv().ok())
+        read_chunks(&mut self.piece, out, || self.receiver.recv().ok())
     }
 }
 
 /// The writing end of a pipe.
-pub(crate) struct Sender(pub(crate) SyncSender<Bytes>);
+pub(crate) struct PipeWriter(pub(crate) SyncSender<Bytes>);
 
-impl Write for Sender {
+impl Write for PipeWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let piece = Bytes::copy_from_slice(bytes);
         self.0.send(piece).map_err(|_| io::ErrorKind::BrokenPipe)?;

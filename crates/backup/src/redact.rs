@@ -1,66 +1,66 @@
-//! A snapshot without its secrets, to be shown to who helps; `docs/redaction.md` is the same for operators.
+//! Removes secrets from a snapshot, so that it can be shared for support; `docs/snapshots.md` describes this for operators.
 //!
-//! | stays | goes |
+//! | kept | redacted |
 //! | --- | --- |
-//! | names: of nodes, services, checks, keys, sessions, queries, tokens; addresses, ports, ids of sessions and queries | |
+//! | names of nodes, services, checks, keys, sessions, queries and tokens; addresses, ports, ids of sessions and queries | |
 //! | keys, their flags, locks and indexes | values: as many `x` as there were bytes |
-//! | status of checks | what checks said, and notes about them: as many `x` |
-//! | tokens: name, type, rules | their secrets, here and in queries: another id each, the same wherever it stands; `anonymous` is none and stays |
-//! | tags; of a tag like `version=2` what is before the `=` | what is after it, and values of metadata: a few letters and digits, the same for the same |
-//! | metadata of the snapshot, coordinates, deletions | records that only later releases know, since nobody here can tell what is in them |
+//! | status of checks | output and notes of checks: as many `x` |
+//! | tokens: name, type, rules | secret ids, also in queries: replaced by the same random id everywhere; `anonymous` is kept |
+//! | tags; of a tag such as `version=2` the part before the `=` | the part after it, and metadata values: a short hash, the same for equal values |
+//! | metadata of the snapshot, coordinates, tombstones | records of types that this release doesn't know, since they may contain secrets |
 //!
-//! What takes the place of a secret is made with a random number that is forgotten afterwards: nobody can try out secrets on it,
-//! and two redacted files of one cluster don't have the same for the same.
-//! The result is a snapshot like others: it can be looked into, verified, compared with itself, and restored somewhere.
+//! Replacements are hashes with a random salt that is discarded, so secrets can't be guessed by trying, and equal values have
+//! different replacements in different files.
+//! The result is a valid snapshot: it can be inspected, compared and restored.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Read, Seek, Write};
 use std::time::SystemTime;
 
-use model::{ANONYMOUS, Check, KvParts, Pairs, Text, Uuid};
+use model::{ANONYMOUS, Check, KvParts, Text, TextMap, Uuid};
 use rand::Rng;
 use sha2::{Digest, Sha256};
-use store::archive::{Record, Rules, is_known};
+use store::archive::{Record, RecordValidator, is_known};
 use wire::archive::{Compression, Contents, Meta, Writer};
 use wire::msgpack::{RecordError, RecordReader};
 use zeroize::Zeroizing;
 
-use crate::items::{Unreadable, refused};
-use crate::pipe::{PieceReader, unpack};
+use crate::items::{SnapshotError, rejection_text};
+use crate::pipe::{PipeReader, unpack};
 
-/// What a redacted snapshot is.
+/// The result of redacting a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Redacted {
-    /// What it says of itself: the same as before, but for the size.
+    /// The archive's metadata, unchanged but for the size.
     pub meta: Meta,
-    /// How many records of types of later releases were left out, by type byte; [`store::archive::TypeName`] names them.
-    pub left_out: BTreeMap<u8, u64>,
+    /// The number of omitted records of unknown types, by type byte; [`store::archive::TypeName`] names them.
+    pub omitted: BTreeMap<u8, u64>,
 }
 
-/// Why a snapshot could not be redacted.
+/// Why redacting a snapshot failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RedactError {
-    /// It can't be read to its end.
+    /// The snapshot is invalid or can't be read.
     #[error(transparent)]
-    Unreadable(#[from] Unreadable),
-    /// There is no room for the result, or it can't be written.
-    #[error("writing the redacted snapshot: {0}")]
+    Unreadable(#[from] SnapshotError),
+    /// The result can't be written.
+    #[error("cannot write the redacted snapshot: {0}")]
     Write(#[from] io::Error),
 }
 
-/// Writes a snapshot again without its values, secrets and texts that anything may be in; the table above says which.
+/// Writes a copy of a snapshot without its secrets; the module documentation lists them.
 ///
-/// Nothing is written to `output` before all of `input` was read and proved to be sound.
-/// What is redacted waits meanwhile in a nameless file in the folder for temporary files; what isn't is never on a disk.
+/// `output` is written only after all of `input` was read and verified. Until then the redacted state is in an unnamed temporary
+/// file; the original state is never written to disk.
 ///
 /// # Errors
-/// [`RedactError`]. What was written until then is no snapshot.
+/// If `input` is invalid or can't be read, or `output` can't be written. Any output is then incomplete.
 pub fn redact(input: impl Read, output: impl Write) -> Result<Redacted, RedactError> {
     let mut scratch = tempfile::tempfile()?;
     let state = BufWriter::with_capacity(256 << 10, &mut scratch);
     let (contents, rewritten) = unpack(input, |records| rewrite(records, state));
-    let Contents { meta, .. } = contents.map_err(Unreadable::from)?;
-    let Rewritten { size, left_out } = rewritten?;
+    let Contents { meta, .. } = contents.map_err(SnapshotError::from)?;
+    let Rewritten { size, omitted: left_out } = rewritten?;
 
     let meta = Meta { size: i64::try_from(size).map_err(io::Error::other)?, ..meta };
     let now =
@@ -69,32 +69,32 @@ pub fn redact(input: impl Read, output: impl Write) -> Result<Redacted, RedactEr
     let mut writer = Writer::new(output, &meta, now, Compression::default())?;
     io::copy(&mut scratch, &mut writer)?;
     writer.finish()?.flush()?;
-    Ok(Redacted { meta, left_out })
+    Ok(Redacted { meta, omitted: left_out })
 }
 
 struct Rewritten {
     size: u64,
-    left_out: BTreeMap<u8, u64>,
+    omitted: BTreeMap<u8, u64>,
 }
 
-fn rewrite(state: &mut PieceReader, mut out: impl Write) -> Result<Rewritten, RedactError> {
-    let cut = |why: RecordError| Unreadable::State(why.to_string());
+fn rewrite(state: &mut PipeReader, mut out: impl Write) -> Result<Rewritten, RedactError> {
+    let cut = |why: RecordError| SnapshotError::State(why.to_string());
     let mut reader = RecordReader::open(state).map_err(cut)?;
-    let mut rules = Rules::default();
-    let mut veil = Veil::new();
-    let mut rewritten = Rewritten { size: reader.header().len() as u64, left_out: BTreeMap::new() };
+    let mut rules = RecordValidator::default();
+    let mut redactor = Redactor::new();
+    let mut rewritten = Rewritten { size: reader.header().len() as u64, omitted: BTreeMap::new() };
     out.write_all(reader.header())?;
     let mut bytes = Vec::new();
     while let Some(record) = reader.next_record().map_err(cut)? {
         if !is_known(record.kind) {
-            *rewritten.left_out.entry(record.kind).or_default() += 1;
+            *rewritten.omitted.entry(record.kind).or_default() += 1;
             continue;
         }
         let mut taken = rules
-            .take(record.kind, record.bytes)
-            .map_err(|refusal| Unreadable::State(refused(&record, refusal)))?;
+            .validate(record.kind, record.bytes)
+            .map_err(|refusal| SnapshotError::State(rejection_text(&record, refusal)))?;
         bytes.clear();
-        veil.cover(&mut taken, &mut bytes);
+        redactor.redact_record(&mut taken, &mut bytes);
         rewritten.size += bytes.len() as u64;
         out.write_all(&bytes)?;
     }
@@ -102,28 +102,28 @@ fn rewrite(state: &mut PieceReader, mut out: impl Write) -> Result<Rewritten, Re
     Ok(rewritten)
 }
 
-/// Hides what is secret, the same each time.
-struct Veil {
+/// Replaces secrets, consistently within one snapshot.
+struct Redactor {
     salt: Zeroizing<[u8; 32]>,
-    /// As many `x` as the longest text so far needed.
+    /// A buffer of `x`, as long as the longest value so far.
     filler: Vec<u8>,
 }
 
-impl Veil {
+impl Redactor {
     fn new() -> Self {
         let mut salt = Zeroizing::new([0; 32]);
         rand::rng().fill_bytes(&mut *salt);
         Self { salt, filler: Vec::new() }
     }
 
-    /// Writes a record without its secrets.
-    fn cover(&mut self, record: &mut Record<'_>, out: &mut Vec<u8>) {
+    /// Writes a record with its secrets replaced.
+    fn redact_record(&mut self, record: &mut Record<'_>, out: &mut Vec<u8>) {
         match record {
             Record::Register(registration) => {
-                self.cover_values(&mut registration.node.meta);
+                self.redact_values(&mut registration.node.meta);
                 if let Some(service) = &mut registration.service {
-                    self.cover_values(&mut service.meta);
-                    self.cover_tags(service.tags.as_deref_mut());
+                    self.redact_values(&mut service.meta);
+                    self.redact_tags(service.tags.as_deref_mut());
                 }
                 for Check { notes, output, .. } in &mut registration.checks {
                     *notes = Text::from(self.filler(notes.len()));
@@ -134,43 +134,43 @@ impl Veil {
                 let covered = KvParts { value: self.filler(entry.value.len()), ..*entry };
                 return Record::Kv(covered).encode(out);
             }
-            Record::Acl(row) => row.id = self.cover_token(&row.id),
+            Record::Acl(row) => row.id = self.redact_token(&row.id),
             Record::Query(row) => {
-                row.token = self.cover_token(&row.token);
-                self.cover_tags(row.service.tags.as_deref_mut());
-                self.cover_values(&mut row.service.node_meta);
+                row.token = self.redact_token(&row.token);
+                self.redact_tags(row.service.tags.as_deref_mut());
+                self.redact_values(&mut row.service.node_meta);
             }
             Record::Session(_) | Record::Tombstone(..) | Record::Coordinates(_) => {}
         }
         record.encode(out);
     }
 
-    /// What stands for a token in place of its secret.
-    fn cover_token(&self, token: &Text) -> Text {
+    /// Returns the replacement for the secret id of a token.
+    fn redact_token(&self, token: &Text) -> Text {
         if token.is_empty() || *token == ANONYMOUS {
             return token.clone();
         }
         Text::from(Uuid::from_bytes(self.hash(b"token", token)).to_string())
     }
 
-    fn cover_values(&self, pairs: &mut Pairs) {
+    fn redact_values(&self, pairs: &mut TextMap) {
         for value in pairs.values_mut() {
-            *value = self.cover_value(value);
+            *value = self.redact_value(value);
         }
     }
 
-    fn cover_tags(&self, tags: Option<&mut [Text]>) {
+    fn redact_tags(&self, tags: Option<&mut [Text]>) {
         for tag in tags.into_iter().flatten() {
             if let Some(at) = tag.iter().position(|byte| *byte == b'=') {
                 let (name, value) = tag.split_at(at + 1);
-                *tag = Text::from([name, &self.cover_value(value)].concat());
+                *tag = Text::from([name, &self.redact_value(value)].concat());
             }
         }
     }
 
-    /// What stands for a short text by which things are found, so that the same ones are still found.
-    fn cover_value(&self, value: &[u8]) -> Text {
-        // What a template fills in is no secret, and has to stay what it is.
+    /// Returns the replacement for a tag or metadata value. Equal values have equal replacements, so filters still match.
+    fn redact_value(&self, value: &[u8]) -> Text {
+        // Template variables aren't secret, and the query depends on them.
         if value.is_empty() || value.windows(2).any(|pair| pair == b"${") {
             return Text::from(value);
         }
@@ -216,18 +216,18 @@ mod tests {
         state
     }
 
-    /// Goes through the records of a state.
+    /// Calls `each` for the records of a state.
     fn each_record(state: &[u8], mut each: impl FnMut(Record<'_>)) {
         let mut reader = RecordReader::open(state).unwrap();
-        let mut rules = Rules::default();
+        let mut rules = RecordValidator::default();
         while let Some(record) = reader.next_record().unwrap() {
             if is_known(record.kind) {
-                each(rules.take(record.kind, record.bytes).unwrap());
+                each(rules.validate(record.kind, record.bytes).unwrap());
             }
         }
     }
 
-    /// The texts that must not be in a redacted snapshot, and all the others.
+    /// Returns the secrets of a state, and its records without them.
     fn secrets_and_rest(state: &[u8]) -> (Vec<Vec<u8>>, Vec<u8>) {
         let (mut secrets, mut rest) = (Vec::new(), Vec::new());
         let mut covered = Vec::new();
@@ -249,7 +249,7 @@ mod tests {
             record.encode(&mut covered);
             rest.extend_from_slice(&covered);
         });
-        // Shorter ones are found in anything.
+        // Shorter ones may occur by chance.
         secrets.retain(|secret| secret.len() >= 6);
         (secrets, rest)
     }
@@ -263,8 +263,10 @@ mod tests {
         let mut searched = 0;
         for (name, archive) in sound() {
             let (out, redacted) = redacted(&archive);
-            let (before, after) =
-                (crate::prove(&archive[..]).unwrap(), crate::prove(&out[..]).unwrap());
+            let (before, after) = (
+                crate::verify_restore(&archive[..]).unwrap(),
+                crate::verify_restore(&out[..]).unwrap(),
+            );
             assert_eq!(before.digest.counts, after.digest.counts, "{name}");
             assert_eq!(redacted.meta, after.meta, "{name}");
             let same_size = Meta { size: before.meta.size, ..after.meta };
@@ -272,11 +274,11 @@ mod tests {
 
             let (secrets, rest) = secrets_and_rest(&state(&archive));
             let after = state(&out);
-            // What a secret is depends on where it stands: a value may be the name of a service as well.
+            // A value may also occur elsewhere, for example as the name of a service.
             let secrets: Vec<_> = secrets
                 .into_iter()
                 .filter(|secret| !holds(&rest, secret))
-                // Some are no other than what takes their place.
+                // Some values are identical to their replacement.
                 .filter(|secret| secret.iter().any(|byte| *byte != b'x'))
                 .take(300)
                 .collect();
@@ -314,23 +316,23 @@ mod tests {
     }
 
     #[test]
-    fn what_only_later_releases_know_is_left_out() {
+    fn unknown_data_is_omitted() {
         let archive = crate::fixtures::snapshot("from-1.4.0.snap");
         let (out, redacted) = redacted(&archive);
         let report = crate::inspect(&archive[..], &crate::Options::default()).unwrap();
         let skipped: u64 = report.skipped.iter().map(|tally| tally.count).sum();
         assert!(skipped > 0);
-        assert_eq!(redacted.left_out.values().sum::<u64>(), skipped);
+        assert_eq!(redacted.omitted.values().sum::<u64>(), skipped);
         let report = crate::inspect(&out[..], &crate::Options::default()).unwrap();
         assert!(report.skipped.is_empty() && report.fault.is_none());
     }
 
-    /// Tokens, tags and metadata that belong together still do, and are something else in the next file.
+    /// Equal tokens, tags and metadata values stay equal, and have different replacements in another file.
     #[test]
-    fn the_same_is_the_same_within_one_file() {
+    fn equal_secrets_are_redacted_equally_within_a_file() {
         let token = "0e4c0b04-7d5c-4a5f-9a4d-4a1a4f5b3e11";
         let texts = |texts: &[&str]| Some(texts.iter().map(|text| Text::from(*text)).collect());
-        let meta = Pairs::from([(Text::from("rack"), Text::from("secret rack"))]);
+        let meta = TextMap::from([(Text::from("rack"), Text::from("secret rack"))]);
         let archive = archive_of(&[
             Record::Register(Registration {
                 node: Node { name: Text::from("web1"), meta: meta.clone(), ..Node::default() },
@@ -397,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_written_of_what_is_not_sound() {
+    fn a_damaged_archive_produces_no_output() {
         let archive = crate::fixtures::snapshot("three-servers.snap");
         for end in 0..archive.len() {
             let mut out = Vec::new();
@@ -407,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_written_is_an_error() {
+    fn write_errors_are_reported() {
         struct Full(usize);
         impl Write for Full {
             fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

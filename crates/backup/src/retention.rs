@@ -1,4 +1,4 @@
-//! Which snapshots are kept: so many of the newest, and the newest of so many hours, days, weeks and months.
+//! Retention rules: the newest snapshots, and the newest one of each recent hour, day, week and month.
 
 use std::collections::BTreeSet;
 
@@ -8,28 +8,28 @@ use jiff::tz::TimeZone;
 
 use crate::Name;
 
-/// Rules of keeping. A snapshot is kept if any of them keeps it; hours, days, weeks (from Monday) and months are those of UTC.
+/// Retention rules. A snapshot is kept if any rule keeps it. Hours, days, weeks (from Monday) and months are in UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Retention {
-    /// How many of the newest.
+    /// The number of newest snapshots to keep.
     pub newest: usize,
-    /// The newest of each of so many hours that have any.
+    /// For how many hours that have snapshots to keep the newest one.
     pub hourly: usize,
-    /// The newest of each of so many days that have any.
+    /// For how many days that have snapshots to keep the newest one.
     pub daily: usize,
-    /// The newest of each of so many weeks that have any.
+    /// For how many weeks that have snapshots to keep the newest one.
     pub weekly: usize,
-    /// The newest of each of so many months that have any.
+    /// For how many months that have snapshots to keep the newest one.
     pub monthly: usize,
 }
 
 impl Retention {
-    /// Whether nothing is ever removed, which is what no rule at all means.
+    /// Returns whether everything is kept, which is the case without any rule.
     pub fn keeps_all(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Those of `names` that no rule keeps, the oldest first. The newest is always kept.
+    /// Returns the names that no rule keeps, oldest first. The newest one is always kept.
     pub fn expired(&self, names: &[Name]) -> Vec<Name> {
         if self.keeps_all() {
             return Vec::new();
@@ -45,7 +45,7 @@ impl Retention {
         ] {
             let mut seen = BTreeSet::new();
             for name in newest_first() {
-                let Some(begun) = begun(name) else { continue };
+                let Some(begun) = started_at(name) else { continue };
                 let period = period(begun);
                 if seen.contains(&period) {
                     continue;
@@ -80,7 +80,7 @@ fn month(at: DateTime) -> Period {
     (at.year(), at.month().into(), 0)
 }
 
-fn begun(name: Name) -> Option<DateTime> {
+fn started_at(name: Name) -> Option<DateTime> {
     let at = Timestamp::from_nanosecond(name.id.into()).ok()?;
     Some(TimeZone::UTC.to_datetime(at))
 }
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn generations() {
-        // One each half hour for ten days from the first Monday of 2024.
+        // One snapshot per half hour for ten days, starting on the first Monday of 2024.
         let begin = 1_704_067_200_000_000_000_u64;
         let all = names((0..480).map(|half| begin + half * HOUR / 2));
         let first = begin / HOUR;
@@ -127,7 +127,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn never_the_newest_and_never_too_many(
+        fn rotation_never_removes_the_newest_or_too_many(
             ids in proptest::collection::vec(any::<u64>(), 0..60),
             (newest, hourly, daily, weekly, monthly) in (0_usize..5, 0_usize..5, 0_usize..5, 0_usize..5, 0_usize..5),
         ) {
@@ -145,7 +145,7 @@ mod tests {
                 let oldest_kept = distinct.iter().find(|name| !expired.contains(name));
                 prop_assert!(expired.iter().all(|name| Some(name) < oldest_kept));
             }
-            // What is gone once is not missed later: a second round removes nothing more.
+            // A second rotation removes nothing more.
             let rest: Vec<Name> = distinct.iter().filter(|name| !expired.contains(name)).copied().collect();
             prop_assert_eq!(retention.expired(&rest), Vec::new());
         }

@@ -1,8 +1,8 @@
-//! Encrypted snapshots, in the age format: whoever has a recipient's identity opens them, with this program or with age itself.
+//! Encryption of snapshots in the [age](https://age-encryption.org) format, which this program and age itself can decrypt.
 //!
-//! [`sealed`] encrypts a stream on its way, [`Opened`] reads a file whether it is encrypted or not.
-//! Only keys that age-keygen makes by default are known: RSA in Rust has an open weakness, so ssh keys would be half a promise,
-//! and keys that live in hardware need programs beside this one.
+//! [`encrypt`] encrypts a stream, [`SnapshotReader`] reads a snapshot whether it is encrypted or not.
+//! Only X25519 keys, the default of age-keygen, are supported: SSH keys include RSA, whose Rust implementation has an open
+//! vulnerability, and hardware keys need age's plugins.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,57 +16,55 @@ mod stream;
 mod tests;
 
 pub use age::secrecy::ExposeSecret;
-pub use identities::{BadIdentities, Identities};
-pub use opened::{Opened, SealError};
-pub use stream::sealed;
+pub use identities::{Identities, IdentitiesError};
+pub use opened::{DecryptionError, SnapshotReader};
+pub use stream::encrypt;
 
-/// Whom a snapshot is encrypted to: a public key, `age1…`.
+/// A recipient: the public key, `age1…`, that a snapshot is encrypted to.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Recipient(x25519::Recipient);
 
-/// Why a text names nobody to encrypt to. The text itself is not told, since it may be a secret that was put in the wrong place.
+/// Why a text isn't a supported recipient. The error doesn't quote the text, which may be a misplaced secret key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum BadRecipient {
-    /// It is the secret half.
+pub enum InvalidRecipient {
+    /// It is an identity, the secret key.
     #[error(
-        "this is a secret identity, which decrypts; name the recipient that belongs to it, which age-keygen -y shows"
+        "this is an identity, the secret key; use its recipient instead, which age-keygen -y prints"
     )]
     Identity,
-    /// It is a key for ssh.
-    #[error("ssh keys are not taken as recipients; age-keygen makes one that is")]
+    /// It is an SSH key.
+    #[error("SSH keys are not supported; create a key with age-keygen")]
     Ssh,
-    /// It is a key of a kind that needs hardware, or one that only age itself knows.
-    #[error("only recipients of age's own classic kind are taken, which age-keygen makes")]
-    Kind,
-    /// It is none of all that, or was mistyped.
-    #[error(
-        "this is no recipient, which is age1 and 58 letters and digits more; was it copied whole?"
-    )]
-    Mistyped,
+    /// It is a recipient of a plugin or another unsupported type.
+    #[error("unsupported type of recipient; create an X25519 key with age-keygen")]
+    UnsupportedType,
+    /// It isn't a recipient, or has a typing error.
+    #[error("invalid recipient: expected age1 and 58 more letters and digits")]
+    Malformed,
 }
 
 impl FromStr for Recipient {
-    type Err = BadRecipient;
+    type Err = InvalidRecipient;
 
-    fn from_str(text: &str) -> Result<Self, BadRecipient> {
+    fn from_str(text: &str) -> Result<Self, InvalidRecipient> {
         let text = text.trim();
         text.parse().map(Self).map_err(|_| {
             let lower = text.to_ascii_lowercase();
             if lower.starts_with("age-secret-key-") || lower.starts_with("age-plugin-") {
-                BadRecipient::Identity
+                InvalidRecipient::Identity
             } else if lower.starts_with("ssh-") || lower.starts_with("ecdsa-") {
-                BadRecipient::Ssh
-            } else if is_of_another_kind(&lower) {
-                BadRecipient::Kind
+                InvalidRecipient::Ssh
+            } else if is_other_type(&lower) {
+                InvalidRecipient::UnsupportedType
             } else {
-                BadRecipient::Mistyped
+                InvalidRecipient::Malformed
             }
         })
     }
 }
 
-/// Whether it is `age1`, a name, and another `1`. Letters and digits of a key itself have no `1`.
-fn is_of_another_kind(lower: &str) -> bool {
+/// Returns whether this is `age1`, a type and another `1`. The data of a key never contains a `1`.
+fn is_other_type(lower: &str) -> bool {
     lower.strip_prefix("age1").is_some_and(|rest| rest.contains('1'))
 }
 

@@ -1,23 +1,23 @@
-//! Where the agent is: `host:port`, `http://host:port`, `https://host:port` or `unix:///path`.
+//! The address of an agent: `host:port`, `http://host:port`, `https://host:port` or `unix:///path`.
 
 use std::path::PathBuf;
 use std::str::FromStr;
 
 use crate::Error;
 
-/// The address of an agent's HTTP face.
+/// The address of an agent's HTTP API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Address {
-    /// A host and, usually, a port, spoken to without encryption.
+    /// A host and optional port, reached over plain HTTP.
     Http(String),
-    /// A host and, usually, a port, spoken to with TLS.
+    /// A host and optional port, reached over HTTPS.
     Https(String),
     /// The path of a unix socket.
     Unix(PathBuf),
 }
 
 impl Address {
-    /// The same place, spoken to with TLS.
+    /// Returns the same address with HTTPS instead of HTTP. Unix sockets stay as they are.
     #[must_use]
     pub fn with_tls(self) -> Self {
         match self {
@@ -26,17 +26,17 @@ impl Address {
         }
     }
 
-    /// What stands before the path in a URL.
+    /// The scheme and authority of a URL to this address.
     pub(crate) fn base(&self) -> String {
         match self {
             Self::Http(authority) => format!("http://{authority}"),
             Self::Https(authority) => format!("https://{authority}"),
-            // The socket decides where the request goes; the host is only a name for messages.
+            // The socket decides where the request goes; the host only appears in messages.
             Self::Unix(_) => "http://unix.sock".to_owned(),
         }
     }
 
-    /// How messages name the place that was dialled.
+    /// The address as error messages show it, for example `tcp 127.0.0.1:8500`.
     pub(crate) fn dialled(&self) -> String {
         match self {
             Self::Http(authority) | Self::Https(authority) => format!("tcp {authority}"),
@@ -55,9 +55,13 @@ impl FromStr for Address {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let bad = || Error::Address(text.to_owned());
+        let invalid = || Error::Address(text.to_owned());
         if let Some(path) = text.strip_prefix("unix://") {
-            return if path.is_empty() { Err(bad()) } else { Ok(Self::Unix(PathBuf::from(path))) };
+            return if path.is_empty() {
+                Err(invalid())
+            } else {
+                Ok(Self::Unix(PathBuf::from(path)))
+            };
         }
         let (tls, authority) = match (text.strip_prefix("http://"), text.strip_prefix("https://")) {
             (Some(rest), _) => (false, rest),
@@ -65,9 +69,9 @@ impl FromStr for Address {
             (None, None) => (false, text),
         };
         let authority = authority.strip_suffix('/').unwrap_or(authority);
-        let plain = |c: char| !c.is_whitespace() && !c.is_control() && !"/?#@\\".contains(c);
-        if authority.is_empty() || !authority.chars().all(plain) {
-            return Err(bad());
+        let is_valid = |c: char| !c.is_whitespace() && !c.is_control() && !"/?#@\\".contains(c);
+        if authority.is_empty() || !authority.chars().all(is_valid) {
+            return Err(invalid());
         }
         let authority = authority.to_owned();
         Ok(if tls { Self::Https(authority) } else { Self::Http(authority) })

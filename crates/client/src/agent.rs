@@ -1,4 +1,4 @@
-//! The agent that one talks to: `/v1/agent/`.
+//! Calls about the agent itself: `/v1/agent/`.
 
 use std::collections::BTreeMap;
 
@@ -6,33 +6,33 @@ use reqwest::Method;
 use serde::Deserialize;
 
 use crate::path;
-use crate::request::{self, Question};
+use crate::request::{ApiRequest, next_chunk};
 use crate::transport::Response;
 use crate::{Client, Error, HealthCheck};
 
-/// What `/v1/agent/self` says that callers here ask for.
+/// The parts of the response of `/v1/agent/self` that this crate uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-struct SelfAnswer {
+struct SelfResponse {
     #[serde(rename = "Config", default)]
     config: Option<BTreeMap<String, serde_json::Value>>,
     #[serde(rename = "Stats", default)]
     stats: Option<BTreeMap<String, BTreeMap<String, String>>>,
 }
 
-/// A participant of gossip.
+/// A member of a gossip pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Member {
-    /// Its name; in the pool of all datacenters followed by a dot and its datacenter.
+    /// Its name; in the WAN pool followed by a dot and its datacenter.
     pub name: String,
-    /// Where it gossips.
+    /// The IP address that it gossips at.
     pub addr: String,
-    /// On which port.
+    /// The port that it gossips at.
     pub port: u16,
-    /// What it tells of itself.
+    /// The tags that it announces, such as its role and datacenter.
     #[serde(deserialize_with = "crate::null_is_default")]
     pub tags: BTreeMap<String, String>,
-    /// 1 alive, 2 leaving, 3 left, 4 failed.
+    /// The status: 1 alive, 2 leaving, 3 left, 4 failed.
     pub status: u8,
 }
 
@@ -40,28 +40,28 @@ pub struct Member {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AgentService {
-    /// Unique on the node.
+    /// Its id, unique on the node.
     #[serde(rename = "ID")]
     pub id: String,
-    /// What it offers.
+    /// Its name, shared by all instances.
     pub service: String,
-    /// Labels.
+    /// Its tags.
     #[serde(deserialize_with = "crate::null_is_default")]
     pub tags: Vec<String>,
-    /// Where it listens if not at the node's address.
+    /// Its address; empty for the address of the node.
     pub address: String,
-    /// Where it listens; 0 for none.
+    /// Its port; 0 for none.
     pub port: i64,
-    /// Whether tags changed in the catalog win over the agent's.
+    /// Whether the agent keeps tags that were changed in the catalog.
     pub enable_tag_override: bool,
 }
 
-/// What becomes of the use of a node or a service.
+/// A change of the maintenance mode of a node or service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Maintenance<'a> {
-    /// It is taken out of use, for this reason; an empty one stands for a default sentence.
+    /// Enters maintenance mode for this reason; an empty reason gets a default text.
     Begin(&'a str),
-    /// It is taken into use again.
+    /// Leaves maintenance mode.
     End,
 }
 
@@ -76,160 +76,170 @@ impl Maintenance<'_> {
     }
 }
 
-/// The log of an agent as it flows.
+/// The log of an agent, streamed.
 #[derive(Debug)]
 pub struct LogStream {
     response: Response,
 }
 
 impl LogStream {
-    /// The next lines, each with its line break, or `None` when the agent has ended.
+    /// Returns the next lines with their line breaks, or `None` when the agent has stopped.
     ///
     /// # Errors
-    /// When the connection breaks off.
+    /// If the connection breaks.
     pub async fn next(&mut self) -> Result<Option<bytes::Bytes>, Error> {
-        // A log may be silent for days.
-        request::next(&mut self.response).await
+        // No timeout: a log may be silent for days.
+        next_chunk(&mut self.response).await
     }
 }
 
 impl Client {
-    /// The agent's figures about itself: by section, then by name.
+    /// Returns the agent's statistics, by section and name.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn agent_stats(&self) -> Result<BTreeMap<String, BTreeMap<String, String>>, Error> {
         Ok(self.agent_self().await?.stats.unwrap_or_default())
     }
 
-    /// The name of the agent's node.
+    /// Returns the name of the agent's node.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn agent_node(&self) -> Result<String, Error> {
-        Ok(self.agent_place().await?.0)
+        Ok(self.agent_node_and_datacenter().await?.0)
     }
 
-    /// The name of the agent's node, and the datacenter that it is in.
+    /// Returns the name of the agent's node and its datacenter.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
-    pub async fn agent_place(&self) -> Result<(String, String), Error> {
+    /// If the request fails, or the response is not the expected one.
+    pub async fn agent_node_and_datacenter(&self) -> Result<(String, String), Error> {
         let config = self.agent_self().await?.config.unwrap_or_default();
         let text = |name| {
             let value = config.get(name).and_then(serde_json::Value::as_str);
             value.map(str::to_owned)
         };
         let node =
-            text("NodeName").ok_or_else(|| Error::Decode("it has no node name".to_owned()))?;
+            text("NodeName").ok_or_else(|| Error::Decode("the node name is missing".to_owned()))?;
         Ok((node, text("Datacenter").unwrap_or_default()))
     }
 
-    async fn agent_self(&self) -> Result<SelfAnswer, Error> {
-        let response = self.send_ok(Question::new(Method::GET, "/v1/agent/self")).await?;
+    /// Returns the name of the agent's node and its datacenter.
+    ///
+    /// # Errors
+    /// If the request fails, or the response is not the expected one.
+    #[deprecated(note = "use agent_node_and_datacenter")]
+    pub async fn agent_place(&self) -> Result<(String, String), Error> {
+        self.agent_node_and_datacenter().await
+    }
+
+    async fn agent_self(&self) -> Result<SelfResponse, Error> {
+        let response = self.send_ok(ApiRequest::new(Method::GET, "/v1/agent/self")).await?;
         self.json(response).await
     }
 
-    /// The services of the agent's node, by id.
+    /// Returns the services of the agent's node, by id.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn agent_services(&self) -> Result<BTreeMap<String, AgentService>, Error> {
-        let question = Question::new(Method::GET, "/v1/agent/services");
-        let response = self.send_ok(question).await?;
+        let request = ApiRequest::new(Method::GET, "/v1/agent/services");
+        let response = self.send_ok(request).await?;
         let services = self.json::<Option<_>>(response).await?;
         Ok(services.unwrap_or_default())
     }
 
-    /// The checks of the agent's node, by id.
+    /// Returns the checks of the agent's node, by id.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn agent_checks(&self) -> Result<BTreeMap<String, HealthCheck>, Error> {
-        let question = Question::new(Method::GET, "/v1/agent/checks");
-        let response = self.send_ok(question).await?;
+        let request = ApiRequest::new(Method::GET, "/v1/agent/checks");
+        let response = self.send_ok(request).await?;
         let checks = self.json::<Option<_>>(response).await?;
         Ok(checks.unwrap_or_default())
     }
 
-    /// Takes the agent's node out of use, or into use again.
+    /// Changes the maintenance mode of the agent's node.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn agent_maintenance(&self, change: Maintenance<'_>) -> Result<(), Error> {
-        let question = Question::new(Method::PUT, "/v1/agent/maintenance");
-        let question = question.parameters(change.parameters());
-        self.send_ok(question).await.map(drop)
+        let request = ApiRequest::new(Method::PUT, "/v1/agent/maintenance");
+        let request = request.parameters(change.parameters());
+        self.send_ok(request).await.map(drop)
     }
 
-    /// Takes one service of the agent's node out of use, or into use again.
+    /// Changes the maintenance mode of one service of the agent's node.
     ///
     /// # Errors
-    /// When no answer came, or there is no such service.
+    /// If the request fails, or the service is unknown.
     pub async fn agent_service_maintenance(
         &self,
         id: &str,
         change: Maintenance<'_>,
     ) -> Result<(), Error> {
-        let path = format!("/v1/agent/service/maintenance/{}", segment(id));
-        let question = Question::new(Method::PUT, path).parameters(change.parameters());
-        self.send_ok(question).await.map(drop)
+        let path = format!("/v1/agent/service/maintenance/{}", path_segment(id));
+        let request = ApiRequest::new(Method::PUT, path).parameters(change.parameters());
+        self.send_ok(request).await.map(drop)
     }
 
-    /// Everybody that gossips in the agent's datacenter, or with `wan` the servers of all datacenters.
+    /// Returns the members of the agent's datacenter, or with `wan` the servers of all datacenters.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn agent_members(&self, wan: bool) -> Result<Vec<Member>, Error> {
-        let question = Question::new(Method::GET, "/v1/agent/members").parameters(pool(wan));
-        let response = self.send_ok(question).await?;
-        // An agent that isn't in the pool of all datacenters answers null.
+        let request = ApiRequest::new(Method::GET, "/v1/agent/members").parameters(pool(wan));
+        let response = self.send_ok(request).await?;
+        // An agent that isn't in the WAN pool responds with null.
         let members = self.json::<Option<Vec<Member>>>(response).await?;
         Ok(members.unwrap_or_default())
     }
 
-    /// Lets the agent get to know the member at this address.
+    /// Makes the agent join the member at this address.
     ///
     /// # Errors
-    /// When no answer came, or it could not be reached.
+    /// If the request fails, or the member could not be reached.
     pub async fn agent_join(&self, address: &str, wan: bool) -> Result<(), Error> {
-        let path = format!("/v1/agent/join/{}", segment(address));
-        let question = Question::new(Method::PUT, path).parameters(pool(wan));
-        self.send_ok(question).await.map(drop)
+        let path = format!("/v1/agent/join/{}", path_segment(address));
+        let request = ApiRequest::new(Method::PUT, path).parameters(pool(wan));
+        self.send_ok(request).await.map(drop)
     }
 
-    /// Lets the agent say of a failed member that it has left.
+    /// Forces a failed member into the left state.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn agent_force_leave(&self, node: &str) -> Result<(), Error> {
-        let path = format!("/v1/agent/force-leave/{}", segment(node));
-        self.send_ok(Question::new(Method::PUT, path)).await.map(drop)
+        let path = format!("/v1/agent/force-leave/{}", path_segment(node));
+        self.send_ok(ApiRequest::new(Method::PUT, path)).await.map(drop)
     }
 
-    /// Lets the agent leave the cluster and stop.
+    /// Makes the agent leave the cluster and stop.
     ///
     /// # Errors
-    /// When no answer came, or it could not leave in order.
+    /// If the request fails, or the agent could not leave cleanly.
     pub async fn agent_leave(&self) -> Result<(), Error> {
-        self.send_ok(Question::new(Method::PUT, "/v1/agent/leave")).await.map(drop)
+        self.send_ok(ApiRequest::new(Method::PUT, "/v1/agent/leave")).await.map(drop)
     }
 
-    /// Lets the agent read its configuration again.
+    /// Makes the agent reload its configuration.
     ///
     /// # Errors
-    /// When no answer came, or something is wrong with the configuration.
+    /// If the request fails, or the configuration is invalid.
     pub async fn agent_reload(&self) -> Result<(), Error> {
-        self.send_ok(Question::new(Method::PUT, "/v1/agent/reload")).await.map(drop)
+        self.send_ok(ApiRequest::new(Method::PUT, "/v1/agent/reload")).await.map(drop)
     }
 
-    /// The agent's log from a level on: its last lines, and then those that follow.
+    /// Returns the agent's log from a level up: its last lines, and then new ones as they are written.
     ///
     /// # Errors
-    /// When no answer came, or there is no such level.
+    /// If the request fails, or the level is unknown.
     pub async fn agent_monitor(&self, level: &str) -> Result<LogStream, Error> {
-        let question = Question::new(Method::GET, "/v1/agent/monitor").parameter("loglevel", level);
-        let response = self.send_ok(question).await?;
+        let request =
+            ApiRequest::new(Method::GET, "/v1/agent/monitor").parameter("loglevel", level);
+        let response = self.send_ok(request).await?;
         Ok(LogStream { response })
     }
 }
@@ -238,8 +248,8 @@ fn pool(wan: bool) -> Vec<(&'static str, String)> {
     if wan { vec![("wan", "1".to_owned())] } else { Vec::new() }
 }
 
-/// A text as one segment of a path.
-fn segment(text: &str) -> String {
+/// Escapes a text as one path_segment of a path.
+fn path_segment(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     path::push(&mut out, text, b"-_.~:[]");
     out
@@ -251,7 +261,7 @@ mod tests {
 
     #[test]
     fn names_become_segments() {
-        assert_eq!(segment("[::1]:8301"), "[::1]:8301");
-        assert_eq!(segment("a b/../c%"), "a%20b%2F..%2Fc%25");
+        assert_eq!(path_segment("[::1]:8301"), "[::1]:8301");
+        assert_eq!(path_segment("a b/../c%"), "a%20b%2F..%2Fc%25");
     }
 }

@@ -1,4 +1,4 @@
-//! Bytes as JSON has them: base64, and `null` for none.
+//! Byte strings in JSON: base64, or `null` if empty.
 
 use bytes::Bytes;
 use serde::{Deserialize as _, Deserializer, Serializer};

@@ -1,52 +1,52 @@
-//! What there is in a datacenter: `/v1/catalog/`.
+//! The catalog of a datacenter: `/v1/catalog/`.
 
 use std::collections::BTreeMap;
 
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
-use crate::request::Question;
+use crate::request::ApiRequest;
 use crate::{Answer, Client, Error, QueryOptions};
 
-/// A node.
+/// A node of the catalog.
 ///
-/// It is written as the original's client writes it, in this order of fields.
+/// Serialized like the original's client does, with the fields in this order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CatalogNode {
     /// Its name.
     pub node: String,
-    /// Where it is.
+    /// Its IP address.
     pub address: String,
-    /// Where else it is, by kind of network; `None` if nobody said.
+    /// Further addresses by kind, such as `lan` and `wan`; `None` if there is no list.
     pub tagged_addresses: Option<BTreeMap<String, String>>,
 }
 
-/// The names of services, each with the tags that any of its instances has.
+/// Service names, each with the tags that any of its instances has.
 pub type CatalogServices = BTreeMap<String, Option<Vec<String>>>;
 
 impl Client {
-    /// The nodes of a datacenter.
+    /// Returns the nodes of a datacenter.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn catalog_nodes(
         &self,
         options: &QueryOptions,
     ) -> Result<Answer<Vec<CatalogNode>>, Error> {
-        let question = Question::new(Method::GET, "/v1/catalog/nodes");
-        self.read(question, options).await
+        let request = ApiRequest::new(Method::GET, "/v1/catalog/nodes");
+        self.read(request, options).await
     }
 
-    /// The services of a datacenter.
+    /// Returns the services of a datacenter.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn catalog_services(
         &self,
         options: &QueryOptions,
     ) -> Result<Answer<CatalogServices>, Error> {
-        let question = Question::new(Method::GET, "/v1/catalog/services");
-        self.read(question, options).await
+        let request = ApiRequest::new(Method::GET, "/v1/catalog/services");
+        self.read(request, options).await
     }
 }

@@ -1,57 +1,58 @@
-//! How long ago something was, when to be wrong means that two hold one lock.
+//! A clock that also counts the time in which the machine was suspended: a lock holder that counts less believes too long
+//!  that it still holds the lock.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-/// How late it may be noticed that the machine was suspended: timers stand still meanwhile.
-const TICK: Duration = Duration::from_secs(1);
+/// The longest single sleep. Timers stop while the machine is suspended, so a suspension is noticed after this time at the latest.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// A difference of two clocks up to here is none: they can't be read in the same moment.
-const BLUR: Duration = Duration::from_millis(100);
+/// Differences of the two clocks up to this size are ignored, because they can't be read at the same instant.
+const READ_SKEW_MAX: Duration = Duration::from_millis(100);
 
-/// A point in time, from which time is counted that no clock change can take back and no sleep of the machine hide.
+/// An instant whose elapsed time includes suspension and is not affected by changes of the wall clock.
 ///
-/// Time awake is counted on tokio's clock, so that it is simulated where that one is.
+/// Running time is measured with tokio's clock, so that simulations control it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Moment {
-    awake: Instant,
-    /// For how long the machine had been suspended until then, where that can be told.
-    asleep: Option<Duration>,
+pub(crate) struct BootInstant {
+    running: Instant,
+    /// How long the machine had been suspended since boot; `None` if the system doesn't say.
+    suspended: Option<Duration>,
 }
 
-impl Moment {
+impl BootInstant {
     pub(crate) fn now() -> Self {
-        Self { awake: Instant::now(), asleep: asleep() }
+        Self { running: Instant::now(), suspended: suspended() }
     }
 
-    /// The time since then, that in which the machine was suspended included.
+    /// Returns the time since this instant, including suspension.
     pub(crate) fn elapsed(&self) -> Duration {
-        self.elapsed_if(asleep())
+        self.elapsed_with(suspended())
     }
 
-    fn elapsed_if(&self, asleep: Option<Duration>) -> Duration {
-        let asleep = asleep.zip(self.asleep);
-        let asleep = asleep.map_or(Duration::ZERO, |(now, then)| now.saturating_sub(then));
-        let asleep = if asleep > BLUR { asleep } else { Duration::ZERO };
-        self.awake.elapsed() + asleep
+    fn elapsed_with(&self, suspended: Option<Duration>) -> Duration {
+        let suspended = suspended.zip(self.suspended);
+        let suspended = suspended.map_or(Duration::ZERO, |(now, then)| now.saturating_sub(then));
+        let suspended = if suspended > READ_SKEW_MAX { suspended } else { Duration::ZERO };
+        self.running.elapsed() + suspended
     }
 
-    /// Returns when so much time has passed since then.
-    pub(crate) async fn reaches(&self, age: Duration) {
+    /// Waits until this much time has passed since this instant.
+    pub(crate) async fn wait_until_elapsed(&self, age: Duration) {
         loop {
             let left = age.saturating_sub(self.elapsed());
             if left.is_zero() {
                 return;
             }
-            sleep(left.min(TICK)).await;
+            sleep(left.min(SLEEP_MAX)).await;
         }
     }
 }
 
-/// By how much the clock that goes on while the machine is suspended is ahead of the one that doesn't.
+/// Returns how long the machine has been suspended since boot: the difference of the boot-time and the monotonic clock.
 #[cfg(any(target_os = "linux", target_os = "android"))]
-fn asleep() -> Option<Duration> {
+fn suspended() -> Option<Duration> {
     use rustix::time::{ClockId, clock_gettime};
 
     let read = |clock| {
@@ -60,16 +61,16 @@ fn asleep() -> Option<Duration> {
         let nanoseconds = u32::try_from(time.tv_nsec).ok()?;
         Some(Duration::new(seconds, nanoseconds))
     };
-    // Whoever is interrupted between the two sees a gap that is none: the smallest of a few is the one to believe.
+    // A thread that is interrupted between the two reads sees too large a gap, so the smallest of three counts.
     let gap = || {
-        let awake = read(ClockId::Monotonic)?;
-        read(ClockId::Boottime)?.checked_sub(awake)
+        let running = read(ClockId::Monotonic)?;
+        read(ClockId::Boottime)?.checked_sub(running)
     };
     (0..3).filter_map(|_| gap()).min()
 }
 
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
-fn asleep() -> Option<Duration> {
+fn suspended() -> Option<Duration> {
     None
 }
 
@@ -79,20 +80,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn time_passes_on_either_clock() {
-        let moment = Moment::now();
-        moment.reaches(Duration::from_secs(5)).await;
-        // To the millisecond of tokio's timers, whatever the real clocks did meanwhile.
-        let elapsed = moment.elapsed();
+        let instant = BootInstant::now();
+        instant.wait_until_elapsed(Duration::from_secs(5)).await;
+        // Tokio's timers have a resolution of a millisecond.
+        let elapsed = instant.elapsed();
         assert!(elapsed >= Duration::from_secs(5));
         assert!(elapsed <= Duration::from_millis(5_001));
 
-        // The machine slept for a minute, and then it only looks as if it had slept.
+        // A suspension of a minute counts, a difference of 20 ms doesn't.
         for (pause, counts) in [(60_000, true), (20, false)] {
             let pause = Duration::from_millis(pause);
-            let asleep = moment.asleep.map(|asleep| asleep + pause);
+            let suspended = instant.suspended.map(|suspended| suspended + pause);
             let expected = if counts { elapsed + pause } else { elapsed };
-            if asleep.is_some() {
-                assert_eq!(moment.elapsed_if(asleep), expected);
+            if suspended.is_some() {
+                assert_eq!(instant.elapsed_with(suspended), expected);
             }
         }
     }

@@ -1,56 +1,56 @@
-//! Where nodes are in the space of round-trip times: `/v1/coordinate/`.
+//! Network coordinates of nodes: `/v1/coordinate/`.
 
 use std::time::Duration;
 
 use reqwest::Method;
 use serde::Deserialize;
 
-use crate::request::Question;
+use crate::request::ApiRequest;
 use crate::{Client, Error};
 
-/// Where a node is.
+/// The network coordinate of a node.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CoordinateEntry {
-    /// The node.
+    /// The name of the node.
     pub node: String,
-    /// Where it is.
+    /// Its coordinate.
     pub coord: Coordinate,
 }
 
-/// The nodes of a datacenter and where they are.
+/// The network coordinates of the servers of a datacenter.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DatacenterCoordinates {
-    /// The datacenter.
+    /// The name of the datacenter.
     pub datacenter: String,
-    /// Its servers.
+    /// The coordinates of its servers.
     #[serde(deserialize_with = "crate::null_is_default")]
     pub coordinates: Vec<CoordinateEntry>,
 }
 
-/// A point in the space of round-trip times, in seconds.
+/// A Vivaldi network coordinate, in seconds of round-trip time.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Coordinate {
     /// The Euclidean part.
     pub vec: Vec<f64>,
-    /// How unsure the estimate is.
+    /// The error estimate, from 0 to 1.5.
     pub error: f64,
-    /// A correction that may be negative.
+    /// The offset that corrects for systematic errors; may be negative.
     pub adjustment: f64,
-    /// The part that every path from here has.
+    /// The height: the part of the delay that all paths from this node share.
     pub height: f64,
 }
 
 impl Coordinate {
-    /// The estimated round trip to another point; `None` if the two don't belong to the same space.
+    /// Estimates the round-trip time to another coordinate; `None` if their dimensions differ or a value is not finite.
     pub fn distance(&self, other: &Self) -> Option<Duration> {
-        let seconds = self.point().distance_to(&other.point());
+        let seconds = self.to_model().distance_to(&other.to_model());
         Duration::try_from_secs_f64(seconds).ok()
     }
 
-    fn point(&self) -> model::Coordinate {
+    fn to_model(&self) -> model::Coordinate {
         model::Coordinate {
             vec: self.vec.clone(),
             error: self.error,
@@ -61,24 +61,24 @@ impl Coordinate {
 }
 
 impl Client {
-    /// All nodes of the agent's datacenter.
+    /// Returns the coordinates of all nodes of the agent's datacenter.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn coordinate_nodes(&self) -> Result<Vec<CoordinateEntry>, Error> {
-        let question = Question::new(Method::GET, "/v1/coordinate/nodes");
-        let response = self.send_ok(question).await?;
+        let request = ApiRequest::new(Method::GET, "/v1/coordinate/nodes");
+        let response = self.send_ok(request).await?;
         let entries = self.json::<Option<Vec<CoordinateEntry>>>(response).await?;
         Ok(entries.unwrap_or_default())
     }
 
-    /// The servers of all datacenters.
+    /// Returns the coordinates of the servers of all datacenters.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn coordinate_datacenters(&self) -> Result<Vec<DatacenterCoordinates>, Error> {
-        let question = Question::new(Method::GET, "/v1/coordinate/datacenters");
-        let response = self.send_ok(question).await?;
+        let request = ApiRequest::new(Method::GET, "/v1/coordinate/datacenters");
+        let response = self.send_ok(request).await?;
         let entries = self.json::<Option<Vec<DatacenterCoordinates>>>(response).await?;
         Ok(entries.unwrap_or_default())
     }

@@ -1,68 +1,68 @@
-//! What can go wrong between the caller and the agent.
+//! Errors of calls to an agent.
 
 use std::error::Error as _;
 use std::io;
 use std::path::PathBuf;
 
-/// Why a call failed. The texts are the ones that scripts around the original's tools look for.
+/// Why a call failed. Texts that scripts may match are those of the original's tools.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The address makes no sense.
+    /// The address is invalid.
     #[error("invalid address {0:?}")]
     Address(String),
-    /// TLS can't be spoken as configured.
+    /// The TLS configuration is invalid.
     #[error("{0}")]
     Tls(String),
-    /// A file of certificates or a key can't be used.
+    /// A file with certificates or a key can't be used.
     #[error("{what} {}: {why}", file.display())]
     File {
-        /// What it should hold.
+        /// What the file should contain.
         what: &'static str,
-        /// The file.
+        /// The path of the file.
         file: PathBuf,
-        /// What is wrong with it.
+        /// The reason.
         why: String,
     },
-    /// The token or another value can't be sent in a header.
+    /// The token or another value has characters that are not allowed in an HTTP header.
     #[error("the {0} can't be sent in an HTTP header")]
     Header(&'static str),
-    /// The key can't be written in a URL.
-    #[error("the key {0:?} can't be asked for over HTTP")]
+    /// The key can't be part of a URL.
+    #[error("the key {0:?} can't be part of a URL")]
     Key(String),
-    /// No answer came.
+    /// The request failed before a response arrived.
     #[error("{verb} {url}: {why}")]
     Request {
-        /// `Get`, `Put` or `Delete`.
+        /// The method, as the original writes it: `Get`, `Put` or `Delete`.
         verb: &'static str,
-        /// What was asked.
+        /// The URL of the request.
         url: String,
-        /// What happened instead of an answer.
+        /// The reason.
         why: String,
     },
-    /// The agent answered that it didn't do it.
+    /// The response has a status that is not a success.
     #[error("Unexpected response code: {code} ({body})")]
     Unexpected {
-        /// The HTTP status.
+        /// The HTTP status code.
         code: u16,
-        /// The beginning of the answer's body.
+        /// The beginning of the body.
         body: String,
     },
-    /// The server restores snapshots as a whole only.
+    /// The server can restore only whole snapshots.
     #[error("the agent can't restore a part of a snapshot; nothing was changed")]
     NoParts,
-    /// The answer ended early or didn't arrive in time.
+    /// The body of the response ended early or timed out.
     #[error("{0}")]
     Body(String),
-    /// The answer isn't what the protocol says.
-    #[error("the agent's answer makes no sense: {0}")]
+    /// The response can't be decoded.
+    #[error("invalid response from the agent: {0}")]
     Decode(String),
-    /// The answer is larger than the caller wants to hold.
-    #[error("the agent's answer is larger than {0} bytes")]
+    /// The response is larger than [`Config::answer_size_max`](crate::Config::answer_size_max).
+    #[error("the agent's response is larger than {0} bytes")]
     TooLarge(u64),
 }
 
-/// What happened on the way, in few words: the innermost reason that says something.
+/// Returns a short reason for a failed request: the innermost error that says something.
 pub(crate) fn reason(why: &reqwest::Error, dialled: &str) -> String {
     let mut innermost = why.source();
     let mut system = None;
@@ -71,7 +71,7 @@ pub(crate) fn reason(why: &reqwest::Error, dialled: &str) -> String {
             system = Some(found);
         }
         match cause.source() {
-            Some(deeper) => innermost = Some(deeper),
+            Some(next) => innermost = Some(next),
             None => break,
         }
     }
@@ -83,7 +83,7 @@ pub(crate) fn reason(why: &reqwest::Error, dialled: &str) -> String {
         (Some(io::ErrorKind::ConnectionReset), _) => "connection reset by peer".to_owned(),
         (Some(io::ErrorKind::NotFound), _) => "no such file or directory".to_owned(),
         (Some(io::ErrorKind::PermissionDenied), _) => "permission denied".to_owned(),
-        // The original distinguishes an answer that never began from one that broke off.
+        // The original distinguishes a response that never began from one that broke off.
         (Some(io::ErrorKind::UnexpectedEof), _) if why.is_request() => "EOF".to_owned(),
         (Some(io::ErrorKind::UnexpectedEof), _) => "unexpected EOF".to_owned(),
         _ if why.is_timeout() => "i/o timeout".to_owned(),
@@ -93,18 +93,18 @@ pub(crate) fn reason(why: &reqwest::Error, dialled: &str) -> String {
     if why.is_connect() { format!("dial {dialled}: connect: {text}") } else { text }
 }
 
-/// What was wrong about TLS, if that was it.
+/// Returns the reason of a TLS error; `None` for other errors.
 fn tls_reason(error: &io::Error) -> Option<String> {
     use rustls::{AlertDescription, Error};
 
-    // One such error may lie in another, and its `source` would skip what it holds.
-    let held = error.get_ref()?;
-    if let Some(deeper) = held.downcast_ref::<io::Error>() {
-        return tls_reason(deeper);
+    // `io::Error` may contain another one, which `source` would skip.
+    let inner = error.get_ref()?;
+    if let Some(next) = inner.downcast_ref::<io::Error>() {
+        return tls_reason(next);
     }
-    let why = held.downcast_ref::<Error>()?;
+    let why = inner.downcast_ref::<Error>()?;
     Some(match why {
-        Error::InvalidMessage(_) => "TLS: what answers there doesn't speak it".to_owned(),
+        Error::InvalidMessage(_) => "TLS: the server doesn't speak TLS on this port".to_owned(),
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
             "TLS: the agent demands a client certificate".to_owned()
         }

@@ -1,47 +1,47 @@
-//! Events that users fire: `/v1/event/`.
+//! User events: `/v1/event/`.
 
 use bytes::Bytes;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use crate::path;
-use crate::request::Question;
+use crate::request::ApiRequest;
 use crate::{Answer, Client, Error, QueryOptions, WriteOptions};
 
-/// An event.
+/// A user event.
 ///
-/// It is written as the original's client writes it, in this order of fields.
+/// Serialized like the original's client does, with the fields in this order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct UserEvent {
-    /// Unique, in the form of a UUID.
+    /// Its id, a UUID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// What it is called.
+    /// Its name.
     pub name: String,
-    /// What goes with it.
+    /// Its payload.
     #[serde(with = "crate::base64")]
     pub payload: Bytes,
-    /// Which nodes it is for, as a regular expression; empty for all.
+    /// A regular expression that node names must match; empty for all nodes.
     pub node_filter: String,
-    /// For nodes with which services it is.
+    /// A regular expression that a service of the node must match; empty for all nodes.
     pub service_filter: String,
-    /// Which tag these services must have.
+    /// A regular expression that a tag of this service must match.
     pub tag_filter: String,
-    /// The version of its form.
+    /// The version of the event format.
     pub version: u64,
-    /// When it was fired, by the clock of gossip; 0 as long as only its sender has seen it.
+    /// The Lamport time of the event; 0 if only its sender has seen it.
     #[serde(rename = "LTime")]
     pub ltime: u64,
 }
 
 impl UserEvent {
-    /// The index to wait from for what comes after this event.
+    /// Returns the index to wait from for later events.
     ///
-    /// It has no order: it is made from the event's id, and any other one means that there is something new.
+    /// It is a hash of the event's id and has no order: any other index means that there are new events.
     pub fn index(&self) -> Option<u64> {
         let digits: String = self.id.chars().filter(|c| *c != '-').collect();
-        // The number's reader would take a sign as well.
+        // `from_str_radix` would accept a sign.
         if digits.len() != 32 || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return None;
         }
@@ -51,26 +51,26 @@ impl UserEvent {
     }
 }
 
-/// An event to fire. Filters are regular expressions that need not match the whole; empty ones let everybody pass.
+/// A user event to fire. Filters are unanchored regular expressions; an empty filter matches everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewEvent {
-    /// What it is called.
+    /// Its name.
     pub name: String,
-    /// What goes with it; a few hundred bytes at most.
+    /// Its payload; a few hundred bytes at most.
     pub payload: Bytes,
-    /// Which nodes it is for, by their names.
+    /// Matches the names of the nodes that receive it.
     pub node_filter: String,
-    /// For nodes with which services it is, by the ids of these.
+    /// Matches the id of a service that the receiving nodes have.
     pub service_filter: String,
-    /// Which tag one of these services must have.
+    /// Matches a tag of this service.
     pub tag_filter: String,
 }
 
 impl Client {
-    /// Sends an event to the agents of a datacenter, and says its id. Who receives it nobody knows.
+    /// Sends an event to the agents of a datacenter and returns its id. Delivery is not confirmed.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one: when it is too large, or a filter makes no sense.
+    /// If the request fails, the payload is too large, or a filter is not a valid regular expression.
     pub async fn event_fire(
         &self,
         event: &NewEvent,
@@ -78,7 +78,7 @@ impl Client {
     ) -> Result<String, Error> {
         let mut path = "/v1/event/fire/".to_owned();
         path::push(&mut path, &event.name, b"-._~");
-        let mut question = Question::new(Method::PUT, path)
+        let mut request = ApiRequest::new(Method::PUT, path)
             .parameters(options.parameters())
             .token(&options.token)
             .body(event.payload.clone());
@@ -88,27 +88,27 @@ impl Client {
             ("tag", &event.tag_filter),
         ] {
             if !filter.is_empty() {
-                question = question.parameter(name, filter);
+                request = request.parameter(name, filter);
             }
         }
-        let fired: UserEvent = self.json(self.send_ok(question).await?).await?;
+        let fired: UserEvent = self.json(self.send_ok(request).await?).await?;
         Ok(fired.id)
     }
 
-    /// The events that the agent remembers, the oldest first: those of this name, or with an empty one all.
+    /// Returns the recent events that the agent has kept, the oldest first; with a name, only those of that name.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn event_list(
         &self,
         name: &str,
         options: &QueryOptions,
     ) -> Result<Answer<Vec<UserEvent>>, Error> {
-        let mut question = Question::new(Method::GET, "/v1/event/list");
+        let mut request = ApiRequest::new(Method::GET, "/v1/event/list");
         if !name.is_empty() {
-            question = question.parameter("name", name);
+            request = request.parameter("name", name);
         }
-        self.read(question, options).await
+        self.read(request, options).await
     }
 }
 

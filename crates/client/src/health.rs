@@ -1,60 +1,60 @@
-//! What is well and what isn't: `/v1/health/`.
+//! Health of nodes and services: `/v1/health/`.
 
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use crate::path;
-use crate::request::Question;
+use crate::request::ApiRequest;
 use crate::{Answer, CatalogNode, Client, Error, QueryOptions};
 
-/// A check as the catalog or an agent has it.
+/// A health check, as the catalog or an agent has it.
 ///
-/// It is written as the original's client writes it, in this order of fields.
+/// Serialized like the original's client does, with the fields in this order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HealthCheck {
-    /// The node.
+    /// The name of the node.
     pub node: String,
-    /// Unique on the node.
+    /// Its id, unique on the node.
     #[serde(rename = "CheckID")]
     pub check_id: String,
-    /// For people.
+    /// Its name, for people.
     pub name: String,
     /// `passing`, `warning` or `critical`.
     pub status: String,
-    /// For people.
+    /// Notes for people.
     pub notes: String,
-    /// What it said last.
+    /// The output of its last run.
     pub output: String,
-    /// The service that it speaks for; empty for the whole node.
+    /// The id of the service that it belongs to; empty for a check of the node.
     #[serde(rename = "ServiceID")]
     pub service_id: String,
-    /// What that service offers.
+    /// The name of that service.
     pub service_name: String,
 }
 
-/// An instance of a service as the catalog has it.
+/// An instance of a service, as the catalog has it.
 ///
-/// It is written as the original's client writes it, in this order of fields.
+/// Serialized like the original's client does, with the fields in this order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HealthService {
-    /// Unique on the node.
+    /// Its id, unique on the node.
     #[serde(rename = "ID")]
     pub id: String,
-    /// What it offers.
+    /// The name of the service, shared by all instances.
     pub service: String,
-    /// Labels; `None` if nobody gave a list.
+    /// Its tags; `None` if it was registered without a list.
     pub tags: Option<Vec<String>>,
-    /// Where it listens; 0 for none.
+    /// Its port; 0 for none.
     pub port: i64,
-    /// Where it listens if not at the node's address.
+    /// Its address; empty for the address of the node.
     pub address: String,
-    /// Whether tags changed in the catalog win over the agent's.
+    /// Whether the agent keeps tags that were changed in the catalog.
     pub enable_tag_override: bool,
 }
 
-/// An instance of a service, where it is and how it is.
+/// An instance of a service, with its node and health checks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceEntry {
@@ -68,10 +68,10 @@ pub struct ServiceEntry {
 }
 
 impl Client {
-    /// The instances of a service: with this tag unless it is empty, and with `passing_only` those without a failing check.
+    /// Returns the instances of a service: with `tag` unless it is empty, and with `passing_only` only those whose checks all pass.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn health_service(
         &self,
         service: &str,
@@ -79,44 +79,44 @@ impl Client {
         passing_only: bool,
         options: &QueryOptions,
     ) -> Result<Answer<Vec<ServiceEntry>>, Error> {
-        let mut question = Question::new(Method::GET, under("service", service));
+        let mut request = ApiRequest::new(Method::GET, health_path("service", service));
         if !tag.is_empty() {
-            question = question.parameter("tag", tag);
+            request = request.parameter("tag", tag);
         }
         if passing_only {
-            question = question.parameter("passing", "1");
+            request = request.parameter("passing", "1");
         }
-        self.read(question, options).await
+        self.read(request, options).await
     }
 
-    /// The checks of a service.
+    /// Returns the checks of a service.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn health_checks(
         &self,
         service: &str,
         options: &QueryOptions,
     ) -> Result<Answer<Vec<HealthCheck>>, Error> {
-        let question = Question::new(Method::GET, under("checks", service));
-        self.read(question, options).await
+        let request = ApiRequest::new(Method::GET, health_path("checks", service));
+        self.read(request, options).await
     }
 
-    /// The checks in a state: `passing`, `warning`, `critical` or `any`.
+    /// Returns the checks in a state: `passing`, `warning`, `critical` or `any`.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one, or there is no such state.
+    /// If the request fails, or the state is unknown.
     pub async fn health_state(
         &self,
         state: &str,
         options: &QueryOptions,
     ) -> Result<Answer<Vec<HealthCheck>>, Error> {
-        let question = Question::new(Method::GET, under("state", state));
-        self.read(question, options).await
+        let request = ApiRequest::new(Method::GET, health_path("state", state));
+        self.read(request, options).await
     }
 }
 
-fn under(kind: &str, name: &str) -> String {
+fn health_path(kind: &str, name: &str) -> String {
     let mut path = format!("/v1/health/{kind}/");
     path::push(&mut path, name, b"-._~");
     path

@@ -1,37 +1,37 @@
-//! Keys and values: `/v1/kv/`.
+//! The key-value store: `/v1/kv/`.
 
 use bytes::Bytes;
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 
 use crate::path;
-use crate::request::Question;
+use crate::request::ApiRequest;
 use crate::{Answer, Client, Error, QueryOptions, WriteOptions};
 
-/// A key and all that is stored with it.
+/// A key with its value and metadata.
 ///
-/// It is written as the original's client writes it, in this order of fields.
+/// Serialized like the original's client does, with the fields in this order.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct KvPair {
     /// The key.
     pub key: String,
-    /// When the key came into being.
+    /// The index at which the key was created.
     #[serde(default)]
     pub create_index: u64,
-    /// When it last changed.
+    /// The index at which it last changed.
     #[serde(default)]
     pub modify_index: u64,
-    /// How often the lock was taken.
+    /// How often the key has been locked.
     #[serde(default)]
     pub lock_index: u64,
-    /// A number that the writer chose.
+    /// A number of the writer's choice.
     #[serde(default)]
     pub flags: u64,
-    /// The value; one that was never set is empty.
+    /// The value; empty if it was never set.
     #[serde(default, with = "crate::base64")]
     pub value: Bytes,
-    /// The session that holds the key's lock; empty when nobody does.
+    /// The session that has locked the key; empty if it isn't locked.
     #[serde(default)]
     pub session: String,
 }
@@ -45,29 +45,29 @@ pub struct KvPut {
     pub value: Bytes,
     /// A number of the writer's choice.
     pub flags: u64,
-    /// What must hold for the write to happen.
+    /// The condition of the write.
     pub condition: PutCondition,
 }
 
-/// What must hold for a write to happen.
+/// The condition of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PutCondition {
-    /// Nothing.
+    /// No condition.
     Always,
-    /// The key was last changed at this index; 0: it doesn't exist.
+    /// The key's `modify_index` is this one; 0 if the key must not exist.
     Unchanged(u64),
-    /// The key isn't locked by another session; this one takes the lock.
+    /// The key isn't locked by another session; the write locks it with this one.
     Acquire(String),
-    /// The key is locked by this session, which gives the lock back.
+    /// The key is locked by this session; the write unlocks it.
     Release(String),
 }
 
-/// What must hold for a deletion to happen.
+/// The condition of a deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeleteCondition {
-    /// Nothing.
+    /// No condition.
     Always,
-    /// The key was last changed at this index.
+    /// The key's `modify_index` is this one.
     Unchanged(u64),
 }
 
@@ -88,81 +88,80 @@ struct Set<'a> {
 }
 
 impl Client {
-    /// One key, if it exists.
+    /// Returns a key, or `None` if it doesn't exist.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn kv_get(
         &self,
         key: &str,
         options: &QueryOptions,
     ) -> Result<Answer<Option<KvPair>>, Error> {
-        let question = Question::new(Method::GET, key_path(key)?);
-        let Answer { value, meta } = self.kv_read::<Vec<KvPair>>(question, options).await?;
+        let request = ApiRequest::new(Method::GET, key_path(key)?);
+        let Answer { value, meta } = self.kv_read::<Vec<KvPair>>(request, options).await?;
         Ok(Answer { value: value.and_then(|pairs| pairs.into_iter().next()), meta })
     }
 
-    /// Every key with a prefix, in the order of the keys.
+    /// Returns all keys with a prefix, in order.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn kv_list(
         &self,
         prefix: &str,
         options: &QueryOptions,
     ) -> Result<Answer<Vec<KvPair>>, Error> {
-        let question = Question::new(Method::GET, key_path(prefix)?).parameter("recurse", "");
-        let Answer { value, meta } = self.kv_read(question, options).await?;
+        let request = ApiRequest::new(Method::GET, key_path(prefix)?).parameter("recurse", "");
+        let Answer { value, meta } = self.kv_read(request, options).await?;
         Ok(Answer { value: value.unwrap_or_default(), meta })
     }
 
-    /// The names of the keys with a prefix, each cut after the first `separator` behind the prefix;
-    /// with an empty separator all names, whole.
+    /// Returns the names of the keys with a prefix, each cut after the first `separator` behind the prefix;
+    ///  with an empty separator the full names.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn kv_keys(
         &self,
         prefix: &str,
         separator: &str,
         options: &QueryOptions,
     ) -> Result<Answer<Vec<String>>, Error> {
-        let mut question = Question::new(Method::GET, key_path(prefix)?).parameter("keys", "");
+        let mut request = ApiRequest::new(Method::GET, key_path(prefix)?).parameter("keys", "");
         if !separator.is_empty() {
-            question = question.parameter("separator", separator);
+            request = request.parameter("separator", separator);
         }
-        let Answer { value, meta } = self.kv_read(question, options).await?;
+        let Answer { value, meta } = self.kv_read(request, options).await?;
         Ok(Answer { value: value.unwrap_or_default(), meta })
     }
 
-    /// Writes a value, and says whether its condition held.
+    /// Writes a value, and returns whether its condition held.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn kv_put(&self, put: &KvPut, options: &WriteOptions) -> Result<bool, Error> {
-        let mut question = Question::new(Method::PUT, key_path(&put.key)?)
+        let mut request = ApiRequest::new(Method::PUT, key_path(&put.key)?)
             .parameters(options.parameters())
             .token(&options.token)
             .body(put.value.clone());
         if put.flags != 0 {
-            question = question.parameter("flags", put.flags.to_string());
+            request = request.parameter("flags", put.flags.to_string());
         }
-        question = match &put.condition {
-            PutCondition::Always => question,
-            PutCondition::Unchanged(index) => question.parameter("cas", index.to_string()),
-            PutCondition::Acquire(session) => question.parameter("acquire", session),
-            PutCondition::Release(session) => question.parameter("release", session),
+        request = match &put.condition {
+            PutCondition::Always => request,
+            PutCondition::Unchanged(index) => request.parameter("cas", index.to_string()),
+            PutCondition::Acquire(session) => request.parameter("acquire", session),
+            PutCondition::Release(session) => request.parameter("release", session),
         };
-        self.json(self.send_ok(question).await?).await
+        self.json(self.send_ok(request).await?).await
     }
 
-    /// Writes several values in one transaction, whatever their conditions say, and says whether it went through:
-    /// all of them are written or none.
+    /// Writes several values in one transaction, ignoring their conditions. Returns false if nothing was written.
     ///
-    /// Servers take at most 64 values and half a MiB at once.
+    /// Servers accept at most 64 values and 512 KiB at once.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn kv_put_all(&self, puts: &[KvPut], options: &WriteOptions) -> Result<bool, Error> {
         let operations: Vec<Operation<'_>> = puts
             .iter()
@@ -176,11 +175,11 @@ impl Client {
             })
             .collect();
         let body = serde_json::to_vec(&operations).map_err(|why| Error::Decode(why.to_string()))?;
-        let question = Question::new(Method::PUT, "/v1/txn")
+        let request = ApiRequest::new(Method::PUT, "/v1/txn")
             .parameters(options.parameters())
             .token(&options.token)
             .body(body);
-        let response = self.send(question).await?;
+        let response = self.send(request).await?;
         match response.status() {
             StatusCode::OK => self.bytes(response).await.map(|_| true),
             StatusCode::CONFLICT => self.bytes(response).await.map(|_| false),
@@ -188,45 +187,45 @@ impl Client {
         }
     }
 
-    /// Deletes a key, and says whether its condition held.
+    /// Deletes a key, and returns whether the condition held.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn kv_delete(
         &self,
         key: &str,
         condition: DeleteCondition,
         options: &WriteOptions,
     ) -> Result<bool, Error> {
-        let mut question = Question::new(Method::DELETE, key_path(key)?)
+        let mut request = ApiRequest::new(Method::DELETE, key_path(key)?)
             .parameters(options.parameters())
             .token(&options.token);
         if let DeleteCondition::Unchanged(index) = condition {
-            question = question.parameter("cas", index.to_string());
+            request = request.parameter("cas", index.to_string());
         }
-        self.json(self.send_ok(question).await?).await
+        self.json(self.send_ok(request).await?).await
     }
 
-    /// Deletes every key with a prefix; all of them when it is empty.
+    /// Deletes all keys with a prefix; an empty prefix deletes every key.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn kv_delete_tree(&self, prefix: &str, options: &WriteOptions) -> Result<(), Error> {
-        let question = Question::new(Method::DELETE, key_path(prefix)?)
+        let request = ApiRequest::new(Method::DELETE, key_path(prefix)?)
             .parameters(options.parameters())
             .parameter("recurse", "")
             .token(&options.token);
-        self.send_ok(question).await.map(drop)
+        self.send_ok(request).await.map(drop)
     }
 
-    /// `None` where nothing was found.
+    /// Sends a read of keys; `None` if nothing was found.
     async fn kv_read<T: serde::de::DeserializeOwned>(
         &self,
-        question: Question,
+        request: ApiRequest,
         options: &QueryOptions,
     ) -> Result<Answer<Option<T>>, Error> {
-        let question = question.parameters(options.parameters()).token(&options.token);
-        let response = self.send(question).await?;
+        let request = request.parameters(options.parameters()).token(&options.token);
+        let response = self.send(request).await?;
         let meta = Self::meta(&response);
         let value = match response.status() {
             StatusCode::OK => Some(self.json(response).await?),
@@ -237,13 +236,13 @@ impl Client {
     }
 }
 
-/// The path of a key: every byte but the harmless ones is escaped, slashes are kept where they may be.
+/// Returns the URL path of a key. Slashes are kept where possible, other special characters are escaped.
 fn key_path(key: &str) -> Result<String, Error> {
     if key == "." || key == ".." {
-        // A URL can't carry them: they mean this directory and the one above, escaped or not.
+        // URL parsers resolve these as relative segments, escaped or not.
         return Err(Error::Key(key.to_owned()));
     }
-    // Behind an escaped slash a dot is just a dot.
+    // Next to an escaped slash, a dot has no special meaning.
     let keep_slashes = !key.split('/').any(|segment| segment == "." || segment == "..");
     let mut path = String::with_capacity("/v1/kv/".len() + key.len());
     path.push_str("/v1/kv/");
@@ -271,7 +270,7 @@ mod tests {
         ];
         for (key, path) in cases {
             assert_eq!(key_path(key).unwrap(), path, "{key}");
-            // Whatever reads URLs must find the path as it was written.
+            // A URL parser must keep the path unchanged.
             let url: reqwest::Url = format!("http://h{path}").parse().unwrap();
             assert_eq!(url.path(), path, "{key}");
         }

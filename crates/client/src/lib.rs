@@ -1,19 +1,19 @@
-//! The `/v1` API from the caller's side: addresses, tokens, keys, snapshots, the agent's view of itself.
+//! A client for the HTTP API of Consul: keys, catalog, health, sessions, locks, events, watches, snapshots.
 //!
-//! This crate knows no server crate; what it knows of the protocol is what any program on the network knows.
-//! The command line and the snapshot agent stand on it, and so can other people's programs.
-//! JSON shapes are its own types and exist only here.
+//! It depends on no server crate, and uses only what the protocol offers to every program.
+//! The command line and the snapshot agent are built on it, and other programs can be.
+//! It has its own types for JSON.
 //!
-//! Start with [`Client`]; each subject's calls are in the file of that name.
-//! One more call is a method there that goes through [`Client`]'s one way of asking.
+//! Start with [`Client`]; the calls of each subject are in the file of that name.
+//! A new call is a method there that builds an `ApiRequest` and sends it.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), client::Error> {
 //! use client::{Client, Config, QueryOptions};
 //!
 //! let client = Client::new(Config::default())?;
-//! let answer = client.kv_get("config/db", &QueryOptions::default()).await?;
-//! if let Some(pair) = answer.value {
+//! let response = client.kv_get("config/db", &QueryOptions::default()).await?;
+//! if let Some(pair) = response.value {
 //!     println!("{} bytes, changed at {}", pair.value.len(), pair.modify_index);
 //! }
 //! # Ok(())
@@ -29,8 +29,6 @@ mod coordinate;
 mod error;
 mod event;
 mod health;
-mod holding;
-mod hook;
 mod kv;
 mod lock;
 mod operator;
@@ -40,10 +38,12 @@ mod registration;
 mod request;
 mod semaphore;
 mod session;
+mod session_lock;
 mod snapshot;
 mod tls;
 mod transport;
 mod watch;
+mod webhook;
 
 pub use address::Address;
 pub use agent::{AgentService, LogStream, Maintenance, Member};
@@ -52,23 +52,31 @@ pub use coordinate::{Coordinate, CoordinateEntry, DatacenterCoordinates};
 pub use error::Error;
 pub use event::{NewEvent, UserEvent};
 pub use health::{HealthCheck, HealthService, ServiceEntry};
-pub use holding::{LockError, Loss};
-pub use hook::{Hook, HookConfig};
 pub use kv::{DeleteCondition, KvPair, KvPut, PutCondition};
 pub use lock::{Cleanup, HeldLock, LOCK_FLAGS, Lock, LockOptions};
-pub use model::{PartError, PartWish, RestoreMode, RestorePart, Section};
+pub use model::{PartError, PartParams, RestoreMode, RestorePart, Section};
 pub use operator::{KeyChange, Keyring, RaftConfiguration, RaftServer};
 pub use options::{Answer, Consistency, Meta, QueryOptions, Wait, WriteOptions};
 pub use registration::{CheckStatus, NewService, NewTtlCheck};
 pub use request::{Client, Config, Credentials};
 pub use semaphore::{HeldSlot, SEMAPHORE_FLAGS, Semaphore, SemaphoreOptions};
 pub use session::{NewSession, Session, SessionBehavior, SessionEnd, SessionEntry};
+pub use session_lock::{LockError, Loss};
 pub use snapshot::{RestoreOptions, Skipped, SnapshotDownload};
 pub use tls::Tls;
 pub use transport::{Body, Pieces, Request, Response, Transport};
 pub use watch::{Change, Failure, Plan, PlanError, Source, Watch, Watched};
+pub use webhook::{Webhook, WebhookConfig};
 
-/// Reads `null` as nothing: that is how the original writes an empty list or map that nobody made.
+/// The former name of [`Webhook`].
+#[deprecated(note = "use Webhook")]
+pub type Hook = Webhook;
+
+/// The former name of [`WebhookConfig`].
+#[deprecated(note = "use WebhookConfig")]
+pub type HookConfig = WebhookConfig;
+
+/// Deserializes `null` as the default value: the original writes empty lists and maps as `null`.
 fn null_is_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: serde::Deserializer<'de>,

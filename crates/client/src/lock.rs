@@ -1,8 +1,8 @@
-//! A lock that one client holds at a time: a key that is locked by the holder's session.
+//! A lock that one client holds at a time, made of a key and a session.
 //!
-//! It is the recipe of the original's clients, which may compete for the same lock: the key has the flags
-//! [`LOCK_FLAGS`], whoever locks it with its session holds it, the others wait for the key to change, and when the
-//! servers refuse a key that nobody holds, the lock-delay of a holder that was lost is still running.
+//! It follows the protocol of the original's clients, which may compete for the same lock: the key has the flags
+//!  [`LOCK_FLAGS`], and the session that has locked the key holds the lock. Others wait until the key changes. If the
+//!  servers refuse to lock a free key, the lock-delay of a lost holder is still in force.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,9 +11,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use crate::holding::{
-    Holding, LockError, Loss, Patience, Recipe, Retries, Tenure, Terms, give_back, monitor,
-    read_soon, remove, settled, take, take_at_last,
+use crate::session_lock::{
+    Cancellation, LockError, LockSession, Loss, MonitoredSession, Retries, SessionLock,
+    SessionOptions, acquire_lock, acquire_lock_unless, call_with_timeout, monitor,
+    read_with_timeout, release_lock, remove_key,
 };
 use crate::{
     Answer, Client, Consistency, KvPair, KvPut, NewSession, PutCondition, QueryOptions, Session,
@@ -25,34 +26,34 @@ pub const LOCK_FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
 
 const READ: &str = "read lock";
 
-/// Which key is the lock, and how it is waited for and watched.
+/// The key of a lock, and how it is acquired and monitored.
 #[derive(Clone)]
 pub struct LockOptions {
     /// The key.
     pub key: String,
-    /// What stands in the key while it is held, for people and other programs. Default: nothing.
+    /// The value of the key while the lock is held, for people and other programs. Default: empty.
     pub value: Bytes,
-    /// The session that is made for each time that the lock is held.
+    /// The session that is created for each acquisition.
     /// Default: name `Consul API Lock`, TTL 15 s, lock-delay as the servers have it (15 s), keys released.
     pub new_session: NewSession,
-    /// A session to use instead, which may hold several locks.
+    /// An existing session to use instead; it may hold several locks.
     pub session: Option<Arc<Session>>,
-    /// How long one read waits for the holder to go. Default: 15 s.
+    /// The wait time of one blocking query for the holder to release. Default: 15 s.
     pub wait_time: Duration,
-    /// How long it takes until a free key is tried again that a lock-delay protects. Default: 5 s.
+    /// The pause between attempts while a lock-delay is in force. Default: 5 s.
     pub retry_time: Duration,
-    /// How often in a row the monitor takes it that servers say they failed. Default: 0, it is lost at once.
+    /// How many consecutive server errors the monitor tolerates. Default: 0, the first one means that the lock is lost.
     pub monitor_retries: u32,
-    /// How long it waits before it asks again. Default: 2 s.
+    /// The pause before the monitor retries. Default: 2 s.
     pub monitor_retry_time: Duration,
-    /// The datacenter of the lock; the agent's own when empty.
+    /// The datacenter of the lock; empty for the agent's own.
     pub datacenter: String,
-    /// The token to use instead of the client's, when not empty.
+    /// The token; empty for the client's.
     pub token: String,
 }
 
 impl LockOptions {
-    /// This key, and the defaults.
+    /// Options with this key and the defaults.
     pub fn new(key: impl Into<String>) -> Self {
         Self {
             key: key.into(),
@@ -84,7 +85,7 @@ impl fmt::Debug for LockOptions {
     }
 }
 
-/// A lock that can be taken, again and again.
+/// A lock that can be acquired, repeatedly.
 ///
 /// ```no_run
 /// # async fn example(client: client::Client) -> Result<(), client::LockError> {
@@ -108,64 +109,64 @@ pub struct Lock {
     options: LockOptions,
 }
 
-/// A lock that is held, as far as anybody can know: see [`Self::is_held`].
+/// A lock that is held; [`Self::is_held`] returns whether it still is.
 ///
-/// Dropped without [`Self::release`], it stays locked until its session has run out and its lock-delay has passed.
+/// If dropped without [`Self::release`], the key stays locked until its session has expired and the lock-delay has passed.
 #[derive(Debug)]
 pub struct HeldLock {
-    holding: Holding,
+    monitored: MonitoredSession,
     lock: Lock,
     fence: u64,
     lock_index: u64,
 }
 
-/// What became of a key that nobody needs any more.
+/// The result of removing an unused key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cleanup {
-    /// It is gone.
+    /// The key was removed.
     Removed,
-    /// There was none.
+    /// There was no key.
     Absent,
 }
 
 impl Lock {
-    /// The lock at a key. Nothing is sent yet.
+    /// Creates a lock with these options. Sends nothing yet.
     pub fn new(client: &Client, options: LockOptions) -> Self {
         Self { client: client.clone(), options }
     }
 
-    /// Takes the lock, however long that takes.
+    /// Acquires the lock, however long that takes.
     ///
-    /// Whoever wants to give up uses [`Self::acquire_unless`]: this future, when it is dropped, leaves behind a
-    /// session that lasts until its TTL has passed, and perhaps the lock.
+    /// To cancel an attempt, use [`Self::acquire_unless`]: dropping this future leaves a session behind until its TTL has
+    ///  passed, and perhaps the locked key.
     ///
     /// # Errors
-    /// When the key is used for something else, or the servers can't be asked.
+    /// If the key is used for something else, or a call fails.
     pub async fn acquire(&self) -> Result<HeldLock, LockError> {
-        let (tenure, taken) = take_at_last(self).await?;
-        Ok(self.held(tenure, &taken))
+        let (lock_session, acquired) = acquire_lock(self).await?;
+        Ok(self.held(lock_session, &acquired))
     }
 
-    /// Takes the lock, unless `stop` comes first or it isn't to be had in this time; `None` then, and nothing is left
-    /// behind. With a time it is tried at least once.
+    /// Acquires the lock; `None`, leaving nothing behind, if `stop` completes or `time` passes first.
+    ///  At least one attempt is made, however short `time` is.
     ///
     /// # Errors
-    /// When the key is used for something else, or the servers can't be asked.
+    /// If the key is used for something else, or a call fails.
     pub async fn acquire_unless(
         &self,
         stop: impl Future<Output = ()> + Send,
         time: Option<Duration>,
     ) -> Result<Option<HeldLock>, LockError> {
-        let taken = take(self, stop, time).await?;
-        Ok(taken.map(|(tenure, taken)| self.held(tenure, &taken)))
+        let acquired = acquire_lock_unless(self, stop, time).await?;
+        Ok(acquired.map(|(lock_session, acquired)| self.held(lock_session, &acquired)))
     }
 
-    /// Removes the key, if it is a lock and nobody holds it.
+    /// Removes the key, if it is a lock and free.
     ///
     /// # Errors
-    /// When it is held or used for something else, or the servers can't be asked.
+    /// If the lock is held, the key is used for something else, or a call fails.
     pub async fn clean_up(&self) -> Result<Cleanup, LockError> {
-        let Some(pair) = self.look().await?.value else {
+        let Some(pair) = self.read_now().await?.value else {
             return Ok(Cleanup::Absent);
         };
         if !pair.session.is_empty() {
@@ -173,11 +174,11 @@ impl Lock {
         }
         let in_use = LockError::InUse("lock");
         let (key, modified) = (&self.options.key, pair.modify_index);
-        remove(self, "remove lock", key, modified, in_use).await
+        remove_key(self, "remove_key lock", key, modified, in_use).await
     }
 
-    /// Waits until a free key that was refused is worth another try: a while, or until it changes.
-    async fn lock_delay(&self, seen: &Answer<Option<KvPair>>) {
+    /// Waits before the next attempt to lock a free key: for the retry time, or until the key changes.
+    async fn wait_for_lock_delay(&self, seen: &Answer<Option<KvPair>>) {
         let end = Instant::now() + self.options.retry_time;
         let mut index = seen.meta.index.max(1);
         loop {
@@ -187,21 +188,21 @@ impl Lock {
             }
             let wait = Wait { index, time: left };
             match self.read(Some(wait), Consistency::Leader).await {
-                // Servers of the original also answer when other keys change.
+                // Servers of the original also respond when other keys change.
                 Ok(now) if modified(&now) == modified(seen) => index = now.meta.index.max(1),
                 Ok(_) => return,
-                // The next try will say it.
+                // The next attempt reports the error.
                 Err(_) => return sleep(left).await,
             }
         }
     }
 
-    fn held(&self, tenure: Tenure, taken: &KvPair) -> HeldLock {
+    fn held(&self, lock_session: LockSession, acquired: &KvPair) -> HeldLock {
         let retries =
             Retries { count: self.options.monitor_retries, pause: self.options.monitor_retry_time };
-        let (lock, session) = (self.clone(), tenure.session().id().to_owned());
-        let modified = taken.modify_index;
-        let watching = async move {
+        let (lock, session) = (self.clone(), lock_session.session().id().to_owned());
+        let modified = acquired.modify_index;
+        let monitoring = async move {
             let (lock, session) = (&lock, &session);
             monitor(modified, retries, |wait| async move {
                 let seen = lock.get(wait, Consistency::Consistent).await?;
@@ -211,10 +212,10 @@ impl Lock {
             .await
         };
         HeldLock {
-            holding: Holding::new(tenure, watching),
+            monitored: MonitoredSession::new(lock_session, monitoring),
             lock: self.clone(),
-            fence: taken.modify_index,
-            lock_index: taken.lock_index,
+            fence: acquired.modify_index,
+            lock_index: acquired.lock_index,
         }
     }
 
@@ -235,14 +236,14 @@ impl Lock {
             condition,
         };
         let options = self.write_options();
-        settled(doing, self.client.kv_put(&put, &options)).await
+        call_with_timeout(doing, self.client.kv_put(&put, &options)).await
     }
 
-    async fn look(&self) -> Result<Answer<Option<KvPair>>, LockError> {
-        read_soon(READ, self.read(None, Consistency::Leader)).await
+    async fn read_now(&self) -> Result<Answer<Option<KvPair>>, LockError> {
+        read_with_timeout(READ, self.read(None, Consistency::Leader)).await
     }
 
-    /// The key, if it is not used for something else.
+    /// Reads the key; fails if it is used for something else.
     async fn read(
         &self,
         wait: Option<Wait>,
@@ -278,25 +279,25 @@ impl Lock {
     }
 }
 
-impl Recipe for Lock {
-    /// The key as it was when it was locked.
-    type Taken = KvPair;
+impl SessionLock for Lock {
+    /// The key as it was read after locking it.
+    type Acquired = KvPair;
 
-    fn terms(&self) -> Terms<'_> {
-        Terms {
+    fn session_options(&self) -> SessionOptions<'_> {
+        SessionOptions {
             client: &self.client,
             shared: self.options.session.as_ref(),
-            wish: &self.options.new_session,
+            new_session: &self.options.new_session,
             write: self.write_options(),
         }
     }
 
-    async fn contend(
+    async fn acquire_for(
         &self,
         session: &str,
-        patience: &mut Patience<'_>,
+        cancellation: &mut Cancellation<'_>,
     ) -> Result<Option<KvPair>, LockError> {
-        let Some(mut seen) = patience.unless_stopped(self.look()).await.transpose()? else {
+        let Some(mut seen) = cancellation.unless_stopped(self.read_now()).await.transpose()? else {
             return Ok(None);
         };
         loop {
@@ -304,93 +305,94 @@ impl Recipe for Lock {
             if !holder.is_empty() && holder != session {
                 let wait = Wait { index: seen.meta.index.max(1), time: self.options.wait_time };
                 let changed = self.read(Some(wait), Consistency::Leader);
-                seen = match patience.wait_for(changed).await {
+                seen = match cancellation.wait_for(changed).await {
                     Some(changed) => changed?,
                     None => return Ok(None),
                 };
                 continue;
             }
             let is_ours = holder == session || self.put(session, PutCondition::Acquire).await?;
-            if is_ours && patience.is_stopped().await {
-                // At the very moment: nobody would use it.
-                self.leave(session).await?;
+            if is_ours && cancellation.is_stopped().await {
+                // Cancelled just after locking the key: release it.
+                self.release_for(session).await?;
                 return Ok(None);
             }
             if is_ours {
-                // Who holds it is what a leader says that has made sure that it is one.
-                let now = read_soon(READ, self.read(None, Consistency::Consistent)).await?;
+                // Only a consistent read proves who holds the lock.
+                let now = read_with_timeout(READ, self.read(None, Consistency::Consistent)).await?;
                 match now.value {
                     Some(pair) if pair.session == session => return Ok(Some(pair)),
                     _ => seen = now,
                 }
             } else {
-                let now = self.look().await?;
-                let was_faster = modified(&now) != modified(&seen);
+                let now = self.read_now().await?;
+                let has_changed = modified(&now) != modified(&seen);
                 seen = now;
-                if !was_faster {
-                    // Nobody was, so a lock-delay is in force.
-                    let Some(()) = patience.wait_for(self.lock_delay(&seen)).await else {
+                if !has_changed {
+                    // The key is unchanged and still refused: a lock-delay is in force.
+                    let Some(()) = cancellation.wait_for(self.wait_for_lock_delay(&seen)).await
+                    else {
                         return Ok(None);
                     };
-                    seen = self.look().await?;
+                    seen = self.read_now().await?;
                 }
             }
-            if patience.is_over().await {
+            if cancellation.is_cancelled().await {
                 return Ok(None);
             }
         }
     }
 
-    async fn leave(&self, session: &str) -> Result<bool, LockError> {
+    async fn release_for(&self, session: &str) -> Result<bool, LockError> {
         self.put(session, PutCondition::Release).await
     }
 }
 
-/// When the key last changed, if it exists.
+/// The index at which the key last changed, if it exists.
 fn modified(seen: &Answer<Option<KvPair>>) -> Option<u64> {
     seen.value.as_ref().map(|pair| pair.modify_index)
 }
 
 impl HeldLock {
-    /// Whether the lock is held at this moment; once false, always false.
+    /// Returns whether the lock is held now. Once false, it stays false.
     ///
-    /// It is false as soon as the servers may have given the lock to another because of the TTL, also after this
-    /// process or this machine stood still. Look again before each step that must not happen twice, and give
-    /// [`Self::fence`] to whoever can refuse a step that comes too late.
+    /// It becomes false before the servers can give the lock to another client because of the TTL, even if this process
+    ///  or machine was suspended. Check it before each step that must not run twice, and pass [`Self::fence`] to systems
+    ///  that can reject late steps.
     pub fn is_held(&self) -> bool {
-        self.holding.is_held()
+        self.monitored.is_held()
     }
 
-    /// Returns when the lock is lost, with the reason.
+    /// Waits until the lock is lost, and returns the reason.
     pub async fn lost(&self) -> Loss {
-        self.holding.lost().await
+        self.monitored.lost().await
     }
 
-    /// A number that is greater than that of every holder before, whatever happened to the key in between: the key's
-    /// `ModifyIndex`, read while it was held. Whoever refuses what comes with a smaller number than it has seen is safe
-    /// from a holder that was paused at the wrong moment.
+    /// A fencing token: a number greater than that of all earlier holders, even if the key was deleted or restored meanwhile.
+    ///  It is the key's `ModifyIndex`, read while the lock was held. A system that rejects smaller numbers than it has seen
+    ///  is protected from a holder that was suspended at the wrong moment.
     pub fn fence(&self) -> u64 {
         self.fence
     }
 
-    /// How often the key was locked so far. It begins anew when the key is deleted, written without the lock, or
-    /// restored, and [`Self::fence`] doesn't.
+    /// How often the key has been locked. Unlike [`Self::fence`] it restarts when the key is deleted, written without the
+    ///  lock, or restored.
     pub fn lock_index(&self) -> u64 {
         self.lock_index
     }
 
-    /// The session that holds it.
+    /// The id of the session that holds the lock.
     pub fn session(&self) -> &str {
-        self.holding.session().id()
+        self.monitored.session().id()
     }
 
-    /// Gives the lock back, whether or not it was lost, and says whether it was still held.
-    /// Another can take it at once, without a lock-delay.
+    /// Releases the lock, and returns whether it was still held.
+    ///  Another client can acquire it at once, without a lock-delay.
     ///
     /// # Errors
-    /// When the servers couldn't be told; then it is free when the session has run out.
+    /// If a call fails. The lock is then free when the session has expired.
     pub async fn release(self) -> Result<bool, LockError> {
-        let Self { holding, lock, .. } = self;
-        give_back(&lock, holding.unwatched()).await
+        let Self { monitored, lock, .. } = self;
+        release_lock(&lock, monitored.into_session()).await
     }
 }

@@ -1,29 +1,29 @@
-//! What operators ask: `/v1/operator/`.
+//! Calls for operators: `/v1/operator/`.
 
 use std::collections::BTreeMap;
 
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
-use crate::request::Question;
+use crate::request::ApiRequest;
 use crate::{Client, Consistency, Error, QueryOptions, WriteOptions};
 
-/// Who takes part in consensus.
+/// The Raft configuration: the servers that take part in consensus.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RaftConfiguration {
-    /// The members.
+    /// The servers.
     #[serde(deserialize_with = "crate::null_is_default")]
     pub servers: Vec<RaftServer>,
-    /// The log's index at which this became so.
+    /// The log index of this configuration.
     pub index: u64,
 }
 
-/// A member of consensus.
+/// A server of the Raft configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct RaftServer {
-    /// What identifies it; the same as its address.
+    /// Its Raft id, which equals its address.
     #[serde(rename = "ID")]
     pub id: String,
     /// The name of its node, or `(unknown)`.
@@ -32,34 +32,34 @@ pub struct RaftServer {
     /// Its `ip:port`.
     #[serde(rename = "Address")]
     pub address: String,
-    /// Whether it leads.
+    /// Whether it is the leader.
     #[serde(rename = "Leader")]
     pub leader: bool,
-    /// Whether it votes.
+    /// Whether it has a vote.
     #[serde(rename = "Voter")]
     pub voter: bool,
 }
 
-/// What the members of one pool said about their keys.
+/// The gossip encryption keys of the members of one pool.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Keyring {
-    /// Whether it is the pool of servers of all datacenters.
+    /// Whether it is the WAN pool.
     #[serde(rename = "WAN")]
     pub wan: bool,
-    /// The datacenter of the server that asked.
+    /// The datacenter of the server that queried the pool.
     #[serde(rename = "Datacenter")]
     pub datacenter: String,
-    /// What went wrong, by member.
+    /// Errors by member.
     #[serde(rename = "Messages", deserialize_with = "crate::null_is_default")]
     pub messages: BTreeMap<String, String>,
-    /// The keys in base64, and how many members have each.
+    /// The keys in base64, with the number of members that have each.
     #[serde(rename = "Keys", deserialize_with = "crate::null_is_default")]
     pub keys: BTreeMap<String, u64>,
-    /// How many members there are.
+    /// The number of members.
     #[serde(rename = "NumNodes")]
     pub members: u64,
-    /// What went wrong as a whole; empty if nothing did.
+    /// An error of the whole query; empty if there is none.
     #[serde(rename = "Error")]
     pub error: String,
 }
@@ -77,14 +77,14 @@ impl std::fmt::Debug for Keyring {
     }
 }
 
-/// What to do with a key of gossip.
+/// A change of the gossip encryption keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyChange {
-    /// Let all members decrypt with it as well.
+    /// Install a key: members can decrypt with it.
     Install,
-    /// Encrypt with it from now on.
+    /// Make a key primary: members encrypt with it.
     Use,
-    /// Forget it.
+    /// Remove a key.
     Remove,
 }
 
@@ -95,55 +95,55 @@ struct KeyBody<'a> {
 }
 
 impl Client {
-    /// Who takes part in consensus.
+    /// Returns the Raft configuration.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn raft_configuration(
         &self,
         options: &QueryOptions,
     ) -> Result<RaftConfiguration, Error> {
-        let mut question = Question::new(Method::GET, "/v1/operator/raft/configuration")
-            .parameters(datacenter(&options.datacenter))
+        let mut request = ApiRequest::new(Method::GET, "/v1/operator/raft/configuration")
+            .parameters(datacenter_parameter(&options.datacenter))
             .token(&options.token);
         if options.consistency == Consistency::Stale {
-            question = question.parameter("stale", "");
+            request = request.parameter("stale", "");
         }
-        let response = self.send_ok(question).await?;
+        let response = self.send_ok(request).await?;
         self.json(response).await
     }
 
-    /// Takes the server with this `ip:port` out of consensus.
+    /// Removes the server with this `ip:port` from the Raft configuration.
     ///
     /// # Errors
-    /// When no answer came, or there is no such server.
+    /// If the request fails, or the server is unknown.
     pub async fn raft_remove_peer(
         &self,
         address: &str,
         options: &WriteOptions,
     ) -> Result<(), Error> {
-        let question = Question::new(Method::DELETE, "/v1/operator/raft/peer")
+        let request = ApiRequest::new(Method::DELETE, "/v1/operator/raft/peer")
             .parameter("address", address)
-            .parameters(datacenter(&options.datacenter))
+            .parameters(datacenter_parameter(&options.datacenter))
             .token(&options.token);
-        self.send_ok(question).await.map(drop)
+        self.send_ok(request).await.map(drop)
     }
 
-    /// The keys of gossip in each pool.
+    /// Returns the gossip encryption keys of each pool.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn keyring(&self) -> Result<Vec<Keyring>, Error> {
-        let question = Question::new(Method::GET, "/v1/operator/keyring");
-        let response = self.send_ok(question).await?;
+        let request = ApiRequest::new(Method::GET, "/v1/operator/keyring");
+        let response = self.send_ok(request).await?;
         let pools = self.json::<Option<Vec<Keyring>>>(response).await?;
         Ok(pools.unwrap_or_default())
     }
 
-    /// Changes the keys of gossip in every pool.
+    /// Changes the gossip encryption keys of all pools.
     ///
     /// # Errors
-    /// When no answer came, or not all members did it.
+    /// If the request fails, or a member did not apply the change.
     pub async fn change_key(&self, change: KeyChange, key: &str) -> Result<(), Error> {
         let method = match change {
             KeyChange::Install => Method::POST,
@@ -152,11 +152,11 @@ impl Client {
         };
         let body =
             serde_json::to_vec(&KeyBody { key }).map_err(|why| Error::Decode(why.to_string()))?;
-        let question = Question::new(method, "/v1/operator/keyring").body(body);
-        self.send_ok(question).await.map(drop)
+        let request = ApiRequest::new(method, "/v1/operator/keyring").body(body);
+        self.send_ok(request).await.map(drop)
     }
 }
 
-fn datacenter(name: &str) -> Vec<(&'static str, String)> {
+fn datacenter_parameter(name: &str) -> Vec<(&'static str, String)> {
     if name.is_empty() { Vec::new() } else { vec![("dc", name.to_owned())] }
 }

@@ -1,18 +1,18 @@
-//! How a call is made, and what comes back beside its value.
+//! Options of calls, and the metadata of responses.
 
 use std::fmt;
 use std::time::Duration;
 
-/// How a read is made.
+/// Options of a read.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct QueryOptions {
-    /// The datacenter to ask; the agent's own when empty.
+    /// The datacenter to query; empty for the agent's own.
     pub datacenter: String,
-    /// The token to use instead of the client's, when not empty.
+    /// The token; empty for the client's.
     pub token: String,
-    /// How fresh the answer must be.
+    /// The consistency mode.
     pub consistency: Consistency,
-    /// Whether to wait for a change.
+    /// Makes it a blocking query.
     pub wait: Option<Wait>,
 }
 
@@ -27,33 +27,33 @@ impl fmt::Debug for QueryOptions {
     }
 }
 
-/// How fresh an answer must be.
+/// The consistency mode of a read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Consistency {
-    /// From the leader, which is right except in the instant after it was deposed.
+    /// Read from the leader, without confirming its leadership. Stale only for an instant after a leader was deposed.
     #[default]
     Leader,
-    /// From any server, however old its state.
+    /// Read from any server, however old its state is.
     Stale,
-    /// From a leader that has made sure that it still is one.
+    /// Read from the leader after it has confirmed its leadership.
     Consistent,
 }
 
-/// A wait for a change.
+/// The parameters of a blocking query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wait {
-    /// Answer when the index is beyond this one.
+    /// Respond when the index is greater than this one.
     pub index: u64,
-    /// Answer after this time in any case; the server caps it at 10 minutes.
+    /// Respond after this time in any case; servers limit it to 10 minutes.
     pub time: Duration,
 }
 
-/// How a write is made.
+/// Options of a write.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct WriteOptions {
-    /// The datacenter to write to; the agent's own when empty.
+    /// The datacenter to write to; empty for the agent's own.
     pub datacenter: String,
-    /// The token to use instead of the client's, when not empty.
+    /// The token; empty for the client's.
     pub token: String,
 }
 
@@ -64,30 +64,30 @@ impl fmt::Debug for WriteOptions {
     }
 }
 
-/// A value, and what the agent said about it.
+/// The value of a response, with its metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer<T> {
     /// The value.
     pub value: T,
-    /// What the headers said.
+    /// The metadata from the headers.
     pub meta: Meta,
 }
 
-/// What the headers of an answer say.
+/// The metadata in the headers of a response.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Meta {
     /// The index to wait from.
     pub index: u64,
-    /// Whether the server that answered knew a leader.
+    /// Whether the responding server knew a leader.
     pub known_leader: bool,
-    /// How long ago that server had heard from its leader.
+    /// The time since that server last heard from its leader.
     pub last_contact: Duration,
 }
 
 impl<T> Answer<T> {
-    /// The same about something else.
-    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> Answer<U> {
-        Answer { value: change(self.value), meta: self.meta }
+    /// Converts the value and keeps the metadata.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Answer<U> {
+        Answer { value: convert(self.value), meta: self.meta }
     }
 }
 
@@ -118,7 +118,7 @@ fn datacenter(name: &str) -> Vec<(&'static str, String)> {
 }
 
 impl Meta {
-    pub(crate) fn of(headers: &reqwest::header::HeaderMap) -> Self {
+    pub(crate) fn from_headers(headers: &reqwest::header::HeaderMap) -> Self {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let number = |name| text(name).and_then(|text| text.parse().ok()).unwrap_or(0);
         Self {

@@ -1,6 +1,6 @@
-//! Names in the paths of URLs.
+//! Escaping of URL paths.
 
-/// Appends `text`, with every byte escaped but for letters, digits and those in `plain`.
+/// Appends `text`, escaping every byte except letters, digits and those in `plain`.
 pub(crate) fn push(path: &mut String, text: &str, plain: &[u8]) {
     const HEX: &[u8; 16] = b"0123456789ABCDEF";
     for byte in text.bytes() {
@@ -14,7 +14,7 @@ pub(crate) fn push(path: &mut String, text: &str, plain: &[u8]) {
     }
 }
 
-/// Whether the path that was asked for names this key: servers answer `//a/b` with `a/b`, unless there is a `/a/b`.
+/// Whether a request for `path` may return this key: servers respond to `//a/b` with `a/b` unless `/a/b` exists.
 pub(crate) fn names(path: &str, key: &str) -> bool {
     path == key || segments(path).eq(segments(key))
 }

@@ -1,4 +1,4 @@
-//! What the agent's node offers, as it is told by who runs it: `/v1/agent/service/` and `/v1/agent/check/`.
+//! Registration of services and checks at an agent: `/v1/agent/service/` and `/v1/agent/check/`.
 
 use std::time::Duration;
 
@@ -7,54 +7,54 @@ use reqwest::Method;
 use serde::Serialize;
 
 use crate::path;
-use crate::request::Question;
+use crate::request::ApiRequest;
 use crate::{Client, Error};
 
-/// A service to register, without checks of its own: those that have a name are registered by themselves.
+/// A service to register, without checks; checks are registered separately.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct NewService {
-    /// Unique on the node; the name when empty.
+    /// Its id, unique on the node. Default: the name.
     #[serde(rename = "ID")]
     pub id: String,
-    /// What it offers.
+    /// Its name, shared by all instances.
     pub name: String,
-    /// Labels.
+    /// Its tags.
     pub tags: Vec<String>,
-    /// Where it listens if not at the node's address.
+    /// Its address; empty for the address of the node.
     pub address: String,
-    /// Where it listens; 0 for none.
+    /// Its port; 0 for none.
     pub port: u16,
 }
 
-/// A check to register that is told how things are, and is critical when it hasn't been told for too long.
+/// A TTL check to register: it has to be updated regularly, and becomes critical otherwise.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewTtlCheck {
-    /// Unique on the node; the name when empty.
+    /// Its id, unique on the node. Default: the name.
     pub id: String,
-    /// For people.
+    /// Its name, for people.
     pub name: String,
-    /// For people.
+    /// Notes for people.
     pub notes: String,
-    /// The service that it speaks for; the whole node when empty.
+    /// The id of the service that it belongs to; empty for a check of the node.
     pub service_id: String,
-    /// For how long it holds what it was told.
+    /// How long an update is valid.
     pub ttl: Duration,
-    /// How things are until it is told. The original begins with critical.
+    /// The status until the first update. The original begins with critical.
     pub status: CheckStatus,
-    /// After having been critical for so long it takes its service away.
+    /// Deregisters its service after it has been critical for this time.
     pub deregister_after: Option<Duration>,
 }
 
-/// How things are.
+/// The status of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CheckStatus {
-    /// Well.
+    /// Healthy.
     Passing,
-    /// Not as they should be.
+    /// Degraded, but usable.
     Warning,
-    /// Such that it is of no use.
+    /// Unusable.
     Critical,
 }
 
@@ -82,53 +82,53 @@ struct UpdateBody<'a> {
 }
 
 impl Client {
-    /// Registers a service at the agent, or changes it.
+    /// Registers or updates a service.
     ///
     /// # Errors
-    /// When no answer came, or it was refused.
+    /// If the request fails or is refused.
     pub async fn agent_service_register(&self, service: &NewService) -> Result<(), Error> {
-        self.tell("/v1/agent/service/register".to_owned(), service).await
+        self.put_json("/v1/agent/service/register".to_owned(), service).await
     }
 
-    /// Takes a service and its checks away from the agent.
+    /// Deregisters a service and its checks.
     ///
     /// # Errors
-    /// When no answer came, or it was refused.
+    /// If the request fails or is refused.
     pub async fn agent_service_deregister(&self, id: &str) -> Result<(), Error> {
-        let question = Question::new(Method::PUT, named("service/deregister", id));
-        self.send_ok(question).await.map(drop)
+        let request = ApiRequest::new(Method::PUT, agent_path("service/deregister", id));
+        self.send_ok(request).await.map(drop)
     }
 
-    /// Registers a check at the agent, or changes it.
+    /// Registers or updates a check.
     ///
     /// # Errors
-    /// When no answer came, or it was refused, as where there is no such service.
+    /// If the request fails or is refused, for example because the service is unknown.
     pub async fn agent_check_register(&self, check: &NewTtlCheck) -> Result<(), Error> {
         let body = CheckBody {
             id: &check.id,
             name: &check.name,
             notes: &check.notes,
             service_id: &check.service_id,
-            ttl: shown(check.ttl),
+            ttl: go_duration(check.ttl),
             status: check.status,
-            deregister_critical_service_after: check.deregister_after.map(shown),
+            deregister_critical_service_after: check.deregister_after.map(go_duration),
         };
-        self.tell("/v1/agent/check/register".to_owned(), &body).await
+        self.put_json("/v1/agent/check/register".to_owned(), &body).await
     }
 
-    /// Takes a check away from the agent.
+    /// Deregisters a check.
     ///
     /// # Errors
-    /// When no answer came, or it was refused.
+    /// If the request fails or is refused.
     pub async fn agent_check_deregister(&self, id: &str) -> Result<(), Error> {
-        let question = Question::new(Method::PUT, named("check/deregister", id));
-        self.send_ok(question).await.map(drop)
+        let request = ApiRequest::new(Method::PUT, agent_path("check/deregister", id));
+        self.send_ok(request).await.map(drop)
     }
 
-    /// Tells a check how things are.
+    /// Updates the status and output of a TTL check.
     ///
     /// # Errors
-    /// When no answer came, or it was refused, as where there is no such check.
+    /// If the request fails or is refused, for example because the check is unknown.
     pub async fn agent_check_update(
         &self,
         id: &str,
@@ -136,24 +136,24 @@ impl Client {
         output: &str,
     ) -> Result<(), Error> {
         let body = UpdateBody { status, output };
-        self.tell(named("check/update", id), &body).await
+        self.put_json(agent_path("check/update", id), &body).await
     }
 
-    async fn tell(&self, path: String, body: &impl Serialize) -> Result<(), Error> {
+    async fn put_json(&self, path: String, body: &impl Serialize) -> Result<(), Error> {
         let body = serde_json::to_vec(body).map_err(|why| Error::Decode(why.to_string()))?;
-        let question = Question::new(Method::PUT, path).body(body);
-        self.send_ok(question).await.map(drop)
+        let request = ApiRequest::new(Method::PUT, path).body(body);
+        self.send_ok(request).await.map(drop)
     }
 }
 
-fn named(verb: &str, id: &str) -> String {
+fn agent_path(verb: &str, id: &str) -> String {
     let mut path = format!("/v1/agent/{verb}/");
     path::push(&mut path, id, b"-._~:");
     path
 }
 
-/// A duration as the original writes it.
-fn shown(time: Duration) -> String {
+/// Formats a duration in Go's syntax.
+fn go_duration(time: Duration) -> String {
     let nanoseconds = i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
     GoDuration(nanoseconds).to_string()
 }

@@ -1,4 +1,4 @@
-//! The one way in which this client asks: a request built, sent, and its answer taken in within bounds.
+//! Requests to an agent: building, sending, and reading the response within bounds.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,32 +14,32 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use crate::error::Error;
-use crate::transport::{Body, Pieces, Request, Response, Sockets, Transport};
+use crate::transport::{Body, HttpTransport, Pieces, Request, Response, Transport};
 use crate::{Address, Answer, Meta, QueryOptions, Tls};
 
-/// What a client is made of.
+/// The configuration of a client.
 #[derive(Clone)]
 pub struct Config {
     /// The agent's address. Default: `127.0.0.1:8500`.
     pub address: Address,
-    /// The token that goes with every call that has none of its own; empty for none, the default.
+    /// The token of calls that have none of their own. Default: empty, no token.
     pub token: String,
-    /// A user name and password for whatever stands before the agent. Default: none.
+    /// User name and password for a proxy in front of the agent. Default: none.
     pub credentials: Option<Credentials>,
-    /// How TLS is spoken, if the address asks for it. Default: as the system trusts.
+    /// TLS options for HTTPS addresses. Default: the system's certificate authorities.
     pub tls: Tls,
-    /// How long a connection may take to come about. Default: 30 s.
+    /// The timeout for establishing a connection. Default: 30 s.
     pub connect_timeout: Duration,
-    /// How long the agent may be silent. Default: 15 minutes, beyond the longest blocking query.
+    /// How long neither side may transfer data. Default: 15 minutes, longer than the longest blocking query.
     pub silence_timeout: Duration,
-    /// The largest answer that is held in memory; snapshots are streamed and not bound by it. Default: 4 GiB.
+    /// The maximum size of a response in memory, in bytes. Snapshots are streamed and not limited. Default: 4 GiB.
     pub answer_size_max: u64,
 }
 
-/// A user name and password.
+/// A user name and password for HTTP basic authentication.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credentials {
-    /// The user's name.
+    /// The user name.
     pub user: String,
     /// The password, if there is one.
     pub password: Option<String>,
@@ -59,7 +59,7 @@ impl Default for Config {
     }
 }
 
-// Tokens and passwords stay out of logs.
+// Without tokens and passwords, which must not reach a log.
 impl fmt::Debug for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Config").field("address", &self.address).finish_non_exhaustive()
@@ -72,25 +72,25 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// A caller of one agent. Connections are kept and used again.
+/// A client of one agent. Connections are reused, also by clones.
 #[derive(Debug, Clone)]
 pub struct Client {
     transport: Arc<dyn Transport>,
     config: Config,
 }
 
-/// One question before it is sent. It can't be shown, for its token.
-pub(crate) struct Question {
+/// A request before it is sent. It has no `Debug`, because of its token.
+pub(crate) struct ApiRequest {
     method: Method,
     path: String,
     parameters: Vec<(&'static str, String)>,
     token: String,
     body: Body,
-    /// Grows while the body is on its way, so that a long one isn't taken for silence.
+    /// Counts the chunks of the body that were sent, so that a long upload isn't taken for an idle connection.
     sent: Arc<AtomicU64>,
 }
 
-impl Question {
+impl ApiRequest {
     pub(crate) fn new(method: Method, path: impl Into<String>) -> Self {
         Self {
             method,
@@ -136,58 +136,66 @@ impl Question {
 }
 
 impl Client {
-    /// A client for the agent that the configuration names. Nothing is sent yet.
+    /// Creates a client for the agent at the configured address. Sends nothing yet.
     ///
     /// # Errors
-    /// When the configuration asks for what can't be done.
+    /// If the configuration is invalid.
     pub fn new(config: Config) -> Result<Self, Error> {
-        let sockets = Sockets::new(&config)?;
-        Self::over(sockets, config)
+        let transport = HttpTransport::new(&config)?;
+        Self::with_transport(transport, config)
     }
 
-    /// The same over another way to the agent. Of the configuration, what is about connections doesn't count.
+    /// Creates a client that sends requests through `transport`. The connection settings of `config` have no effect.
     ///
     /// # Errors
-    /// When the configuration asks for what can't be done.
-    pub fn over(transport: impl Transport + 'static, config: Config) -> Result<Self, Error> {
+    /// If the configuration is invalid.
+    pub fn with_transport(
+        transport: impl Transport + 'static,
+        config: Config,
+    ) -> Result<Self, Error> {
         let transport = Arc::new(transport);
         let client = Self { transport, config };
         client.headers("")?;
         Ok(client)
     }
 
-    /// Sends a question and returns the answer, whatever its status.
-    pub(crate) async fn send(&self, question: Question) -> Result<Response, Error> {
-        let verb = match question.method {
-            Method::PUT => "Put",
-            Method::DELETE => "Delete",
-            Method::POST => "Post",
-            _ => "Get",
-        };
-        let url = self.url(&question)?;
-        let mut request = Request::new(question.body);
-        *request.method_mut() = question.method;
-        *request.headers_mut() = self.headers(&question.token)?;
-        *request.uri_mut() = (url.as_str().parse()).map_err(|_| Error::Address(url.to_string()))?;
+    /// Creates a client that sends requests through `transport`.
+    ///
+    /// # Errors
+    /// If the configuration is invalid.
+    #[deprecated(note = "use with_transport")]
+    pub fn over(transport: impl Transport + 'static, config: Config) -> Result<Self, Error> {
+        Self::with_transport(transport, config)
+    }
+
+    /// Sends a request and returns the response, whatever its status.
+    pub(crate) async fn send(&self, request: ApiRequest) -> Result<Response, Error> {
+        let verb = verb(&request.method);
+        let url = self.url(&request)?;
+        let mut http_request = Request::new(request.body);
+        *http_request.method_mut() = request.method;
+        *http_request.headers_mut() = self.headers(&request.token)?;
+        *http_request.uri_mut() =
+            (url.as_str().parse()).map_err(|_| Error::Address(url.to_string()))?;
         let failed = |why| Error::Request { verb, url: url.to_string(), why };
-        let answer = self.transport.send(request);
-        match self.unless_silent(&question.sent, answer).await {
-            Some(answer) => answer.map_err(|why| failed(why.to_string())),
+        let response = self.transport.send(http_request);
+        match self.unless_idle(&request.sent, response).await {
+            Some(response) => response.map_err(|why| failed(why.to_string())),
             None => Err(failed("i/o timeout".to_owned())),
         }
     }
 
-    fn url(&self, question: &Question) -> Result<Url, Error> {
-        let text = format!("{}{}", self.config.address.base(), question.path);
+    fn url(&self, request: &ApiRequest) -> Result<Url, Error> {
+        let text = format!("{}{}", self.config.address.base(), request.path);
         let mut url = Url::parse(&text).map_err(|_| Error::Address(text))?;
-        if !question.parameters.is_empty() {
-            url.query_pairs_mut().extend_pairs(&question.parameters);
+        if !request.parameters.is_empty() {
+            url.query_pairs_mut().extend_pairs(&request.parameters);
         }
         Ok(url)
     }
 
-    /// Waits for `work`, but not when for too long neither side has moved.
-    async fn unless_silent<T>(&self, sent: &AtomicU64, work: impl Future<Output = T>) -> Option<T> {
+    /// Waits for `work`; `None` if neither side transfers data for the silence timeout.
+    async fn unless_idle<T>(&self, sent: &AtomicU64, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
         let mut before = sent.load(Ordering::Relaxed);
         loop {
@@ -202,9 +210,9 @@ impl Client {
         }
     }
 
-    /// Sends a question whose answer must be 200.
-    pub(crate) async fn send_ok(&self, question: Question) -> Result<Response, Error> {
-        let response = self.send(question).await?;
+    /// Sends a request that must succeed with status 200.
+    pub(crate) async fn send_ok(&self, request: ApiRequest) -> Result<Response, Error> {
+        let response = self.send(request).await?;
         if response.status() == StatusCode::OK {
             Ok(response)
         } else {
@@ -212,7 +220,7 @@ impl Client {
         }
     }
 
-    /// The error that a refused question ends in, with the beginning of the body as its text.
+    /// Returns the error for a response with an unexpected status, with the beginning of its body.
     pub(crate) async fn unexpected(&self, mut response: Response) -> Error {
         const TEXT_MAX: usize = 64 << 10;
         let code = response.status().as_u16();
@@ -226,7 +234,7 @@ impl Client {
         Error::Unexpected { code, body: String::from_utf8_lossy(&text).into_owned() }
     }
 
-    /// An answer's body, held in memory.
+    /// Reads the whole body of a response.
     pub(crate) async fn bytes(&self, mut response: Response) -> Result<Bytes, Error> {
         let mut body = BytesMut::new();
         while let Some(chunk) = self.chunk(&mut response).await? {
@@ -238,36 +246,36 @@ impl Client {
         Ok(body.freeze())
     }
 
-    /// The next piece of an answer's body.
+    /// Returns the next chunk of a response's body.
     pub(crate) async fn chunk(&self, response: &mut Response) -> Result<Option<Bytes>, Error> {
-        match timeout(self.config.silence_timeout, next(response)).await {
+        match timeout(self.config.silence_timeout, next_chunk(response)).await {
             Ok(chunk) => chunk,
             Err(_) => Err(Error::Body("i/o timeout".to_owned())),
         }
     }
 
-    /// An answer's body as JSON.
+    /// Decodes the body of a response from JSON.
     pub(crate) async fn json<T: DeserializeOwned>(&self, response: Response) -> Result<T, Error> {
         let body = self.bytes(response).await?;
         serde_json::from_slice(&body).map_err(|why| Error::Decode(why.to_string()))
     }
 
-    /// A read whose answer is JSON; what comes as `null` is empty.
+    /// Sends a read whose response is JSON; `null` becomes the default value.
     pub(crate) async fn read<T: DeserializeOwned + Default>(
         &self,
-        question: Question,
+        request: ApiRequest,
         options: &QueryOptions,
     ) -> Result<Answer<T>, Error> {
-        let question = question.parameters(options.parameters()).token(&options.token);
-        let response = self.send_ok(question).await?;
+        let request = request.parameters(options.parameters()).token(&options.token);
+        let response = self.send_ok(request).await?;
         let meta = Self::meta(&response);
         let value = self.json::<Option<T>>(response).await?;
         Ok(Answer { value: value.unwrap_or_default(), meta })
     }
 
-    /// What the headers of an answer say.
+    /// Returns the metadata in the headers of a response.
     pub(crate) fn meta(response: &Response) -> Meta {
-        Meta::of(response.headers())
+        Meta::from_headers(response.headers())
     }
 
     fn headers(&self, token: &str) -> Result<HeaderMap, Error> {
@@ -291,10 +299,22 @@ impl Client {
     }
 }
 
-/// The next piece of an answer's body, however long that takes.
-pub(crate) async fn next(response: &mut Response) -> Result<Option<Bytes>, Error> {
+/// Returns the next chunk of a response's body, without a timeout.
+pub(crate) async fn next_chunk(response: &mut Response) -> Result<Option<Bytes>, Error> {
     let piece = response.body_mut().try_next().await;
     piece.map_err(|why| Error::Body(why.to_string()))
+}
+
+/// Returns the method as the original's error messages write it.
+pub(crate) fn verb(method: &Method) -> &'static str {
+    match method.as_str() {
+        "GET" => "Get",
+        "PUT" => "Put",
+        "POST" => "Post",
+        "DELETE" => "Delete",
+        "PATCH" => "Patch",
+        _ => "Request",
+    }
 }
 
 #[cfg(test)]
@@ -307,8 +327,8 @@ mod tests {
     }
 
     #[test]
-    fn silence_ends_a_question() {
-        // It takes connections and never says a word.
+    fn an_idle_connection_times_out() {
+        // It accepts connections and never responds.
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let config = Config {
@@ -322,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_on_its_way_is_no_silence() {
+    fn an_upload_in_progress_does_not_time_out() {
         let client =
             Client::new(Config { silence_timeout: Duration::from_millis(20), ..Config::default() })
                 .unwrap();
@@ -335,8 +355,8 @@ mod tests {
         };
         run(async {
             tokio::time::pause();
-            assert_eq!(client.unless_silent(&sent, pieces).await, Some(()));
-            assert_eq!(client.unless_silent(&sent, std::future::pending::<()>()).await, None);
+            assert_eq!(client.unless_idle(&sent, pieces).await, Some(()));
+            assert_eq!(client.unless_idle(&sent, std::future::pending::<()>()).await, None);
         });
     }
 

@@ -1,12 +1,12 @@
-//! A semaphore that at most so many clients hold at a time.
+//! A semaphore with a limited number of slots, created of keys and sessions.
 //!
-//! It is the recipe of the original's clients, which may compete for the same semaphore.
-//! Each contender locks a key of its own below the prefix, named like its session; the key `.lock` there says who of
-//! them holds a slot, and is only changed by whoever read it last.
-//! A holder whose own key is no longer locked has lost its session, and whoever comes next takes its slot.
+//! It follows the protocol of the original's clients, which may compete for the same semaphore.
+//! Each contender locks its own key below the prefix, named after its session. The key `.lock` there lists the sessions
+//!  that hold a slot; it is changed with check-and-set only.
+//! A holder whose own key is no longer locked has lost its session, and the next contender takes its slot.
 //!
-//! There is no lock-delay: the slot of a holder whose *check or node* failed is free at once, before the holder has
-//! noticed. A slot that is lost because the TTL has passed was given up by its holder before.
+//! There is no lock-delay: after a failed check or node the slot is free at once, before the holder has noticed.
+//!  A holder whose TTL expires has given up its slot before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,11 +16,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::holding::{
-    Holding, LockError, Loss, Patience, Recipe, Retries, Tenure, Terms, give_back, monitor,
-    read_soon, remove, settled, take, take_at_last,
-};
 use crate::path;
+use crate::session_lock::{
+    Cancellation, LockError, LockSession, Loss, MonitoredSession, Retries, SessionLock,
+    SessionOptions, acquire_lock, acquire_lock_unless, call_with_timeout, monitor,
+    read_with_timeout, release_lock, remove_key,
+};
 use crate::{
     Answer, Cleanup, Client, Consistency, DeleteCondition, Error, KvPair, KvPut, NewSession,
     PutCondition, QueryOptions, Session, SessionBehavior, SessionEnd, Wait, WriteOptions,
@@ -29,39 +30,39 @@ use crate::{
 /// The flags of the keys that make up a semaphore.
 pub const SEMAPHORE_FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
 
-/// The key below the prefix that says who holds a slot.
+/// The key below the prefix that lists the holders.
 const COORDINATION: &str = ".lock";
 
 const READ: &str = "read prefix";
 
-/// Where the semaphore is, how many may hold it, and how it is waited for and watched.
+/// The prefix and limit of a semaphore, and how it is acquired and monitored.
 #[derive(Clone)]
 pub struct SemaphoreOptions {
-    /// What the keys begin with; a slash is put behind it where there is none.
+    /// The prefix of the keys; a slash is appended if it is missing.
     pub prefix: String,
-    /// How many may hold it. All who use it must say the same.
+    /// The number of slots. All clients must use the same limit.
     pub limit: u64,
-    /// What stands in the contender's own key, for people and other programs. Default: nothing.
+    /// The value of the contender's own key, for people and other programs. Default: empty.
     pub value: Bytes,
-    /// The session that is made for each time that a slot is held.
+    /// The session that is created for each acquisition.
     /// Default: name `Consul API Semaphore`, TTL 15 s, keys deleted.
     pub new_session: NewSession,
-    /// A session to use instead. It can hold one slot.
+    /// An existing session to use instead. It can hold only one slot.
     pub session: Option<Arc<Session>>,
-    /// How long one read waits for a slot to become free. Default: 15 s.
+    /// The wait time of one blocking query for a free slot. Default: 15 s.
     pub wait_time: Duration,
-    /// How often in a row the monitor takes it that servers say they failed. Default: 0, it is lost at once.
+    /// How many consecutive server errors the monitor tolerates. Default: 0, the first one means that the slot is lost.
     pub monitor_retries: u32,
-    /// How long it waits before it asks again. Default: 2 s.
+    /// The pause before the monitor retries. Default: 2 s.
     pub monitor_retry_time: Duration,
-    /// The datacenter of the semaphore; the agent's own when empty.
+    /// The datacenter of the semaphore; empty for the agent's own.
     pub datacenter: String,
-    /// The token to use instead of the client's, when not empty.
+    /// The token; empty for the client's.
     pub token: String,
 }
 
 impl SemaphoreOptions {
-    /// This prefix and limit, and the defaults.
+    /// Options with this prefix and limit, and the defaults.
     pub fn new(prefix: impl Into<String>, limit: u64) -> Self {
         Self {
             prefix: prefix.into(),
@@ -94,7 +95,7 @@ impl fmt::Debug for SemaphoreOptions {
     }
 }
 
-/// A semaphore of which slots can be taken, again and again.
+/// A semaphore whose slots can be acquired, repeatedly.
 ///
 /// ```no_run
 /// # async fn example(client: client::Client) -> Result<(), client::LockError> {
@@ -113,78 +114,78 @@ pub struct Semaphore {
     options: SemaphoreOptions,
 }
 
-/// A slot that is held, as far as anybody can know: see [`Self::is_held`].
+/// A slot that is held; [`Self::is_held`] returns whether it still is.
 ///
-/// Dropped without [`Self::release`], it is taken until its session has run out.
+/// If dropped without [`Self::release`], the slot stays acquired until its session has expired.
 #[derive(Debug)]
 pub struct HeldSlot {
-    holding: Holding,
+    monitored: MonitoredSession,
     semaphore: Semaphore,
 }
 
-/// What the coordination key says.
+/// The value of the coordination key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Slots {
     #[serde(default)]
     limit: u64,
-    /// Sessions; the value is always true.
+    /// Session ids; the value is always true.
     #[serde(default, deserialize_with = "crate::null_is_default")]
     holders: BTreeMap<String, bool>,
 }
 
-/// The semaphore at one moment.
-struct Seen {
+/// The semaphore as it was read.
+struct SemaphoreState {
     slots: Slots,
-    /// When the coordination key last changed; 0 if there is none.
+    /// The `ModifyIndex` of the coordination key; 0 if there is none.
     modified: u64,
     index: u64,
 }
 
-impl Seen {
+impl SemaphoreState {
     fn holds(&self, session: &str) -> bool {
         self.slots.holders.contains_key(session)
     }
 }
 
 impl Semaphore {
-    /// The semaphore at a prefix. Nothing is sent yet.
+    /// Creates a semaphore with these options. Sends nothing yet.
     pub fn new(client: &Client, options: SemaphoreOptions) -> Self {
         Self { client: client.clone(), options }
     }
 
-    /// Takes a slot, however long that takes.
+    /// Acquires a slot, however long that takes.
     ///
-    /// Whoever wants to give up uses [`Self::acquire_unless`]: this future, when it is dropped, leaves behind a
-    /// session that lasts until its TTL has passed, and perhaps the slot.
+    /// To cancel an attempt, use [`Self::acquire_unless`]: dropping this future leaves a session behind until its TTL has
+    ///  passed, and perhaps a acquired slot.
     ///
     /// # Errors
-    /// When the keys are used for something else or with another limit, or the servers can't be asked.
+    /// If the keys are used for something else or with another limit, or a call fails.
     pub async fn acquire(&self) -> Result<HeldSlot, LockError> {
-        let (tenure, index) = take_at_last(self).await?;
-        Ok(self.held(tenure, index))
+        let (lock_session, index) = acquire_lock(self).await?;
+        Ok(self.held(lock_session, index))
     }
 
-    /// Takes a slot, unless `stop` comes first or none is to be had in this time; `None` then, and nothing is left
-    /// behind. With a time it is tried at least once.
+    /// Acquires a slot; `None`, leaving nothing behind, if `stop` completes or `time` passes first.
+    ///  At least one attempt is created, however short `time` is.
     ///
     /// # Errors
-    /// When the keys are used for something else or with another limit, or the servers can't be asked.
+    /// If the keys are used for something else or with another limit, or a call fails.
     pub async fn acquire_unless(
         &self,
         stop: impl Future<Output = ()> + Send,
         time: Option<Duration>,
     ) -> Result<Option<HeldSlot>, LockError> {
-        let taken = take(self, stop, time).await?;
-        Ok(taken.map(|(tenure, index)| self.held(tenure, index)))
+        let acquired = acquire_lock_unless(self, stop, time).await?;
+        Ok(acquired.map(|(lock_session, index)| self.held(lock_session, index)))
     }
 
-    /// Removes the coordination key, if nobody holds a slot.
+    /// Removes the coordination key, if no slot is held.
     ///
     /// # Errors
-    /// When somebody does, the key is used for something else, or the servers can't be asked.
+    /// If a slot is held, the key is used for something else, or a call fails.
     pub async fn clean_up(&self) -> Result<Cleanup, LockError> {
-        let seen = read_soon(READ, self.read(None, Consistency::Leader)).await?;
+        let seen = read_with_timeout(READ, self.read(None, Consistency::Leader)).await?;
         if !seen.slots.holders.is_empty() {
             return Err(LockError::InUse("semaphore"));
         }
@@ -192,16 +193,16 @@ impl Semaphore {
             return Ok(Cleanup::Absent);
         }
         let (key, in_use) = (self.key(COORDINATION), LockError::InUse("semaphore"));
-        remove(self, "remove semaphore", &key, seen.modified, in_use).await
+        remove_key(self, "remove_key semaphore", &key, seen.modified, in_use).await
     }
 
-    /// Tries until the session has a slot, and says from which index to watch it; `None` when patience ends before.
-    async fn enter(
+    /// Waits until the session holds a slot, and returns the index to monitor from; `None` if cancelled.
+    async fn wait_for_slot(
         &self,
         session: &str,
-        patience: &mut Patience<'_>,
+        cancellation: &mut Cancellation<'_>,
     ) -> Result<Option<u64>, LockError> {
-        let made = settled(
+        let created = call_with_timeout(
             "make contender entry",
             self.put(
                 session,
@@ -209,9 +210,9 @@ impl Semaphore {
                 PutCondition::Acquire(session.to_owned()),
             ),
         );
-        if !made.await? {
+        if !created.await? {
             return Err(LockError::Value(format!(
-                "key {:?} is locked by somebody else",
+                "key {:?} is locked by another session",
                 self.key(session)
             )));
         }
@@ -219,9 +220,9 @@ impl Semaphore {
         loop {
             let read = self.read(wait, Consistency::Leader);
             let seen = match wait {
-                // Once it is looked at in any case.
-                None => patience.unless_stopped(read_soon(READ, read)).await,
-                Some(_) => patience.wait_for(read).await,
+                // The first read ignores the deadline.
+                None => cancellation.unless_stopped(read_with_timeout(READ, read)).await,
+                Some(_) => cancellation.wait_for(read).await,
             };
             let Some(seen) = seen.transpose()? else {
                 return Ok(None);
@@ -237,12 +238,12 @@ impl Semaphore {
             }
             slots.holders.insert(session.to_owned(), true);
             if is_holder || self.write(&slots, seen.modified).await? {
-                if patience.is_stopped().await {
-                    // Leaving takes the session out again.
+                if cancellation.is_stopped().await {
+                    // The caller releases the slot.
                     return Ok(None);
                 }
-                // Who holds it is what a leader says that has made sure that it is one.
-                let now = read_soon(READ, self.read(None, Consistency::Consistent)).await?;
+                // Only a consistent read proves who holds a slot.
+                let now = read_with_timeout(READ, self.read(None, Consistency::Consistent)).await?;
                 return if now.holds(session) {
                     Ok(Some(now.index))
                 } else {
@@ -250,36 +251,39 @@ impl Semaphore {
                 };
             }
             wait = None;
-            if patience.is_over().await {
+            if cancellation.is_cancelled().await {
                 return Ok(None);
             }
         }
     }
 
-    fn held(&self, tenure: Tenure, index: u64) -> HeldSlot {
+    fn held(&self, lock_session: LockSession, index: u64) -> HeldSlot {
         let retries =
             Retries { count: self.options.monitor_retries, pause: self.options.monitor_retry_time };
-        let (semaphore, session) = (self.clone(), tenure.session().id().to_owned());
-        let watching = async move {
+        let (semaphore, session) = (self.clone(), lock_session.session().id().to_owned());
+        let monitoring = async move {
             let (semaphore, session) = (&semaphore, &session);
             monitor(index, retries, |wait| async move {
                 match semaphore.read(wait, Consistency::Consistent).await {
                     Ok(seen) => Ok(seen.holds(session).then_some(seen.index)),
                     Err(LockError::Call { why, .. }) => Err(why),
-                    // It is used for something else by now.
+                    // The key is now used for something else.
                     Err(_) => Ok(None),
                 }
             })
             .await
         };
-        HeldSlot { holding: Holding::new(tenure, watching), semaphore: self.clone() }
+        HeldSlot {
+            monitored: MonitoredSession::new(lock_session, monitoring),
+            semaphore: self.clone(),
+        }
     }
 
-    /// Writes who holds a slot, unless somebody was faster.
+    /// Writes the list of holders; returns false if it has changed since it was read.
     async fn write(&self, slots: &Slots, modified: u64) -> Result<bool, LockError> {
         let json = serde_json::to_vec(slots).map_err(|why| LockError::Value(why.to_string()))?;
         let put = self.put(COORDINATION, json.into(), PutCondition::Unchanged(modified));
-        settled("update semaphore", put).await
+        call_with_timeout("update semaphore", put).await
     }
 
     async fn put(&self, name: &str, value: Bytes, condition: PutCondition) -> Result<bool, Error> {
@@ -287,8 +291,12 @@ impl Semaphore {
         self.client.kv_put(&put, &self.write_options()).await
     }
 
-    /// Who holds a slot, without those whose session has ended.
-    async fn read(&self, wait: Option<Wait>, consistency: Consistency) -> Result<Seen, LockError> {
+    /// Reads the holders, without those whose session has ended.
+    async fn read(
+        &self,
+        wait: Option<Wait>,
+        consistency: Consistency,
+    ) -> Result<SemaphoreState, LockError> {
         let options = QueryOptions {
             datacenter: self.options.datacenter.clone(),
             token: self.options.token.clone(),
@@ -297,11 +305,11 @@ impl Semaphore {
         };
         let answer = self.client.kv_list(&self.key(""), &options).await;
         let Answer { value: pairs, meta } = answer.map_err(LockError::call(READ))?;
-        let (slots, modified) = self.holders(&pairs)?;
-        Ok(Seen { slots, modified, index: meta.index })
+        let (slots, modified) = self.parse_holders(&pairs)?;
+        Ok(SemaphoreState { slots, modified, index: meta.index })
     }
 
-    fn holders(&self, pairs: &[KvPair]) -> Result<(Slots, u64), LockError> {
+    fn parse_holders(&self, pairs: &[KvPair]) -> Result<(Slots, u64), LockError> {
         let coordination = self.key(COORDINATION);
         let found = pairs.iter().find(|pair| path::names(&coordination, &pair.key));
         let mut slots = Slots { limit: self.options.limit, holders: BTreeMap::new() };
@@ -334,36 +342,36 @@ impl Semaphore {
     }
 }
 
-impl Recipe for Semaphore {
-    /// From which index to watch it.
-    type Taken = u64;
+impl SessionLock for Semaphore {
+    /// The index to monitor from.
+    type Acquired = u64;
 
-    fn terms(&self) -> Terms<'_> {
-        Terms {
+    fn session_options(&self) -> SessionOptions<'_> {
+        SessionOptions {
             client: &self.client,
             shared: self.options.session.as_ref(),
-            wish: &self.options.new_session,
+            new_session: &self.options.new_session,
             write: self.write_options(),
         }
     }
 
-    async fn contend(
+    async fn acquire_for(
         &self,
         session: &str,
-        patience: &mut Patience<'_>,
+        cancellation: &mut Cancellation<'_>,
     ) -> Result<Option<u64>, LockError> {
-        let taken = self.enter(session, patience).await?;
-        if taken.is_none() {
-            // Its own key is there, and perhaps a slot was taken at the very moment.
-            self.leave(session).await?;
+        let acquired = self.wait_for_slot(session, cancellation).await?;
+        if acquired.is_none() {
+            // Remove the contender's key, and the slot if it was acquired just before the cancellation.
+            self.release_for(session).await?;
         }
-        Ok(taken)
+        Ok(acquired)
     }
 
-    /// Takes a session out of the holders, and removes its key.
-    async fn leave(&self, session: &str) -> Result<bool, LockError> {
+    /// Removes a session from the holders, and its key.
+    async fn release_for(&self, session: &str) -> Result<bool, LockError> {
         let was_holder = loop {
-            let mut seen = read_soon(READ, self.read(None, Consistency::Leader)).await?;
+            let mut seen = read_with_timeout(READ, self.read(None, Consistency::Leader)).await?;
             if seen.slots.holders.remove(session).is_none() {
                 break false;
             }
@@ -374,37 +382,37 @@ impl Recipe for Semaphore {
         let options = self.write_options();
         let key = self.key(session);
         let removal = self.client.kv_delete(&key, DeleteCondition::Always, &options);
-        settled("remove contender entry", removal).await?;
+        call_with_timeout("remove_key contender entry", removal).await?;
         Ok(was_holder)
     }
 }
 
 impl HeldSlot {
-    /// Whether the slot is held at this moment; once false, always false.
+    /// Returns whether the slot is held now. Once false, it stays false.
     ///
-    /// It is false as soon as the servers may have given the slot to another because of the TTL, also after this
-    /// process or this machine stood still. Look again before each step that depends on it.
+    /// It becomes false before the servers can give the slot to another client because of the TTL, even if this process
+    ///  or machine was suspended. Check it before each step that depends on it.
     pub fn is_held(&self) -> bool {
-        self.holding.is_held()
+        self.monitored.is_held()
     }
 
-    /// Returns when the slot is lost, with the reason.
+    /// Waits until the slot is lost, and returns the reason.
     pub async fn lost(&self) -> Loss {
-        self.holding.lost().await
+        self.monitored.lost().await
     }
 
-    /// The session that holds it.
+    /// The id of the session that holds the slot.
     pub fn session(&self) -> &str {
-        self.holding.session().id()
+        self.monitored.session().id()
     }
 
-    /// Gives the slot back, whether or not it was lost, and says whether it was still held.
+    /// Releases the slot, and returns whether it was still held.
     ///
     /// # Errors
-    /// When the servers couldn't be told; then it is free when the session has run out.
+    /// If a call fails. The slot is then free when the session has expired.
     pub async fn release(self) -> Result<bool, LockError> {
-        let Self { holding, semaphore } = self;
-        give_back(&semaphore, holding.unwatched()).await
+        let Self { monitored, semaphore } = self;
+        release_lock(&semaphore, monitored.into_session()).await
     }
 }
 

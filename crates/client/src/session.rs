@@ -1,10 +1,10 @@
-//! Sessions, which hold locks: `/v1/session/`, and one that is kept alive.
+//! Sessions, which hold locks: `/v1/session/`.
 //!
-//! A [`Session`] is renewed in the background for as long as it exists.
-//! It says that it is alive only while it can't have ended by its TTL: the servers count from when a renewal reaches
-//! them, so it counts from when the last renewal that was answered had been *sent*, on clocks that can't be set and
-//! that go on while the machine sleeps. A process that was stopped for too long finds it ended when it looks again,
-//! before anything has been asked.
+//! A [`Session`] is renewed in the background while it exists.
+//!  [`Session::is_alive`] becomes false before the servers can end the session by its TTL. They count from the arrival of a
+//!  renewal; the client counts from the moment it *sent* the last acknowledged one, on a clock that isn't affected by changes
+//!  of the wall clock and continues while the machine is suspended. A process that was suspended for too long finds the
+//!  session expired before it sends anything.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -16,15 +16,15 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::clock::Moment;
+use crate::clock::BootInstant;
 use crate::path;
-use crate::request::Question;
+use crate::request::ApiRequest;
 use crate::{Answer, Client, Error, QueryOptions, WriteOptions};
 
-/// How long after a renewal that failed the next one is tried.
+/// The pause after a failed renewal.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// What becomes of the keys that a session has locked when it ends.
+/// What happens to the keys that a session has locked when it ends.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SessionBehavior {
@@ -35,55 +35,55 @@ pub enum SessionBehavior {
     Delete,
 }
 
-/// A session to create. Default: one that ends only with its node, releases its keys, and has no name.
+/// The options of a new session. Default: without name and TTL, so that it ends only with its node; its keys are released.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewSession {
-    /// For people.
+    /// Its name, for people.
     pub name: String,
-    /// The node that it belongs to; the agent's own when empty.
+    /// The node that it belongs to; empty for the agent's own.
     pub node: String,
-    /// The checks of that node with which it lives, none of which may be critical; `serfHealth` when `None`.
+    /// The checks of that node that invalidate the session when they become critical. Default: `serfHealth`.
     pub checks: Option<Vec<String>>,
-    /// For how long keys that it held can't be locked after it was ended by something else than a release; 15 s when
-    /// `None`, and never more than a minute.
+    /// The lock-delay: how long its keys can't be locked after it was invalidated, at most a minute. `None` for the servers'
+    ///  default of 15 s.
     pub lock_delay: Option<Duration>,
-    /// What becomes of its keys.
+    /// What happens to its keys when it ends.
     pub behavior: SessionBehavior,
-    /// It ends when it wasn't renewed for so long, 10 s to a day; `None`: it need not be renewed.
+    /// The time after which it ends unless renewed, from 10 s to a day; `None` for no limit.
     pub ttl: Option<Duration>,
 }
 
-/// A session as the servers keep it.
+/// A session, as the servers store it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SessionEntry {
     /// Its id, a UUID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// For people.
+    /// Its name, for people.
     pub name: String,
     /// The node that it belongs to.
     pub node: String,
-    /// The checks with which it lives.
+    /// The checks that invalidate it when they become critical.
     #[serde(deserialize_with = "crate::null_is_default")]
     pub checks: Vec<String>,
-    /// For how long its keys can't be locked after its end.
+    /// Its lock-delay.
     #[serde(deserialize_with = "nanoseconds")]
     pub lock_delay: Duration,
-    /// What becomes of its keys.
+    /// What happens to its keys when it ends.
     pub behavior: SessionBehavior,
     /// The TTL as it was given, such as `15s`; empty for none.
     #[serde(rename = "TTL")]
     pub ttl: String,
-    /// When it was created.
+    /// The index at which it was created.
     pub create_index: u64,
-    /// When it last changed.
+    /// The index at which it last changed.
     pub modify_index: u64,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Wish<'a> {
+struct CreateBody<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     name: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -104,48 +104,48 @@ struct Created {
 }
 
 impl Client {
-    /// Creates a session, and says its id. Nobody renews it; see [`Session::open`].
+    /// Creates a session and returns its id. It isn't renewed; [`Session::open`] creates one that is.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn session_create(
         &self,
         session: &NewSession,
         options: &WriteOptions,
     ) -> Result<String, Error> {
-        let wish = Wish {
+        let body = CreateBody {
             name: &session.name,
             node: &session.node,
             checks: session.checks.as_deref(),
-            // Rounded up: none at all is something else than a short one.
+            // Rounded up, because 0 means no lock-delay.
             lock_delay: session
                 .lock_delay
                 .map(|delay| format!("{}ms", delay.as_nanos().div_ceil(1_000_000))),
             behavior: session.behavior,
-            ttl: session.ttl.map(shown),
+            ttl: session.ttl.map(go_duration),
         };
-        let body = serde_json::to_vec(&wish).map_err(|why| Error::Decode(why.to_string()))?;
-        let question = Question::new(Method::PUT, "/v1/session/create")
+        let body = serde_json::to_vec(&body).map_err(|why| Error::Decode(why.to_string()))?;
+        let request = ApiRequest::new(Method::PUT, "/v1/session/create")
             .parameters(options.parameters())
             .token(&options.token)
             .body(body);
-        let created: Created = self.json(self.send_ok(question).await?).await?;
+        let created: Created = self.json(self.send_ok(request).await?).await?;
         Ok(created.id)
     }
 
-    /// Says that whoever holds a session is still there; `None` if there is no such session any more.
+    /// Renews a session; `None` if it no longer exists.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one. The session may have been renewed nevertheless.
+    /// If the request fails. The session may have been renewed all the same.
     pub async fn session_renew(
         &self,
         id: &str,
         options: &WriteOptions,
     ) -> Result<Option<SessionEntry>, Error> {
-        let question = Question::new(Method::PUT, session_path("renew", id))
+        let request = ApiRequest::new(Method::PUT, session_path("renew", id))
             .parameters(options.parameters())
             .token(&options.token);
-        let response = self.send(question).await?;
+        let response = self.send(request).await?;
         match response.status() {
             StatusCode::OK => {
                 let entries: Vec<SessionEntry> = self.json(response).await?;
@@ -156,21 +156,21 @@ impl Client {
         }
     }
 
-    /// Ends a session; there need not be one.
+    /// Ends a session. Succeeds if there is none.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn session_destroy(&self, id: &str, options: &WriteOptions) -> Result<(), Error> {
-        let question = Question::new(Method::PUT, session_path("destroy", id))
+        let request = ApiRequest::new(Method::PUT, session_path("destroy", id))
             .parameters(options.parameters())
             .token(&options.token);
-        self.send_ok(question).await.map(drop)
+        self.send_ok(request).await.map(drop)
     }
 
-    /// One session, if it exists.
+    /// Returns a session, if it exists.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn session_info(
         &self,
         id: &str,
@@ -180,10 +180,10 @@ impl Client {
         Ok(Answer { value: value.into_iter().next(), meta })
     }
 
-    /// The sessions of a node.
+    /// Returns the sessions of a node.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn session_node(
         &self,
         node: &str,
@@ -192,10 +192,10 @@ impl Client {
         self.sessions(session_path("node", node), options).await
     }
 
-    /// All sessions.
+    /// Returns all sessions.
     ///
     /// # Errors
-    /// When no answer came, or not the expected one.
+    /// If the request fails, or the response is not the expected one.
     pub async fn session_list(
         &self,
         options: &QueryOptions,
@@ -208,9 +208,10 @@ impl Client {
         path: String,
         options: &QueryOptions,
     ) -> Result<Answer<Vec<SessionEntry>>, Error> {
-        let question =
-            Question::new(Method::GET, path).parameters(options.parameters()).token(&options.token);
-        let response = self.send_ok(question).await?;
+        let request = ApiRequest::new(Method::GET, path)
+            .parameters(options.parameters())
+            .token(&options.token);
+        let response = self.send_ok(request).await?;
         let meta = Self::meta(&response);
         let entries = self.json::<Option<Vec<SessionEntry>>>(response).await?;
         Ok(Answer { value: entries.unwrap_or_default(), meta })
@@ -223,8 +224,8 @@ fn session_path(verb: &str, argument: &str) -> String {
     path
 }
 
-/// A duration as the original writes it.
-fn shown(time: Duration) -> String {
+/// Formats a duration in Go's syntax.
+fn go_duration(time: Duration) -> String {
     let nanoseconds = i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
     GoDuration(nanoseconds).to_string()
 }
@@ -234,33 +235,32 @@ fn nanoseconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D
     Ok(Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or_default()))
 }
 
-/// Why a session is no longer to be relied on.
+/// Why a session has ended, or has to be treated as ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SessionEnd {
-    /// The servers don't know it any more: somebody ended it, or a check or the node that it lived with failed.
+    /// The servers no longer have it: it was destroyed, or its node or one of its checks failed.
     #[error("the session was invalidated")]
     Gone,
-    /// It could not be renewed for so long that the servers may have ended it.
+    /// It could not be renewed before the servers may have ended it.
     #[error("the session could not be renewed in time")]
     Expired,
 }
 
-/// A session that is kept alive.
+/// A session that is renewed in the background.
 ///
-/// Dropped, it is no longer renewed, and ends by its TTL, after which its lock-delay begins; [`Self::close`] ends it
-/// at once.
+/// If dropped, it is no longer renewed: it ends by its TTL, and its lock-delay begins. [`Self::close`] ends it at once.
 ///
 /// ```no_run
 /// # async fn example(client: client::Client) -> Result<(), client::Error> {
 /// use std::time::Duration;
 /// use client::{NewSession, Session, WriteOptions};
 ///
-/// let wish = NewSession {
+/// let new_session = NewSession {
 ///     name: "report writer".to_owned(),
 ///     ttl: Some(Duration::from_secs(15)),
 ///     ..NewSession::default()
 /// };
-/// let session = Session::open(&client, &wish, &WriteOptions::default()).await?;
+/// let session = Session::open(&client, &new_session, &WriteOptions::default()).await?;
 /// while session.is_alive() {
 ///     // One piece of work that depends on it.
 /// }
@@ -272,50 +272,49 @@ pub struct Session {
     client: Client,
     options: WriteOptions,
     id: String,
-    life: Arc<Life>,
-    /// Ends with this value.
-    keeper: Option<JoinHandle<()>>,
+    lifetime: Arc<Lifetime>,
+    /// The task that renews it; none without a TTL.
+    renewal_task: Option<JoinHandle<()>>,
 }
 
-/// What is known about a session's life.
+/// Whether a session can still be relied on.
 #[derive(Debug)]
-struct Life {
-    /// How long after the sending of a renewal it may be relied on; `None`: for ever.
-    trust: Option<Duration>,
-    /// When the last renewal that was answered had been sent.
-    renewed: Mutex<Moment>,
+struct Lifetime {
+    /// How long the session is valid after a renewal was sent; `None` for no limit.
+    validity: Option<Duration>,
+    /// When the last acknowledged renewal was sent.
+    renewed: Mutex<BootInstant>,
     end: watch::Sender<Option<SessionEnd>>,
 }
 
 impl Session {
-    /// Creates a session and renews it from then on, each time when half of its TTL has passed.
+    /// Creates a session, and renews it each time half of its TTL has passed.
     ///
-    /// Must be called inside of a tokio runtime, whose task does the renewing: a thread that never returns to its
-    /// runtime loses the session.
+    /// Must be called within a tokio runtime, on which the renewal task runs: if its threads are blocked, the session is lost.
     ///
     /// # Errors
-    /// When it couldn't be created.
+    /// If the session can't be created.
     pub async fn open(
         client: &Client,
         session: &NewSession,
         options: &WriteOptions,
     ) -> Result<Self, Error> {
-        let sent = Moment::now();
+        let sent = BootInstant::now();
         let id = client.session_create(session, options).await?;
-        let life = Arc::new(Life {
-            trust: session.ttl.map(trust),
+        let lifetime = Arc::new(Lifetime {
+            validity: session.ttl.map(validity),
             renewed: Mutex::new(sent),
             end: watch::Sender::new(None),
         });
-        let keeper = session.ttl.map(|ttl| {
+        let renewal_task = session.ttl.map(|ttl| {
             let (client, options) = (client.clone(), options.clone());
-            let (id, life) = (id.clone(), Arc::clone(&life));
+            let (id, lifetime) = (id.clone(), Arc::clone(&lifetime));
             tokio::spawn(async move {
-                let end = keep(&client, &id, &options, ttl, &life).await;
-                life.end.send_replace(Some(end));
+                let end = renew_until_ended(&client, &id, &options, ttl, &lifetime).await;
+                lifetime.end.send_replace(Some(end));
             })
         });
-        Ok(Self { client: client.clone(), options: options.clone(), id, life, keeper })
+        Ok(Self { client: client.clone(), options: options.clone(), id, lifetime, renewal_task })
     }
 
     /// Its id.
@@ -323,61 +322,61 @@ impl Session {
         &self.id
     }
 
-    /// Whether it may be relied on at this moment; once false, always false.
+    /// Returns whether the session can be relied on now. Once false, it stays false.
     ///
-    /// It can't have ended by its TTL while this is true. That it was ended by somebody, or by a check or node that
-    /// failed, is learned at the next renewal, so up to half of its TTL later; the lock-delay covers that time.
+    /// While this is true, the TTL can't have expired. That the session was destroyed or invalidated by a check or node is
+    ///  noticed at the next renewal, up to half of its TTL later; the lock-delay covers that time.
     pub fn is_alive(&self) -> bool {
-        self.life.is_alive()
+        self.lifetime.is_alive()
     }
 
-    /// Returns when it may not be relied on any more, with the reason.
+    /// Waits until the session can no longer be relied on, and returns the reason.
     ///
-    /// After the machine was suspended this may be a second late; [`Self::is_alive`] never is.
+    /// After a suspension of the machine this may return a second late; [`Self::is_alive`] is always up to date.
     pub async fn ended(&self) -> SessionEnd {
-        self.life.ended().await
+        self.lifetime.ended().await
     }
 
-    /// Stops renewing it and ends it at the servers.
+    /// Stops the renewals and ends the session.
     ///
     /// # Errors
-    /// When the servers couldn't be told; then it ends by its TTL.
+    /// If the request fails. The session then ends by its TTL.
     pub async fn close(mut self) -> Result<(), Error> {
-        self.stop_keeping().await;
+        self.stop_renewing().await;
         self.client.session_destroy(&self.id, &self.options).await
     }
 
-    async fn stop_keeping(&mut self) {
-        if let Some(keeper) = self.keeper.take() {
-            keeper.abort();
-            // It was aborted or had ended; both are fine.
-            let _ = keeper.await;
+    async fn stop_renewing(&mut self) {
+        if let Some(renewal_task) = self.renewal_task.take() {
+            renewal_task.abort();
+            // Wait until it has stopped; an abort is no error.
+            let _ = renewal_task.await;
         }
     }
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        if let Some(keeper) = &self.keeper {
-            keeper.abort();
+        if let Some(renewal_task) = &self.renewal_task {
+            renewal_task.abort();
         }
     }
 }
 
-impl Life {
+impl Lifetime {
     fn is_alive(&self) -> bool {
         let renewed = self.renewed.lock().unwrap_or_else(PoisonError::into_inner);
-        self.end.borrow().is_none() && self.trusts(&renewed)
+        self.end.borrow().is_none() && self.is_valid(&renewed)
     }
 
-    fn trusts(&self, renewed: &Moment) -> bool {
-        self.trust.is_none_or(|trust| renewed.elapsed() < trust)
+    fn is_valid(&self, renewed: &BootInstant) -> bool {
+        self.validity.is_none_or(|validity| renewed.elapsed() < validity)
     }
 
-    /// Notes a renewal, unless it comes when the session was given up already.
-    fn renew(&self, sent: Moment) -> bool {
+    /// Records a renewal; returns false if the session had expired before.
+    fn renew(&self, sent: BootInstant) -> bool {
         let mut renewed = self.renewed.lock().unwrap_or_else(PoisonError::into_inner);
-        let in_time = self.trusts(&renewed);
+        let in_time = self.is_valid(&renewed);
         if in_time {
             *renewed = sent;
         }
@@ -386,11 +385,11 @@ impl Life {
 
     async fn expired(&self) {
         loop {
-            let Some(trust) = self.trust else {
+            let Some(validity) = self.validity else {
                 return std::future::pending().await;
             };
             let renewed = *self.renewed.lock().unwrap_or_else(PoisonError::into_inner);
-            renewed.reaches(trust).await;
+            renewed.wait_until_elapsed(validity).await;
             if !self.is_alive() {
                 return;
             }
@@ -399,8 +398,8 @@ impl Life {
 
     async fn ended(&self) -> SessionEnd {
         let mut end = self.end.subscribe();
-        // Its sender lives as long as this does.
-        let told = async {
+        // The sender can't be dropped before `self`.
+        let signalled = async {
             match end.wait_for(Option::is_some).await {
                 Ok(end) => end.unwrap_or(SessionEnd::Expired),
                 Err(_) => SessionEnd::Expired,
@@ -408,42 +407,42 @@ impl Life {
         };
         tokio::select! {
             biased;
-            end = told => end,
+            end = signalled => end,
             () = self.expired() => SessionEnd::Expired,
         }
     }
 }
 
-/// How long after its sending a renewal is relied on: the TTL less a fiftieth, since our clock and the servers' may
-/// each be wrong by a hundredth.
-fn trust(ttl: Duration) -> Duration {
+/// How long a renewal is valid after it was sent: the TTL less 2 %, since the clocks of client and servers may each be
+///  off by 1 %.
+fn validity(ttl: Duration) -> Duration {
     ttl - ttl / 50
 }
 
-/// Renews a session until it has ended.
-async fn keep(
+/// Renews a session until it ends, and returns the reason.
+async fn renew_until_ended(
     client: &Client,
     id: &str,
     options: &WriteOptions,
     ttl: Duration,
-    life: &Life,
+    lifetime: &Lifetime,
 ) -> SessionEnd {
     let mut pause = ttl / 2;
     loop {
         let renewal = async {
             sleep(pause).await;
-            let sent = Moment::now();
-            // An attempt that hangs must leave time for another one over another connection.
+            let sent = BootInstant::now();
+            // The timeout leaves time for another attempt over a new connection.
             let answer = timeout(ttl / 4, client.session_renew(id, options)).await;
             (sent, answer)
         };
         let (sent, answer) = tokio::select! {
             biased;
-            () = life.expired() => return SessionEnd::Expired,
+            () = lifetime.expired() => return SessionEnd::Expired,
             renewal = renewal => renewal,
         };
         pause = match answer {
-            Ok(Ok(Some(_))) if life.renew(sent) => ttl / 2,
+            Ok(Ok(Some(_))) if lifetime.renew(sent) => ttl / 2,
             Ok(Ok(Some(_))) => return SessionEnd::Expired,
             Ok(Ok(None)) => return SessionEnd::Gone,
             Ok(Err(_)) | Err(_) => RETRY.min(ttl / 15),

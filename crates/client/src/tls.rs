@@ -1,4 +1,4 @@
-//! TLS from the caller's side: whom to trust, and what to show.
+//! TLS options of a client: trusted authorities and the client certificate.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -9,38 +9,38 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::{CertificateDer, ServerName};
 use wire::pem::{self, FILE_BYTES_MAX};
-use x509::{AnyServer, Authorities, ExpectedName, ServerVerifier};
+use x509::{Authorities, ExpectedName, InsecureServerVerifier, ServerVerifier};
 
 use crate::{Address, Error};
 
-/// How TLS is spoken with an agent whose address asks for it. The default trusts whom the system trusts, and shows nothing.
+/// TLS options for HTTPS addresses. The default trusts the system's authorities and presents no certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// PEM file of the authorities to trust, instead of the system's.
+    /// A PEM file with the authorities to trust, instead of the system's.
     pub ca_file: Option<PathBuf>,
-    /// A folder of such files, all of which are trusted, beside those of `ca_file`.
+    /// A folder of such files, which are trusted in addition to `ca_file`.
     pub ca_path: Option<PathBuf>,
-    /// PEM file of a certificate to show, followed by those between it and its authority.
+    /// A PEM file with the client certificate, followed by its intermediate certificates.
     pub cert_file: Option<PathBuf>,
-    /// PEM file of that certificate's key.
+    /// A PEM file with the key of the client certificate.
     pub key_file: Option<PathBuf>,
-    /// The name that the agent's certificate must be valid for, instead of the host in the address.
-    /// It is not announced to the agent in the handshake.
+    /// The name that the agent's certificate must have. Default: the host in the address.
+    ///  It is not sent to the agent as SNI.
     pub server_name: Option<String>,
-    /// Whether any certificate will do. Whoever stands between can then read and change everything.
+    /// Whether every certificate is accepted. This makes man-in-the-middle attacks possible.
     pub skip_verification: bool,
 }
 
 impl Tls {
-    /// What connections to this address use.
+    /// Builds the TLS configuration for connections to this address.
     ///
-    /// Also for one without TLS, because the HTTP library has no default of its own that would work; no file is read then.
+    /// Plain HTTP needs one as well, because the HTTP library has no usable default; it reads no file then.
     pub(crate) fn client_config(&self, address: &Address) -> Result<ClientConfig, Error> {
         let builder = ClientConfig::builder_with_provider(x509::provider())
             .with_safe_default_protocol_versions()
             .map_err(|why| Error::Tls(why.to_string()))?;
         if !matches!(address, Address::Https(_)) {
-            // Trusts nobody.
+            // Never used for a handshake.
             return Ok(builder
                 .with_root_certificates(RootCertStore::empty())
                 .with_no_client_auth());
@@ -50,22 +50,22 @@ impl Tls {
             (None, None) => builder.with_no_client_auth(),
             (Some(cert), Some(key)) => {
                 let chain = certificates(CERTIFICATE, cert)?;
-                let shown = chain.first().cloned();
+                let client_certificate = chain.first().cloned();
                 let private =
-                    pem::private_key(&read(KEY, key)?).map_err(|why| bad(KEY, key, why))?;
+                    pem::private_key(&read(KEY, key)?).map_err(|why| file_error(KEY, key, why))?;
                 builder.with_client_auth_cert(chain, private).map_err(|why| match why {
                     rustls::Error::InconsistentKeys(_) => {
                         let of = format!("doesn't match the certificate in {}", cert.display());
-                        bad(KEY, key, of)
+                        file_error(KEY, key, of)
                     }
                     rustls::Error::InvalidCertificate(_) => {
-                        let why = match &shown {
-                            Some(shown) => x509::explain(shown, why),
+                        let why = match &client_certificate {
+                            Some(client_certificate) => x509::explain(client_certificate, why),
                             None => why,
                         };
-                        bad(CERTIFICATE, cert, x509::reason(&why))
+                        file_error(CERTIFICATE, cert, x509::reason(&why))
                     }
-                    _ => bad(KEY, key, why),
+                    _ => file_error(KEY, key, why),
                 })?
             }
             (Some(_), None) => {
@@ -75,18 +75,18 @@ impl Tls {
                 return Err(Error::Tls("a client key needs its certificate".to_owned()));
             }
         };
-        // Rather none than the one that isn't meant.
+        // The host in the address is not the name of the agent, so don't send it as SNI.
         config.enable_sni = self.server_name.is_none();
         Ok(config)
     }
 
     fn verifier(&self) -> Result<Arc<dyn ServerCertVerifier>, Error> {
         if self.skip_verification {
-            return Ok(Arc::new(AnyServer::new()));
+            return Ok(Arc::new(InsecureServerVerifier::new()));
         }
         let authorities = match self.authorities()? {
             Some(authorities) => authorities,
-            None => Authorities::of_system().map_err(Error::Tls)?,
+            None => Authorities::from_system().map_err(Error::Tls)?,
         };
         let expected = match &self.server_name {
             None => ExpectedName::Dialled,
@@ -97,7 +97,7 @@ impl Tls {
         Ok(Arc::new(ServerVerifier::new(authorities, expected)))
     }
 
-    /// The authorities to trust; `None` for the system's.
+    /// Reads the authorities to trust; `None` for the system's.
     fn authorities(&self) -> Result<Option<Authorities>, Error> {
         let named: Vec<_> = self.ca_file.iter().chain(&self.ca_path).collect();
         if named.is_empty() {
@@ -112,19 +112,19 @@ impl Tls {
         }
         for file in files {
             for authority in certificates(AUTHORITIES, &file)? {
-                authorities.add(authority).map_err(|why| bad(AUTHORITIES, &file, why))?;
+                authorities.add(authority).map_err(|why| file_error(AUTHORITIES, &file, why))?;
             }
         }
         Ok(Some(authorities))
     }
 }
 
-/// The most files that a folder of authorities may have.
+/// The maximum number of files in a folder of authorities.
 const FILES_MAX: usize = 1000;
 
-/// The files of a folder of authorities, one at least; what is hidden is none.
+/// Returns the files of a folder of authorities, at least one. Hidden files are ignored.
 fn files_of(folder: &Path) -> Result<Vec<PathBuf>, Error> {
-    let failed = |why: io::Error| bad(AUTHORITIES, folder, why);
+    let failed = |why: io::Error| file_error(AUTHORITIES, folder, why);
     let mut files = Vec::new();
     for entry in std::fs::read_dir(folder).map_err(failed)? {
         let entry = entry.map_err(failed)?;
@@ -133,11 +133,11 @@ fn files_of(folder: &Path) -> Result<Vec<PathBuf>, Error> {
             files.push(entry.path());
         }
         if files.len() > FILES_MAX {
-            return Err(bad(AUTHORITIES, folder, format!("more than {FILES_MAX} files")));
+            return Err(file_error(AUTHORITIES, folder, format!("more than {FILES_MAX} files")));
         }
     }
     if files.is_empty() {
-        return Err(bad(AUTHORITIES, folder, "no file is in this folder"));
+        return Err(file_error(AUTHORITIES, folder, "the folder contains no files"));
     }
     files.sort();
     Ok(files)
@@ -147,12 +147,12 @@ const AUTHORITIES: &str = "CA file";
 const CERTIFICATE: &str = "client certificate";
 const KEY: &str = "client key";
 
-fn bad(what: &'static str, file: &Path, why: impl std::fmt::Display) -> Error {
+fn file_error(what: &'static str, file: &Path, why: impl std::fmt::Display) -> Error {
     Error::File { what, file: file.to_owned(), why: why.to_string() }
 }
 
 fn certificates(what: &'static str, file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    pem::certificates(&read(what, file)?).map_err(|why| bad(what, file, why))
+    pem::certificates(&read(what, file)?).map_err(|why| file_error(what, file, why))
 }
 
 fn read(what: &'static str, file: &Path) -> Result<Vec<u8>, Error> {
@@ -161,10 +161,10 @@ fn read(what: &'static str, file: &Path) -> Result<Vec<u8>, Error> {
         File::open(file).and_then(|opened| opened.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     match size {
         Ok(size) if size as u64 <= FILE_BYTES_MAX => Ok(bytes),
-        Ok(_) => Err(bad(what, file, format!("larger than {FILE_BYTES_MAX} bytes"))),
+        Ok(_) => Err(file_error(what, file, format!("larger than {FILE_BYTES_MAX} bytes"))),
         Err(why) if why.kind() == io::ErrorKind::NotFound => {
-            Err(bad(what, file, "no such file or directory"))
+            Err(file_error(what, file, "no such file or directory"))
         }
-        Err(why) => Err(bad(what, file, why)),
+        Err(why) => Err(file_error(what, file, why)),
     }
 }

@@ -1,4 +1,4 @@
-//! What carries a request to the agent and its answer back: HTTP over sockets, or whatever stands in for it.
+//! The transport of requests: HTTP over sockets, or a replacement for simulations and tests.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -13,11 +13,11 @@ use crate::Address;
 use crate::error::{self, Error};
 use crate::request::Config;
 
-/// Content as it comes, piece by piece; an error ends it.
+/// A body as a stream of chunks. An error ends it.
 pub struct Pieces(BoxStream<'static, io::Result<Bytes>>);
 
 impl Pieces {
-    /// What this stream yields.
+    /// Wraps a stream of chunks.
     pub fn new(pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Self {
         Self(pieces.boxed())
     }
@@ -37,51 +37,51 @@ impl fmt::Debug for Pieces {
     }
 }
 
-/// A request with all that belongs to it, the token included.
+/// A complete request, including the token.
 pub type Request = http::Request<Body>;
 
-/// An answer's head, and its body as it arrives.
+/// The head of a response, with its body as a stream.
 pub type Response = http::Response<Pieces>;
 
-/// What is sent with a request.
+/// The body of a request.
 pub enum Body {
-    /// It is there, and its length is told.
+    /// The complete body; its length is sent in the header.
     Whole(Bytes),
-    /// It is made while it is sent.
+    /// A body that is produced while it is sent.
     Pieces(Pieces),
 }
 
 impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // It may hold a secret.
+            // Without the content, which may be secret.
             Self::Whole(bytes) => write!(f, "Whole({} bytes)", bytes.len()),
             Self::Pieces(pieces) => pieces.fmt(f),
         }
     }
 }
 
-/// A way to an agent.
+/// Sends requests to an agent.
 ///
-/// A client has HTTP over sockets, unless it is made with [`Client::over`](crate::Client::over): a simulation has no
-/// sockets.
+/// Clients use HTTP over sockets unless they are created with
+///  [`Client::with_transport`](crate::Client::with_transport), as in simulations.
 pub trait Transport: fmt::Debug + Send + Sync {
-    /// Carries a request over, and returns when the head of the answer is there, whatever its status.
+    /// Sends a request, and returns when the head of the response has arrived, whatever its status.
     ///
-    /// Dropped before, the request may or may not have reached the agent. The text of an error is shown to people
-    /// behind the method and the URL, so it says only what happened.
+    /// If the future is dropped, the request may or may not have reached the agent. The text of an error is shown
+    ///  behind the method and the URL, so it should contain only the reason.
     fn send(&self, request: Request) -> BoxFuture<'_, io::Result<Response>>;
 }
 
-/// HTTP over sockets. Connections are kept and used again.
+/// HTTP over sockets. Connections are reused.
 #[derive(Debug)]
-pub(crate) struct Sockets {
+pub(crate) struct HttpTransport {
     http: reqwest::Client,
-    /// How messages name the place.
+    /// The address, as error messages show it.
     dialled: String,
 }
 
-impl Sockets {
+impl HttpTransport {
     pub(crate) fn new(config: &Config) -> Result<Self, Error> {
         let tls = config.tls.client_config(&config.address)?;
         let mut builder = reqwest::Client::builder()
@@ -98,16 +98,16 @@ impl Sockets {
     }
 }
 
-impl Transport for Sockets {
+impl Transport for HttpTransport {
     fn send(&self, request: Request) -> BoxFuture<'_, io::Result<Response>> {
         let failed = |why| io::Error::other(error::reason(&why, &self.dialled));
         async move {
             let request = reqwest::Request::try_from(request).map_err(failed)?;
-            let mut answer = self.http.execute(request).await.map_err(failed)?;
-            let (status, headers) = (answer.status(), std::mem::take(answer.headers_mut()));
+            let mut response = self.http.execute(request).await.map_err(failed)?;
+            let (status, headers) = (response.status(), std::mem::take(response.headers_mut()));
             let dialled = self.dialled.clone();
             let broken = move |why| io::Error::other(error::reason(&why, &dialled));
-            let body = Pieces::new(answer.bytes_stream().map_err(broken));
+            let body = Pieces::new(response.bytes_stream().map_err(broken));
             let mut response = Response::new(body);
             *response.status_mut() = status;
             *response.headers_mut() = headers;
@@ -133,10 +133,10 @@ mod tests {
     use super::*;
     use crate::{Client, Credentials, KvPut, PutCondition, WriteOptions};
 
-    /// Answers in two pieces what it is told to, and keeps what it was asked.
+    /// Responds with `true` in two chunks, and records the requests.
     #[derive(Debug, Default)]
     struct Echo {
-        asked: Mutex<Vec<String>>,
+        requests: Mutex<Vec<String>>,
     }
 
     impl Transport for std::sync::Arc<Echo> {
@@ -150,9 +150,9 @@ mod tests {
                     request.headers().get("authorization"),
                     request.body()
                 );
-                self.asked.lock().unwrap().push(line);
+                self.requests.lock().unwrap().push(line);
                 if request.uri().path() == "/v1/kv/gone" {
-                    return Err(io::Error::other("nobody is there"));
+                    return Err(io::Error::other("unreachable"));
                 }
                 let pieces = [Bytes::from("tr"), Bytes::from("ue")].map(Ok);
                 Ok(Response::new(Pieces::new(futures::stream::iter(pieces))))
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_goes_over_what_it_is_given() {
+    async fn a_client_uses_the_given_transport() {
         let echo = std::sync::Arc::new(Echo::default());
         let config = Config {
             token: "secret".to_owned(),
@@ -181,17 +181,17 @@ mod tests {
             }),
             ..Config::default()
         };
-        let client = Client::over(std::sync::Arc::clone(&echo), config).unwrap();
+        let client = Client::with_transport(std::sync::Arc::clone(&echo), config).unwrap();
         let options = WriteOptions { datacenter: "d c".to_owned(), ..WriteOptions::default() };
         assert!(client.kv_put(&put("a b"), &options).await.unwrap());
-        let asked = echo.asked.lock().unwrap().clone();
+        let requests = echo.requests.lock().unwrap().clone();
         assert_eq!(
-            asked,
+            requests,
             [
                 "PUT http://127.0.0.1:8500/v1/kv/a%20b?dc=d+c&cas=7 Some(Sensitive) Some(Sensitive) Whole(4 bytes)"
             ]
         );
         let why = client.kv_put(&put("gone"), &WriteOptions::default()).await.unwrap_err();
-        assert_eq!(why.to_string(), "Put http://127.0.0.1:8500/v1/kv/gone?cas=7: nobody is there");
+        assert_eq!(why.to_string(), "Put http://127.0.0.1:8500/v1/kv/gone?cas=7: unreachable");
     }
 }

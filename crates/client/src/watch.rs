@@ -1,8 +1,7 @@
-//! Waiting for changes: what `consul watch` and the watches of an agent's configuration stand on.
+//! Watches: repeated blocking queries that report changes. `consul watch` and the watches of an agent's configuration use them.
 //!
-//! A [`Plan`] says what to look at, in the words of the original's watches; a [`Watch`] asks again and again and says what is new.
-//! What is asked for is in the files of the subjects; a further type of watch is a variant of `Kind`, a branch of [`Plan::parse`] and one of
-//! [`Source::ask`] for [`Client`].
+//! A [`Plan`] describes what to watch, with the parameters of the original's watches; a [`Watch`] runs it and returns each change.
+//!  A new type of watch is a variant of `Kind`, a branch in [`Plan::parse`], and one in the implementation of [`Source`] for [`Client`].
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,22 +18,22 @@ use crate::{
     QueryOptions, ServiceEntry, UserEvent, Wait,
 };
 
-/// How long the agent may keep a question that nothing happens to.
-const WAIT: Duration = Duration::from_secs(5 * 60);
+/// The wait time of a blocking query.
+const WAIT_TIME: Duration = Duration::from_secs(5 * 60);
 
-/// What the wait after a failure is a multiple of: by the square of how many there were in a row.
-const RETRY: Duration = Duration::from_secs(5);
+/// The pause after the first failure. Further ones multiply it by the square of the number of consecutive failures.
+const RETRY_BASE: Duration = Duration::from_secs(5);
 
-/// The longest wait after a failure.
+/// The maximum pause after a failure.
 const RETRY_MAX: Duration = Duration::from_secs(180);
 
-/// How long the next question waits when the answer named no index to wait from, so that it doesn't follow at once for ever.
-const WITHOUT_INDEX: Duration = Duration::from_secs(1);
+/// The pause after a response without an index, which can't be followed by a blocking query.
+const NO_INDEX_PAUSE: Duration = Duration::from_secs(1);
 
-/// The least time from one question to the next, so that an agent that answers each at once isn't flooded with them.
-const PACE: Duration = Duration::from_millis(100);
+/// The minimum time between the starts of two queries, so that an agent that responds at once isn't flooded.
+const QUERY_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// What to look at.
+/// What a watch observes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Plan {
     kind: Kind,
@@ -58,46 +57,46 @@ enum Kind {
     ServiceChecks(String),
     /// The checks in one state.
     StateChecks(String),
-    /// Events of a name, or of any when it is empty.
+    /// Events with this name; all if it is empty.
     Event(String),
 }
 
-/// Why parameters are no plan, in the original's words.
+/// Why the parameters of a watch are invalid, with the original's texts.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    /// There is no `type`.
+    /// `type` is missing.
     #[error("Watch type must be specified")]
     TypeMissing,
-    /// The `type` is none of those that there are.
+    /// The `type` is unknown.
     #[error("Unsupported watch type: {0}")]
     Unsupported(String),
-    /// A parameter that must be a text is something else.
+    /// A parameter is not a string.
     #[error("Expecting {0} to be a string")]
     NotText(&'static str),
-    /// A parameter that must be true or false is something else.
+    /// A parameter is not a boolean.
     #[error("Expecting {0} to be a boolean")]
     NotBool(&'static str),
-    /// A parameter that this type needs is not there.
+    /// A parameter that this type requires is missing.
     #[error("Must specify a single {0} to watch")]
     Missing(&'static str),
-    /// Checks of a service and checks in a state are two things.
+    /// A watch of checks has both a service and a state.
     #[error("Cannot specify service and state")]
     ServiceAndState,
-    /// Parameters that this type doesn't have, in alphabetical order.
+    /// Parameters that this type doesn't support, in alphabetical order.
     #[error("Invalid parameters: [{}]", .0.join(" "))]
     Invalid(Vec<String>),
 }
 
 impl Plan {
-    /// Reads a plan from its parameters.
+    /// Parses the parameters of a watch.
     ///
     /// # Errors
-    /// The first thing that is wrong with them.
+    /// The first problem.
     pub fn parse(parameters: Map<String, Value>) -> Result<Self, PlanError> {
-        let mut given = Given(parameters);
-        let datacenter = given.text("datacenter")?;
-        let token = given.text("token")?;
-        let kind = given.text("type")?;
+        let mut parameters = Parameters(parameters);
+        let datacenter = parameters.take_string("datacenter")?;
+        let token = parameters.take_string("token")?;
+        let kind = parameters.take_string("type")?;
         if kind.is_empty() {
             return Err(PlanError::TypeMissing);
         }
@@ -105,40 +104,45 @@ impl Plan {
             if text.is_empty() { Err(PlanError::Missing(name)) } else { Ok(text) }
         };
         let mut stale = false;
-        if kind != "event" && NAMES.contains(&kind.as_str()) {
-            stale = given.on("stale")?;
+        if kind != "event" && TYPE_NAMES.contains(&kind.as_str()) {
+            stale = parameters.take_bool("stale")?;
         }
         let kind = match kind.as_str() {
-            "key" => Kind::Key(needed("key", given.text("key")?)?),
-            "keyprefix" => Kind::KeyPrefix(needed("prefix", given.text("prefix")?)?),
+            "key" => Kind::Key(needed("key", parameters.take_string("key")?)?),
+            "keyprefix" => Kind::KeyPrefix(needed("prefix", parameters.take_string("prefix")?)?),
             "services" => Kind::Services,
             "nodes" => Kind::Nodes,
             "service" => {
-                let (service, tag) = (given.text("service")?, given.text("tag")?);
+                let (service, tag) =
+                    (parameters.take_string("service")?, parameters.take_string("tag")?);
                 Kind::Service {
                     service: needed("service", service)?,
                     tag,
-                    passing_only: given.on("passingonly")?,
+                    passing_only: parameters.take_bool("passingonly")?,
                 }
             }
-            "checks" => match (given.text("service")?, given.text("state")?) {
-                (service, state) if !service.is_empty() && !state.is_empty() => {
-                    return Err(PlanError::ServiceAndState);
+            "checks" => {
+                match (parameters.take_string("service")?, parameters.take_string("state")?) {
+                    (service, state) if !service.is_empty() && !state.is_empty() => {
+                        return Err(PlanError::ServiceAndState);
+                    }
+                    (service, _) if !service.is_empty() => Kind::ServiceChecks(service),
+                    (_, state) if state.is_empty() => Kind::StateChecks("any".to_owned()),
+                    (_, state) => Kind::StateChecks(state),
                 }
-                (service, _) if !service.is_empty() => Kind::ServiceChecks(service),
-                (_, state) if state.is_empty() => Kind::StateChecks("any".to_owned()),
-                (_, state) => Kind::StateChecks(state),
-            },
-            "event" => Kind::Event(given.text("name")?),
+            }
+            "event" => Kind::Event(parameters.take_string("name")?),
             _ => return Err(PlanError::Unsupported(kind)),
         };
-        if !given.0.is_empty() {
-            return Err(PlanError::Invalid(given.0.into_iter().map(|(name, _)| name).collect()));
+        if !parameters.0.is_empty() {
+            return Err(PlanError::Invalid(
+                parameters.0.into_iter().map(|(name, _)| name).collect(),
+            ));
         }
         Ok(Self { kind, datacenter, token, stale })
     }
 
-    /// The name of its type.
+    /// Returns the name of its type.
     pub fn name(&self) -> &'static str {
         match self.kind {
             Kind::Key(_) => "key",
@@ -156,16 +160,17 @@ impl Plan {
             datacenter: self.datacenter.clone(),
             token: self.token.clone(),
             consistency: if self.stale { Consistency::Stale } else { Consistency::Leader },
-            wait: (index > 0).then_some(Wait { index, time: WAIT }),
+            wait: (index > 0).then_some(Wait { index, time: WAIT_TIME }),
         }
     }
 }
 
 /// The names of all types.
-const NAMES: [&str; 7] = ["key", "keyprefix", "services", "nodes", "service", "checks", "event"];
+const TYPE_NAMES: [&str; 7] =
+    ["key", "keyprefix", "services", "nodes", "service", "checks", "event"];
 
 impl fmt::Debug for Plan {
-    /// The token is a secret.
+    /// Without the token.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Plan")
             .field("kind", &self.kind)
@@ -175,11 +180,11 @@ impl fmt::Debug for Plan {
     }
 }
 
-/// Parameters that are taken out one by one.
-struct Given(Map<String, Value>);
+/// The parameters that have not been parsed yet.
+struct Parameters(Map<String, Value>);
 
-impl Given {
-    fn text(&mut self, name: &'static str) -> Result<String, PlanError> {
+impl Parameters {
+    fn take_string(&mut self, name: &'static str) -> Result<String, PlanError> {
         match self.0.remove(name) {
             None => Ok(String::new()),
             Some(Value::String(text)) => Ok(text),
@@ -187,7 +192,7 @@ impl Given {
         }
     }
 
-    fn on(&mut self, name: &'static str) -> Result<bool, PlanError> {
+    fn take_bool(&mut self, name: &'static str) -> Result<bool, PlanError> {
         match self.0.remove(name) {
             None => Ok(false),
             Some(Value::Bool(on)) => Ok(on),
@@ -196,54 +201,54 @@ impl Given {
     }
 }
 
-/// What was found.
+/// The value that a watch returns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum Watched {
-    /// A key, if it exists.
+    /// A key; `None` if it doesn't exist.
     Key(Option<KvPair>),
-    /// Keys; `None` when there is none.
+    /// Keys with a prefix; `None` if there are none.
     Keys(Option<Vec<KvPair>>),
-    /// The names of services.
+    /// Services by name.
     Services(CatalogServices),
-    /// Nodes.
+    /// The nodes.
     Nodes(Vec<CatalogNode>),
     /// Instances of a service.
     Instances(Vec<ServiceEntry>),
-    /// Checks.
+    /// Health checks.
     Checks(Vec<HealthCheck>),
-    /// Events that were not seen before.
+    /// New events.
     Events(Vec<UserEvent>),
 }
 
 impl Watched {
-    /// As JSON in the shape of the original's client, on one line and without its end.
+    /// Returns compact JSON as the original's client writes it, without a final line break.
     ///
     /// # Errors
-    /// Never for what an agent answered.
+    /// Values from an agent can always be serialized.
     pub fn json(&self) -> Result<String, Error> {
-        self.written(serde_json::ser::CompactFormatter)
+        self.serialize_with(serde_json::ser::CompactFormatter)
     }
 
-    /// The same for people: four columns for each depth.
+    /// Returns the same JSON, indented by four spaces.
     ///
     /// # Errors
-    /// Never for what an agent answered.
+    /// Values from an agent can always be serialized.
     pub fn json_indented(&self) -> Result<String, Error> {
-        self.written(PrettyFormatter::with_indent(b"    "))
+        self.serialize_with(PrettyFormatter::with_indent(b"    "))
     }
 
-    fn written(&self, formatter: impl Formatter) -> Result<String, Error> {
+    fn serialize_with(&self, formatter: impl Formatter) -> Result<String, Error> {
         let mut bytes = Vec::new();
         let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, formatter);
-        let bad = |why: &dyn fmt::Display| Error::Decode(why.to_string());
-        self.serialize(&mut serializer).map_err(|why| bad(&why))?;
-        let text = String::from_utf8(bytes).map_err(|why| bad(&why))?;
+        let error = |why: &dyn fmt::Display| Error::Decode(why.to_string());
+        self.serialize(&mut serializer).map_err(|why| error(&why))?;
+        let text = String::from_utf8(bytes).map_err(|why| error(&why))?;
         Ok(escaped(&text))
     }
 }
 
-/// The original escapes what could mean something where JSON is put into a page. Outside of strings none of it occurs.
+/// Escapes the characters that Go's JSON encoder escapes for HTML. They only occur inside strings.
 fn escaped(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
     let mut rest = json;
@@ -264,10 +269,10 @@ fn escaped(json: &str) -> String {
     text
 }
 
-/// Who can be asked: an agent, or a test's stand-in.
+/// Runs the queries of watches: an agent, or a fake in tests.
 pub trait Source {
-    /// Asks once for what the plan names; with an index other than 0 it answers when there is something beyond it, or after some
-    /// minutes.
+    /// Runs the query of a plan. With an index other than 0 it is a blocking query, which returns after a change beyond that
+    ///  index or after some minutes.
     fn ask(
         &self,
         plan: &Plan,
@@ -282,7 +287,7 @@ impl Source for Client {
             Kind::Key(key) => Ok(self.kv_get(key, &options).await?.map(Watched::Key)),
             Kind::KeyPrefix(prefix) => {
                 let pairs = self.kv_list(prefix, &options).await?;
-                // The original's client tells no keys from a list without one, and its list is never empty.
+                // The original's client returns no list instead of an empty one.
                 Ok(pairs.map(|pairs| Watched::Keys(Some(pairs).filter(|pairs| !pairs.is_empty()))))
             }
             Kind::Services => {
@@ -307,49 +312,49 @@ impl Source for Client {
     }
 }
 
-/// Something new.
+/// A new value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// The index at which it was found.
+    /// The index of the value.
     pub index: u64,
-    /// What was found.
+    /// The value.
     pub value: Arc<Watched>,
 }
 
-/// A question that failed; the next one is put off.
+/// A on_failure query, which is retried after a pause.
 #[derive(Debug, thiserror::Error)]
 #[error("Watch (type: {kind}) errored: {why}, retry in {}", GoDuration::from(*.retry_in))]
 pub struct Failure {
     /// The type of the watch.
     pub kind: &'static str,
-    /// What went wrong.
+    /// The reason.
     pub why: Error,
-    /// How long nobody is asked.
+    /// The pause before the next query.
     pub retry_in: Duration,
 }
 
-/// A plan that is carried out.
+/// A running watch.
 #[derive(Debug)]
 pub struct Watch<S> {
     source: S,
     plan: Plan,
     progress: Progress,
-    /// When the next question may be asked, if not at once.
+    /// The earliest time of the next query; `None` for at once.
     not_before: Option<Instant>,
 }
 
 impl<S: Source> Watch<S> {
-    /// Nothing is asked yet.
+    /// Creates a watch. Sends nothing yet.
     pub fn new(source: S, plan: Plan) -> Self {
         Self { source, plan, progress: Progress::default(), not_before: None }
     }
 
-    /// Waits for something new: for the first answer, whatever it is, and from then on for one that differs from the last.
+    /// Waits for a new value: first for the current one, then for each that differs from the last.
     ///
-    /// What happens between two calls is told as one change. Dropping the future loses nothing.
+    /// Changes between two calls are returned as one. The future can be dropped without losing a change.
     ///
     /// # Errors
-    /// When a question failed; the next call goes on, as late as the failure says.
+    /// If a query fails. The next call retries after the pause in [`Failure::retry_in`].
     pub async fn next(&mut self) -> Result<Change, Failure> {
         loop {
             if let Some(instant) = self.not_before {
@@ -362,16 +367,16 @@ impl<S: Source> Watch<S> {
             match answer {
                 Ok(answer) => {
                     self.not_before = if answer.meta.index == 0 {
-                        later(WITHOUT_INDEX)
+                        later(NO_INDEX_PAUSE)
                     } else {
-                        Some(asked + PACE)
+                        Some(asked + QUERY_INTERVAL_MIN)
                     };
-                    if let Some(change) = self.progress.answered(answer) {
+                    if let Some(change) = self.progress.on_response(answer) {
                         return Ok(change);
                     }
                 }
                 Err(why) => {
-                    let retry_in = self.progress.failed();
+                    let retry_in = self.progress.on_failure();
                     self.not_before = later(retry_in);
                     return Err(Failure { kind: self.plan.name(), why, retry_in });
                 }
@@ -380,20 +385,20 @@ impl<S: Source> Watch<S> {
     }
 }
 
-/// How far a watch has come.
+/// The state of a watch between queries.
 #[derive(Debug, Default)]
 struct Progress {
-    /// What the next question waits from; 0 to be answered at once.
+    /// The index of the next blocking query; 0 to return at once.
     index: u64,
     last: Option<Arc<Watched>>,
     failures: u32,
 }
 
 impl Progress {
-    /// Takes an answer, and says whether it is something new.
-    fn answered(&mut self, answer: Answer<Watched>) -> Option<Change> {
+    /// Processes a response, and returns its value if it is new.
+    fn on_response(&mut self, answer: Answer<Watched>) -> Option<Change> {
         self.failures = 0;
-        // An index of 0, of a table that was never written, would be answered at once.
+        // With index 0, of a table that was never serialize_with, the next query would return at once.
         let index = answer.meta.index.max(1);
         let before = std::mem::replace(&mut self.index, index);
         if index == before && self.last.is_some() {
@@ -401,11 +406,11 @@ impl Progress {
         }
         let mut value = answer.value;
         if let Watched::Events(events) = &mut value {
-            // What came up to the last answer was told. Where the agent doesn't remember it any more, all is told again.
+            // Events up to the last response are known. If the agent no longer has that event, all are returned again.
             let seen = events.iter().rposition(|event| event.index() == Some(before));
             events.drain(..seen.map_or(0, |seen| seen + 1));
         } else if index < before {
-            // The state is another one, and what it may have missed of it is asked for at once.
+            // The index went back, for example after a restore: query the current state at once.
             self.index = 0;
         }
         if self.last.as_deref() == Some(&value) {
@@ -416,11 +421,11 @@ impl Progress {
         Some(Change { index, value })
     }
 
-    /// Takes note of a failure, and says how long to wait after it.
-    fn failed(&mut self) -> Duration {
+    /// Records a failure, and returns the pause after it.
+    fn on_failure(&mut self) -> Duration {
         self.failures = self.failures.saturating_add(1);
         let square = self.failures.saturating_mul(self.failures);
-        RETRY.saturating_mul(square).min(RETRY_MAX)
+        RETRY_BASE.saturating_mul(square).min(RETRY_MAX)
     }
 }
 

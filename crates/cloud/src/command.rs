@@ -1,4 +1,4 @@
-//! Programs that print credentials: `credential_process` of Amazon's tools, executables of Google's identity federation.
+//! Programs that print credentials: `credential_process` of AWS tools, and executables of Google's workload identity federation.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -6,19 +6,19 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 
-/// The longest output.
+/// The maximum size of the output, in bytes.
 const OUTPUT_MAX: u64 = 64 << 10;
 
-/// The longest of its error output that is shown.
-const SHOWN_MAX: usize = 300;
+/// The maximum length of error output in a message, in characters.
+const STDERR_MAX: usize = 300;
 
-/// The words of a command line, as a POSIX shell splits them, without any expansion.
+/// Splits a command line into words as a POSIX shell does, without expansions.
 ///
-/// Amazon's and Google's tools split them with Python's `shlex` and use no shell.
+/// AWS and Google tools split it with Python's `shlex` and run it without a shell.
 ///
 /// # Errors
-/// A text that says what is wrong, when a quotation doesn't end or there is no word.
-pub fn words(line: &str) -> Result<Vec<String>, &'static str> {
+/// A description, if a quotation isn't closed or the line is empty.
+pub fn split_words(line: &str) -> Result<Vec<String>, &'static str> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut rest = line.chars().peekable();
@@ -28,7 +28,7 @@ pub fn words(line: &str) -> Result<Vec<String>, &'static str> {
             '\'' => {
                 let word = word.get_or_insert_default();
                 loop {
-                    match rest.next().ok_or("a quotation doesn't end")? {
+                    match rest.next().ok_or("unclosed quotation")? {
                         '\'' => break,
                         c => word.push(c),
                     }
@@ -37,7 +37,7 @@ pub fn words(line: &str) -> Result<Vec<String>, &'static str> {
             '"' => {
                 let word = word.get_or_insert_default();
                 loop {
-                    match rest.next().ok_or("a quotation doesn't end")? {
+                    match rest.next().ok_or("unclosed quotation")? {
                         '"' => break,
                         '\\' if matches!(rest.peek(), Some('"' | '\\')) => word.extend(rest.next()),
                         c => word.push(c),
@@ -45,7 +45,7 @@ pub fn words(line: &str) -> Result<Vec<String>, &'static str> {
                 }
             }
             '\\' => {
-                let escaped = rest.next().ok_or("nothing follows the last backslash")?;
+                let escaped = rest.next().ok_or("nothing after the last backslash")?;
                 word.get_or_insert_default().push(escaped);
             }
             c => word.get_or_insert_default().push(c),
@@ -53,21 +53,21 @@ pub fn words(line: &str) -> Result<Vec<String>, &'static str> {
     }
     words.extend(word);
     if words.is_empty() {
-        return Err("it names no program");
+        return Err("the command is empty");
     }
     Ok(words)
 }
 
-/// Runs a command line, and returns what it prints. It ends when it takes too long, or when nobody waits any more.
+/// Runs a command line and returns its output. The program is killed on a timeout or when the future is dropped.
 ///
 /// # Errors
-/// A text that says what went wrong. What the program printed as output isn't part of it, as it may be the secret.
+/// A description, which may quote the error output but never the output: that may hold the secret.
 pub async fn run(
     line: &str,
     variables: &[(&str, &str)],
-    time_max: Duration,
+    timeout: Duration,
 ) -> Result<Vec<u8>, String> {
-    let words = words(line)?;
+    let words = split_words(line)?;
     let program = &words[0];
     let mut child = Command::new(program)
         .args(&words[1..])
@@ -79,12 +79,12 @@ pub async fn run(
         .spawn()
         .map_err(|why| format!("{program}: {why}"))?;
     let (output, errors) = (child.stdout.take(), child.stderr.take());
-    let work = async { tokio::join!(read(output), read(errors), child.wait()) };
-    let (output, errors, status) = tokio::time::timeout(time_max, work)
+    let work = async { tokio::join!(read_output(output), read_output(errors), child.wait()) };
+    let (output, errors, status) = tokio::time::timeout(timeout, work)
         .await
-        .map_err(|_| format!("{program} didn't end within {} seconds", time_max.as_secs()))?;
+        .map_err(|_| format!("{program} timed out after {} seconds", timeout.as_secs()))?;
     let status = status.map_err(|why| format!("{program}: {why}"))?;
-    // Checked first, since the program may have ended because nobody read the rest.
+    // Checked before the status, since the program may have failed on a closed pipe.
     if output.len() as u64 > OUTPUT_MAX {
         return Err(format!("{program} printed more than {OUTPUT_MAX} bytes"));
     }
@@ -96,15 +96,15 @@ pub async fn run(
             .join(" ")
             .chars()
             .filter(|c| !c.is_control())
-            .take(SHOWN_MAX)
+            .take(STDERR_MAX)
             .collect();
         return Err(format!("{program} failed ({status}): {errors}"));
     }
     Ok(output)
 }
 
-/// Reads to the end or a little past the bound; what breaks off ends there.
-async fn read(from: Option<impl AsyncRead + Unpin>) -> Vec<u8> {
+/// Reads until the end or just past the limit; a read error counts as the end.
+async fn read_output(from: Option<impl AsyncRead + Unpin>) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let Some(from) = from {
         let _ = from.take(OUTPUT_MAX + 1).read_to_end(&mut bytes).await;
@@ -118,20 +118,20 @@ mod tests {
 
     #[test]
     fn words_of_a_command_line() {
-        let split = |line| words(line).map(|words| words.join("|"));
+        let split = |line| split_words(line).map(|words| words.join("|"));
         assert_eq!(split("/opt/get  --user 'a b'\n--x"), Ok("/opt/get|--user|a b|--x".into()));
         assert_eq!(
             split(r#""/opt/my tools/get" "a\"b\c" d\ e'f'"#),
             Ok(r#"/opt/my tools/get|a"b\c|d ef"#.into())
         );
         assert_eq!(split("a ''"), Ok("a|".into()));
-        assert_eq!(split("a 'b"), Err("a quotation doesn't end"));
-        assert_eq!(split("a \\"), Err("nothing follows the last backslash"));
-        assert_eq!(split("  "), Err("it names no program"));
+        assert_eq!(split("a 'b"), Err("unclosed quotation"));
+        assert_eq!(split("a \\"), Err("nothing after the last backslash"));
+        assert_eq!(split("  "), Err("the command is empty"));
     }
 
     #[tokio::test]
-    async fn programs_print_or_say_why_not() {
+    async fn returns_output_or_the_failure_reason() {
         let minute = Duration::from_secs(60);
         let sh = async |script: &str, time_max| {
             let line = format!("sh -c '{script}'");
@@ -144,7 +144,7 @@ mod tests {
         );
         assert_eq!(
             sh("exec sleep 60", Duration::from_millis(50)).await.unwrap_err(),
-            "sh didn't end within 0 seconds"
+            "sh timed out after 0 seconds"
         );
         assert_eq!(
             sh("head -c 100000 /dev/zero", minute).await.unwrap_err(),

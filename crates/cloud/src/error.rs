@@ -1,69 +1,69 @@
-//! What can go wrong with a cloud's service or with credentials for it.
+//! Errors of cloud services and credentials.
 
-/// Why a cloud's service didn't give what was asked for.
+/// Why a request to a cloud service failed, or no credentials are available.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// No answer came, or not in time.
-    #[error("asking {service}: {why}")]
+    /// No response arrived in time.
+    #[error("request to {service} failed: {reason}")]
     Unreachable {
         /// The service.
         service: &'static str,
-        /// What went wrong.
-        why: String,
+        /// The cause.
+        reason: String,
     },
-    /// The service refused.
-    #[error("{service} refused: status {status}{why}")]
-    Refused {
+    /// The service returned an error status.
+    #[error("{service} returned status {status}{reason}")]
+    Status {
         /// The service.
         service: &'static str,
         /// The HTTP status.
         status: u16,
-        /// The service's code for the reason, such as `AccessDenied`; may be empty.
+        /// The service's error code, such as `AccessDenied`; may be empty.
         code: String,
-        /// Code and explanation after a blank; may be empty.
-        why: String,
+        /// The error code and message, each after a colon; may be empty.
+        reason: String,
     },
-    /// The answer isn't in the form that the service documents.
-    #[error("the answer of {service} makes no sense: {why}")]
+    /// The response doesn't have the documented form.
+    #[error("invalid response from {service}: {reason}")]
     Malformed {
         /// The service.
         service: &'static str,
         /// What is wrong with it.
-        why: String,
+        reason: String,
     },
-    /// The answer is larger than any that makes sense.
-    #[error("the answer of {service} is larger than {max} bytes")]
+    /// The response exceeds the size limit.
+    #[error("response from {service} exceeds {max} bytes")]
     TooLarge {
         /// The service.
         service: &'static str,
-        /// The bound.
+        /// The limit in bytes.
         max: usize,
     },
-    /// There are no credentials, or they can't be used.
+    /// There are no credentials, or they are unusable.
     #[error("{0}")]
     Credentials(String),
-    /// A step on the way to credentials failed.
-    #[error("{what}: {why}")]
-    Within {
-        /// The step, as in `cannot get the role arn:…`.
-        what: String,
-        /// What went wrong.
-        why: Box<Self>,
+    /// An error with the step that it ended.
+    #[error("{context}: {cause}")]
+    Context {
+        /// The step, as in `cannot assume the role arn:…`.
+        context: String,
+        /// The original error.
+        cause: Box<Self>,
     },
 }
 
 impl Error {
-    /// The same error, with the step that it ended.
+    /// Adds the step that failed.
     #[must_use]
-    pub fn within(self, what: impl Into<String>) -> Self {
-        Self::Within { what: what.into(), why: Box::new(self) }
+    pub fn context(self, context: impl Into<String>) -> Self {
+        Self::Context { context: context.into(), cause: Box::new(self) }
     }
 
-    /// The code that a service gave for its refusal; empty if there is none.
+    /// Returns the service's error code, or an empty string.
     pub fn code(&self) -> &str {
         match self {
-            Self::Refused { code, .. } => code,
-            Self::Within { why, .. } => why.code(),
+            Self::Status { code, .. } => code,
+            Self::Context { cause: why, .. } => why.code(),
             Self::Unreachable { .. }
             | Self::Malformed { .. }
             | Self::TooLarge { .. }
@@ -71,11 +71,11 @@ impl Error {
         }
     }
 
-    /// The HTTP status of a refusal.
+    /// Returns the HTTP status of an error response.
     pub fn status(&self) -> Option<u16> {
         match self {
-            Self::Refused { status, .. } => Some(*status),
-            Self::Within { why, .. } => why.status(),
+            Self::Status { status, .. } => Some(*status),
+            Self::Context { cause: why, .. } => why.status(),
             Self::Unreachable { .. }
             | Self::Malformed { .. }
             | Self::TooLarge { .. }
@@ -83,17 +83,17 @@ impl Error {
         }
     }
 
-    /// Whether the same request may succeed a moment later.
+    /// Returns whether a retry may succeed.
     ///
-    /// The statuses and codes are those that Amazon's tools retry (botocore, `data/_retry.json`, `retries/standard.py` and
-    /// `retries/special.py`), and Google's for rates (Compute Engine, "Handling API errors").
+    /// The statuses and codes are those that AWS tools retry (botocore, `data/_retry.json`, `retries/standard.py` and
+    /// `retries/special.py`), and Google's codes for rate limits (Compute Engine, "Handling API errors").
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Unreachable { .. } => true,
-            Self::Refused { status, code, .. } => {
+            Self::Status { status, code, .. } => {
                 matches!(status, 429 | 500 | 502 | 503 | 504 | 509) || is_transient_code(code)
             }
-            Self::Within { why, .. } => why.is_transient(),
+            Self::Context { cause: why, .. } => why.is_transient(),
             Self::Malformed { .. } | Self::TooLarge { .. } | Self::Credentials(_) => false,
         }
     }
@@ -115,10 +115,10 @@ fn is_transient_code(code: &str) -> bool {
             | "PriorRequestNotComplete"
             | "RequestTimeout"
             | "RequestTimeoutException"
-            // STS couldn't reach the identity provider, or not yet see its new keys (AWS SDK for Go, `stscreds`).
+            // STS couldn't reach the identity provider, or doesn't see its new keys yet (AWS SDK for Go, `stscreds`).
             | "IDPCommunicationError"
             | "InvalidIdentityToken"
-            // Google's
+            // Google
             | "rateLimitExceeded"
             | "userRateLimitExceeded"
     )

@@ -1,7 +1,7 @@
-//! Requests over HTTP to a cloud's services: bounded in time and size, and silent about secrets.
+//! HTTP requests to cloud services, with timeouts, size limits, and no secrets in errors.
 //!
-//! What isn't encrypted never goes through a proxy. Credentials of machines and containers are given out in the clear, at
-//! link-local and loopback addresses: a proxy would read them, and would ask for its own machine's.
+//! Unencrypted requests never go through a proxy. Machines and containers get their credentials in plain text from link-local
+//! and loopback addresses: a proxy would read them, and would request the credentials of its own machine.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -12,147 +12,155 @@ use tokio::time::Instant;
 
 use crate::Error;
 
-/// How long one request may take, its answer included.
-pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
+/// The timeout of one request, including its response.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A service of the metadata kind answers at once or is not there, which must not cost every start ten seconds.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
+/// The timeout for connecting. A metadata service responds at once or doesn't exist; without one, startup must not take ten
+/// seconds.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The largest page of a list.
-pub const PAGE_MAX: usize = 8 << 20;
+/// The maximum size of a page of a list, in bytes.
+pub const PAGE_SIZE_MAX: usize = 8 << 20;
 
-/// The largest answer of a service that tells one thing.
-pub const FACT_MAX: usize = 64 << 10;
+/// The maximum size of any other response, in bytes.
+pub const RESPONSE_SIZE_MAX: usize = 64 << 10;
 
-/// How often a request is made that fails for a moment only.
-const TRIES: u32 = 4;
+/// The maximum number of attempts for a request that fails with a transient error.
+const ATTEMPTS_MAX: u32 = 4;
 
-/// Services refuse signatures and tokens that are more minutes off than that.
-const CLOCK_OFF_MAX: Duration = Duration::from_secs(240);
+/// The clock skew from which errors mention it. Services reject signatures and tokens that are off by more than a few minutes.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(240);
 
-/// The connections of one task, such as a search. They end with it, so a process at rest keeps neither them nor the system's
-/// certificates.
+/// The HTTP connections of one task, such as a discovery run.
+///
+/// They are closed when the task ends, so an idle process keeps neither connections nor the system's certificates in memory.
 #[derive(Debug, Default)]
-pub struct Http {
+pub struct HttpClient {
     /// Without TLS and without a proxy.
     plain: OnceLock<reqwest::Client>,
-    /// For public services: TLS, through the environment's proxy if there is one.
+    /// For public services: with TLS, and through the proxy that the environment names.
     public: OnceLock<reqwest::Client>,
-    /// For services of this machine or beside it that speak TLS.
+    /// For TLS services on this machine or its local network: without a proxy.
     local: OnceLock<reqwest::Client>,
 }
 
-impl Http {
-    /// The beginning of a request to a public service.
+impl HttpClient {
+    /// Starts a request to a public service.
     ///
     /// # Errors
-    /// When no TLS can be spoken, for want of the system's authorities.
+    /// If the system's certificate authorities can't be loaded.
     pub fn request(
         &self,
         service: &'static str,
         method: Method,
         url: &str,
     ) -> Result<reqwest::RequestBuilder, Error> {
-        self.begin(&self.public, true, service, method, url)
+        self.build_request(&self.public, true, service, method, url)
     }
 
-    /// The beginning of a request that must not pass through a proxy, whatever the address.
+    /// Starts a request that bypasses any proxy.
     ///
     /// # Errors
-    /// When no TLS can be spoken, for want of the system's authorities.
+    /// If the system's certificate authorities can't be loaded.
     pub fn local_request(
         &self,
         service: &'static str,
         method: Method,
         url: &str,
     ) -> Result<reqwest::RequestBuilder, Error> {
-        self.begin(&self.local, false, service, method, url)
+        self.build_request(&self.local, false, service, method, url)
     }
 
-    fn begin(
+    fn build_request(
         &self,
         encrypted: &OnceLock<reqwest::Client>,
-        by_proxy: bool,
+        use_proxy: bool,
         service: &'static str,
         method: Method,
         url: &str,
     ) -> Result<reqwest::RequestBuilder, Error> {
         let client = if url.starts_with("https://") {
-            client(encrypted, true, by_proxy)
+            client(encrypted, true, use_proxy)
         } else {
             client(&self.plain, false, false)
         };
-        let client = client.map_err(|why| Error::Unreachable { service, why })?;
+        let client = client.map_err(|why| Error::Unreachable { service, reason: why })?;
         Ok(client.request(method, url))
     }
 }
 
 fn client(
-    kept: &OnceLock<reqwest::Client>,
+    cell: &OnceLock<reqwest::Client>,
     encrypted: bool,
-    by_proxy: bool,
+    use_proxy: bool,
 ) -> Result<&reqwest::Client, String> {
-    if let Some(client) = kept.get() {
+    if let Some(client) = cell.get() {
         return Ok(client);
     }
-    let tls = tls(encrypted).map_err(|why| why.to_string())?;
+    let tls = tls_config(encrypted).map_err(|why| why.to_string())?;
     let builder = reqwest::Client::builder()
-        // Signatures are for one host, and credentials are not carried to another.
+        // A signature is valid for one host, and credentials must not be sent to another one.
         .redirect(reqwest::redirect::Policy::none())
-        .connect_timeout(CONNECT_TIME_MAX)
+        .connect_timeout(CONNECT_TIMEOUT)
         .tls_backend_preconfigured(tls);
-    let builder = if by_proxy { builder } else { builder.no_proxy() };
-    let made = builder.build().map_err(|why| last_cause(&why))?;
-    Ok(kept.get_or_init(|| made))
+    let builder = if use_proxy { builder } else { builder.no_proxy() };
+    let made = builder.build().map_err(|why| root_cause(&why))?;
+    Ok(cell.get_or_init(|| made))
 }
 
-/// A service's code for a refusal and its explanation, each empty if there is none.
+/// The error code and message of an error response, each empty if there is none.
 ///
-/// The explanation is shown to people: a parser leaves it out where it quotes what was sent.
-pub type Refusal = (String, String);
+/// The message is shown to users: a parser leaves it out where it quotes the request.
+pub type ErrorDetails = (String, String);
 
-/// Sends a request, and takes the answer if its status is one of success; `refusal` reads the body of a refusal.
+/// Sends a request and returns the body of a successful response; `parse_error` reads the body of an error response.
 ///
 /// # Errors
-/// When no answer comes in time, or one that is a refusal or too large.
+/// On a timeout, an error status, or a response larger than `size_max` bytes.
 pub async fn send(
     service: &'static str,
     request: reqwest::RequestBuilder,
     size_max: usize,
-    refusal: fn(&[u8]) -> Refusal,
+    parse_error: fn(&[u8]) -> ErrorDetails,
 ) -> Result<Vec<u8>, Error> {
-    match tokio::time::timeout(REQUEST_TIME_MAX, answer(service, request, size_max, refusal)).await
+    match tokio::time::timeout(
+        REQUEST_TIMEOUT,
+        read_response(service, request, size_max, parse_error),
+    )
+    .await
     {
         Ok(answer) => answer,
         Err(_) => Err(Error::Unreachable {
             service,
-            why: format!("no answer within {} seconds", REQUEST_TIME_MAX.as_secs()),
+            reason: format!("no response within {} seconds", REQUEST_TIMEOUT.as_secs()),
         }),
     }
 }
 
-/// The same, and again while the failure may be one of a moment and the first request is younger than `period`.
+/// Like [`send`], and retries transient errors until `retry_period` after the first attempt.
 ///
 /// # Errors
-/// The last one.
-pub async fn send_again(
+/// The error of the last attempt.
+pub async fn send_with_retries(
     service: &'static str,
     request: reqwest::RequestBuilder,
     size_max: usize,
-    refusal: fn(&[u8]) -> Refusal,
-    period: Duration,
+    parse_error: fn(&[u8]) -> ErrorDetails,
+    retry_period: Duration,
 ) -> Result<Vec<u8>, Error> {
     let begun = Instant::now();
     let mut tried = 0;
     loop {
         tried += 1;
-        // Bodies are in memory, so there always is a copy.
+        // Bodies are in memory, so cloning always succeeds.
         let copy = request.try_clone().ok_or_else(|| Error::Unreachable {
             service,
-            why: "the request can't be sent twice".to_owned(),
+            reason: "the request can't be repeated".to_owned(),
         })?;
-        match send(service, copy, size_max, refusal).await {
-            Err(why) if why.is_transient() && tried < TRIES && begun.elapsed() < period => {
+        match send(service, copy, size_max, parse_error).await {
+            Err(why)
+                if why.is_transient() && tried < ATTEMPTS_MAX && begun.elapsed() < retry_period =>
+            {
                 tokio::time::sleep(Duration::from_millis(100 << tried)).await;
             }
             answer => return answer,
@@ -160,17 +168,18 @@ pub async fn send_again(
     }
 }
 
-async fn answer(
+async fn read_response(
     service: &'static str,
     request: reqwest::RequestBuilder,
     size_max: usize,
-    refusal: fn(&[u8]) -> Refusal,
+    parse_error: fn(&[u8]) -> ErrorDetails,
 ) -> Result<Vec<u8>, Error> {
-    let unreachable = |why: reqwest::Error| Error::Unreachable { service, why: last_cause(&why) };
+    let unreachable =
+        |why: reqwest::Error| Error::Unreachable { service, reason: root_cause(&why) };
     let mut response = request.send().await.map_err(unreachable)?;
     let status = response.status();
-    // Nobody needs the whole of a refusal.
-    let size_max = if status.is_success() { size_max } else { FACT_MAX };
+    // The details are in the first bytes of an error response.
+    let size_max = if status.is_success() { size_max } else { RESPONSE_SIZE_MAX };
     let mut body = Vec::new();
     while let Some(part) = response.chunk().await.map_err(unreachable)? {
         if body.len() + part.len() > size_max {
@@ -181,62 +190,65 @@ async fn answer(
     if status.is_success() {
         return Ok(body);
     }
-    let (code, message) = refusal(&body);
-    let code = presentable(&code, 64, |c| c.is_ascii_alphanumeric() || "._-".contains(c));
-    let message = presentable(&message, 300, |c| !c.is_control());
+    let (code, message) = parse_error(&body);
+    let code = sanitize(&code, 64, |c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    let message = sanitize(&message, 300, |c| !c.is_control());
     let mut why = match (&code[..], &message[..]) {
         ("", "") => String::new(),
-        (text, "") | ("", text) => format!(" {text}"),
-        (code, message) => format!(" {code}: {message}"),
+        (text, "") | ("", text) => format!(": {text}"),
+        (code, message) => format!(": {code}: {message}"),
     };
     let date = response.headers().get(http::header::DATE);
-    if let Some(off) = date.and_then(|date| clock_off(date.to_str().ok()?, Timestamp::now())) {
+    if let Some(off) = date.and_then(|date| clock_skew(date.to_str().ok()?, Timestamp::now())) {
         why.push_str(&off);
     }
-    Err(Error::Refused { service, status: status.as_u16(), code, why })
+    Err(Error::Status { service, status: status.as_u16(), code, reason: why })
 }
 
-/// Says how far this machine's clock is from that of a service, which is why it refuses what depends on time: signatures of
-/// Amazon's and assertions of Google's.
-fn clock_off(date: &str, now: Timestamp) -> Option<String> {
+/// Describes by how much this machine's clock differs from the service's, if that is too much.
+///
+/// AWS signatures and Google's assertions carry a time, so services reject them if the clock is wrong.
+fn clock_skew(date: &str, now: Timestamp) -> Option<String> {
     let theirs = jiff::fmt::rfc2822::parse(date).ok()?.timestamp();
     let off = now.duration_since(theirs);
-    (off.unsigned_abs() > CLOCK_OFF_MAX).then(|| {
+    (off.unsigned_abs() > CLOCK_SKEW_MAX).then(|| {
         let direction = if off.is_negative() { "behind" } else { "ahead of" };
         let minutes = off.unsigned_abs().as_secs() / 60;
         format!("; this machine's clock is {minutes} minutes {direction} the service's")
     })
 }
 
-/// Text of others, fit for a line of the log.
-fn presentable(text: &str, length_max: usize, is_fit: fn(char) -> bool) -> String {
+/// Makes received text fit for a log line.
+fn sanitize(text: &str, length_max: usize, is_allowed: fn(char) -> bool) -> String {
     text.chars()
         .map(|c| if c.is_whitespace() { ' ' } else { c })
-        .filter(|c| is_fit(*c))
+        .filter(|c| is_allowed(*c))
         .take(length_max)
         .collect()
 }
 
-/// What went wrong on the way, from the last cause, which is the one that says something.
-/// The address that was asked is left out: it may carry what identifies us.
-fn last_cause(why: &reqwest::Error) -> String {
+/// Returns the innermost cause of an error, which is the specific one.
+///
+/// It leaves out the URL, which may contain credentials.
+fn root_cause(why: &reqwest::Error) -> String {
     let Some(mut cause) = std::error::Error::source(why) else {
-        return "the request could not be sent".to_owned();
+        return "the request can't be sent".to_owned();
     };
     while let Some(deeper) = cause.source() {
         cause = deeper;
     }
-    let about_tls = cause.downcast_ref().and_then(x509::reason_of);
+    let about_tls = cause.downcast_ref().and_then(x509::io_reason);
     about_tls.unwrap_or_else(|| cause.to_string())
 }
 
-/// TLS as for any public service: the authorities are the system's, the cryptography is the one of this program.
-/// Where nothing is encrypted the authorities need not be read, but the client wants a configuration all the same.
-fn tls(encrypted: bool) -> Result<rustls::ClientConfig, rustls::Error> {
+/// Returns a TLS configuration with the system's certificate authorities and this program's cryptography provider.
+///
+/// Without encryption the authorities aren't loaded, but the HTTP client requires a configuration nevertheless.
+fn tls_config(encrypted: bool) -> Result<rustls::ClientConfig, rustls::Error> {
     let builder = rustls::ClientConfig::builder_with_provider(x509::provider())
         .with_safe_default_protocol_versions()?;
     let builder = if encrypted {
-        let verifier = x509::ServerVerifier::of_system().map_err(rustls::Error::General)?;
+        let verifier = x509::ServerVerifier::from_system().map_err(rustls::Error::General)?;
         builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
     } else {
         builder.with_root_certificates(rustls::RootCertStore::empty())
@@ -244,23 +256,23 @@ fn tls(encrypted: bool) -> Result<rustls::ClientConfig, rustls::Error> {
     Ok(builder.with_no_client_auth())
 }
 
-/// For services whose refusals have no known form.
-pub fn no_refusal(_: &[u8]) -> Refusal {
-    Refusal::default()
+/// Returns no details, for services whose error responses have no documented form.
+pub fn no_error_details(_: &[u8]) -> ErrorDetails {
+    ErrorDetails::default()
 }
 
-/// An answer as text without blanks around it.
+/// Converts a response body to text and trims it.
 ///
 /// # Errors
-/// When it isn't text.
-pub fn text(service: &'static str, answer: Vec<u8>) -> Result<String, Error> {
-    let text = String::from_utf8(answer)
-        .map_err(|_| Error::Malformed { service, why: "it is no text".to_owned() })?;
+/// If it isn't UTF-8.
+pub fn into_text(service: &'static str, body: Vec<u8>) -> Result<String, Error> {
+    let text = String::from_utf8(body)
+        .map_err(|_| Error::Malformed { service, reason: "not valid UTF-8".to_owned() })?;
     Ok(text.trim().to_owned())
 }
 
-/// `text` as part of a query or form: everything but the unreserved characters is escaped.
-pub fn escaped(text: &str) -> String {
+/// Percent-encodes everything in `text` but unreserved characters (RFC 3986, section 2.3).
+pub fn percent_encode(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
@@ -272,11 +284,11 @@ pub fn escaped(text: &str) -> String {
     escaped
 }
 
-/// `pairs` as a form or a query.
-pub fn form(pairs: &[(&str, &str)]) -> String {
+/// Encodes `pairs` as a query string or form.
+pub fn urlencode(pairs: &[(&str, &str)]) -> String {
     pairs
         .iter()
-        .map(|(name, value)| format!("{}={}", escaped(name), escaped(value)))
+        .map(|(name, value)| format!("{}={}", percent_encode(name), percent_encode(value)))
         .collect::<Vec<_>>()
         .join("&")
 }
@@ -284,36 +296,36 @@ pub fn form(pairs: &[(&str, &str)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stand_in::{Reply, StandIn};
+    use crate::mock_server::{MockServer, Response};
 
     #[test]
     fn forms() {
         assert_eq!(
-            form(&[("Filter.1.Name", "tag:röle"), ("a b", "x/y~")]),
+            urlencode(&[("Filter.1.Name", "tag:röle"), ("a b", "x/y~")]),
             "Filter.1.Name=tag%3Ar%C3%B6le&a%20b=x%2Fy~"
         );
     }
 
     #[test]
     fn public_services_are_asked_over_tls() {
-        let http = Http::default();
+        let http = HttpClient::default();
         let method = Method::GET;
         let _unsent = http.request("X", method, "https://example.org/").unwrap();
         assert!(http.public.get().is_some() && http.plain.get().is_none());
     }
 
     #[test]
-    fn words_of_others() {
-        let word = |text: &str| presentable(text, 64, |c| c.is_ascii_alphanumeric());
+    fn remote_text_is_sanitized() {
+        let word = |text: &str| sanitize(text, 64, |c| c.is_ascii_alphanumeric());
         assert_eq!(word("AuthFailure"), "AuthFailure");
         assert_eq!(word("a\x1b[31m b\n"), "a31mb");
         assert_eq!(word(&"x".repeat(1000)).len(), 64);
     }
 
     #[test]
-    fn a_clock_that_is_off_is_named() {
+    fn clock_skew_is_reported() {
         let now: Timestamp = "2026-12-18T18:00:00Z".parse().unwrap();
-        let off = |date: &str| clock_off(date, now).unwrap_or_default();
+        let off = |date: &str| clock_skew(date, now).unwrap_or_default();
         assert_eq!(off("Fri, 18 Dec 2026 18:03:00 GMT"), "");
         assert_eq!(off("yesterday"), "");
         assert_eq!(
@@ -326,25 +338,25 @@ mod tests {
         );
     }
 
-    /// The environment's proxy is read once in a process, so the one that asks has its own.
+    /// The HTTP client reads the proxy variables once per process, so the test runs itself as a child process with them set.
     #[tokio::test]
-    async fn what_is_in_the_clear_passes_no_proxy() {
-        const URL: &str = "CLOUD_TEST_ASKED";
-        let http = Http::default();
+    async fn plaintext_requests_bypass_the_proxy() {
+        const URL: &str = "CLOUD_TEST_URL";
+        let http = HttpClient::default();
         if let Ok(url) = std::env::var(URL) {
             for request in
                 [http.request("X", Method::GET, &url), http.local_request("X", Method::GET, &url)]
             {
-                let answer = send("X", request.unwrap(), FACT_MAX, no_refusal).await;
+                let answer = send("X", request.unwrap(), RESPONSE_SIZE_MAX, no_error_details).await;
                 assert_eq!(answer.unwrap(), b"direct");
             }
             return;
         }
-        let service = StandIn::start(|_| Reply::Say(200, "direct".to_owned())).await;
-        let proxy = StandIn::start(|_| Reply::Say(200, "by proxy".to_owned())).await;
+        let service = MockServer::start(|_| Response::Status(200, "direct".to_owned())).await;
+        let proxy = MockServer::start(|_| Response::Status(200, "by proxy".to_owned())).await;
         let mut child = tokio::process::Command::new(std::env::current_exe().unwrap());
         child
-            .args(["--exact", "http::tests::what_is_in_the_clear_passes_no_proxy"])
+            .args(["--exact", "http::tests::plaintext_requests_bypass_the_proxy"])
             .env(URL, service.url())
             .env_remove("no_proxy")
             .env_remove("NO_PROXY");
@@ -353,32 +365,36 @@ mod tests {
         }
         let child = child.output().await.unwrap();
         assert!(child.status.success(), "{child:?}");
-        assert_eq!((service.asked().len(), proxy.asked().len()), (2, 0));
+        assert_eq!((service.requests().len(), proxy.requests().len()), (2, 0));
     }
 
     #[tokio::test]
-    async fn what_fails_for_a_moment_is_asked_again() {
+    async fn transient_failures_are_retried() {
         let refusals = [(503, ""), (429, ""), (400, "Throttling")];
-        let service = StandIn::counting(move |_, before| match refusals.get(before) {
-            Some((status, code)) => Reply::Say(*status, format!("<E><Code>{code}</Code></E>")),
-            None => Reply::Say(200, "yes".to_owned()),
+        let service = MockServer::start_counting(move |_, before| match refusals.get(before) {
+            Some((status, code)) => {
+                Response::Status(*status, format!("<E><Code>{code}</Code></E>"))
+            }
+            None => Response::Status(200, "yes".to_owned()),
         })
         .await;
-        let http = Http::default();
+        let http = HttpClient::default();
         let ask = async |period: u64| {
             let request = http.request("X", Method::GET, &service.url()).unwrap();
             let period = Duration::from_secs(period);
-            send_again("X", request, FACT_MAX, crate::xml::refusal, period).await
+            send_with_retries("X", request, RESPONSE_SIZE_MAX, crate::xml::error_details, period)
+                .await
         };
-        assert_eq!(ask(0).await.unwrap_err().to_string(), "X refused: status 503");
+        assert_eq!(ask(0).await.unwrap_err().to_string(), "X returned status 503");
         assert_eq!(ask(60).await.unwrap(), b"yes");
-        assert_eq!(service.asked().len(), 4);
+        assert_eq!(service.requests().len(), 4);
 
-        let service = StandIn::start(|_| Reply::Say(403, String::new())).await;
+        let service = MockServer::start(|_| Response::Status(403, String::new())).await;
         let request = http.request("X", Method::GET, &service.url()).unwrap();
         let period = Duration::from_secs(60);
-        let refused = send_again("X", request, FACT_MAX, no_refusal, period).await;
+        let refused =
+            send_with_retries("X", request, RESPONSE_SIZE_MAX, no_error_details, period).await;
         assert_eq!(refused.unwrap_err().status(), Some(403));
-        assert_eq!(service.asked().len(), 1);
+        assert_eq!(service.requests().len(), 1);
     }
 }

@@ -1,42 +1,42 @@
-//! Who this machine is to Amazon's, Google's and Microsoft's clouds, and how their services are asked.
+//! Credentials for AWS, Google Cloud and Azure, and HTTP requests to their services.
 //!
-//! The search for other agents and the stores of snapshots use the same chains of credentials:
-//! [`aws::Provider`], [`google::Identity`] and [`azure::ManagedIdentity`].
-//! Each answer is bounded in size, each request in time, and no secret appears in an error or in a `Debug` text.
+//! Agent discovery and snapshot stores share these credential chains:
+//! [`aws::Provider`], [`google::TokenSource`] and [`azure::ManagedIdentity`].
+//! Every response has a size limit and every request a timeout. No secret appears in an error or in `Debug` output.
 //!
-//! Amazon's own crate for this, `aws-config`, brings generated clients for three of its services and a second HTTP client and
-//! TLS library into a program that has both and has to stay small. It knows neither Google nor Microsoft.
+//! The `aws-config` crate would add generated clients for three AWS services, a second HTTP client and a second TLS library
+//! to a program that has to stay small. It also supports neither Google Cloud nor Azure.
 
 pub mod aws;
 pub mod azure;
 pub mod command;
+mod credential_cache;
 mod error;
 pub mod google;
 pub mod http;
-mod lease;
 #[cfg(any(test, feature = "test-util"))]
-pub mod stand_in;
+pub mod mock_server;
 mod variables;
 pub mod xml;
 
 use std::fmt;
 use std::path::Path;
 
+pub use credential_cache::{CredentialCache, Expiring};
 pub use error::Error;
-pub use lease::{Lease, Renewed};
-pub use variables::{Environment, Variables};
+pub use variables::{EnvLookup, Variables};
 
-/// A secret: it can be used, but `Debug` doesn't show it.
+/// A secret string that `Debug` output hides.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Keeps `text` from being shown.
+    /// Wraps `text`.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text itself.
+    /// Returns the secret in plain text.
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -51,25 +51,25 @@ impl fmt::Debug for Secret {
 /// Reads a small text file of credentials, in any encoding that editors save.
 ///
 /// # Errors
-/// When it can't be read, isn't a regular file, or is larger than any file of credentials.
+/// If the file can't be read, isn't a regular file, or is larger than 1 MiB.
 pub fn read_file(path: &Path) -> std::io::Result<String> {
     use std::io::{Error, ErrorKind, Read as _};
     const SIZE_MAX: u64 = 1 << 20;
     let file = std::fs::File::open(path)?;
-    // Opening a pipe would wait for its writer, and reading a device has no end.
+    // Opening a pipe would block until it has a writer, and a device may have no end.
     if !file.metadata()?.is_file() {
         return Err(Error::new(ErrorKind::InvalidInput, "not a regular file"));
     }
     let mut bytes = Vec::new();
     if file.take(SIZE_MAX + 1).read_to_end(&mut bytes)? as u64 > SIZE_MAX {
-        return Err(Error::new(ErrorKind::InvalidData, "larger than any file of credentials"));
+        return Err(Error::new(ErrorKind::InvalidData, "larger than 1 MiB"));
     }
     let text = wire::text::decode(&bytes).map_err(|why| Error::new(ErrorKind::InvalidData, why))?;
     Ok(text.into_owned())
 }
 
-/// Whether `text` can be the value of a header and has no blanks, as keys and tokens.
-pub(crate) fn is_word(text: &str) -> bool {
+/// Returns whether `text` consists of visible ASCII characters, as keys and tokens do, and so can be a header value.
+pub(crate) fn is_visible_ascii(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 

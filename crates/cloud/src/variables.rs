@@ -1,32 +1,32 @@
-//! Variables of the environment, which say where services are and whose credentials to use.
+//! Environment variables, from the process or from a fixed map.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Looks up a variable of the environment; an empty one is none.
-pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+/// Looks up an environment variable; an empty one counts as unset.
+pub type EnvLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// An environment that can be kept.
+/// An owned source of environment variables.
 #[derive(Clone)]
 pub enum Variables {
-    /// The one of this process.
+    /// Those of this process.
     Process,
-    /// These, and no others.
-    Given(BTreeMap<String, String>),
+    /// A fixed set of variables.
+    Fixed(BTreeMap<String, String>),
 }
 
 impl Variables {
-    /// Keeps the variables of these names.
-    pub fn of(environment: Environment<'_>, names: &[&str]) -> Self {
+    /// Copies the variables with these names.
+    pub fn capture(environment: EnvLookup<'_>, names: &[&str]) -> Self {
         let found = names.iter().filter_map(|name| Some(((*name).to_owned(), environment(name)?)));
-        Self::Given(found.collect())
+        Self::Fixed(found.collect())
     }
 
-    /// The variable's value; an empty one is none.
+    /// Returns the value of a variable; an empty one counts as unset.
     pub fn get(&self, name: &str) -> Option<String> {
         let value = match self {
             Self::Process => std::env::var(name).ok(),
-            Self::Given(given) => given.get(name).cloned(),
+            Self::Fixed(given) => given.get(name).cloned(),
         };
         value.filter(|value| !value.is_empty())
     }
@@ -35,16 +35,16 @@ impl Variables {
 impl<const N: usize> From<[(&str, &str); N]> for Variables {
     fn from(pairs: [(&str, &str); N]) -> Self {
         let owned = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        Self::Given(owned.into())
+        Self::Fixed(owned.into())
     }
 }
 
 impl fmt::Debug for Variables {
-    /// Without their values, of which some are secrets.
+    /// Shows the names only, since some values are secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Process => f.write_str("Process"),
-            Self::Given(given) => f.debug_set().entries(given.keys()).finish(),
+            Self::Fixed(given) => f.debug_set().entries(given.keys()).finish(),
         }
     }
 }

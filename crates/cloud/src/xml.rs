@@ -1,13 +1,13 @@
-//! Answers of Amazon's services in XML.
+//! XML responses of AWS services.
 
 use quick_xml::XmlVersion;
 use quick_xml::events::Event;
 
-/// Walks through an XML document and calls `leaf` with each element's path below the root, and its text, at its end.
+/// Parses an XML document and calls `leaf` at the end of each element, with its path below the root and its text.
 ///
 /// # Errors
-/// A text that says what is wrong, when it isn't XML, ends too early, or is nested deeper than any answer.
-pub fn walk(xml: &[u8], mut leaf: impl FnMut(&[String], &str)) -> Result<(), String> {
+/// A description, if it isn't well-formed XML, is truncated, or is nested too deeply.
+pub fn for_each_element(xml: &[u8], mut leaf: impl FnMut(&[String], &str)) -> Result<(), String> {
     const DEPTH_MAX: usize = 32;
     let mut reader = quick_xml::Reader::from_reader(xml);
     let (mut path, mut text) = (Vec::new(), String::new());
@@ -16,7 +16,7 @@ pub fn walk(xml: &[u8], mut leaf: impl FnMut(&[String], &str)) -> Result<(), Str
         match reader.read_event().map_err(|why| why.to_string())? {
             Event::Start(start) => {
                 if path.len() == DEPTH_MAX {
-                    return Err(format!("more than {DEPTH_MAX} elements within one another"));
+                    return Err(format!("elements are nested more than {DEPTH_MAX} levels deep"));
                 }
                 seen_root = true;
                 path.push(start.local_name().into_inner().to_owned());
@@ -34,7 +34,7 @@ pub fn walk(xml: &[u8], mut leaf: impl FnMut(&[String], &str)) -> Result<(), Str
                     "apos" => Some('\''),
                     _ => reference.resolve_char_ref().map_err(|why| why.to_string())?,
                 };
-                text.push(character.ok_or("it has entities of its own")?);
+                text.push(character.ok_or("custom entities are not supported")?);
             }
             Event::End(_) => {
                 leaf(path.get(1..).unwrap_or_default(), text.trim());
@@ -42,7 +42,7 @@ pub fn walk(xml: &[u8], mut leaf: impl FnMut(&[String], &str)) -> Result<(), Str
                 text.clear();
             }
             Event::Eof if seen_root && path.is_empty() => return Ok(()),
-            Event::Eof => return Err("it ends too early".to_owned()),
+            Event::Eof => return Err("unexpected end of the document".to_owned()),
             Event::Empty(_)
             | Event::CData(_)
             | Event::Comment(_)
@@ -53,10 +53,10 @@ pub fn walk(xml: &[u8], mut leaf: impl FnMut(&[String], &str)) -> Result<(), Str
     }
 }
 
-/// Code and explanation of a refusal, `<Error><Code>…</Code><Message>…</Message></Error>` at any depth.
-pub fn refusal(body: &[u8]) -> (String, String) {
+/// Returns the code and message of an error response: `<Error><Code>…</Code><Message>…</Message></Error>` at any depth.
+pub fn error_details(body: &[u8]) -> (String, String) {
     let (mut code, mut message) = (String::new(), String::new());
-    let read = walk(body, |path, text| match path.last().map(String::as_str) {
+    let read = for_each_element(body, |path, text| match path.last().map(String::as_str) {
         Some("Code") => text.clone_into(&mut code),
         Some("Message") => text.clone_into(&mut message),
         _ => {}

@@ -1,10 +1,10 @@
-//! What a proposal costs: `cargo run --release -p consensus --example propose -- DIRECTORY [SERVERS]`.
+//! Measures proposals: `cargo run --release -p consensus --example propose -- DIRECTORY [SERVERS]`.
 //!
-//! Prints wall time and processor time per proposal of 64 bytes, with 1, 64 and 256 proposers, beside a bare append and
-//! sync of the same bytes. With several servers, all in this process and connected without a network, the processor time
-//! is that of all of them. With `-` for the directory the logs are kept in memory.
-#![allow(clippy::print_stdout, reason = "printing is what it is for")]
-#![allow(clippy::unwrap_used, reason = "a measurement that cannot go on says where")]
+//! Prints wall time and CPU time per proposal of 64 bytes, with 1, 64 and 256 proposers, and of a plain append and sync of
+//! the same size for comparison. With several servers, all in this process and connected without a network, the CPU time
+//! is the sum of all servers. With `-` as directory the logs are kept in memory.
+#![allow(clippy::print_stdout, reason = "the example prints its results")]
+#![allow(clippy::unwrap_used, reason = "a panic reports where the benchmark failed")]
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -41,14 +41,14 @@ fn bare_sync(path: &Path) {
     }
     times.sort();
     println!(
-        "bare append and sync: p50 {:?}, p90 {:?}, {:?} processor each",
+        "plain append and sync: p50 {:?}, p90 {:?}, {:?} CPU each",
         times[1000],
         times[1800],
         (processor_time() - processor) / 2000,
     );
 }
 
-/// Hands a message to a server in this process.
+/// Transport between servers in this process.
 #[derive(Clone, Default)]
 struct Wires {
     servers: Arc<Mutex<BTreeMap<NodeId, Consensus>>>,
@@ -143,7 +143,7 @@ async fn main() {
             })
             .collect();
         println!(
-            "{proposers} proposers: {:?} wall and {:?} processor each, p50 {:?}, p99 {:?}, {per_sync:?} entries a sync, \
+            "{proposers} proposers: {:?} wall and {:?} CPU each, p50 {:?}, p99 {:?}, {per_sync:?} entries per sync, \
              {:.2} messages each",
             wall / count,
             processor / count,

@@ -1,7 +1,7 @@
-//! Lives of clusters from seeds: `cargo run --release -p consensus --example simulate -- FIRST COUNT SERVERS`.
+//! Simulates clusters from seeds: `cargo run --release -p consensus --example simulate -- FIRST COUNT SERVERS`.
 //!
-//! Each seed prints nothing unless it breaks a promise; that seed shows it again. Ends with 1 then.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "printing is what it is for")]
+//! Prints the seeds that violate a guarantee, and exits with 1 if there are any.
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "the example prints its results")]
 
 use std::process::ExitCode;
 
@@ -27,7 +27,7 @@ fn main() -> ExitCode {
         }
     }
     println!(
-        "{count} lives of {servers} servers in {:?}, {broken} broken: {total:?}",
+        "{count} simulations of {servers} servers in {:?}, {broken} failed: {total:?}",
         begun.elapsed(),
     );
     if broken == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -1,4 +1,4 @@
-//! Read barriers: one round for all that wait.
+//! Read barriers. Concurrent callers share a quorum round.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,27 +11,26 @@ use crate::consensus::{BarrierError, barrier_error};
 use crate::raft::Raft;
 use crate::tasks::{Stop, Tasks};
 
-/// Somebody who waits for a barrier.
+/// Channel for the result of a read barrier.
 pub(crate) type Waiter = oneshot::Sender<Result<(), BarrierError>>;
 
-/// Those who share one round, at most; the others share the next.
-const SHARERS_MAX: usize = 65_536;
+/// Maximum number of callers that share a round.
+const ROUND_WAITERS_MAX: usize = 65_536;
 
-/// Starts the task that runs one round after the other, as long as somebody waits.
+/// Starts the task that runs the rounds, one at a time, while there are callers.
 ///
-/// Who comes while a round is under way waits for the next one: the one under way may have asked the majority before
-/// the question came.
+/// A caller that arrives during a round waits for the next one, since the quorum may have responded before the call.
 pub(crate) fn spawn(
     raft: &Raft,
     config: &Config,
     tasks: &Tasks,
     stop: Stop,
-    waiting_max: usize,
+    capacity: usize,
     rounds: Arc<AtomicU64>,
 ) -> mpsc::Sender<Waiter> {
-    let (ask, mut asked) = mpsc::channel::<Waiter>(waiting_max);
+    let (sender, mut receiver) = mpsc::channel::<Waiter>(capacity);
     let raft = raft.clone();
-    // By then either another leader has been elected or there is no majority.
+    // After this time either another leader has been elected or there is no quorum.
     let timeout = config.election_timeout_max;
     tasks.spawn(async move {
         let mut waiters = Vec::new();
@@ -39,7 +38,7 @@ pub(crate) fn spawn(
             tokio::select! {
                 biased;
                 () = stop.stopped() => break,
-                count = asked.recv_many(&mut waiters, SHARERS_MAX) => {
+                count = receiver.recv_many(&mut waiters, ROUND_WAITERS_MAX) => {
                     if count == 0 {
                         break;
                     }
@@ -58,10 +57,10 @@ pub(crate) fn spawn(
                 },
             };
             for waiter in waiters.drain(..) {
-                // It may have given up.
+                // The caller may have stopped waiting.
                 let _ = waiter.send(outcome.clone());
             }
         }
     });
-    ask
+    sender
 }

@@ -1,8 +1,8 @@
-//! Checkpoints: the state at one index, in a file, so that the log before it can be dropped.
+//! Checkpoint files: the state at one index, so that the log before it can be dropped.
 //!
-//! A file is a line of blocks, each with a checksum that also covers its number, closed by a block that says how many
-//! bytes there were. The first block says where in the log the checkpoint stands and who the members were; the rest is
-//! the state machine's. The format is described in `docs/log.md`.
+//! A file is a sequence of blocks, each with a checksum that also covers its number, and ends with a block that holds the
+//! total size. The first block holds the last entry and the membership; the others hold the state.
+//! `docs/data-directory.md` describes the format.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -12,31 +12,31 @@ use bytes::{Bytes, BytesMut};
 use crate::disk::{Disk, File};
 use crate::log::EntryId;
 
-/// The kind of file and its format.
+/// File type and format version.
 pub(crate) const MAGIC: &[u8; 8] = b"conschk1";
 
-/// Bytes in a block, at most.
+/// Maximum size of a block.
 pub(crate) const BLOCK_MAX: usize = 64 << 10;
 
-/// Length and checksum.
+/// Size of length and checksum.
 const BLOCK_HEADER: usize = 8;
 
-/// Bytes after which a checkpoint that is being written is synced, so that the log's syncs never wait behind all of it.
+/// Bytes between two syncs of a checkpoint that is being written, so that the log's syncs never wait for all of it.
 const SYNC_BYTES: usize = 4 << 20;
 
-/// How many checkpoints are kept: the newest, and one in case it turns out to be damaged at the next start.
+/// Returns the number of checkpoints to keep: the newest, and on persistent disks the one before as a fallback.
 pub(crate) fn kept(disk: &dyn Disk) -> usize {
     if disk.is_volatile() { 1 } else { 2 }
 }
 
-/// Where a checkpoint stands.
+/// Metadata of a checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Meta {
-    /// The last entry that is part of it.
+    /// The last entry that it contains.
     pub(crate) last: EntryId,
-    /// The entry that named the members.
+    /// The entry that set the membership.
     pub(crate) membership_id: Option<EntryId>,
-    /// The members, as `raft/codec.rs` writes them.
+    /// The membership, encoded by `raft/codec.rs`.
     pub(crate) membership: Bytes,
 }
 
@@ -59,29 +59,29 @@ impl Meta {
 
     pub(crate) fn decode(bytes: &Bytes) -> Result<Self, &'static str> {
         let Some((head, rest)) = bytes.split_first_chunk::<40>() else {
-            return Err("the first block is cut off");
+            return Err("the first block is truncated");
         };
-        let field = |place: usize| {
+        let field = |position: usize| {
             let mut raw = [0; 8];
-            raw.copy_from_slice(&head[place * 8..place * 8 + 8]);
+            raw.copy_from_slice(&head[position * 8..position * 8 + 8]);
             u64::from_le_bytes(raw)
         };
         let last = EntryId { index: field(0), term: field(1) };
         let membership_id = match field(2) {
             0 => None,
             1 => Some(EntryId { index: field(3), term: field(4) }),
-            _ => return Err("the first block contradicts itself"),
+            _ => return Err("the first block is inconsistent"),
         };
         Ok(Self { last, membership_id, membership: bytes.slice(bytes.len() - rest.len()..) })
     }
 }
 
-/// The name of the file of the checkpoint at an entry.
+/// Returns the file name of the checkpoint at an entry.
 pub(crate) fn file_name(last: EntryId) -> String {
     format!("checkpoint-{:016x}-{:016x}", last.index, last.term)
 }
 
-/// The entry in the name of a checkpoint's file; `None` if it is another file.
+/// Parses the entry from the file name of a checkpoint; `None` for other files.
 pub(crate) fn entry_of(name: &str) -> Option<EntryId> {
     let (index, term) = name.strip_prefix("checkpoint-")?.split_once('-')?;
     let number = |digits: &str| {
@@ -92,14 +92,14 @@ pub(crate) fn entry_of(name: &str) -> Option<EntryId> {
     Some(EntryId { index: number(index)?, term: number(term)? })
 }
 
-/// The checkpoints in a directory, oldest first.
+/// Lists the checkpoints in a directory, oldest first.
 pub(crate) fn list(disk: &dyn Disk) -> io::Result<Vec<EntryId>> {
     let mut found: Vec<EntryId> = disk.list()?.iter().filter_map(|name| entry_of(name)).collect();
     found.sort_unstable_by_key(|id| id.index);
     Ok(found)
 }
 
-/// Removes all but the newest ones.
+/// Removes all checkpoints that needn't be kept.
 pub(crate) fn remove_old(disk: &dyn Disk) -> io::Result<()> {
     let found = list(disk)?;
     for id in found.iter().rev().skip(kept(disk)) {
@@ -108,7 +108,7 @@ pub(crate) fn remove_old(disk: &dyn Disk) -> io::Result<()> {
     if found.len() > kept(disk) { disk.sync_dir() } else { Ok(()) }
 }
 
-/// Writes a checkpoint. Nothing is kept in memory but one block.
+/// Writes a checkpoint. Buffers one block in memory.
 pub(crate) struct Writer {
     file: Arc<dyn File>,
     offset: u64,
@@ -157,7 +157,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Closes the file and makes its content durable, though not its name.
+    /// Writes the end of the file and syncs its content, but not its directory entry.
     pub(crate) fn finish(mut self) -> io::Result<()> {
         if !self.block.is_empty() {
             self.put_block()?;
@@ -187,7 +187,7 @@ impl Write for Writer {
     }
 }
 
-/// The number of the block is part of its checksum, so that blocks that changed places aren't believed.
+/// Computes the checksum of a block. It includes the block's number, so that swapped blocks are detected.
 fn block_checksum(number: u64, bytes: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&number.to_le_bytes());
@@ -195,9 +195,9 @@ fn block_checksum(number: u64, bytes: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Reads the state in a checkpoint, checking each block before it is handed on.
+/// Reads the state from a checkpoint, and verifies each block before returning its bytes.
 ///
-/// A damaged checkpoint ends in an error, never in a silent end.
+/// A damaged checkpoint results in an error, never in an early end.
 pub(crate) struct Reader<S> {
     source: S,
     meta: Meta,
@@ -207,14 +207,14 @@ pub(crate) struct Reader<S> {
     is_at_end: bool,
 }
 
-/// Where the bytes of a checkpoint come from: exactly so many, or an error.
+/// Source of a checkpoint's bytes.
 pub(crate) trait Source {
     fn take(&mut self, out: &mut [u8]) -> io::Result<()>;
-    /// Whether nothing is left.
+    /// Returns whether no bytes are left.
     fn is_exhausted(&mut self) -> io::Result<bool>;
 }
 
-/// A file, from the start.
+/// Reads sequentially from a file.
 pub(crate) struct FileSource {
     pub(crate) file: Arc<dyn File>,
     pub(crate) offset: u64,
@@ -251,7 +251,7 @@ impl<S: Source> Reader<S> {
         let mut magic = [0; 8];
         source.take(&mut magic)?;
         if &magic != MAGIC {
-            return Err(damaged("it does not begin like a checkpoint"));
+            return Err(damaged("invalid checkpoint magic number"));
         }
         let mut reader = Self {
             source,
@@ -266,7 +266,7 @@ impl<S: Source> Reader<S> {
         Ok(reader)
     }
 
-    /// Where the checkpoint stands.
+    /// Returns the metadata of the checkpoint.
     pub(crate) fn meta(&self) -> &Meta {
         &self.meta
     }
@@ -279,7 +279,7 @@ impl<S: Source> Reader<S> {
         };
         let (length, checksum) = (number(0) as usize, number(4));
         if length > BLOCK_MAX {
-            return Err(damaged(format!("block {} has an impossible length", self.blocks)));
+            return Err(damaged(format!("block {} has an invalid length", self.blocks)));
         }
         let mut block = BytesMut::zeroed(if length == 0 { 8 } else { length });
         self.source.take(&mut block)?;
@@ -288,7 +288,7 @@ impl<S: Source> Reader<S> {
         }
         if length == 0 {
             if block[..] != self.total.to_le_bytes() || !self.source.is_exhausted()? {
-                return Err(damaged("it does not end where it should"));
+                return Err(damaged("the file ends at an unexpected offset"));
             }
             self.is_at_end = true;
             return Ok(());
@@ -299,7 +299,7 @@ impl<S: Source> Reader<S> {
         Ok(())
     }
 
-    /// Reads to the end, to see whether all of it is good.
+    /// Verifies the rest of the checkpoint.
     pub(crate) fn check(mut self) -> io::Result<Meta> {
         while !self.is_at_end {
             self.next_block()?;
@@ -319,10 +319,10 @@ impl<S: Source> Read for Reader<S> {
     }
 }
 
-/// What tells one checkpoint file from all others, without reading all of it: the checksums of its blocks.
+/// Computes the fingerprint of a checkpoint file from the checksums of its blocks, without reading all of it.
 ///
-/// Two servers' checkpoints at one entry need not have the same bytes, so a transfer that one began is continued by the
-/// other only if they do.
+/// Checkpoints of two servers at the same entry may differ in their bytes. A transfer that one server began is continued by
+/// another only if the fingerprints are equal.
 pub(crate) fn fingerprint(file: &dyn File) -> io::Result<Fingerprint> {
     let length = file.len()?;
     let mut value = FINGERPRINT_START;
@@ -342,16 +342,16 @@ pub(crate) fn fingerprint(file: &dyn File) -> io::Result<Fingerprint> {
     Ok(Fingerprint { length, value })
 }
 
-/// See [`fingerprint`].
+/// Identifies the content of a checkpoint file, see [`fingerprint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fingerprint {
-    /// The length of the file.
+    /// Length of the file.
     pub(crate) length: u64,
-    /// A hash of its blocks' checksums.
+    /// Hash of the checksums of its blocks.
     pub(crate) value: u64,
 }
 
-/// FNV-1a, 64 bits, over checksums that nobody chooses.
+/// Parameters of FNV-1a, 64 bits. It needn't resist attacks, since its input are checksums.
 const FINGERPRINT_START: u64 = 0xcbf2_9ce4_8422_2325;
 const FINGERPRINT_FACTOR: u64 = 0x0100_0000_01b3;
 
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_comes_out_as_it_went_in() {
+    fn checkpoints_round_trip() {
         for length in [0, 1, BLOCK_MAX - 1, BLOCK_MAX, BLOCK_MAX + 1, 300_000] {
             let state: Vec<u8> = (0..length).map(|at| u8::try_from(at % 251).unwrap()).collect();
             let bytes = write(&state);
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flip_or_cut_of_a_checkpoint_is_noticed() {
+    fn damaged_checkpoints_are_rejected() {
         let bytes = write(b"the state of the machine");
         for at in 0..bytes.len() {
             for bit in 0..8 {
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn names_say_where_a_checkpoint_stands() {
+    fn file_names_round_trip() {
         let id = EntryId { term: 3, index: 99 };
         assert_eq!(entry_of(&file_name(id)), Some(id));
         for other in [

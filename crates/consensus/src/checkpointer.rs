@@ -1,4 +1,4 @@
-//! Makes checkpoints when they are due, and drops the log behind them.
+//! Makes checkpoints when they are due, and drops the log that they replace.
 
 use std::io;
 use std::sync::Arc;
@@ -10,31 +10,32 @@ use tokio::time::{Instant, sleep_until};
 use crate::checkpoint;
 use crate::disk::Disk;
 use crate::durable;
-use crate::figures;
 use crate::log::Log;
-use crate::raft::machine::{Board, CheckpointFile, FrozenAt, to_file_meta};
+use crate::metrics;
+use crate::raft::machine::{CheckpointFile, CheckpointTracker, PendingCheckpoint, to_file_meta};
 use crate::raft::{Raft, SnapshotMeta, from_log_id};
 use crate::tasks::{self, Stop};
 
-/// Somebody who wants a checkpoint now and waits for it.
+/// Request for a checkpoint now, with the channel for the result.
 pub(crate) type Request = oneshot::Sender<io::Result<()>>;
 
-/// A checkpoint that is being written.
+/// Name of a checkpoint while it is being written.
 const TEMPORARY_FILE: &str = "checkpoint.tmp";
 
-/// How long the library may take to notice a checkpoint before the log is dropped behind it.
+/// Maximum time to wait until the library knows a new checkpoint. The log is dropped after that.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// After this the machine is asked again that said *not now*. It may be quiet by then, so new entries aren't waited for.
-const NOT_NOW_PAUSE: Duration = Duration::from_millis(100);
+/// Pause after the state machine has declined a checkpoint. The next try doesn't wait for new entries, since there may be
+/// none.
+const DECLINED_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// After this it is tried again when the disk failed, or was full.
-const FAILURE_PAUSE: Duration = Duration::from_secs(10);
+/// Pause after a checkpoint has failed, for example because the disk was full.
+const FAILURE_RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 pub(crate) struct Checkpointer {
     pub(crate) raft: Raft,
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) board: Arc<Board>,
+    pub(crate) tracker: Arc<CheckpointTracker>,
     pub(crate) log: Log,
     pub(crate) trailing_entries: u64,
     pub(crate) trailing_bytes: u64,
@@ -53,73 +54,74 @@ impl Checkpointer {
                 },
                 () = self.due(pause) => None,
             };
-            if request.is_none() && !self.board.is_due() {
-                // It was rung while the checkpoint was made that it asked for.
+            if request.is_none() && !self.tracker.is_due() {
+                // The notification came while the checkpoint was being made.
                 pause = None;
                 continue;
             }
             let outcome = self.make().await;
             pause = match &outcome {
                 Err(error) => {
-                    tracing::warn!(%error, "a checkpoint could not be made");
-                    Some(Instant::now() + FAILURE_PAUSE)
+                    tracing::warn!(%error, "failed to write a checkpoint of the log");
+                    Some(Instant::now() + FAILURE_RETRY_PAUSE)
                 }
-                Ok(()) => self.board.is_due().then(|| Instant::now() + NOT_NOW_PAUSE),
+                Ok(()) => self.tracker.is_due().then(|| Instant::now() + DECLINED_RETRY_PAUSE),
             };
             if let Some(request) = request {
-                // It may have given up.
+                // The caller may have stopped waiting.
                 let _ = request.send(outcome);
             }
         }
     }
 
-    /// Returns when a checkpoint is to be tried.
+    /// Returns when the next checkpoint is due, or after the pause.
     async fn due(&self, pause: Option<Instant>) {
         match pause {
             Some(end) => sleep_until(end).await,
-            None => self.board.due.notified().await,
+            None => self.tracker.due.notified().await,
         }
     }
 
     async fn make(&self) -> io::Result<()> {
-        let frozen =
+        let pending =
             self.raft.with_state_machine(|machine| Box::pin(std::future::ready(machine.freeze())));
-        let frozen = frozen.await.map_err(io::Error::other)?;
-        let Some(FrozenAt { frozen, meta }) = frozen else {
+        let pending = pending.await.map_err(io::Error::other)?;
+        let Some(PendingCheckpoint { view, meta }) = pending else {
             return Ok(());
         };
-        if self.board.checkpoint() == meta.last_log_id.map(from_log_id) {
+        if self.tracker.checkpoint() == meta.last_log_id.map(from_log_id) {
             return Ok(());
         }
         let began = Instant::now();
-        let file = match self.write(frozen, &meta).await {
+        let file = match self.write(view, &meta).await {
             Ok(file) => {
-                figures::note(&figures::PERSIST, began);
+                metrics::record(&metrics::PERSIST, began);
                 file
             }
             Err(error) => {
-                // On a full disk half a checkpoint takes the room that the log needs. It may have its name already.
+                // On a full disk a partial checkpoint takes space that the log needs. If it was renamed already, there is
+                // nothing to remove.
                 let _ = self.disk.remove(TEMPORARY_FILE);
                 return Err(error);
             }
         };
-        self.board.built(meta.clone(), file);
+        self.tracker.set_built(meta.clone(), file);
         self.raft.trigger().snapshot().await.map_err(io::Error::other)?;
         let last = meta.last_log_id;
         let wait = self.raft.wait(Some(NOTICE_TIMEOUT));
         wait.metrics(|metrics| metrics.snapshot >= last, "checkpoint")
             .await
             .map_err(io::Error::other)?;
-        figures::note(&figures::SNAPSHOT, began);
+        metrics::record(&metrics::SNAPSHOT, began);
         let began = Instant::now();
         let dropped = self.drop_log(&meta).await;
-        figures::note(&figures::COMPACT, began);
+        metrics::record(&metrics::COMPACT, began);
         dropped
     }
 
     async fn write(
         &self,
-        frozen: Box<dyn crate::machine::Frozen>,
+        view: Box<dyn crate::machine::StateView>,
         meta: &SnapshotMeta,
     ) -> io::Result<CheckpointFile> {
         let file_meta = to_file_meta(meta);
@@ -128,17 +130,17 @@ impl Checkpointer {
         let write = move || {
             let file = disk.create(TEMPORARY_FILE)?;
             let mut writer = checkpoint::Writer::new(Arc::clone(&file), &file_meta)?;
-            frozen.write_to(&mut writer)?;
+            view.write_to(&mut writer)?;
             writer.finish()?;
             Ok(file)
         };
-        durable::pause(&*self.disk).await;
+        durable::simulate_delay(&*self.disk).await;
         let file = tasks::blocking(&self.disk, write).await?;
-        durable::pause(&*self.disk).await;
+        durable::simulate_delay(&*self.disk).await;
         let disk = Arc::clone(&self.disk);
-        let named = name.clone();
+        let target = name.clone();
         tasks::blocking(&self.disk, move || {
-            disk.rename(TEMPORARY_FILE, &named)?;
+            disk.rename(TEMPORARY_FILE, &target)?;
             disk.sync_dir()?;
             checkpoint::remove_old(&*disk)
         })
@@ -146,7 +148,7 @@ impl Checkpointer {
         Ok(CheckpointFile { name, file, incoming: None })
     }
 
-    /// Drops the log behind the older of two checkpoints, which the server falls back to if the newer is damaged.
+    /// Drops the log before the older of the two checkpoints, to which the server falls back if the newer one is damaged.
     async fn drop_log(&self, meta: &SnapshotMeta) -> io::Result<()> {
         let kept = checkpoint::list(&*self.disk)?;
         let newest = meta.last_log_id.map_or(0, |id| id.index);
@@ -154,20 +156,20 @@ impl Checkpointer {
             return Ok(());
         }
         let oldest = kept.first().map_or(0, |id| id.index);
-        let end = oldest.min(self.last_without_use(meta, newest));
+        let end = oldest.min(self.last_droppable(meta, newest));
         if end == 0 {
             return Ok(());
         }
         self.raft.trigger().purge_log(end).await.map_err(io::Error::other)
     }
 
-    /// The last entry that no late follower is likely to ask for.
-    fn last_without_use(&self, meta: &SnapshotMeta, newest: u64) -> u64 {
+    /// Returns the last entry that no slow follower is likely to need.
+    fn last_droppable(&self, meta: &SnapshotMeta, newest: u64) -> u64 {
         let is_alone = meta.last_membership.membership().nodes().count() <= 1;
         if is_alone || self.disk.is_volatile() {
             return newest;
         }
-        let start = self.log.start_of(newest + 1, self.trailing_bytes);
+        let start = self.log.first_within(newest + 1, self.trailing_bytes);
         start.saturating_sub(1).max(newest.saturating_sub(self.trailing_entries))
     }
 }

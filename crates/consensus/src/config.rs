@@ -1,4 +1,4 @@
-//! What can be set.
+//! Configuration of a member.
 
 use std::time::Duration;
 
@@ -7,49 +7,46 @@ use crate::peer::{NodeId, Peer};
 /// Settings of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The id to write into an empty data directory, drawn at random by the caller. A directory that has an id keeps
-    /// its own; [`Consensus::id`](crate::Consensus::id) tells which it is.
+    /// The id for an empty data directory, chosen at random by the caller. An existing directory keeps its own id, which
+    /// [`Consensus::id`](crate::Consensus::id) returns.
     pub id: NodeId,
-    /// Where peers reach this server, `ip:port`.
+    /// Address of this server for its peers, `ip:port`.
     pub address: String,
-    /// This server's node name, for people.
+    /// Node name of this server, for logs and status.
     pub name: String,
-    /// Written into the data directory and compared at each start, so that two clusters' directories aren't mixed up.
-    /// At most 255 bytes; default `consul`.
+    /// Name of the cluster. Saved in the data directory and compared at each start, so that directories of different
+    /// clusters can't be mixed up. At most 255 bytes; default `consul`.
     pub cluster: String,
-    /// How often a leader shows its followers that it lives. 10 ms to 10 s; default 150 ms.
+    /// Interval of the leader's heartbeats. 10 ms to 10 s; default 150 ms.
     pub heartbeat_interval: Duration,
-    /// The shortest time without a leader after which a follower stands for election. At least three heartbeats;
+    /// Minimum time without a leader after which a follower stands for election. At least three heartbeat intervals;
     /// default 600 ms.
     pub election_timeout_min: Duration,
-    /// The longest such time. More than the shortest; default 1.2 s.
+    /// Maximum of that time. More than the minimum; default 1.2 s.
     pub election_timeout_max: Duration,
-    /// Proposals that may wait for their outcome at the same time; further ones wait for their turn in order of
-    /// arrival. 1 to 65,536; default 4,096.
+    /// Maximum number of proposals in flight; further ones wait in order of arrival. 1 to 65,536; default 4,096.
     pub proposals_in_flight_max: usize,
     /// Entries after which a new checkpoint is made. 16 to 10 million; default 8,192.
     pub checkpoint_entries: u64,
     /// Bytes of log after which a new checkpoint is made, whatever the number of entries. 64 KiB to 64 GiB; default
     /// 128 MiB.
     pub checkpoint_bytes: u64,
-    /// Entries behind the checkpoint that are kept for followers that are a little late. Default 8,192.
+    /// Entries before the checkpoint that are kept for followers that are slightly behind. Default 8,192.
     ///
-    /// A member that is alone keeps none of them. But for a disk that survives nothing anyway, the log is kept from the
-    /// older of two checkpoints on in any case, in case the newer turns out to be damaged.
+    /// A single member keeps none for this purpose. On persistent disks the log is always kept from the older of the two
+    /// checkpoints on, in case the newer one is damaged.
     pub trailing_entries: u64,
-    /// Bytes of such entries that are kept at most, give or take a segment. At most 64 GiB; default 64 MiB.
+    /// Maximum size of these entries in bytes, accurate to a segment. At most 64 GiB; default 64 MiB.
     pub trailing_bytes: u64,
-    /// Size of the first log segment, small because a server must not wait for it to be zeroed. 8 KiB to 1 GiB; default
+    /// Size of the first log segment. Small, because the start waits until it is filled with zeros. 8 KiB to 1 GiB; default
     /// 256 KiB.
     pub first_segment_bytes: u64,
-    /// Size of the later ones, which are zeroed in the background before they are needed. 8 KiB to 1 GiB; default
-    /// 16 MiB.
+    /// Size of later segments, which are preallocated in the background. 8 KiB to 1 GiB; default 16 MiB.
     pub segment_bytes: u64,
-    /// Bytes of recent entries kept in memory, so that applying and replicating don't read the disk. Entries that
-    /// aren't yet on disk are kept beyond that. Default 4 MiB.
+    /// Size of the cache of recent entries, from which they are applied and replicated without reading the disk. Entries
+    /// that aren't on disk yet are kept beyond this size. Default 4 MiB.
     pub cache_bytes: usize,
-    /// The seed of all chance in here: election timeouts and the like. In production drawn at random by the caller, in
-    /// the simulator chosen.
+    /// Seed of the random generator, for example for election timeouts. Random in production, fixed in simulations.
     pub seed: u64,
 }
 
@@ -76,18 +73,18 @@ impl Default for Config {
     }
 }
 
-/// A setting that is out of its bounds.
+/// A setting that is out of range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{setting} must be {bounds}")]
 pub struct ConfigError {
     /// The field of [`Config`].
     pub setting: &'static str,
-    /// What it must be.
+    /// The valid range.
     pub bounds: &'static str,
 }
 
 impl Config {
-    /// This server as a member.
+    /// Returns this server as a peer with this id.
     pub fn peer(&self, id: NodeId) -> Peer {
         Peer { id, address: self.address.clone(), name: self.name.clone() }
     }

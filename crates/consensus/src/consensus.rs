@@ -1,4 +1,4 @@
-//! The handle that everybody outside holds.
+//! The public handle on a member of the replicated log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,21 +18,21 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::checkpointer::{self, Checkpointer};
 use crate::config::{Config, ConfigError};
-use crate::contact::Contact;
 use crate::disk::Disk;
 use crate::durable;
-use crate::figures;
-use crate::inbox::Inbox;
+use crate::last_contact::LastContact;
+use crate::leader_health::{LeaderHealth, Watchdog};
 use crate::log::{Log, Sizes, recover, writer};
 use crate::lost_tail::LostTail;
-use crate::machine::{Reply, StateMachine};
+use crate::machine::{ApplyResponse, StateMachine};
+use crate::metrics;
 use crate::peer::{NodeId, Peer};
-use crate::raft::machine::{Board, LoadError, Machine};
+use crate::raft::machine::{CheckpointTracker, LoadError, Machine};
 use crate::raft::network::{Addresses, Network, to_peer};
 use crate::raft::storage::Storage;
-use crate::raft::{Address, Command, Membership, Raft, Types, Vote, runtime};
-use crate::recovery::{Recovered, Stored};
-use crate::standing::{Standing, Watchdog};
+use crate::raft::{Command, Membership, Node, Raft, Types, Vote, runtime};
+use crate::recovery::{DirectoryInfo, RecoveredMembership};
+use crate::request_handler::RequestHandler;
 use crate::suspension::Suspension;
 use crate::tasks::{Stop, Tasks};
 use crate::transport::Transport;
@@ -41,25 +41,25 @@ use crate::{barrier, identity, manifest, members, recovery};
 /// The largest command that can be proposed, in bytes.
 pub const COMMAND_BYTES_MAX: usize = 4 << 20;
 
-/// Who leads, as far as this server knows.
+/// The leader, as far as this server knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// Whether it is this server.
+    /// Whether this server is the leader.
     pub is_leader: bool,
-    /// The leader, if there is one.
+    /// The leader, if one is known.
     pub leader: Option<Peer>,
-    /// The term of which this is said.
+    /// The current term.
     pub term: u64,
 }
 
-/// What has become of a proposal that was applied.
+/// Outcome of a proposal that was committed and applied.
 pub struct Proposed {
-    /// Its place in the log.
+    /// Its index in the log.
     pub index: u64,
     /// The term in which it was written.
     pub term: u64,
-    /// What the state machine answered.
-    pub reply: Reply,
+    /// Response of the state machine.
+    pub response: ApplyResponse,
 }
 
 impl std::fmt::Debug for Proposed {
@@ -71,7 +71,7 @@ impl std::fmt::Debug for Proposed {
     }
 }
 
-/// Why a proposal has no reply.
+/// Error of [`Consensus::propose`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Nothing was written: another server leads, or none does.
@@ -80,10 +80,10 @@ pub enum ProposeError {
         /// Whom to ask instead, if known.
         leader: Option<Peer>,
     },
-    /// It was written here and may or may not be committed: leadership was lost before that was clear.
+    /// The entry was written here, and leadership was lost before it was known to be committed.
     #[error("leadership was lost before the outcome was known")]
     OutcomeUnknown,
-    /// Nothing was written: it is larger than [`COMMAND_BYTES_MAX`].
+    /// Nothing was written: the command is larger than [`COMMAND_BYTES_MAX`].
     #[error("command of {bytes} bytes is too large, at most {max} are possible")]
     TooLarge {
         /// Its size.
@@ -96,7 +96,7 @@ pub enum ProposeError {
     Stopped,
 }
 
-/// Why a read may not go on.
+/// Error of [`Consensus::read_barrier`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BarrierError {
     /// Another server leads, or none does.
@@ -105,7 +105,7 @@ pub enum BarrierError {
         /// Whom to ask instead, if known.
         leader: Option<Peer>,
     },
-    /// A majority did not confirm that this server still leads.
+    /// No majority confirmed that this server still leads.
     #[error("no majority confirms the leader")]
     NoQuorum,
     /// This member has been shut down or had to stop.
@@ -113,7 +113,7 @@ pub enum BarrierError {
     Stopped,
 }
 
-/// Why the members were not changed.
+/// Error of a membership change or a leadership transfer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
     /// Another server leads, or none does.
@@ -125,23 +125,23 @@ pub enum MembershipError {
     /// The log already has members.
     #[error("the log already has members")]
     AlreadyBootstrapped,
-    /// The change makes no sense or comes while another is under way.
+    /// The change is invalid, or cannot be made in the current state of the cluster.
     #[error("members cannot be changed: {0}")]
     Refused(String),
-    /// It was written and may or may not be committed.
+    /// The change was written, and leadership was lost before it was known to be committed.
     #[error("leadership was lost before the outcome was known")]
     OutcomeUnknown,
-    /// It took too long. It may still take effect; asking again does no harm.
-    #[error("it took too long and may still take effect")]
+    /// The change was not completed in time. It may still take effect; repeating it does no harm.
+    #[error("the change timed out and may still take effect")]
     TimedOut,
-    /// The member was added but does not hold yet what a voter has to hold. It goes on catching up.
+    /// The member was added, but its log has not caught up yet. Replication to it goes on.
     #[error("server {id} has not caught up yet: it holds {held} of {wanted} entries")]
     Behind {
         /// The member.
         id: NodeId,
-        /// The last entry it is known to hold.
+        /// Index of the last entry that it is known to hold.
         held: u64,
-        /// The last entry that there was when it was asked for.
+        /// Index of the last entry in the log when the change began.
         wanted: u64,
     },
     /// This member has been shut down or had to stop.
@@ -149,58 +149,58 @@ pub enum MembershipError {
     Stopped,
 }
 
-/// Why a member could not start.
+/// Error of [`Consensus::start`], [`Consensus::inspect`] and [`Consensus::recover`].
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A setting is out of its bounds.
+    /// A setting is out of range.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// Another process uses the data directory.
     #[error("data directory {0} is in use by another process")]
     InUse(String),
-    /// The data directory belongs to another cluster.
-    #[error("data directory {place} cannot be used: {reason}")]
-    Foreign {
+    /// The data directory belongs to another cluster, or the Raft library rejects its content.
+    #[error("data directory {directory} cannot be used: {reason}")]
+    Unusable {
         /// The directory.
-        place: String,
+        directory: String,
         /// Why.
         reason: String,
     },
-    /// A file was damaged after it was written. Starting could lose what others were promised.
+    /// A file was damaged after it was written. Starting could lose entries that this server acknowledged.
     #[error(
-        "{place}/{file} is damaged at offset {offset}: {reason}; to rejoin, move the data directory away and start \
+        "{directory}/{file} is damaged at offset {offset}: {reason}; to rejoin, move the data directory away and start \
          this server empty as a new member"
     )]
     Damaged {
         /// The directory.
-        place: String,
+        directory: String,
         /// The file.
         file: String,
-        /// Where in it.
+        /// Offset of the damage.
         offset: u64,
-        /// What is wrong there.
+        /// What is wrong at that offset.
         reason: String,
     },
-    /// A file is not there. Starting without it could lose what others were promised.
-    #[error("{place}/{file} is missing: {reason}; {remedy}")]
+    /// A file is missing. Starting without it could lose entries that this server acknowledged.
+    #[error("{directory}/{file} is missing: {reason}; {remedy}")]
     Missing {
         /// The directory.
-        place: String,
+        directory: String,
         /// The file.
         file: String,
-        /// How that is known.
+        /// Evidence that the file existed.
         reason: String,
-        /// What can be done.
+        /// What an operator can do.
         remedy: &'static str,
     },
-    /// A later release wrote a file.
+    /// A file has the format of a later release.
     #[error(
-        "{place}/{file} has format {found}, and this release knows format {known}: a later release wrote it; start that \
+        "{directory}/{file} has format {found}, and this release knows format {known}: a later release wrote it; start that \
          release again, or move the data directory away and restore a snapshot that it saved"
     )]
-    Later {
+    NewerFormat {
         /// The directory.
-        place: String,
+        directory: String,
         /// The file.
         file: String,
         /// Its format.
@@ -208,10 +208,10 @@ pub enum StartError {
         /// The latest format that this release knows.
         known: String,
     },
-    /// The members cannot be named anew.
+    /// The list of recovered members is invalid, or the directory can't take one.
     #[error("members cannot be recovered: {0}")]
     Members(String),
-    /// The state machine refused what it was given.
+    /// The state machine rejected its checkpoint.
     #[error("the state cannot be restored: {0}")]
     Machine(String),
     /// The disk failed.
@@ -219,64 +219,64 @@ pub enum StartError {
     Io(#[from] std::io::Error),
 }
 
-/// What a member is at the moment.
+/// Raft role of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
-    /// It takes part without a vote, or doesn't belong to any cluster yet.
+    /// Replicates the log without a vote, or doesn't belong to a cluster yet.
     #[default]
     Learner,
-    /// It follows a leader, or waits for one.
+    /// Follows a leader, or waits for one.
     Follower,
-    /// It stands for election.
+    /// Stands for election.
     Candidate,
-    /// It leads.
+    /// Leads the cluster.
     Leader,
-    /// It has stopped.
+    /// Has been shut down, or has failed.
     Stopped,
 }
 
-/// Figures about a member.
+/// Status and counters of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// What it is.
+    /// Its role.
     pub state: State,
-    /// The term it is in.
+    /// Its current term.
     pub term: u64,
-    /// The last entry in its log.
+    /// Index of the last entry in its log.
     pub last_log_index: u64,
     /// The term of that entry.
     pub last_log_term: u64,
-    /// The last entry it knows to be committed.
+    /// Index of the last entry that it knows to be committed.
     pub commit_index: u64,
-    /// The last entry its machine has applied.
+    /// Index of the last entry that its state machine has applied.
     pub applied_index: u64,
-    /// The last entry in its newest checkpoint; 0 if it has none.
+    /// Index of the last entry in its newest checkpoint; 0 if it has none.
     pub last_checkpoint_index: u64,
     /// The term of that entry.
     pub last_checkpoint_term: u64,
-    /// The leader it knows.
+    /// The leader, if one is known.
     pub leader: Option<Peer>,
-    /// The members with a vote.
+    /// Members with a vote.
     pub voters: Vec<Peer>,
-    /// The members without one.
+    /// Members without a vote.
     pub learners: Vec<Peer>,
-    /// The entry of the log by which these became the members.
+    /// Index of the entry that set this membership.
     pub membership_index: u64,
-    /// How long ago it last heard from its leader: zero if it leads, `None` if never.
+    /// Time since the last message of its leader: zero if it leads, `None` if it never had one.
     pub last_contact: Option<Duration>,
-    /// Whether its log lost its end, so that it neither votes nor counts until it has caught up.
+    /// Whether the tail of its log was lost. It doesn't vote and is in no quorum until it has caught up.
     pub tail_lost: bool,
-    /// Groups of entries that were synced since the start, and the entries in them.
+    /// Groups of entries that were synced since the start.
     pub syncs: u64,
-    /// Entries written since the start.
+    /// Entries that were written since the start.
     pub entries_written: u64,
-    /// Rounds in which a majority was asked on behalf of read barriers, since the start. Many barriers share one.
+    /// Quorum rounds for read barriers since the start. Concurrent barriers share a round.
     pub barrier_rounds: u64,
-    /// Why it has stopped, if something failed.
+    /// The failure that stopped it, if one did.
     pub failure: Option<String>,
 }
 
-/// A member of the replicated log, in this process. Clones are the same member.
+/// A member of the replicated log, in this process. Clones share the member.
 #[derive(Clone, Debug)]
 pub struct Consensus {
     member: Arc<Member>,
@@ -288,17 +288,17 @@ struct Member {
     config: Config,
     raft: Raft,
     log: Log,
-    board: Arc<Board>,
-    inbox: Inbox,
+    tracker: Arc<CheckpointTracker>,
+    handler: RequestHandler,
     lost_tail: Arc<LostTail>,
-    /// Proposals that may still begin.
+    /// Limits the proposals in flight.
     permits: Semaphore,
     barriers: mpsc::Sender<barrier::Waiter>,
     barrier_rounds: Arc<AtomicU64>,
-    contact: Arc<Contact>,
+    last_contact: Arc<LastContact>,
     checkpoints: mpsc::Sender<checkpointer::Request>,
     leadership: watch::Receiver<Leadership>,
-    standing: Standing,
+    health: LeaderHealth,
     suspension: Suspension,
     stop: Stop,
     tasks: Tasks,
@@ -306,22 +306,23 @@ struct Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        // The tasks end with their set, the library with its handle; the writer has to be told.
+        // Dropping the task set aborts the tasks, and dropping the Raft handle ends the library. The writer needs a signal.
         self.stop.stop();
         self.log.close();
     }
 }
 
-/// Read barriers and checkpoints that may wait to be noticed; more wait in line at the channel.
+/// Capacity of the queues for read barriers and checkpoint requests. Further callers wait for a free slot.
 const REQUESTS_MAX: usize = 1024;
 
-/// Entries in one message to a peer, at most.
+/// Maximum number of entries in one message to a peer.
 const PAYLOAD_ENTRIES_MAX: u64 = 512;
 
 impl Consensus {
-    /// Opens the data directory, restores the machine from the newest checkpoint and the log behind it, and takes part.
+    /// Starts a member: opens the data directory, restores the state machine from the newest checkpoint and the log after
+    /// it, and joins the cluster.
     ///
-    /// Must be called on the runtime that is to run it; all work but disk syncs happens there.
+    /// Must be called on the runtime that is to run the member; all work except disk syncs happens there.
     pub async fn start(
         config: Config,
         disk: Arc<dyn Disk>,
@@ -330,68 +331,21 @@ impl Consensus {
     ) -> Result<Self, StartError> {
         config.validate()?;
         disk.lock().map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => StartError::InUse(disk.place()),
+            io::ErrorKind::WouldBlock => StartError::InUse(disk.location()),
             _ => StartError::Io(error),
         })?;
         runtime::seed(config.seed);
-        let identity = identity::open(&*disk, &config).await?;
-        let sizes = Sizes {
-            first_segment: config.first_segment_bytes,
-            segment: config.segment_bytes,
-            cache: config.cache_bytes,
-        };
-        let known_newest = manifest::check(&*disk)?;
-        let recovered = recover_log(&disk, sizes).await?;
-        let newest = recovered.segments.back().map_or(0, |newest| newest.header.sequence);
-        if known_newest != Some(newest) {
-            manifest::note(&*disk, newest).await;
-        }
-        let last_term = recovered.last.map_or(0, |last| last.term);
-        if last_term > identity.vote.leader_id.term {
-            return Err(old_vote(&*disk, identity.vote, last_term));
-        }
-        let recovered_members = Recovered::read(&*disk)?;
-        let mut is_tail_lost = recovered.lost_tail.is_some() || LostTail::is_marked(&*disk)?;
-        let board = Arc::new(Board::new(config.checkpoint_entries, config.checkpoint_bytes));
-        // Reading the log above and the checkpoint below blocks this thread. Nobody is served and nothing answered before
-        // they are read, so there is nothing to be kept from running.
-        let mut machine = Machine::new(machine, Arc::clone(&disk), Arc::clone(&board));
-        let is_log_whole = recovered.dropped.is_none();
-        machine.load(is_log_whole).map_err(|error| load_error(&*disk, error))?;
+        let LocalState { identity, log, machine, tracker, tasks, recovered_members, is_tail_lost } =
+            LocalState::load(&config, &disk, machine).await?;
 
-        let tasks = Tasks::default();
-        let log = Log::new(Arc::clone(&disk), sizes, recovered);
-        writer::start(&log, &tasks)?;
-        machine.check_replaced(&log).map_err(|error| load_error(&*disk, error))?;
-        if known_newest.is_none()
-            && !is_tail_lost
-            && let Some(spot) = ends_before_checkpoint(&log, &machine, newest)
-            && !recovered_members
-                .as_ref()
-                .is_some_and(|recovered| machine.applied().is_some_and(|id| recovered.covers(id)))
-        {
-            if is_only(machine.membership(), identity.id) {
-                return Err(manifest::missing(&*disk, spot.file, spot.reason));
-            }
-            tracing::error!(
-                place = disk.place(),
-                file = spot.file,
-                reason = spot.reason,
-                "the end of the log may be missing"
-            );
-            LostTail::mark(&*disk, &spot).await?;
-            is_tail_lost = true;
-        }
-        join_log_and_checkpoint(&disk, &log, &machine).await?;
-        machine.set_damaged_aside()?;
-
-        let is_stillborn = !is_tail_lost && log.ends() == (None, None) && identity.is_first_vote();
-        let vote = if is_stillborn { identity.no_vote() } else { identity.vote };
-        let standing = Standing::default();
+        let is_bootstrap_incomplete =
+            !is_tail_lost && log.bounds() == (None, None) && identity.is_first_vote();
+        let vote = if is_bootstrap_incomplete { identity.no_vote() } else { identity.vote };
+        let health = LeaderHealth::default();
         let network = Network {
-            standing: standing.clone(),
+            health: health.clone(),
             transport,
-            me: config.peer(identity.id),
+            local: config.peer(identity.id),
             addresses: Addresses::default(),
             timeout: config.election_timeout_min,
         };
@@ -405,46 +359,16 @@ impl Consensus {
         .await
         .map_err(|fatal| start_error(&*disk, &fatal))?;
 
-        let is_alone = raft
-            .with_raft_state(move |state| {
-                is_only(state.membership_state.effective().membership(), identity.id)
-            })
-            .await
-            .map_err(|fatal| start_error(&*disk, &fatal))?;
-        if is_tail_lost && is_alone {
-            tracing::error!(
-                place = disk.place(),
-                "the end of the log was damaged and has been cut off; the last writes before the stop may be lost"
-            );
-            LostTail::unmark(&log).await?;
-            raft.runtime_config().elect(true);
-            is_tail_lost = false;
-        }
-        if is_tail_lost {
-            tracing::warn!(
-                "this server neither votes nor stands for election until a leader has given it what its log lost; if nobody can be elected without it, an operator has to name the servers that are left in raft/peers.json"
-            );
-        }
-        if is_alone {
-            // Nobody else can win, so there is nothing to wait for.
-            let _ = raft.trigger().elect(false).await;
-        }
+        let is_tail_lost =
+            prepare_elections(&raft, &*disk, &log, identity.id, is_tail_lost).await?;
         let stop = Stop::default();
         if let Some(recovered) = recovered_members {
-            let renewal = members::renew(raft.clone(), recovered, config.heartbeat_interval);
-            let stop = stop.clone();
-            tasks.spawn(async move {
-                tokio::select! {
-                    biased;
-                    () = stop.stopped() => {}
-                    () = renewal => {}
-                }
-            });
+            spawn_membership_recovery(&raft, recovered, &config, &tasks, stop.clone());
         }
-        let watchdog = Watchdog::new(identity.id, &raft, &log, &standing, &config);
+        let watchdog = Watchdog::new(identity.id, &raft, &log, &health, &config);
         tasks.spawn(watchdog.run(stop.clone()));
         let addresses = network.addresses.clone();
-        let leadership = watch_leadership(&raft, &standing, addresses, &tasks, stop.clone());
+        let leadership = watch_leadership(&raft, &health, addresses, &tasks, stop.clone());
         let barrier_rounds = Arc::new(AtomicU64::new(0));
         let barriers = barrier::spawn(
             &raft,
@@ -454,12 +378,12 @@ impl Consensus {
             REQUESTS_MAX,
             Arc::clone(&barrier_rounds),
         );
-        let contact = Arc::new(Contact::default());
+        let last_contact = Arc::new(LastContact::default());
         let (checkpoints, requests) = mpsc::channel(REQUESTS_MAX);
         let checkpointer = Checkpointer {
             raft: raft.clone(),
             disk: Arc::clone(&disk),
-            board: Arc::clone(&board),
+            tracker: Arc::clone(&tracker),
             log: log.clone(),
             trailing_entries: config.trailing_entries,
             trailing_bytes: config.trailing_bytes,
@@ -472,22 +396,16 @@ impl Consensus {
             log.clone(),
             network.clone(),
         ));
-        let may_vote_from = if identity.vote.leader_id.term == 0 {
-            Duration::ZERO
-        } else {
-            // A leader may still count on a lease that this server granted before it stopped.
-            config.election_timeout_min
-        };
-        let inbox = Inbox::new(
+        let handler = RequestHandler::new(
             identity.id,
             raft.clone(),
             log.clone(),
             disk,
             Arc::clone(&lost_tail),
-            Arc::clone(&contact),
-            Arc::clone(&board),
-            may_vote_from,
-            is_stillborn.then_some(identity.vote),
+            Arc::clone(&last_contact),
+            Arc::clone(&tracker),
+            initial_vote_delay(&config, identity.vote),
+            is_bootstrap_incomplete.then_some(identity.vote),
         );
         let member = Member {
             id: identity.id,
@@ -495,15 +413,15 @@ impl Consensus {
             config,
             raft,
             log,
-            board,
-            inbox,
+            tracker,
+            handler,
             lost_tail,
             barriers,
             barrier_rounds,
-            contact,
+            last_contact,
             checkpoints,
             leadership,
-            standing,
+            health,
             suspension: Suspension::default(),
             stop,
             tasks,
@@ -511,16 +429,19 @@ impl Consensus {
         Ok(Self { member: Arc::new(member) })
     }
 
-    /// What the directory of a stopped server says about itself: who it is, whom it knows, how far its log goes.
-    pub async fn stored(config: &Config, disk: Arc<dyn Disk>) -> Result<Stored, StartError> {
-        recovery::look(config, &disk).await
+    /// Reads the id, the members and the last log entry from the data directory of a stopped server.
+    pub async fn inspect(
+        config: &Config,
+        disk: Arc<dyn Disk>,
+    ) -> Result<DirectoryInfo, StartError> {
+        recovery::inspect(config, &disk).await
     }
 
-    /// Gives a stopped server these voters and nobody else, for when a majority is lost for good. This server must be one
-    /// of them. A crash in the middle leaves the old members or the new; doing it again does no harm.
+    /// Replaces the members of a stopped server by these voters, after a majority was lost for good. This server must be
+    /// one of them. A crash in the middle leaves the old members or the new ones; repeating the call does no harm.
     ///
-    /// What the lost servers acknowledged and none of the given ones holds is lost. Every server that is named has to be
-    /// given the same list while none of them runs, and none of the others may ever come back with its old directory.
+    /// Entries that only the lost servers hold are lost. Every listed server must get the same list while none of them
+    /// runs, and no other server may ever come back with its old directory.
     /// Blocks while it reads and writes.
     pub async fn recover(
         config: &Config,
@@ -528,20 +449,20 @@ impl Consensus {
         voters: Vec<Peer>,
     ) -> Result<(), StartError> {
         recovery::recover(config, &disk, voters).await?;
-        Ok(manifest::forget(&*disk)?)
+        Ok(manifest::remove(&*disk)?)
     }
 
-    /// The id of this data directory.
+    /// Returns the id of this data directory.
     pub fn id(&self) -> NodeId {
         self.member.id
     }
 
-    /// Whether the log has members, that is, was bootstrapped here or joined.
+    /// Returns whether the log has members: this server was bootstrapped, or has joined a cluster.
     pub async fn initialized(&self) -> bool {
         self.member.raft.is_initialized().await.unwrap_or(false)
     }
 
-    /// The voters and the other members, as they are in the log at this moment; [`status`](Self::status) may lag behind.
+    /// Returns the voters and the learners of the latest membership in the log; [`status`](Self::status) may lag behind.
     ///
     /// # Errors
     /// [`MembershipError::Stopped`] if this server has stopped.
@@ -556,12 +477,13 @@ impl Consensus {
         seen.await.map_err(|_| MembershipError::Stopped)
     }
 
-    /// Gives an empty log its first members, of which this server must be one. All of them may be told the same.
+    /// Bootstraps a cluster: gives an empty log its first voters, of which this server must be one. Each of the voters may
+    /// be bootstrapped with the same list.
     pub async fn bootstrap(&self, voters: Vec<Peer>) -> Result<(), MembershipError> {
         let raft = &self.member.raft;
         let is_alone = voters.len() == 1;
-        let nodes: BTreeMap<NodeId, Address> =
-            voters.into_iter().map(|peer| (peer.id, to_address(peer))).collect();
+        let nodes: BTreeMap<NodeId, Node> =
+            voters.into_iter().map(|peer| (peer.id, to_node(peer))).collect();
         match raft.initialize(nodes).await {
             Ok(()) => {}
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
@@ -572,16 +494,16 @@ impl Consensus {
             }
             Err(RaftError::Fatal(_)) => return Err(MembershipError::Stopped),
         }
-        // The library has begun an election by itself.
+        // The library starts an election after `initialize`.
         if is_alone {
-            self.member.lost_tail.forgive().await.map_err(|_| MembershipError::Stopped)?;
+            self.member.lost_tail.clear().await.map_err(|_| MembershipError::Stopped)?;
         }
         Ok(())
     }
 
-    /// Writes a command; returns when it is committed and applied here.
+    /// Proposes a command, and returns when it is committed and applied on this server.
     ///
-    /// Dropping the future doesn't take the command back.
+    /// Dropping the future doesn't withdraw the command.
     pub async fn propose(&self, command: Bytes) -> Result<Proposed, ProposeError> {
         let member = &*self.member;
         if command.len() > COMMAND_BYTES_MAX {
@@ -591,19 +513,19 @@ impl Consensus {
         if permit.is_err() || member.stop.is_stopped() {
             return Err(ProposeError::Stopped);
         }
-        if member.standing.is_aside() {
-            // The library would take it and never come to an end.
+        if member.health.is_blocked() {
+            // The library would accept the command and never complete it.
             return Err(ProposeError::NotLeader { leader: None });
         }
-        let began = tokio::time::Instant::now();
-        figures::APPLY.increment(1);
+        let started = tokio::time::Instant::now();
+        metrics::APPLY.increment(1);
         let proposed = tokio::select! {
             biased;
             proposed = self.propose_unbounded(command) => proposed,
-            () = member.standing.aside() => Err(ProposeError::OutcomeUnknown),
+            () = member.health.blocked() => Err(ProposeError::OutcomeUnknown),
         };
         if proposed.is_ok() {
-            figures::note(&figures::COMMIT, began);
+            metrics::record(&metrics::COMMIT, started);
         }
         proposed
     }
@@ -617,21 +539,21 @@ impl Consensus {
                     return Ok(Proposed {
                         index: written.log_id.index,
                         term: written.log_id.leader_id.term,
-                        reply: written.data.0,
+                        response: written.data.0,
                     });
                 }
                 Err(error) => error,
             };
             match error {
                 RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
-                    // A leader that hasn't heard from a majority for a while refuses before it writes anything; the
-                    // next heartbeats decide whether it still leads.
+                    // A leader whose lease has expired refuses before it writes anything. The next heartbeats decide
+                    // whether it still leads.
                     if forward.reason == ForwardReason::LeaseExpired && retries > 0 {
                         retries -= 1;
                         tokio::time::sleep(member.config.heartbeat_interval).await;
                         continue;
                     }
-                    return Err(ProposeError::NotLeader { leader: forwarded(forward) });
+                    return Err(ProposeError::NotLeader { leader: forwarded_leader(forward) });
                 }
                 RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => {
                     return Err(ProposeError::OutcomeUnknown);
@@ -640,17 +562,18 @@ impl Consensus {
                     ClientWriteError::ChangeMembershipError(_)
                     | ClientWriteError::PreconditionFailed(_),
                 ) => return Err(ProposeError::NotLeader { leader: None }),
-                // It may have been written before the stop.
+                // The entry may have been written before the stop.
                 RaftError::Fatal(_) => return Err(ProposeError::OutcomeUnknown),
             }
         }
     }
 
-    /// Returns when this server has proved that it led after the call began, and has applied all that was committed
-    /// then: a read that follows sees every write that was acknowledged before. All that wait share one round.
+    /// Returns when a quorum has confirmed that this server led after the call began, and all entries that were committed
+    /// at that time are applied (ReadIndex, §6.4 of the Raft thesis). A read that follows sees every write that was
+    /// acknowledged before the call. Concurrent callers share one round.
     pub async fn read_barrier(&self) -> Result<(), BarrierError> {
-        figures::VERIFY.increment(1);
-        if self.member.standing.is_aside() {
+        metrics::VERIFY.increment(1);
+        if self.member.health.is_blocked() {
             return Err(BarrierError::NotLeader { leader: None });
         }
         let (waiter, passed) = oneshot::channel();
@@ -658,13 +581,13 @@ impl Consensus {
         tokio::select! {
             biased;
             passed = passed => passed.unwrap_or(Err(BarrierError::Stopped)),
-            () = self.member.standing.aside() => Err(BarrierError::NotLeader { leader: None }),
+            () = self.member.health.blocked() => Err(BarrierError::NotLeader { leader: None }),
         }
     }
 
-    /// Whether this leader may answer from its machine without asking anybody: it has applied all that was committed
-    /// before it was elected, and a majority confirmed it so lately that no other can have been elected, if clocks
-    /// drift by less than 1 %. Costs nothing.
+    /// Returns whether this leader has a valid lease, so that it may serve reads without a quorum round: it has applied all
+    /// entries of earlier terms, and a majority confirmed it so recently that no other leader can have been elected, if
+    /// clocks drift by less than 1 %. Involves no messages.
     pub fn has_lease(&self) -> bool {
         let member = &*self.member;
         let metrics = member.raft.metrics();
@@ -672,17 +595,17 @@ impl Consensus {
         if metrics.state != ServerState::Leader || metrics.running_state.is_err() {
             return false;
         }
-        if !member.standing.may_lead(metrics.current_term) {
+        if !member.health.may_lead(metrics.current_term) {
             return false;
         }
-        let applied = member.board.applied();
+        let applied = member.tracker.applied();
         if applied.is_none_or(|applied| applied.term != metrics.current_term) {
             return false;
         }
-        if is_only(metrics.membership_config.membership(), member.id) {
+        if is_sole_voter(metrics.membership_config.membership(), member.id) {
             return true;
         }
-        // A leader that was removed makes room for another without waiting for its lease to end.
+        // After its removal from the voters a leader steps down without waiting for its lease to end.
         let membership = metrics.membership_config.membership();
         if !membership.voter_ids().any(|voter| voter == member.id) {
             return false;
@@ -707,31 +630,31 @@ impl Consensus {
         &self.member.config
     }
 
-    pub(crate) fn standing(&self) -> &Standing {
-        &self.member.standing
+    pub(crate) fn health(&self) -> &LeaderHealth {
+        &self.member.health
     }
 
-    /// Who leads, now and at each change.
+    /// Returns a channel with the current leadership and its changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.member.leadership.clone()
     }
 
-    /// How long ago this server last heard from the leader it follows: how stale what it answers may be. Zero if it
-    /// leads, `None` if it never heard from any. Costs next to nothing.
+    /// Returns the time since the last message of the leader, which bounds how stale a read from this server may be. Zero
+    /// if it leads, `None` if it never heard from a leader. Cheap enough for every request.
     pub fn last_contact(&self) -> Option<Duration> {
         if self.member.leadership.borrow().is_leader {
             Some(Duration::ZERO)
-        } else if self.member.standing.is_unheard() {
-            // What this server has is as old as the last answer of those who may have elected another since.
+        } else if self.member.health.lacks_quorum() {
+            // The others may have elected another leader since they last responded.
             let metrics = self.member.raft.metrics();
             let acked = metrics.borrow_watched().last_quorum_acked;
             acked.map(|acked| acked.elapsed())
         } else {
-            self.member.contact.age()
+            self.member.last_contact.age()
         }
     }
 
-    /// Figures.
+    /// Returns the status and the counters of this member.
     pub fn status(&self) -> Status {
         let member = &*self.member;
         let metrics = member.raft.metrics();
@@ -741,26 +664,26 @@ impl Consensus {
             let nodes = membership.nodes().filter(|(id, _)| ids.contains(id));
             nodes.map(|(id, node)| to_peer(*id, node)).collect()
         };
-        let (_, last) = member.log.ends();
+        let (_, last) = member.log.bounds();
         let last = last.unwrap_or_default();
-        let checkpoint = member.board.checkpoint().unwrap_or_default();
+        let checkpoint = member.tracker.checkpoint().unwrap_or_default();
         let counts = member.log.counts();
         Status {
             state: match (&metrics.running_state, metrics.state) {
                 (Err(_), _) | (Ok(()), ServerState::Shutdown) => State::Stopped,
                 (Ok(()), ServerState::Learner) => State::Learner,
                 (Ok(()), ServerState::Candidate) => State::Candidate,
-                (Ok(()), ServerState::Leader) if member.standing.may_lead(metrics.current_term) => {
+                (Ok(()), ServerState::Leader) if member.health.may_lead(metrics.current_term) => {
                     State::Leader
                 }
-                // It makes room for another.
+                // A leader that has stepped down, which the library doesn't know yet.
                 (Ok(()), ServerState::Follower | ServerState::Leader) => State::Follower,
             },
             term: metrics.current_term,
             last_log_index: last.index,
             last_log_term: last.term,
             commit_index: metrics.cluster_committed.map_or(0, |id| id.index),
-            applied_index: member.board.applied().map_or(0, |id| id.index),
+            applied_index: member.tracker.applied().map_or(0, |id| id.index),
             last_checkpoint_index: checkpoint.index,
             last_checkpoint_term: checkpoint.term,
             leader: member.leadership.borrow().leader.clone(),
@@ -768,7 +691,7 @@ impl Consensus {
             learners: peers(membership.learner_ids().collect()),
             membership_index: metrics.membership_config.log_id().map_or(0, |id| id.index),
             last_contact: self.last_contact(),
-            tail_lost: member.lost_tail.is_waiting(),
+            tail_lost: member.lost_tail.is_incomplete(),
             syncs: counts.syncs,
             entries_written: counts.entries,
             barrier_rounds: member.barrier_rounds.load(Ordering::Relaxed),
@@ -779,9 +702,8 @@ impl Consensus {
         }
     }
 
-    /// Returns, with the reason, when this member has stopped because its log or its machine failed. It can't go on then,
-    /// and a process that has nothing else to do should end. An orderly [`shutdown`](Self::shutdown) is no failure:
-    /// the future is pending for ever.
+    /// Returns the reason when this member has stopped because its log or its state machine failed. The failure is final,
+    /// so the process should exit. An orderly [`shutdown`](Self::shutdown) is no failure: the future stays pending.
     pub async fn failed(&self) -> String {
         tokio::select! {
             biased;
@@ -802,7 +724,7 @@ impl Consensus {
                 }
             }
             if metrics.changed().await.is_err() {
-                // Its task is gone without a word.
+                // The library's task has ended without a final state.
                 if !self.member.stop.is_stopped() {
                     return Fatal::<Types>::Panicked.to_string();
                 }
@@ -812,12 +734,13 @@ impl Consensus {
         std::future::pending().await
     }
 
-    /// Answers a message that a peer's [`Transport`] carried here. Whatever the bytes are, it doesn't panic.
+    /// Handles a message that a peer sent through its [`Transport`], and returns the response. Never panics on malformed
+    /// input.
     pub async fn handle(&self, message: Bytes) -> Bytes {
-        self.member.inbox.handle(message).await
+        self.member.handler.handle(message).await
     }
 
-    /// Makes a checkpoint now and returns when it is on disk, or at once if the machine says *not now*.
+    /// Writes a checkpoint, and returns when it is on disk. Returns at once if the state machine declines to provide one.
     pub async fn checkpoint(&self) -> io::Result<()> {
         let stopped = || io::Error::other("the log has stopped");
         let (request, made) = oneshot::channel();
@@ -825,104 +748,257 @@ impl Consensus {
         made.await.unwrap_or_else(|_| Err(stopped()))
     }
 
-    /// Stops taking part; returns when everything is on disk and nothing runs any more.
+    /// Shuts the member down, and returns when all data is on disk and all tasks have ended.
     pub async fn shutdown(&self) {
         let member = &*self.member;
         member.stop.stop();
         member.permits.close();
         if member.raft.shutdown().await.is_err() {
-            tracing::error!("the log ended in a panic");
+            tracing::error!("the Raft library panicked");
         }
         member.log.close();
         member.tasks.join().await;
     }
 }
 
-/// How often a proposal is tried again while the leader waits to hear from a majority; then another server has been
-/// elected or there is no majority.
-const LEASE_RETRIES_MAX: usize = 16;
-
-pub(crate) fn to_address(peer: Peer) -> Address {
-    Address { address: peer.address, name: peer.name }
+/// The state that a member loads from its data directory before Raft starts.
+struct LocalState {
+    identity: identity::Identity,
+    log: Log,
+    machine: Machine,
+    tracker: Arc<CheckpointTracker>,
+    /// Owns the log writer, which is already running.
+    tasks: Tasks,
+    recovered_members: Option<RecoveredMembership>,
+    is_tail_lost: bool,
 }
 
-pub(crate) fn forwarded(forward: ForwardToLeader<Types>) -> Option<Peer> {
+impl LocalState {
+    /// Recovers the log, restores the newest checkpoint, and checks that the files are consistent with each other.
+    async fn load(
+        config: &Config,
+        disk: &Arc<dyn Disk>,
+        machine: Box<dyn StateMachine>,
+    ) -> Result<Self, StartError> {
+        let identity = identity::open(&**disk, config).await?;
+        let sizes = Sizes {
+            first_segment: config.first_segment_bytes,
+            segment: config.segment_bytes,
+            cache: config.cache_bytes,
+        };
+        let known_newest = manifest::check(&**disk)?;
+        let recovered = recover_log(disk, sizes).await?;
+        let newest = recovered.segments.back().map_or(0, |newest| newest.header.sequence);
+        if known_newest != Some(newest) {
+            manifest::write(&**disk, newest).await;
+        }
+        let last_term = recovered.last.map_or(0, |last| last.term);
+        if last_term > identity.vote.leader_id.term {
+            return Err(stale_vote(&**disk, identity.vote, last_term));
+        }
+        let recovered_members = RecoveredMembership::read(&**disk)?;
+        let mut is_tail_lost = recovered.lost_tail.is_some() || LostTail::is_marked(&**disk)?;
+        let tracker =
+            Arc::new(CheckpointTracker::new(config.checkpoint_entries, config.checkpoint_bytes));
+        // Reading the log above and the checkpoint below blocks this thread. The server handles no requests before both
+        // are read, so it delays no other work.
+        let mut machine = Machine::new(machine, Arc::clone(disk), Arc::clone(&tracker));
+        let is_log_whole = recovered.dropped.is_none();
+        machine.load(is_log_whole).map_err(|error| load_error(&**disk, error))?;
+
+        let tasks = Tasks::default();
+        let log = Log::new(Arc::clone(disk), sizes, recovered);
+        writer::start(&log, &tasks)?;
+        machine.check_replaced(&log).map_err(|error| load_error(&**disk, error))?;
+        if known_newest.is_none()
+            && !is_tail_lost
+            && let Some(damage) = ends_before_checkpoint(&log, &machine, newest)
+            && !recovered_members
+                .as_ref()
+                .is_some_and(|recovered| machine.applied().is_some_and(|id| recovered.covers(id)))
+        {
+            mark_tail_missing(&**disk, &machine, identity.id, damage).await?;
+            is_tail_lost = true;
+        }
+        align_log_with_checkpoint(disk, &log, &machine).await?;
+        machine.set_damaged_aside()?;
+
+        Ok(Self { identity, log, machine, tracker, tasks, recovered_members, is_tail_lost })
+    }
+}
+
+/// Records that the tail of the log may be missing. Fails for a sole voter, which has no leader to get it from.
+async fn mark_tail_missing(
+    disk: &dyn Disk,
+    machine: &Machine,
+    id: NodeId,
+    damage: recover::Damage,
+) -> Result<(), StartError> {
+    if is_sole_voter(machine.membership(), id) {
+        return Err(manifest::missing(disk, damage.file, damage.reason));
+    }
+    tracing::error!(
+        directory = disk.location(),
+        file = damage.file,
+        reason = damage.reason,
+        "the tail of the log may be missing"
+    );
+    LostTail::mark(disk, &damage).await?;
+    Ok(())
+}
+
+/// Starts an election at once for a sole voter, which also accepts the loss of its log's tail.
+///
+/// Returns whether the member still has to receive a lost tail before it votes.
+async fn prepare_elections(
+    raft: &Raft,
+    disk: &dyn Disk,
+    log: &Log,
+    id: NodeId,
+    mut is_tail_lost: bool,
+) -> Result<bool, StartError> {
+    let is_alone = raft
+        .with_raft_state(move |state| {
+            is_sole_voter(state.membership_state.effective().membership(), id)
+        })
+        .await
+        .map_err(|fatal| start_error(disk, &fatal))?;
+    if is_tail_lost && is_alone {
+        tracing::error!(
+            directory = disk.location(),
+            "the tail of the log was damaged and has been truncated; the last writes before the stop may be lost"
+        );
+        LostTail::unmark(log).await?;
+        raft.runtime_config().elect(true);
+        is_tail_lost = false;
+    }
+    if is_tail_lost {
+        tracing::warn!(
+            "this server does not vote until it has received the lost tail of its log from a leader; if no leader can be elected without it, list the remaining servers in raft/peers.json"
+        );
+    }
+    if is_alone {
+        // No other server can win the election, so the election timeout isn't awaited.
+        let _ = raft.trigger().elect(false).await;
+    }
+    Ok(is_tail_lost)
+}
+
+/// Spawns the task that writes a recovered membership to the log.
+fn spawn_membership_recovery(
+    raft: &Raft,
+    recovered: RecoveredMembership,
+    config: &Config,
+    tasks: &Tasks,
+    stop: Stop,
+) {
+    let update =
+        members::write_recovered_membership(raft.clone(), recovered, config.heartbeat_interval);
+    tasks.spawn(async move {
+        tokio::select! {
+            biased;
+            () = stop.stopped() => {}
+            () = update => {}
+        }
+    });
+}
+
+/// Returns how long after its start a member with this stored vote refuses to vote.
+fn initial_vote_delay(config: &Config, vote: Vote) -> Duration {
+    if vote.leader_id.term == 0 {
+        Duration::ZERO
+    } else {
+        // A leader may still rely on a lease that this server granted before it stopped.
+        config.election_timeout_min
+    }
+}
+
+/// How often a proposal is retried while the leader's lease has expired. After that, another server has been elected or
+/// there is no quorum.
+const LEASE_RETRIES_MAX: usize = 16;
+
+pub(crate) fn to_node(peer: Peer) -> Node {
+    Node { address: peer.address, name: peer.name }
+}
+
+pub(crate) fn forwarded_leader(forward: ForwardToLeader<Types>) -> Option<Peer> {
     forward.leader_id.zip(forward.leader_node).map(|(id, node)| to_peer(id, &node))
 }
 
 pub(crate) fn barrier_error(error: RaftError<Types, LinearizableReadError<Types>>) -> BarrierError {
     match error {
         RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => {
-            BarrierError::NotLeader { leader: forwarded(forward) }
+            BarrierError::NotLeader { leader: forwarded_leader(forward) }
         }
         RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => BarrierError::NoQuorum,
         RaftError::Fatal(_) => BarrierError::Stopped,
     }
 }
 
-fn is_only(membership: &Membership, id: NodeId) -> bool {
+fn is_sole_voter(membership: &Membership, id: NodeId) -> bool {
     membership.voter_ids().eq([id])
 }
 
-/// Reads the log. If its end was lost, that is written down before the end is cut off for good: were it the other way
-/// round, a crash in between would make everybody forget it.
+/// Reads the log. If its tail is lost, the marker file is written before the tail is truncated: in the other order, a crash
+/// in between would leave no trace of the loss.
 pub(crate) async fn recover_log(
     disk: &Arc<dyn Disk>,
     sizes: Sizes,
-) -> Result<recover::Recovered, StartError> {
+) -> Result<recover::RecoveredLog, StartError> {
     let read = recover::recover(&**disk, sizes);
     let mut recovered = read.map_err(|error| match error {
-        recover::RecoverError::Damaged(spot) => StartError::Damaged {
-            place: disk.place(),
-            file: spot.file,
-            offset: spot.offset,
-            reason: spot.reason,
+        recover::RecoverError::Damaged(damage) => StartError::Damaged {
+            directory: disk.location(),
+            file: damage.file,
+            offset: damage.offset,
+            reason: damage.reason,
         },
         recover::RecoverError::Missing(file) => {
-            let reason = String::from("the segments before and after it are there");
+            let reason = String::from("the segments before and after it exist");
             manifest::missing(&**disk, file, reason)
         }
         recover::RecoverError::Io(error) => StartError::Io(error),
     })?;
-    durable::pause(&**disk).await;
-    recover::settle(&**disk, &recovered)?;
-    if let Some(spot) = &recovered.lost_tail {
+    durable::simulate_delay(&**disk).await;
+    recover::resync(&**disk, &recovered)?;
+    if let Some(damage) = &recovered.lost_tail {
         tracing::error!(
-            place = disk.place(),
-            file = spot.file,
-            offset = spot.offset,
-            reason = spot.reason,
-            "the end of the log is damaged and is cut off"
+            directory = disk.location(),
+            file = damage.file,
+            offset = damage.offset,
+            reason = damage.reason,
+            "the tail of the log is damaged and will be truncated"
         );
-        LostTail::mark(&**disk, spot).await?;
+        LostTail::mark(&**disk, damage).await?;
         recover::seal(&**disk, sizes, &mut recovered)?;
     }
     Ok(recovered)
 }
 
-/// A server votes in a term, durably, before it writes an entry of that term, so this vote is a copy from before.
-fn old_vote(disk: &dyn Disk, vote: Vote, last_term: u64) -> StartError {
+/// Returns the error for a vote that is older than the log. A server saves its vote for a term before it writes an entry of
+/// that term, so the vote file is an outdated copy.
+fn stale_vote(disk: &dyn Disk, vote: Vote, last_term: u64) -> StartError {
     let term = vote.leader_id.term;
     StartError::Damaged {
-        place: disk.place(),
+        directory: disk.location(),
         file: String::from(durable::VOTE_FILE),
         offset: 0,
         reason: format!(
-            "it is an old copy, of term {term}, while the log has entries of term {last_term} (for a server that is \
+            "it is an outdated copy of term {term}, while the log has entries of term {last_term} (for a server that is \
              alone, raft/peers.json with its own address makes up for it)"
         ),
     }
 }
 
-/// Whether the log ends before the checkpoint, and what that means in a directory without a manifest.
+/// Returns the first missing entry of a log that ends before the checkpoint, in a directory without a manifest.
 ///
-/// A server makes checkpoints of entries that are in its log, so if nobody can have sent it this one, the end of the log is
-/// gone. One with peers may have stopped while it took the checkpoint from its leader, and has lost nothing then; the two
-/// can't be told apart, so it asks its leader.
-fn ends_before_checkpoint(log: &Log, machine: &Machine, newest: u64) -> Option<recover::Spot> {
+/// A server makes checkpoints of entries that are in its log. So if it is alone, the tail of its log is lost. A server with
+/// peers may have stopped while it installed the checkpoint of its leader, and then nothing is lost. The two cases look the
+/// same, so it assumes a lost tail and catches up with its leader before it votes.
+fn ends_before_checkpoint(log: &Log, machine: &Machine, newest: u64) -> Option<recover::Damage> {
     let checkpoint = machine.applied()?;
-    let last = log.ends().1.map_or(0, |last| last.index);
-    (last < checkpoint.index).then(|| recover::Spot {
+    let last = log.bounds().1.map_or(0, |last| last.index);
+    (last < checkpoint.index).then(|| recover::Damage {
         file: crate::log::segment::file_name(newest + 1),
         offset: 0,
         reason: format!(
@@ -932,13 +1008,13 @@ fn ends_before_checkpoint(log: &Log, machine: &Machine, newest: u64) -> Option<r
     })
 }
 
-/// Makes sure that the log goes on where the checkpoint ends.
-async fn join_log_and_checkpoint(
+/// Makes the log continue where the checkpoint ends.
+async fn align_log_with_checkpoint(
     disk: &Arc<dyn Disk>,
     log: &Log,
     machine: &Machine,
 ) -> Result<(), StartError> {
-    let (dropped, last) = log.ends();
+    let (dropped, last) = log.bounds();
     let Some(checkpoint) = machine.applied() else {
         return match dropped {
             None => Ok(()),
@@ -957,11 +1033,11 @@ async fn join_log_and_checkpoint(
     if continues {
         return Ok(());
     }
-    // A checkpoint that a leader sent stands in for the whole log before it. What else is here was never committed, or
-    // is part of the checkpoint.
+    // A checkpoint from a leader replaces the log before it. The entries that are here were never committed, or are part
+    // of the checkpoint.
     if last.is_some_and(|last| last.index >= checkpoint.index) {
         let (done, cut) = oneshot::channel();
-        log.cut_behind(dropped, Box::new(move |outcome| drop(done.send(outcome))));
+        log.truncate_after(dropped, Box::new(move |outcome| drop(done.send(outcome))));
         cut.await.unwrap_or_else(|_| Err(io::Error::other("the log is closed")))?;
     }
     let (done, moved) = oneshot::channel();
@@ -970,17 +1046,14 @@ async fn join_log_and_checkpoint(
     Ok(())
 }
 
-/// The log begins behind its first entry, and no checkpoint reaches up to there.
+/// Returns the error for a log whose first entries were dropped, and that no checkpoint covers.
 fn entries_missing(disk: &Arc<dyn Disk>, first: u64, last: u64) -> StartError {
     let names = disk.list().unwrap_or_default();
     let mut segments = names.iter().filter_map(|name| crate::log::segment::sequence_of(name));
     let before = segments.next().map_or(0, |oldest| oldest.saturating_sub(1));
     manifest::missing(
         &**disk,
-        format!(
-            "{} or the checkpoint that stood in for it",
-            crate::log::segment::file_name(before)
-        ),
+        format!("{} or the checkpoint that replaced it", crate::log::segment::file_name(before)),
         format!("entries {first} to {last} are in neither a good checkpoint nor the log"),
     )
 }
@@ -988,7 +1061,7 @@ fn entries_missing(disk: &Arc<dyn Disk>, first: u64, last: u64) -> StartError {
 fn load_error(disk: &dyn Disk, error: LoadError) -> StartError {
     match error {
         LoadError::Damaged { file, reason } => {
-            StartError::Damaged { place: disk.place(), file, offset: 0, reason }
+            StartError::Damaged { directory: disk.location(), file, offset: 0, reason }
         }
         LoadError::Machine(error) => StartError::Machine(error.reason),
         LoadError::Io(error) => StartError::Io(error),
@@ -996,7 +1069,7 @@ fn load_error(disk: &dyn Disk, error: LoadError) -> StartError {
 }
 
 fn start_error(disk: &dyn Disk, fatal: &Fatal<Types>) -> StartError {
-    StartError::Foreign { place: disk.place(), reason: fatal.to_string() }
+    StartError::Unusable { directory: disk.location(), reason: fatal.to_string() }
 }
 
 fn raft_config(config: &Config, may_elect: bool) -> Result<openraft::Config, StartError> {
@@ -1008,15 +1081,15 @@ fn raft_config(config: &Config, may_elect: bool) -> Result<openraft::Config, Sta
         election_timeout_max: milliseconds(config.election_timeout_max),
         install_snapshot_timeout: milliseconds(crate::raft::network::INSTALL_TIMEOUT),
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
-        // Checkpoints are made when the machine allows it, and the log is dropped behind the older of two.
+        // `Checkpointer` decides when to make a checkpoint, and which part of the log to drop.
         snapshot_policy: openraft::SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         purge_batch_size: 1,
         enable_elect: may_elect,
         enable_pre_vote: Some(true),
         allow_log_reversion: Some(false),
-        // The library's default would let a leader go on after a restart in the same term, with other entries at places
-        // where followers already hold some that it had not synced yet.
+        // By default a restarted leader goes on in its old term. It could write other entries at indexes for which its
+        // followers already hold entries that it had not synced.
         enable_leader_restore: Some(false),
         backoff: String::from("50ms 100ms ...1s"),
         ..openraft::Config::default()
@@ -1026,43 +1099,43 @@ fn raft_config(config: &Config, may_elect: bool) -> Result<openraft::Config, Sta
     })
 }
 
-/// Follows the library's idea of who leads.
+/// Starts the task that publishes the leader, and returns the channel.
 fn watch_leadership(
     raft: &Raft,
-    standing: &Standing,
+    health: &LeaderHealth,
     addresses: Addresses,
     tasks: &Tasks,
     stop: Stop,
 ) -> watch::Receiver<Leadership> {
-    let (tell, leadership) = watch::channel(Leadership::default());
+    let (sender, leadership) = watch::channel(Leadership::default());
     let mut metrics = raft.server_metrics();
-    let standing = standing.clone();
+    let health = health.clone();
     tasks.spawn(async move {
-        let mut stood = false;
+        let mut was_candidate = false;
         loop {
-            let mut restanding = pin!(standing.changed());
-            // From here on no change of it is missed.
-            let _ = futures::poll!(restanding.as_mut());
+            let mut health_changed = pin!(health.changed());
+            // Registers the waiter, so that no change after this point is missed.
+            let _ = futures::poll!(health_changed.as_mut());
             let now = {
                 let metrics = metrics.borrow_and_update();
                 let membership = metrics.membership_config.membership();
                 addresses.update(membership);
                 let stands = metrics.state == ServerState::Candidate;
-                if stands && !std::mem::replace(&mut stood, stands) {
-                    figures::SILENCE.increment(1);
-                    figures::CANDIDATE.increment(1);
+                if stands && !std::mem::replace(&mut was_candidate, stands) {
+                    metrics::HEARTBEAT_TIMEOUT.increment(1);
+                    metrics::CANDIDATE.increment(1);
                 }
-                stood = stands;
+                was_candidate = stands;
                 let term = metrics.vote.leader_id.term;
                 let is_leader = metrics.state == ServerState::Leader;
-                let makes_room = is_leader && !standing.may_lead(term);
-                let leader = metrics.current_leader.filter(|_| !makes_room).and_then(|id| {
+                let has_stepped_down = is_leader && !health.may_lead(term);
+                let leader = metrics.current_leader.filter(|_| !has_stepped_down).and_then(|id| {
                     let node = membership.get_node(&id)?;
                     Some(to_peer(id, node))
                 });
-                Leadership { is_leader: is_leader && !makes_room, leader, term }
+                Leadership { is_leader: is_leader && !has_stepped_down, leader, term }
             };
-            tell.send_if_modified(|before| {
+            sender.send_if_modified(|before| {
                 let is_new = *before != now;
                 *before = now;
                 is_new
@@ -1070,7 +1143,7 @@ fn watch_leadership(
             tokio::select! {
                 biased;
                 () = stop.stopped() => break,
-                () = restanding => {}
+                () = health_changed => {}
                 changed = metrics.changed() => {
                     if changed.is_err() {
                         break;
@@ -1078,7 +1151,7 @@ fn watch_leadership(
                 }
             }
         }
-        tell.send_modify(|leadership| {
+        sender.send_modify(|leadership| {
             leadership.is_leader = false;
             leadership.leader = None;
         });

@@ -1,4 +1,4 @@
-//! Decoders of what comes from disk or from peers, as fuzzing calls them: each takes any bytes, none may panic.
+//! Entry points for the fuzz targets: decoders of files and messages, none of which may panic on any input.
 
 use std::io::Read;
 
@@ -9,13 +9,13 @@ use crate::durable;
 use crate::log::segment::{self, Header, Outcome};
 use crate::raft::codec::{self, Envelope, Response};
 
-/// Decodes a log segment. Returns how many entries it holds if it is good or its end is torn, `None` if it is damaged.
+/// Decodes a log segment. Returns the number of entries if it is valid or its tail is torn, `None` if it is damaged.
 pub fn decode_segment(bytes: &[u8]) -> Option<usize> {
     let header = Header::decode(bytes).ok()?;
     let bytes = Bytes::copy_from_slice(bytes);
     let sealed = segment::scan(&bytes, &header, Some(header.capacity));
     let scan = segment::scan(&bytes, &header, None);
-    // What is good up to a given end is good without one.
+    // A segment that is valid up to a given end is also valid without one.
     assert!(
         sealed.outcome != Outcome::Clean || scan.entries.starts_with(&sealed.entries),
         "the scans differ"
@@ -26,7 +26,7 @@ pub fn decode_segment(bytes: &[u8]) -> Option<usize> {
     }
 }
 
-/// Decodes the records of a segment whose header is made up, so that chance doesn't have to find its checksum.
+/// Decodes the records of a segment under a generated header, so that the fuzzer doesn't have to find its checksum.
 pub fn decode_records(bytes: &[u8]) -> usize {
     let header = Header {
         sequence: 1,
@@ -38,7 +38,7 @@ pub fn decode_records(bytes: &[u8]) -> usize {
     segment::scan(&Bytes::copy_from_slice(bytes), &header, None).entries.len()
 }
 
-/// Decodes a checkpoint. Returns how many bytes of state it holds, `None` if it is damaged.
+/// Decodes a checkpoint. Returns the size of its state in bytes, `None` if it is damaged.
 pub fn decode_checkpoint(bytes: &[u8]) -> Option<u64> {
     let mut reader = checkpoint::Reader::new(bytes).ok()?;
     let mut total = 0;
@@ -51,7 +51,7 @@ pub fn decode_checkpoint(bytes: &[u8]) -> Option<u64> {
     }
 }
 
-/// Decodes a message of a peer, and encodes it again. Returns whether it was one.
+/// Decodes a message of a peer, and encodes it again. Returns whether it was valid.
 pub fn decode_message(bytes: &[u8]) -> bool {
     let bytes = Bytes::copy_from_slice(bytes);
     let request = Envelope::decode(&bytes).map(|envelope| envelope.encode());
@@ -62,7 +62,7 @@ pub fn decode_message(bytes: &[u8]) -> bool {
     request.is_ok() || response.is_ok()
 }
 
-/// Decodes a small file, a vote or a membership. Returns whether it was one.
+/// Decodes a small file, a vote or a membership. Returns whether it was valid.
 pub fn decode_small(bytes: &[u8]) -> bool {
     let shared = Bytes::copy_from_slice(bytes);
     durable::decode(bytes).is_ok()

@@ -1,33 +1,33 @@
-//! Small files that are replaced in one step: the identity, the vote, the manifest, the mark of a lost tail.
+//! Small files that are replaced atomically: the identity, the vote, the manifest, the marker of a lost tail.
 
 use std::io;
 use std::time::Duration;
 
 use crate::disk::Disk;
 
-/// Who this directory belongs to.
+/// The server's id and the cluster's name.
 pub(crate) const IDENTITY_FILE: &str = "identity";
-/// The vote this server gave.
+/// The last vote of this server.
 pub(crate) const VOTE_FILE: &str = "vote";
-/// Members that an operator named anew.
+/// The members that an operator recovered.
 pub(crate) const RECOVERED_FILE: &str = "recovered";
-/// The newest segment of the log.
+/// The number of the newest log segment.
 pub(crate) const MANIFEST_FILE: &str = "manifest";
-/// There while this server neither votes nor counts, because its log lost its end.
+/// Marker that exists while this server doesn't vote, because the tail of its log was lost.
 pub(crate) const LOST_TAIL_FILE: &str = "lost-tail";
 
-/// The kind of file and its format.
+/// File type and format version.
 pub(crate) const MAGIC: &[u8; 8] = b"consfil1";
 
-/// Magic, checksum and length.
+/// Size of magic, checksum and length.
 const HEADER: usize = 16;
 
-/// The largest content.
+/// Maximum size of the content.
 const CONTENT_MAX: usize = 64 << 10;
 
-/// Content with what is needed to recognise it.
+/// Encodes the content with magic, checksum and length.
 pub(crate) fn encode(content: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(content.len()).expect("small files are small");
+    let length = u32::try_from(content.len()).expect("the content is at most CONTENT_MAX bytes");
     let mut out = Vec::with_capacity(HEADER + content.len());
     out.extend_from_slice(MAGIC);
     out.extend_from_slice(&crc32fast::hash(content).to_le_bytes());
@@ -36,11 +36,11 @@ pub(crate) fn encode(content: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The content of a small file.
+/// Verifies a small file, and returns its content.
 pub(crate) fn decode(bytes: &[u8]) -> Result<&[u8], &'static str> {
-    let (header, content) = bytes.split_first_chunk::<HEADER>().ok_or("it is cut off")?;
+    let (header, content) = bytes.split_first_chunk::<HEADER>().ok_or("the file is truncated")?;
     if &header[..8] != MAGIC {
-        return Err("it does not begin as it should");
+        return Err("the file has another type");
     }
     let number = |at: usize| {
         u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]])
@@ -54,7 +54,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<&[u8], &'static str> {
     Ok(content)
 }
 
-/// What became of reading a small file.
+/// Result of reading a small file.
 pub(crate) enum Read {
     Missing,
     Content(Vec<u8>),
@@ -69,7 +69,7 @@ pub(crate) fn read(disk: &dyn Disk, name: &str) -> io::Result<Read> {
     };
     let length = usize::try_from(file.len()?).unwrap_or(usize::MAX);
     if length > HEADER + CONTENT_MAX {
-        return Ok(Read::Damaged("it is too long"));
+        return Ok(Read::Damaged("the file is too long"));
     }
     let mut bytes = vec![0; length];
     file.read_at(0, &mut bytes)?;
@@ -79,24 +79,24 @@ pub(crate) fn read(disk: &dyn Disk, name: &str) -> io::Result<Read> {
     })
 }
 
-/// Replaces a file: after a crash there is the old content or the new.
+/// Replaces a file atomically and durably: after a crash it has the old content or the new.
 pub(crate) async fn replace(disk: &dyn Disk, name: &str, content: &[u8]) -> io::Result<()> {
-    put(disk, name, content).await?;
-    pause(disk).await;
+    write(disk, name, content).await?;
+    simulate_delay(disk).await;
     disk.sync_dir()
 }
 
-/// The same, but for the directory: the caller syncs it.
-pub(crate) async fn put(disk: &dyn Disk, name: &str, content: &[u8]) -> io::Result<()> {
+/// Replaces a file atomically. The caller has to sync the directory.
+pub(crate) async fn write(disk: &dyn Disk, name: &str, content: &[u8]) -> io::Result<()> {
     let temporary = format!("{name}.tmp");
     let file = disk.create(&temporary)?;
     file.write_at(0, &encode(content))?;
-    pause(disk).await;
+    simulate_delay(disk).await;
     file.sync_data()?;
     disk.rename(&temporary, name)
 }
 
-/// Removes a file durably; it is no error if there is none.
+/// Removes a file durably. Does nothing if there is none.
 pub(crate) fn remove(disk: &dyn Disk, name: &str) -> io::Result<()> {
     match disk.remove(name) {
         Ok(()) => disk.sync_dir(),
@@ -105,8 +105,8 @@ pub(crate) fn remove(disk: &dyn Disk, name: &str) -> io::Result<()> {
     }
 }
 
-/// Sleeps out what a sync takes, on a disk that only pretends.
-pub(crate) async fn pause(disk: &dyn Disk) {
+/// Sleeps for the duration of a sync on a simulated disk. Does nothing on a real one.
+pub(crate) async fn simulate_delay(disk: &dyn Disk) {
     let delay = disk.sync_delay();
     if !delay.is_zero() {
         tokio::time::sleep(delay).await;
@@ -116,5 +116,5 @@ pub(crate) async fn pause(disk: &dyn Disk) {
     }
 }
 
-/// How often it is looked whether a simulated disk works again.
+/// Interval at which a simulated disk that hangs is checked.
 const STALL_TICK: Duration = Duration::from_millis(5);

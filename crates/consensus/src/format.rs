@@ -1,4 +1,4 @@
-//! The formats of the files in the directory, which each file names in its first bytes.
+//! Format versions of the files in the data directory, which each file has in its first bytes.
 
 use crate::checkpoint;
 use crate::consensus::StartError;
@@ -6,27 +6,27 @@ use crate::disk::Disk;
 use crate::durable;
 use crate::log::segment;
 
-/// Bytes that say what a file is: seven letters for the kind, then the number of its format.
+/// The first bytes of a file: seven letters for its type, then the digit of its format version.
 pub(crate) type Magic = [u8; 8];
 
-/// The formats that this release reads and writes.
+/// The formats that this release supports.
 const KNOWN: [&Magic; 3] = [segment::MAGIC, checkpoint::MAGIC, durable::MAGIC];
 
-/// Refuses a directory with a file that a later release wrote, before anything in it is changed.
+/// Returns an error if a file has the format of a later release, before anything in the directory is changed.
 ///
-/// Without this check such a file would look damaged, and the advice for damaged files is to give them up.
+/// Without this check such a file would look damaged, and the remedy for damaged files is to give them up.
 pub(crate) fn check(disk: &dyn Disk, names: &[String]) -> Result<(), StartError> {
     for name in names {
         let file = disk.open(name)?;
         let mut begin = Magic::default();
-        // What is shorter is torn or damaged; whoever needs the file says so.
+        // A shorter file is torn or damaged, which is reported when the file is read.
         if file.len()? < begin.len() as u64 {
             continue;
         }
         file.read_at(0, &mut begin)?;
         if let Some((found, known)) = later(&begin) {
-            return Err(StartError::Later {
-                place: disk.place(),
+            return Err(StartError::NewerFormat {
+                directory: disk.location(),
                 file: name.clone(),
                 found: found.to_string(),
                 known: known.to_string(),
@@ -36,7 +36,7 @@ pub(crate) fn check(disk: &dyn Disk, names: &[String]) -> Result<(), StartError>
     Ok(())
 }
 
-/// The format that a file begins with and the one that is known, if the first is later.
+/// Returns the format version of a file and the supported one, if the former is later.
 fn later(begin: &Magic) -> Option<(char, char)> {
     let known = KNOWN.iter().find(|known| known[..7] == begin[..7])?;
     let is_later = begin[7].is_ascii_alphanumeric() && begin[7] > known[7];
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_later_format_of_a_known_kind_is_later() {
+    fn only_later_versions_of_known_types_are_later() {
         assert_eq!(later(b"conslog2"), Some(('2', '1')));
         assert_eq!(later(b"conschk9"), Some(('9', '1')));
         assert_eq!(later(b"consfilA"), Some(('A', '1')));

@@ -1,4 +1,4 @@
-//! Who a data directory belongs to, and the vote that it gave.
+//! Identity of a data directory, and its saved vote.
 
 use std::io;
 
@@ -13,33 +13,33 @@ use crate::manifest;
 use crate::peer::NodeId;
 use crate::raft::{Vote, codec};
 
-/// What is known before the log is read.
+/// The server's id and its last vote, which are known before the log is read.
 pub(crate) struct Identity {
     pub(crate) id: NodeId,
     pub(crate) vote: Vote,
 }
 
 impl Identity {
-    /// Whether the vote is the one for itself with which a server begins the election right after its bootstrap. If
-    /// the log is empty then, the members never got there, and the vote stands in the way of naming them again.
+    /// Returns whether the vote is the server's own in term 1, from the election right after its bootstrap. If the log is
+    /// empty, the bootstrap was interrupted, and the vote would prevent a new one.
     ///
-    /// An election in that term by the same server takes no promise back.
+    /// Another election of the same server in that term is safe.
     pub(crate) fn is_first_vote(&self) -> bool {
         self.vote.leader_id.term == 1 && self.vote.leader_id.voted_for == self.id
     }
 
-    /// The vote of a server that never took part.
+    /// Returns the vote of a server that has never voted.
     pub(crate) fn no_vote(&self) -> Vote {
         Vote::new(0, self.id)
     }
 }
 
-/// The format of everything in the directory.
+/// Format version of the directory as a whole.
 const VERSION: u8 = 1;
 
-/// Reads who the directory belongs to, or makes it ours if it is empty.
+/// Reads the identity of the directory, or creates one if the directory is empty.
 pub(crate) async fn open(disk: &dyn Disk, config: &Config) -> Result<Identity, StartError> {
-    // What was being written when the server stopped.
+    // Removes files that were being written when the server stopped.
     let (unfinished, names): (Vec<_>, Vec<_>) =
         disk.list()?.into_iter().partition(|name| name.ends_with(".tmp") || name == "spare");
     format::check(disk, &names)?;
@@ -50,7 +50,7 @@ pub(crate) async fn open(disk: &dyn Disk, config: &Config) -> Result<Identity, S
     let has_log = has(|name| segment::sequence_of(name).is_some());
     let has_checkpoint = has(|name| checkpoint::entry_of(name).is_some());
     let has_manifest = has(|name| name == MANIFEST_FILE);
-    // All of these come after the identity and the first vote.
+    // All of these are written after the identity and the first vote.
     let has_history = has_log || has_checkpoint || has_manifest;
     let vote = match durable::read(disk, VOTE_FILE)? {
         durable::Read::Content(content) => {
@@ -66,7 +66,7 @@ pub(crate) async fn open(disk: &dyn Disk, config: &Config) -> Result<Identity, S
         durable::Read::Content(content) => content,
         durable::Read::Damaged(reason) => return Err(damaged(disk, IDENTITY_FILE, reason)),
         durable::Read::Missing if has_history || has_voted => {
-            let reason = "the other files don't say whose they are";
+            let reason = "the other files do not identify their server";
             return Err(missing(disk, IDENTITY_FILE, reason));
         }
         durable::Read::Missing => return Ok(create(disk, config.id, config).await?),
@@ -74,22 +74,22 @@ pub(crate) async fn open(disk: &dyn Disk, config: &Config) -> Result<Identity, S
     let id = decode(disk, &content, config)?;
     match vote {
         Some(_) if has_voted && !has_log && !has_checkpoint => {
-            Err(manifest::no_log(disk, manifest::read(disk)?))
+            Err(manifest::log_missing(disk, manifest::read(disk)?))
         }
         Some(vote) => Ok(Identity { id, vote }),
         None if has_history => {
             let reason = "without it this server could vote twice in one term";
             Err(missing(disk, VOTE_FILE, reason))
         }
-        // The first start came no further.
+        // The first start was interrupted.
         None => Ok(create(disk, id, config).await?),
     }
 }
 
-/// The log is begun when both files are there, so a directory with a log has both.
+/// Writes the identity and an empty vote. The log is created afterwards, so a directory with a log has both files.
 async fn create(disk: &dyn Disk, id: NodeId, config: &Config) -> io::Result<Identity> {
     let identity = Identity { id, vote: Vote::new(0, id) };
-    durable::put(disk, VOTE_FILE, &codec::encode_vote(&identity.vote)).await?;
+    durable::write(disk, VOTE_FILE, &codec::encode_vote(&identity.vote)).await?;
     let mut content = vec![VERSION];
     content.extend_from_slice(&id.to_le_bytes());
     content.extend_from_slice(config.cluster.as_bytes());
@@ -98,26 +98,26 @@ async fn create(disk: &dyn Disk, id: NodeId, config: &Config) -> io::Result<Iden
 }
 
 fn decode(disk: &dyn Disk, content: &[u8], config: &Config) -> Result<NodeId, StartError> {
-    // The version stands first in every format.
+    // The version is the first byte in every format.
     let version = content.first().copied().unwrap_or(0);
     if version > VERSION {
-        return Err(StartError::Later {
-            place: disk.place(),
+        return Err(StartError::NewerFormat {
+            directory: disk.location(),
             file: String::from(IDENTITY_FILE),
             found: version.to_string(),
             known: VERSION.to_string(),
         });
     }
     let Some((head, cluster)) = content.split_first_chunk::<9>() else {
-        return Err(damaged(disk, IDENTITY_FILE, "it is cut off"));
+        return Err(damaged(disk, IDENTITY_FILE, "the file is truncated"));
     };
     let [version, id @ ..] = *head;
     if version != VERSION {
-        return Err(damaged(disk, IDENTITY_FILE, "no release had its format"));
+        return Err(damaged(disk, IDENTITY_FILE, "the format version is unknown"));
     }
     if cluster != config.cluster.as_bytes() {
-        return Err(StartError::Foreign {
-            place: disk.place(),
+        return Err(StartError::Unusable {
+            directory: disk.location(),
             reason: format!("it belongs to cluster {:?}", String::from_utf8_lossy(cluster)),
         });
     }
@@ -126,7 +126,7 @@ fn decode(disk: &dyn Disk, content: &[u8], config: &Config) -> Result<NodeId, St
 
 fn missing(disk: &dyn Disk, file: &str, reason: &str) -> StartError {
     StartError::Missing {
-        place: disk.place(),
+        directory: disk.location(),
         file: String::from(file),
         reason: String::from(reason),
         remedy: "put it back, or, to rejoin a cluster, move the data directory away and start this server empty as a \
@@ -136,7 +136,7 @@ fn missing(disk: &dyn Disk, file: &str, reason: &str) -> StartError {
 
 fn damaged(disk: &dyn Disk, file: &str, reason: &str) -> StartError {
     StartError::Damaged {
-        place: disk.place(),
+        directory: disk.location(),
         file: String::from(file),
         offset: 0,
         reason: String::from(reason),
@@ -149,17 +149,17 @@ mod tests {
     use crate::disk::MemoryDisk;
 
     #[test]
-    fn an_identity_says_whose_it_is_and_in_which_format() {
+    fn identities_are_checked() {
         let (disk, config) = (MemoryDisk::new(), Config::default());
-        let judge = |content: &[u8]| decode(&disk, content, &config);
-        let mine = [&[1, 7, 0, 0, 0, 0, 0, 0, 0], &b"consul"[..]].concat();
-        assert_eq!(judge(&mine).unwrap(), 7);
-        let later = judge(&[2, 0]).unwrap_err().to_string();
+        let decode_identity = |content: &[u8]| decode(&disk, content, &config);
+        let ours = [&[1, 7, 0, 0, 0, 0, 0, 0, 0], &b"consul"[..]].concat();
+        assert_eq!(decode_identity(&ours).unwrap(), 7);
+        let later = decode_identity(&[2, 0]).unwrap_err().to_string();
         assert!(later.contains("identity has format 2"), "{later}");
-        let other = judge(&mine[..12]).unwrap_err();
-        assert!(matches!(other, StartError::Foreign { .. }), "{other}");
+        let other = decode_identity(&ours[..12]).unwrap_err();
+        assert!(matches!(other, StartError::Unusable { .. }), "{other}");
         for bad in [&[][..], &[0; 20], &[1, 7]] {
-            let error = judge(bad).unwrap_err();
+            let error = decode_identity(bad).unwrap_err();
             assert!(matches!(error, StartError::Damaged { .. }), "{error}");
         }
     }

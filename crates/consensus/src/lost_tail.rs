@@ -1,10 +1,10 @@
-//! What a server does whose log lost its end.
+//! Behaviour of a server that has lost the tail of its log.
 //!
-//! It may have acknowledged what it no longer holds. Until it holds all of its leader's log again it gives no vote, since
-//! a vote compares logs, and stands in no election. A leader still counts what the server acknowledged before; so the
-//! server takes nothing from a leader before it has told that leader, which then starts from what the server really
-//! holds. The leader's log is complete in any case: it was elected by a majority, and a majority for a lost entry
-//! shares a server with that other than this one, or this one's vote came before the loss.
+//! The server may have acknowledged entries that it no longer holds. It neither votes nor stands for election until it holds
+//! the leader's complete log again, since a vote compares logs. The leader still counts the lost entries as replicated. So
+//! the server accepts nothing from a leader before it has reported the loss, and the leader then replicates from what the
+//! server really holds. The leader's log is complete in any case: its election needed a majority, which shares a server with
+//! the majority that acknowledged a lost entry. Either that server isn't this one, or this one voted before the loss.
 
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,14 +15,14 @@ use tokio::sync::oneshot;
 
 use crate::disk::Disk;
 use crate::durable::{self, LOST_TAIL_FILE};
-use crate::log::recover::Spot;
+use crate::log::recover::Damage;
 use crate::log::{EntryId, Log};
 use crate::peer::{NodeId, Peer};
 use crate::raft::codec::{Request, Response};
 use crate::raft::network::{Network, to_peer};
 use crate::raft::{Raft, Vote};
 
-/// How long the leader may take to answer.
+/// Timeout of the request to the leader.
 const READMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -32,41 +32,48 @@ pub(crate) struct LostTail {
     log: Log,
     network: Network,
     state: Mutex<State>,
-    /// A leader that said where it is reached. The members that this server knew may have been in what it lost.
-    introduced: Mutex<Option<Peer>>,
+    /// A leader that sent its address. This server may have lost the membership with the tail of its log.
+    announced_leader: Mutex<Option<Peer>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Nothing is missing.
-    Whole,
-    /// No leader knows yet.
-    Outside,
-    /// The leader is being told.
-    Asking,
-    /// The leader with this vote knows; its log ended here when it was told.
+    /// The log is complete.
+    Complete,
+    /// The loss hasn't been reported to the current leader.
+    Unadmitted,
+    /// The loss is being reported to the leader.
+    Requesting,
+    /// The leader with this vote knows of the loss. `last` was the last entry of its log at that time.
     Admitted { vote: Vote, last: Option<EntryId> },
 }
 
 impl LostTail {
     pub(crate) fn new(is_lost: bool, id: NodeId, raft: Raft, log: Log, network: Network) -> Self {
-        let state = if is_lost { State::Outside } else { State::Whole };
-        Self { id, raft, log, network, state: Mutex::new(state), introduced: Mutex::default() }
+        let state = if is_lost { State::Unadmitted } else { State::Complete };
+        Self {
+            id,
+            raft,
+            log,
+            network,
+            state: Mutex::new(state),
+            announced_leader: Mutex::default(),
+        }
     }
 
-    /// Whether an earlier start wrote down that the end was lost.
+    /// Returns whether there is a marker file from an earlier start.
     pub(crate) fn is_marked(disk: &dyn Disk) -> io::Result<bool> {
-        // A damaged mark is a mark.
+        // A damaged marker counts as well.
         Ok(!matches!(durable::read(disk, LOST_TAIL_FILE)?, durable::Read::Missing))
     }
 
-    /// Writes down that the end was lost, before it is cut off.
-    pub(crate) async fn mark(disk: &dyn Disk, spot: &Spot) -> io::Result<()> {
-        let content = format!("{} at offset {}: {}", spot.file, spot.offset, spot.reason);
+    /// Writes the marker file. Must be called before the tail is truncated.
+    pub(crate) async fn mark(disk: &dyn Disk, damage: &Damage) -> io::Result<()> {
+        let content = format!("{} at offset {}: {}", damage.file, damage.offset, damage.reason);
         durable::replace(disk, LOST_TAIL_FILE, content.as_bytes()).await
     }
 
-    /// Forgets it again.
+    /// Removes the marker file.
     pub(crate) async fn unmark(log: &Log) -> io::Result<()> {
         let (done, removed) = oneshot::channel();
         log.remove(LOST_TAIL_FILE, Box::new(move |outcome| drop(done.send(outcome))));
@@ -77,58 +84,58 @@ impl LostTail {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether this server neither votes nor stands for election.
-    pub(crate) fn is_waiting(&self) -> bool {
-        *self.state() != State::Whole
+    /// Returns whether the log is incomplete, so that this server must not vote or stand for election.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        *self.state() != State::Complete
     }
 
-    /// Nobody else exists who could know better.
-    pub(crate) async fn forgive(&self) -> io::Result<()> {
-        if !self.is_waiting() {
+    /// Marks the log as complete, and allows elections again.
+    pub(crate) async fn clear(&self) -> io::Result<()> {
+        if !self.is_incomplete() {
             return Ok(());
         }
         Self::unmark(&self.log).await?;
-        *self.state() = State::Whole;
+        *self.state() = State::Complete;
         self.raft.runtime_config().elect(true);
         Ok(())
     }
 
-    /// Whether entries of the leader with this vote may be taken. Tells the leader first, if it doesn't know.
+    /// Returns whether entries of the leader with this vote may be accepted. Reports the loss to that leader first.
     pub(crate) async fn may_append(&self, leader: Vote) -> bool {
         {
             let mut state = self.state();
             match *state {
-                State::Whole => return true,
+                State::Complete => return true,
                 State::Admitted { vote, .. } if vote == leader => return true,
-                // One question at a time; the leader sends again.
-                State::Asking => return false,
-                State::Outside | State::Admitted { .. } => *state = State::Asking,
+                // One request at a time. The leader sends its entries again.
+                State::Requesting => return false,
+                State::Unadmitted | State::Admitted { .. } => *state = State::Requesting,
             }
         }
-        let asking = Asking { lost_tail: self };
-        let answer = self.ask(leader).await;
-        std::mem::forget(asking);
+        let guard = ReadmitGuard { lost_tail: self };
+        let response = self.request_readmission(leader).await;
+        std::mem::forget(guard);
         let mut state = self.state();
-        match answer {
+        match response {
             Some((vote, last)) if vote == leader => {
                 *state = State::Admitted { vote, last };
                 true
             }
             Some(_) | None => {
-                *state = State::Outside;
+                *state = State::Unadmitted;
                 false
             }
         }
     }
 
-    /// Whether this server could reach the leader with this vote, if it has to tell it something.
-    pub(crate) fn can_tell(&self, leader: Vote) -> bool {
-        !self.is_waiting() || self.peer(leader).is_some()
+    /// Returns whether the address of the leader with this vote is known, if a loss has to be reported to it.
+    pub(crate) fn can_reach(&self, leader: Vote) -> bool {
+        !self.is_incomplete() || self.peer(leader).is_some()
     }
 
-    /// A leader says where it is reached.
-    pub(crate) fn introduce(&self, leader: Peer) {
-        *self.introduced.lock().unwrap_or_else(PoisonError::into_inner) = Some(leader);
+    /// Remembers the address that a leader has sent.
+    pub(crate) fn set_leader_address(&self, leader: Peer) {
+        *self.announced_leader.lock().unwrap_or_else(PoisonError::into_inner) = Some(leader);
     }
 
     fn peer(&self, leader: Vote) -> Option<Peer> {
@@ -137,11 +144,11 @@ impl LostTail {
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let known = membership.get_node(&id).map(|node| to_peer(id, node));
-        let introduced = self.introduced.lock().unwrap_or_else(PoisonError::into_inner);
+        let introduced = self.announced_leader.lock().unwrap_or_else(PoisonError::into_inner);
         known.or_else(|| introduced.clone().filter(|peer| peer.id == id))
     }
 
-    async fn ask(&self, leader: Vote) -> Option<(Vote, Option<EntryId>)> {
+    async fn request_readmission(&self, leader: Vote) -> Option<(Vote, Option<EntryId>)> {
         let peer = self.peer(leader)?;
         match self.network.call(&peer, Request::Readmit { node: self.id }, READMIT_TIMEOUT).await {
             Ok(Response::Readmit { vote, last }) => Some((vote, last)),
@@ -149,34 +156,34 @@ impl LostTail {
         }
     }
 
-    /// After entries or a checkpoint were taken: is everything there again?
-    pub(crate) async fn check(&self) -> io::Result<()> {
+    /// Checks after an append or a checkpoint whether the log is complete again.
+    pub(crate) async fn check_complete(&self) -> io::Result<()> {
         let State::Admitted { last, .. } = *self.state() else {
             return Ok(());
         };
-        let holds_it = match last {
+        let is_complete = match last {
             None => true,
             Some(last) => {
-                let (dropped, _) = self.log.ends();
+                let (dropped, _) = self.log.bounds();
                 dropped.is_some_and(|dropped| dropped >= last)
                     || self.log.id_at(last.index)? == Some(last)
             }
         };
-        if holds_it {
-            self.forgive().await?;
-            tracing::info!("the log is complete again, this server votes again");
+        if is_complete {
+            self.clear().await?;
+            tracing::info!("the log is complete again, resuming voting");
         }
         Ok(())
     }
 }
 
-/// If the question is dropped half way, the next one may be asked.
-struct Asking<'a> {
+/// Resets the state if the request to the leader is cancelled, so that it can be sent again.
+struct ReadmitGuard<'a> {
     lost_tail: &'a LostTail,
 }
 
-impl Drop for Asking<'_> {
+impl Drop for ReadmitGuard<'_> {
     fn drop(&mut self) {
-        *self.lost_tail.state() = State::Outside;
+        *self.lost_tail.state() = State::Unadmitted;
     }
 }

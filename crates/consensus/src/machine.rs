@@ -1,71 +1,72 @@
-//! The seam to the state that the log drives.
+//! Interface to the replicated state machine.
 
 use std::any::Any;
 use std::io;
 
 use bytes::Bytes;
 
-/// An entry that a majority holds; it will never change.
+/// A committed entry: a majority holds it, and it will never change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// Its place in the log.
+    /// Its index in the log.
     pub index: u64,
     /// The term of the leader that wrote it.
     pub term: u64,
-    /// What it says.
+    /// Its content.
     pub payload: Payload,
 }
 
-/// What an entry says.
+/// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// Nothing: a new leader writes one to commit what it found.
+    /// A no-op, which a new leader writes to commit the entries of earlier terms.
     Blank,
-    /// Bytes that somebody proposed.
+    /// A proposed command.
     Command(Bytes),
-    /// The members have changed. The machine only has to count it as applied.
+    /// A membership change. The state machine only has to count it as applied.
     Membership,
 }
 
-/// What the machine answers to one entry; the proposer, who knows its type, downcasts it.
-pub type Reply = Box<dyn Any + Send + Sync>;
+/// Response of the state machine to one entry. The proposer knows its type and downcasts it.
+pub type ApplyResponse = Box<dyn Any + Send + Sync>;
 
-/// Why a machine could not go on. The node stops: one that skipped an entry would differ from its peers for ever.
+/// Fatal error of a state machine. The server stops, since skipping an entry would make it differ from its peers forever.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{reason}")]
 pub struct MachineError {
-    /// What failed and on what, for the log.
+    /// What failed, for the server's log.
     pub reason: String,
 }
 
 impl MachineError {
-    /// An error with this reason.
+    /// Creates an error with this reason.
     pub fn new(reason: impl Into<String>) -> Self {
         Self { reason: reason.into() }
     }
 }
 
-/// The state that the log drives. Called from one task, never concurrently.
+/// The replicated state machine. Called from one task, never concurrently.
 pub trait StateMachine: Send + 'static {
-    /// Applies committed entries, in order, each once in the life of this state, and answers each with one reply.
+    /// Applies committed entries in order, and returns one response for each. Every entry is applied exactly once to a
+    /// state.
     ///
-    /// Whatever the batch leaves behind must depend on the entries alone.
-    /// An `Err` stops the node.
-    fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<Reply>, MachineError>;
+    /// The resulting state must depend on the entries alone.
+    /// An `Err` stops the server.
+    fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<ApplyResponse>, MachineError>;
 
-    /// A frozen view of all that was applied so far, in constant time.
+    /// Returns an immutable view of the current state for a checkpoint, in constant time.
     ///
-    /// `None` means *not now*: no checkpoint is built and no log dropped until a later call says otherwise.
-    fn freeze(&mut self) -> Option<Box<dyn Frozen>>;
+    /// `None` declines the checkpoint: none is written and no log is dropped until a later call returns a view.
+    fn view(&mut self) -> Option<Box<dyn StateView>>;
 
-    /// Replaces all state by a checkpoint that [`Frozen::write_to`] wrote, here or on another server.
+    /// Replaces the state by a checkpoint that [`StateView::write_to`] wrote, on this or another server.
     ///
-    /// The source has been checked against its checksums before. An `Err` stops the node.
+    /// The bytes have passed their checksums. An `Err` stops the server.
     fn install(&mut self, source: &mut dyn io::Read) -> Result<(), MachineError>;
 }
 
-/// A version of the state that no longer changes.
-pub trait Frozen: Send {
-    /// Writes it out. Runs beside `apply`, on another thread where the disk is a real one.
+/// Immutable view of the state at one entry.
+pub trait StateView: Send {
+    /// Writes the state. Runs concurrently with `apply`, on another thread if the disk is a real one.
     fn write_to(self: Box<Self>, out: &mut dyn io::Write) -> io::Result<()>;
 }

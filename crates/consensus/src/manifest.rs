@@ -1,15 +1,15 @@
-//! The number of the newest segment, kept beside the log, so that a start notices when segments are missing at its end.
+//! The manifest file: the number of the newest log segment, by which a start detects that the newest segments are missing.
 //!
-//! The log can't tell by itself: without its newest segments it is a good log that ends earlier, and a server that starts
-//! from it has forgotten what it acknowledged.
+//! The log alone can't show this: without its newest segments it is a valid log that ends earlier, and a server that starts
+//! from it has lost entries that it acknowledged.
 //!
-//! A segment has its name durably before the manifest names it, and the manifest names it before anything is written into
-//! it. So a crash leaves a manifest that names the newest segment or the one before, never one that isn't there; and when
-//! an entry is acknowledged, the manifest names its segment. The newest segment is never removed, hence a manifest that
-//! names a later one than there is means that files were lost.
+//! First the segment's directory entry is synced, then the manifest is updated, then the first entry is written into the
+//! segment. So after a crash the manifest has the number of the newest segment or of the one before, never of one that
+//! doesn't exist; and when an entry is acknowledged, the manifest has its segment. The newest segment is never removed, so a
+//! manifest with a higher number than the newest segment means that files were lost.
 //!
-//! Earlier releases neither write the manifest nor mind it. A directory without one is taken as it is, and one whose log
-//! has gone on further than the manifest says was used by such a release. The next start writes the manifest anew.
+//! Earlier releases neither write nor read the manifest. A directory without a manifest is accepted, and one whose newest
+//! segment has a higher number than the manifest was used by such a release. The next start updates the manifest.
 
 use crate::checkpoint;
 use crate::consensus::StartError;
@@ -17,33 +17,33 @@ use crate::disk::Disk;
 use crate::durable::{self, MANIFEST_FILE};
 use crate::log::segment;
 
-/// What an operator can do when a part of the log is gone.
+/// Remedy for a log of which a part is missing.
 const REMEDY: &str = "put it back, or, to rejoin a cluster, move the data directory away and start this server empty as \
-                      a new member; if nobody holds the rest any more, name the servers that are to go on with what is \
+                      a new member; if no server has the missing entries, list the servers that should continue with what is \
                       left in raft/peers.json";
 
-/// The newest segment that the directory had, as far as its manifest knows.
+/// Reads the number of the newest segment from the manifest. A damaged manifest is logged and ignored.
 pub(crate) fn read(disk: &dyn Disk) -> std::io::Result<Option<u64>> {
     let reason = match durable::read(disk, MANIFEST_FILE)? {
         durable::Read::Missing => return Ok(None),
-        // A later release may write more.
+        // Later releases may append fields.
         durable::Read::Content(content) => match content.first_chunk() {
             Some(newest) => return Ok(Some(u64::from_le_bytes(*newest))),
-            None => "it is cut off",
+            None => "the file is truncated",
         },
         durable::Read::Damaged(reason) => reason,
     };
-    // It holds nothing that the server needs. Only a second accident would go unnoticed.
+    // The server needs nothing from the manifest. Only missing segments would go undetected.
     tracing::error!(
-        place = disk.place(),
+        directory = disk.location(),
         file = MANIFEST_FILE,
         reason,
-        "the list of log files is damaged and is written anew; if log files are missing, this start does not notice"
+        "the manifest of the log is damaged and will be rewritten; missing log files cannot be detected at this start"
     );
     Ok(None)
 }
 
-/// Refuses a log of which segments are missing at the end, or all of them. Returns what the manifest says.
+/// Returns an error if the newest segments or all of them are missing, otherwise the number in the manifest.
 pub(crate) fn check(disk: &dyn Disk) -> Result<Option<u64>, StartError> {
     let known = read(disk)?;
     let names = disk.list()?;
@@ -52,46 +52,46 @@ pub(crate) fn check(disk: &dyn Disk) -> Result<Option<u64>, StartError> {
     match (newest, known) {
         (Some(newest), Some(known)) if newest < known => {
             let reason = if known == newest + 1 {
-                String::from("the log went on in it")
+                String::from("the log continued in this segment")
             } else {
-                format!("the log went on there, up to {}", segment::file_name(known))
+                format!("the log continued there, up to {}", segment::file_name(known))
             };
             Err(missing(disk, segment::file_name(newest + 1), reason))
         }
-        // A checkpoint is made of a log.
-        (None, known) if known.is_some() || has_checkpoint => Err(no_log(disk, known)),
+        // Where there is a checkpoint, there was a log.
+        (None, known) if known.is_some() || has_checkpoint => Err(log_missing(disk, known)),
         (Some(_) | None, _) => Ok(known),
     }
 }
 
-/// Nothing is left of the log, of which this may be the newest segment.
-pub(crate) fn no_log(disk: &dyn Disk, newest: Option<u64>) -> StartError {
+/// Returns the error for a directory without any log segment. `newest` is the number in the manifest.
+pub(crate) fn log_missing(disk: &dyn Disk, newest: Option<u64>) -> StartError {
     missing(
         disk,
         newest.map_or_else(|| String::from("log-*"), segment::file_name),
-        String::from("this server has had a log, and no part of it is there"),
+        String::from("this server had a log, but all its segments are missing"),
     )
 }
 
-/// A part of the log is not there.
+/// Returns the error for a missing part of the log.
 pub(crate) fn missing(disk: &dyn Disk, file: String, reason: String) -> StartError {
-    StartError::Missing { place: disk.place(), file, reason, remedy: REMEDY }
+    StartError::Missing { directory: disk.location(), file, reason, remedy: REMEDY }
 }
 
-/// Writes down that the log goes on in this segment, which has its name durably.
+/// Writes the number of the newest segment, whose directory entry must be synced.
 ///
-/// If that fails, the server goes on: the disk may be full but for the room that the log has already. The next segment or
-/// the next start makes up for it.
-pub(crate) async fn note(disk: &dyn Disk, newest: u64) {
+/// A failure is logged and ignored: the disk may be full, while the log still has preallocated space. The next segment or
+/// the next start updates the manifest.
+pub(crate) async fn write(disk: &dyn Disk, newest: u64) {
     if disk.is_volatile() {
         return;
     }
     if let Err(error) = durable::replace(disk, MANIFEST_FILE, &newest.to_le_bytes()).await {
-        tracing::warn!(%error, file = MANIFEST_FILE, "the list of log files could not be written");
+        tracing::warn!(%error, file = MANIFEST_FILE, "failed to write the manifest of the log");
     }
 }
 
-/// Forgets what there was: an operator has said that what is left is all there is.
-pub(crate) fn forget(disk: &dyn Disk) -> std::io::Result<()> {
+/// Removes the manifest, after an operator has accepted the loss of segments.
+pub(crate) fn remove(disk: &dyn Disk) -> std::io::Result<()> {
     durable::remove(disk, MANIFEST_FILE)
 }

@@ -1,8 +1,8 @@
-//! Who takes part: adding, promoting, replacing and removing members, and handing over the lead.
+//! Membership changes (add, promote, replace, remove) and leadership transfer.
 //!
-//! Everything here may be called again and again by a loop that compares the members with what they should be: what is
-//! already so is not written again, what a leader left half done is finished, and each call ends in bounded time. A call
-//! that ran out of time may still take effect.
+//! All operations are idempotent, so that a reconciliation loop may repeat them: a change that is already in effect writes
+//! nothing, a joint configuration that an earlier leader left behind is completed, and each call ends in bounded time. A
+//! call that timed out may still take effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,133 +12,132 @@ use openraft::errors::{ChangeMembershipError, ClientWriteError, ForwardReason, R
 use openraft::{ChangeMembers, Instant as _, ServerState};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::consensus::{Consensus, MembershipError, forwarded, to_address};
+use crate::consensus::{Consensus, MembershipError, forwarded_leader, to_node};
+use crate::leader_health::responsive_voters;
 use crate::log::EntryId;
 use crate::peer::{NodeId, Peer};
-use crate::raft::{Address, Membership, Raft, Types, from_log_id};
-use crate::recovery::Recovered;
-use crate::standing::answering;
+use crate::raft::{Membership, Node, Raft, Types, from_log_id};
+use crate::recovery::RecoveredMembership;
 
-type Change = ChangeMembers<NodeId, Address>;
+type Change = ChangeMembers<NodeId, Node>;
 
-/// How many of the longest election timeouts a change of the members may take. It needs two rounds to a majority, and
-/// may have to wait for one that is under way.
+/// Maximum duration of a membership change, in maximum election timeouts. A change needs two rounds to a majority, and may
+/// have to wait for another change.
 const CHANGE_TIMEOUTS: u32 = 10;
 
-/// How long a newcomer may take to get everything, before the caller is told to try again. What it has got stays.
+/// Maximum time to wait for a new member to catch up. After that the caller has to try again; replication goes on.
 const CATCH_UP_MAX: Duration = Duration::from_secs(30);
 
-/// Entries that a server may be behind when it is asked to take over, during which nobody can write.
+/// Maximum number of entries that a successor may be behind. No writes are possible until it has caught up.
 const TRANSFER_LAG_MAX: u64 = 1024;
 
-/// What is to be done about the members.
+/// The next step of a membership change.
 enum Step {
-    /// They are as they should be.
-    Nothing,
+    /// The membership is as wanted.
+    Done,
     Change(Change),
-    /// Not as things stand, for this reason; they may change any moment.
-    NotNow(String),
+    /// The change isn't possible at the moment, for this reason.
+    Wait(String),
 }
 
-/// Whether a change may leave the cluster with voters of whom no majority is there.
+/// Whether a majority of the new voters must be responsive.
 #[derive(Clone, Copy)]
 enum Quorum {
-    Needed,
+    Required,
     Waived,
 }
 
 impl Consensus {
-    /// Adds a member without a vote, and returns when it holds all that was in the log then. One that is there already
-    /// gets this address and name.
+    /// Adds a learner, and returns when it holds all entries that were in the log at the time of the call. For an existing
+    /// member, updates address and name.
     ///
-    /// [`MembershipError::Behind`] says that it has not caught up within half a minute; it stays a member, so the next
-    /// call waits on from where it is.
+    /// Returns [`MembershipError::Behind`] if it has not caught up within 30 seconds. It stays a member, so the next call
+    /// goes on waiting.
     pub async fn add_learner(&self, peer: Peer) -> Result<(), MembershipError> {
         let id = peer.id;
-        let address = to_address(peer);
-        self.change(|membership| set_node(membership, id, &address)).await?;
-        self.caught_up(id).await
+        let address = to_node(peer);
+        self.change(|membership| plan_node(membership, id, &address)).await?;
+        self.wait_caught_up(id).await
     }
 
-    /// Gives a member this address and name, if it has others: a server came back at another place. No error if there is
-    /// no such member, since it has nothing to be found by then.
+    /// Updates the address and the name of a member, for a server that came back at another address. Does nothing if there
+    /// is no such member.
     ///
-    /// The leader and those who vote use the new address from then on.
+    /// All members use the new address from then on.
     pub async fn update_peer(&self, peer: Peer) -> Result<(), MembershipError> {
         let id = peer.id;
-        let address = to_address(peer);
+        let address = to_node(peer);
         self.change(|membership| match membership.get_node(&id) {
-            None => Step::Nothing,
-            Some(_) => set_node(membership, id, &address),
+            None => Step::Done,
+            Some(_) => plan_node(membership, id, &address),
         })
         .await
     }
 
-    /// Gives a member a vote, and returns when it has one; those who vote go on doing so. Waits before until it holds all
-    /// that was in the log, as [`add_learner`](Self::add_learner) does, and adds it if need be.
+    /// Makes a server a voter, beside the current voters, and returns when the change is committed. First adds it as a
+    /// learner if necessary, and waits until it has caught up, like [`add_learner`](Self::add_learner).
     pub async fn add_voter(&self, peer: Peer) -> Result<(), MembershipError> {
         let id = peer.id;
         self.add_learner(peer).await?;
         self.change(|membership| {
-            let mut voters = goal(membership);
+            let mut voters = target_voters(membership);
             voters.insert(id);
-            self.set_voters(membership, &voters, Quorum::Needed)
+            self.plan_voters(membership, &voters, Quorum::Required)
         })
         .await
     }
 
-    /// Makes exactly these members voters; those that were and aren't named leave.
+    /// Sets the voters to exactly these members, and removes all other voters.
     ///
-    /// Refused if no majority of them has answered lately: such a change could never be completed, and nothing could be
-    /// written any more.
+    /// Refused if no majority of the new voters is responsive: the change could never be committed, and would block all
+    /// further writes.
     pub async fn change_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), MembershipError> {
-        self.change(|membership| self.set_voters(membership, &voters, Quorum::Needed)).await
+        self.change(|membership| self.plan_voters(membership, &voters, Quorum::Required)).await
     }
 
-    /// Removes a member. No error if there is no such member.
+    /// Removes a member. Does nothing if there is no such member.
     ///
-    /// Refused if no majority of those who stay has answered lately, see
-    /// [`force_remove`](Self::force_remove).
+    /// Refused if no majority of the remaining voters is responsive, see [`force_remove`](Self::force_remove).
     pub async fn remove(&self, id: NodeId) -> Result<(), MembershipError> {
-        self.change(|membership| self.without(membership, id, Quorum::Needed)).await
+        self.change(|membership| self.plan_removal(membership, id, Quorum::Required)).await
     }
 
-    /// Removes a member, though those who stay may have no majority then, so that nothing can be written until enough of
-    /// them are back. For an operator who knows that they will be.
+    /// Removes a member even if no majority of the remaining voters is responsive. No writes are possible until enough of
+    /// them are back, so this is for operators who know that they will be.
     pub async fn force_remove(&self, id: NodeId) -> Result<(), MembershipError> {
-        self.change(|membership| self.without(membership, id, Quorum::Waived)).await
+        self.change(|membership| self.plan_removal(membership, id, Quorum::Waived)).await
     }
 
-    /// Puts a server in the place of another, for instance of one that lost its disk and came back with a new id: adds
-    /// it without a vote, waits until it has caught up, and then gives it the vote of the other in one step.
+    /// Replaces a member by another, for example a server that lost its disk and came back with a new id. Adds the new one
+    /// as a learner, waits until it has caught up, and then swaps the voters in one change.
     ///
-    /// An old member that isn't there any more is no error: the new one becomes a voter.
+    /// If the old member is already gone, the new one still becomes a voter.
     pub async fn replace(&self, old: NodeId, new: Peer) -> Result<(), MembershipError> {
         if old == new.id {
             return self.update_peer(new).await;
         }
         if old == self.id() {
             return Err(MembershipError::Refused(String::from(
-                "a leader does not replace itself, it has to hand over before",
+                "the leader cannot replace itself; transfer leadership first",
             )));
         }
         let id = new.id;
         self.add_learner(new).await?;
         self.change(|membership| {
-            let mut voters = goal(membership);
+            let mut voters = target_voters(membership);
             voters.remove(&old);
             voters.insert(id);
-            self.set_voters(membership, &voters, Quorum::Needed)
+            self.plan_voters(membership, &voters, Quorum::Required)
         })
         .await?;
-        // It may have been a member without a vote.
+        // The old member may have been a learner.
         self.remove(old).await
     }
 
-    /// Hands the lead over to this voter; returns when this server no longer leads.
+    /// Transfers leadership to this voter, and returns when this server no longer leads.
     ///
-    /// Refused if the voter was not heard of lately or is far behind, since nobody can write meanwhile. If it doesn't
-    /// take over in time, the others elect somebody.
+    /// Refused if the voter is unresponsive or far behind, since no writes are possible during the transfer. If it doesn't
+    /// take over in time, the others hold an election.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), MembershipError> {
         let candidates = self.successors()?;
         if to == self.id() {
@@ -146,28 +145,28 @@ impl Consensus {
         }
         if !candidates.iter().any(|(_, id)| *id == to) {
             return Err(MembershipError::Refused(format!(
-                "server {to} is no voter that answers and is up to date"
+                "server {to} is not a responsive, up-to-date voter"
             )));
         }
-        self.hand_over(to).await
+        self.transfer_to(to).await
     }
 
-    /// Hands the lead over to the voter that holds most, and returns which it was when this server no longer leads.
+    /// Transfers leadership to the most up-to-date voter, and returns its id when this server no longer leads.
     pub async fn transfer_to_any(&self) -> Result<NodeId, MembershipError> {
         let (_, to) = self.successors()?.pop().ok_or_else(|| {
-            MembershipError::Refused(String::from("no other voter answers and is up to date"))
+            MembershipError::Refused(String::from("no other voter is responsive and up to date"))
         })?;
-        self.hand_over(to).await?;
+        self.transfer_to(to).await?;
         Ok(to)
     }
 
-    async fn hand_over(&self, to: NodeId) -> Result<(), MembershipError> {
+    async fn transfer_to(&self, to: NodeId) -> Result<(), MembershipError> {
         let raft = self.raft();
         let term = raft.metrics().borrow_watched().current_term;
-        // Before anybody can be elected: from then on a lease means nothing.
-        self.standing().hand_over(term);
+        // Voids the lease before another leader can be elected.
+        self.health().mark_transferred(term);
         raft.trigger().transfer_leader(to).await.map_err(|_| MembershipError::Stopped)?;
-        // The asked one has one election timeout to take over; after that the others don't wait longer than another.
+        // The successor has one election timeout to take over. After that, the others start an election within another.
         let wait = raft.wait(Some(self.config().election_timeout_max * 4));
         wait.metrics(
             |metrics| metrics.state != ServerState::Leader || metrics.current_term != term,
@@ -178,16 +177,16 @@ impl Consensus {
         .map_err(|_| MembershipError::TimedOut)
     }
 
-    /// The other voters that answered lately and are not far behind, those that hold most last.
+    /// Returns the voters that may take over: responsive and not far behind, the most up-to-date one last.
     fn successors(&self) -> Result<Vec<(Option<EntryId>, NodeId)>, MembershipError> {
         let raft = self.raft();
-        let last = self.log().ends().1.map_or(0, |last| last.index);
+        let last = self.log().bounds().1.map_or(0, |last| last.index);
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.state != ServerState::Leader {
             return Err(self.not_leader());
         }
-        let mut found = answering(&metrics, self.id(), self.config().election_timeout_max);
+        let mut found = responsive_voters(&metrics, self.id(), self.config().election_timeout_max);
         found.retain(|(held, _)| held.map_or(0, |held| held.index) + TRANSFER_LAG_MAX >= last);
         Ok(found)
     }
@@ -196,17 +195,17 @@ impl Consensus {
         MembershipError::NotLeader { leader: self.leadership().borrow().leader.clone() }
     }
 
-    /// Changes the members until there is nothing to be changed.
+    /// Makes the changes that `plan` asks for, until it asks for none.
     async fn change(&self, plan: impl Fn(&Membership) -> Step) -> Result<(), MembershipError> {
-        let bound = self.config().election_timeout_max * CHANGE_TIMEOUTS;
-        timeout(bound, self.change_unbounded(plan)).await.unwrap_or(Err(MembershipError::TimedOut))
+        let limit = self.config().election_timeout_max * CHANGE_TIMEOUTS;
+        timeout(limit, self.change_unbounded(plan)).await.unwrap_or(Err(MembershipError::TimedOut))
     }
 
     async fn change_unbounded(
         &self,
         plan: impl Fn(&Membership) -> Step,
     ) -> Result<(), MembershipError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             let seen = self.raft().with_raft_state(|state| {
                 let effective = state.membership_state.effective();
@@ -219,21 +218,21 @@ impl Consensus {
             if !is_leader {
                 return Err(self.not_leader());
             }
-            // Another change that is under way has to be committed first.
+            // An earlier change must be committed first.
             let step = if is_settled {
                 plan(&membership)
             } else {
-                Step::NotNow(String::from("another change is under way"))
+                Step::Wait(String::from("another change is in progress"))
             };
             match step {
-                Step::Nothing => return Ok(()),
-                Step::NotNow(reason) if is_settled => {
-                    // A leader that was just elected has not heard of everybody yet.
-                    if begun.elapsed() > self.config().election_timeout_max {
+                Step::Done => return Ok(()),
+                Step::Wait(reason) if is_settled => {
+                    // A new leader hasn't received responses from all members yet.
+                    if started.elapsed() > self.config().election_timeout_max {
                         return Err(MembershipError::Refused(reason));
                     }
                 }
-                Step::NotNow(_) => {}
+                Step::Wait(_) => {}
                 Step::Change(change) => match self.raft().change_membership(change, false).await {
                     Ok(_) => return Ok(()),
                     Err(error) => may_retry(error)?,
@@ -243,12 +242,12 @@ impl Consensus {
         }
     }
 
-    /// Returns when a member holds all that is in the log now.
-    async fn caught_up(&self, id: NodeId) -> Result<(), MembershipError> {
+    /// Returns when a member holds all entries that are in the log at the time of the call.
+    async fn wait_caught_up(&self, id: NodeId) -> Result<(), MembershipError> {
         if id == self.id() {
             return Ok(());
         }
-        let wanted = self.log().ends().1;
+        let wanted = self.log().bounds().1;
         let held = |metrics: &openraft::RaftMetrics<Types>| {
             let replication = metrics.replication.as_ref()?;
             replication.get(&id).copied().flatten().map(from_log_id)
@@ -269,55 +268,59 @@ impl Consensus {
         }
     }
 
-    fn without(&self, membership: &Membership, id: NodeId, quorum: Quorum) -> Step {
+    fn plan_removal(&self, membership: &Membership, id: NodeId, quorum: Quorum) -> Step {
         let is_voter = membership.voter_ids().any(|voter| voter == id);
         if is_voter {
-            let mut voters = goal(membership);
+            let mut voters = target_voters(membership);
             voters.remove(&id);
-            self.set_voters(membership, &voters, quorum)
+            self.plan_voters(membership, &voters, quorum)
         } else if membership.get_node(&id).is_some() {
             Step::Change(ChangeMembers::RemoveNodes(BTreeSet::from([id])))
         } else {
-            Step::Nothing
+            Step::Done
         }
     }
 
-    fn set_voters(
+    fn plan_voters(
         &self,
         membership: &Membership,
         voters: &BTreeSet<NodeId>,
         quorum: Quorum,
     ) -> Step {
-        // Two sets of voters are the half of a change, which has to be completed.
+        // A joint configuration with two voter sets is an unfinished change.
         if matches!(&membership.get_joint_config()[..], [only] if only == voters) {
-            return Step::Nothing;
+            return Step::Done;
         }
-        let there = self.answering(voters);
-        if matches!(quorum, Quorum::Needed) && there * 2 <= voters.len() {
-            return Step::NotNow(format!(
-                "of the {} servers that would vote, {there} answer, which is no majority",
+        let responding = self.count_responsive(voters);
+        if matches!(quorum, Quorum::Required) && responding * 2 <= voters.len() {
+            return Step::Wait(format!(
+                "of the {} servers that would vote, {responding} answer, which is no majority",
                 voters.len()
             ));
         }
         Step::Change(ChangeMembers::ReplaceAllVoters(voters.clone()))
     }
 
-    /// How many of these servers answered this leader lately, itself included.
-    fn answering(&self, ids: &BTreeSet<NodeId>) -> usize {
+    /// Returns how many of these servers are responsive, including this leader.
+    fn count_responsive(&self, ids: &BTreeSet<NodeId>) -> usize {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
-        let lately = self.config().election_timeout_max;
+        let max_silence = self.config().election_timeout_max;
         let answers = |id: &NodeId| {
             let acked = metrics.heartbeat.as_ref().and_then(|acked| *acked.get(id)?);
-            *id == self.id() || acked.is_some_and(|acked| acked.elapsed() < lately)
+            *id == self.id() || acked.is_some_and(|acked| acked.elapsed() < max_silence)
         };
         ids.iter().filter(|id| answers(id)).count()
     }
 }
 
-/// Writes members that an operator named anew into the log, as soon as this server leads: those who come back or join
-/// later learn of them there.
-pub(crate) async fn renew(raft: Raft, recovered: Recovered, pause: Duration) {
+/// Writes the membership that an operator recovered into the log as soon as this server leads, so that servers that join
+/// later learn of it.
+pub(crate) async fn write_recovered_membership(
+    raft: Raft,
+    recovered: RecoveredMembership,
+    pause: Duration,
+) {
     loop {
         let seen = raft.with_raft_state(|state| {
             let effective = state.membership_state.effective();
@@ -334,45 +337,45 @@ pub(crate) async fn renew(raft: Raft, recovered: Recovered, pause: Duration) {
         if is_leader {
             let nodes = membership.nodes();
             let nodes = nodes.map(|(id, node)| (*id, node.clone())).collect();
-            // If it fails, the next look tells what became of it.
+            // The next iteration finds out whether it succeeded.
             let change = raft.change_membership(ChangeMembers::SetNodes(nodes), true);
-            let _ = timeout(pause * RENEWAL_PAUSES, change).await;
+            let _ = timeout(pause * RENEWAL_HEARTBEATS, change).await;
         }
-        sleep(pause * RENEWAL_PAUSES).await;
+        sleep(pause * RENEWAL_HEARTBEATS).await;
     }
 }
 
-/// How many heartbeats pass before it is looked again whether this server leads.
-const RENEWAL_PAUSES: u32 = 4;
+/// Heartbeat intervals between two checks whether this server leads.
+const RENEWAL_HEARTBEATS: u32 = 4;
 
-/// The voters there are, or are to be when a change that is under way is completed.
-fn goal(membership: &Membership) -> BTreeSet<NodeId> {
+/// Returns the current voters, or the new ones of a joint configuration.
+fn target_voters(membership: &Membership) -> BTreeSet<NodeId> {
     let configs = membership.get_joint_config();
     configs.last().cloned().unwrap_or_default()
 }
 
-fn set_node(membership: &Membership, id: NodeId, address: &Address) -> Step {
+fn plan_node(membership: &Membership, id: NodeId, address: &Node) -> Step {
     if membership.get_node(&id) == Some(address) {
-        Step::Nothing
+        Step::Done
     } else {
         Step::Change(ChangeMembers::SetNodes(BTreeMap::from([(id, address.clone())])))
     }
 }
 
-/// Whether a change that failed may be tried again.
+/// Returns `Ok` if a failed change may be retried, otherwise its error.
 fn may_retry(error: RaftError<Types, ClientWriteError<Types>>) -> Result<(), MembershipError> {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
-            // Nothing was written; the next heartbeats decide whether this server still leads.
+            // Nothing was written. The next heartbeats decide whether this server still leads.
             if forward.reason == ForwardReason::LeaseExpired {
                 return Ok(());
             }
-            Err(MembershipError::NotLeader { leader: forwarded(forward) })
+            Err(MembershipError::NotLeader { leader: forwarded_leader(forward) })
         }
         RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) | RaftError::Fatal(_) => {
             Err(MembershipError::OutcomeUnknown)
         }
-        // Somebody else was faster, perhaps between the two steps of this one.
+        // Another change was committed first, perhaps between the two steps of this one.
         RaftError::APIError(ClientWriteError::PreconditionFailed(_)) => Ok(()),
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
             error @ (ChangeMembershipError::EmptyMembership(_)

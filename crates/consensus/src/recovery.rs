@@ -1,12 +1,11 @@
-//! When a majority is lost for good: an operator names the members anew, on servers that are stopped.
+//! Recovery after the permanent loss of a majority: an operator sets new members on stopped servers.
 //!
-//! Nothing is added to the log and nothing taken from it, so that the order among the servers that are left, which
-//! decides who of them holds most, stays what it was. Instead every list of members that the directory holds is read as
-//! the new one from then on: the one in a checkpoint is rewritten, and those in the log are replaced as they are read, up
-//! to the last entry there was. A small file says so, and makes the change in one step.
+//! The log is neither extended nor truncated, so that the most up-to-date of the remaining servers still wins the election.
+//! Instead, the new membership replaces all memberships that the directory holds: those in checkpoints are rewritten, and
+//! those in the log, up to its current last entry, are replaced when they are read. A small file makes the change atomic.
 //!
-//! The term is raised far above those that the lost servers may have reached without these: else two leaders could write
-//! different entries under one term and index.
+//! The term is raised far above the terms that the lost servers may have reached on their own. Otherwise two leaders could
+//! write different entries with the same term and index.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -15,7 +14,7 @@ use bytes::Bytes;
 
 use crate::checkpoint;
 use crate::config::Config;
-use crate::consensus::{StartError, recover_log, to_address};
+use crate::consensus::{StartError, recover_log, to_node};
 use crate::disk::Disk;
 use crate::durable::{self, LOST_TAIL_FILE, RECOVERED_FILE, VOTE_FILE};
 use crate::identity;
@@ -24,29 +23,29 @@ use crate::peer::{NodeId, Peer};
 use crate::raft::network::to_peer;
 use crate::raft::{Membership, Vote, codec};
 
-/// Voters that can be named.
+/// Maximum number of voters.
 const VOTERS_MAX: usize = 64;
 
-/// How far the term is raised: further than elections can have gone that these servers did not hear of, since nobody
-/// raises the term before a majority would vote for it.
-const TERMS: u64 = 1000;
+/// Increase of the term. The lost servers can't have reached a higher one, since with pre-votes a server raises its term
+/// only if a majority would vote for it.
+const TERM_INCREASE: u64 = 1000;
 
-/// A checkpoint that is being rewritten.
+/// Name of a checkpoint while it is being rewritten.
 const TEMPORARY_FILE: &str = "checkpoint.tmp";
 
-/// Bytes of log that are read at a time.
+/// Bytes of the log to read at a time.
 const READ_BYTES: usize = 1 << 20;
 
-/// Members that stand in for all that the log names up to an entry.
+/// Membership that replaces all memberships in the log up to an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Recovered {
-    /// The last entry there was. What comes later has a higher term or a higher index.
+pub(crate) struct RecoveredMembership {
+    /// The last entry at the time of the recovery. Later entries have a higher term or a higher index.
     pub(crate) through: EntryId,
     pub(crate) membership: Membership,
 }
 
-impl Recovered {
-    /// The recovered members, if there are any.
+impl RecoveredMembership {
+    /// Reads the recovered membership, if there is one.
     pub(crate) fn read(disk: &dyn Disk) -> Result<Option<Self>, StartError> {
         let content = match durable::read(disk, RECOVERED_FILE)? {
             durable::Read::Missing => return Ok(None),
@@ -54,7 +53,7 @@ impl Recovered {
             durable::Read::Damaged(reason) => return Err(damaged(disk, reason)),
         };
         let Some((head, rest)) = content.split_first_chunk::<16>() else {
-            return Err(damaged(disk, "it is cut off"));
+            return Err(damaged(disk, "the file is truncated"));
         };
         let [index, term] = [&head[..8], &head[8..]]
             .map(|raw| raw.iter().rev().fold(0, |value, byte| value << 8 | u64::from(*byte)));
@@ -71,20 +70,21 @@ impl Recovered {
         out
     }
 
-    /// Whether an entry was there when the members were named anew.
+    /// Returns whether an entry is from before the recovery.
     pub(crate) fn covers(&self, id: EntryId) -> bool {
         id.index <= self.through.index && id.term <= self.through.term
     }
 }
 
-/// What a directory of a stopped server says about itself.
+/// Content of the data directory of a stopped server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stored {
+pub struct DirectoryInfo {
     /// The server's id.
     pub id: NodeId,
-    /// The members it knows, committed or not.
+    /// The members in its latest membership, committed or not.
     pub members: Vec<Peer>,
-    /// The last entry in its log: the server with the highest term, and of these with the highest index, holds most.
+    /// Index of the last entry in its log. The server with the highest last term, and among these the highest last index,
+    /// is the most up-to-date one.
     pub last_log_index: u64,
     /// The term of that entry.
     pub last_log_term: u64,
@@ -96,11 +96,14 @@ struct Directory {
     last: EntryId,
 }
 
-/// Looks at the directory of a stopped server, of which it takes the lock.
-pub(crate) async fn look(config: &Config, disk: &Arc<dyn Disk>) -> Result<Stored, StartError> {
+/// Reads the data directory of a stopped server, and locks it.
+pub(crate) async fn inspect(
+    config: &Config,
+    disk: &Arc<dyn Disk>,
+) -> Result<DirectoryInfo, StartError> {
     let directory = open(config, disk).await?;
     let nodes = directory.membership.nodes();
-    Ok(Stored {
+    Ok(DirectoryInfo {
         id: directory.identity.id,
         members: nodes.map(|(id, node)| to_peer(*id, node)).collect(),
         last_log_index: directory.last.index,
@@ -108,7 +111,7 @@ pub(crate) async fn look(config: &Config, disk: &Arc<dyn Disk>) -> Result<Stored
     })
 }
 
-/// Gives a stopped server these voters, and nobody else.
+/// Sets the voters of a stopped server.
 pub(crate) async fn recover(
     config: &Config,
     disk: &Arc<dyn Disk>,
@@ -116,39 +119,39 @@ pub(crate) async fn recover(
 ) -> Result<(), StartError> {
     let refused = |reason: &str| StartError::Members(String::from(reason));
     if voters.is_empty() || voters.len() > VOTERS_MAX {
-        return Err(refused("there must be between 1 and 64 of them"));
+        return Err(refused("the list must have between 1 and 64 servers"));
     }
-    if !voters.iter().all(Peer::is_plausible) {
+    if !voters.iter().all(Peer::is_within_limits) {
         return Err(refused("an address or a name is too long"));
     }
     let count = voters.len();
     let nodes: std::collections::BTreeMap<_, _> =
-        voters.into_iter().map(|peer| (peer.id, to_address(peer))).collect();
+        voters.into_iter().map(|peer| (peer.id, to_node(peer))).collect();
     if nodes.len() < count {
-        return Err(refused("one is named twice"));
+        return Err(refused("a server is listed twice"));
     }
     let ids = nodes.keys().copied().collect();
     let membership =
-        Membership::new(vec![ids], nodes).map_err(|_| refused("they contradict themselves"))?;
+        Membership::new(vec![ids], nodes).map_err(|_| refused("the list is inconsistent"))?;
     let directory = open(config, disk).await?;
     if membership.get_node(&directory.identity.id).is_none() {
-        return Err(refused("this server is none of them"));
+        return Err(refused("this server is not in the list"));
     }
-    let recovered = Recovered { through: directory.last, membership };
+    let recovered = RecoveredMembership { through: directory.last, membership };
     for id in checkpoint::list(&**disk)? {
-        rewrite(disk, id, &recovered.membership).await?;
+        rewrite_checkpoint(disk, id, &recovered.membership).await?;
     }
     let vote = directory.identity.vote;
-    let term = vote.leader_id.term.max(recovered.through.term) + TERMS;
+    let term = vote.leader_id.term.max(recovered.through.term) + TERM_INCREASE;
     let vote = Vote::new(term, directory.identity.id);
     durable::replace(&**disk, VOTE_FILE, &codec::encode_vote(&vote)).await?;
     durable::replace(&**disk, RECOVERED_FILE, &recovered.encode()).await?;
-    // What these servers hold is all there is, so there is nothing to wait for that the end of this log may have lost.
+    // No other server holds entries that the tail of this log may have lost, so there is nothing to catch up with.
     durable::remove(&**disk, LOST_TAIL_FILE)?;
     tracing::info!(
         index = recovered.through.index,
         term = recovered.through.term,
-        "the members are named anew; the log ends here"
+        "recovered the members from raft/peers.json; the log ends at this entry"
     );
     Ok(())
 }
@@ -156,11 +159,11 @@ pub(crate) async fn recover(
 async fn open(config: &Config, disk: &Arc<dyn Disk>) -> Result<Directory, StartError> {
     config.validate()?;
     disk.lock().map_err(|error| match error.kind() {
-        io::ErrorKind::WouldBlock => StartError::InUse(disk.place()),
+        io::ErrorKind::WouldBlock => StartError::InUse(disk.location()),
         _ => StartError::Io(error),
     })?;
     let is_new = !disk.list()?.iter().any(|name| name == durable::IDENTITY_FILE);
-    let nothing = || StartError::Members(String::from("this server never was a member"));
+    let nothing = || StartError::Members(String::from("this server has never been a member"));
     if is_new {
         return Err(nothing());
     }
@@ -171,16 +174,16 @@ async fn open(config: &Config, disk: &Arc<dyn Disk>) -> Result<Directory, StartE
         cache: 0,
     };
     let log = Log::new(Arc::clone(disk), sizes, recover_log(disk, sizes).await?);
-    let mut last = log.ends().1;
+    let mut last = log.bounds().1;
     let mut membership = None;
     for id in checkpoint::list(&**disk)? {
-        // A damaged one is judged when the server starts.
+        // A damaged checkpoint is handled when the server starts.
         if let Ok(reader) = checkpoint::open(&**disk, &checkpoint::file_name(id)) {
             membership = Some((id, decode(reader.meta().membership.clone())?));
             last = last.max(Some(id));
         }
     }
-    let (dropped, end) = log.ends();
+    let (dropped, end) = log.bounds();
     let mut next = dropped.map_or(0, |dropped| dropped.index + 1);
     while end.is_some_and(|end| next <= end.index) {
         let entries = log.read(next, u64::MAX, READ_BYTES)?;
@@ -193,8 +196,8 @@ async fn open(config: &Config, disk: &Arc<dyn Disk>) -> Result<Directory, StartE
         }
     }
     let (written, mut membership) = membership.ok_or_else(nothing)?;
-    // Later entries may follow before a leader has written the recovered members into the log.
-    if let Some(recovered) = Recovered::read(&**disk)?
+    // After an earlier recovery the log still has the old membership until a leader has written the new one.
+    if let Some(recovered) = RecoveredMembership::read(&**disk)?
         && recovered.covers(written)
     {
         membership = recovered.membership;
@@ -207,8 +210,8 @@ fn decode(bytes: Bytes) -> Result<Membership, StartError> {
         .map_err(|codec::Malformed(reason)| StartError::Members(String::from(reason)))
 }
 
-/// Copies a checkpoint, but for the members in it.
-async fn rewrite(
+/// Replaces the membership in a checkpoint.
+async fn rewrite_checkpoint(
     disk: &Arc<dyn Disk>,
     id: EntryId,
     membership: &Membership,
@@ -216,7 +219,7 @@ async fn rewrite(
     let name = checkpoint::file_name(id);
     let source = checkpoint::open(&**disk, &name).and_then(checkpoint::Reader::check);
     if let Err(error) = source {
-        tracing::warn!(file = name, %error, "a damaged checkpoint is left as it is");
+        tracing::warn!(file = name, %error, "ignoring a damaged checkpoint");
         return Ok(());
     }
     let mut reader = checkpoint::open(&**disk, &name)?;
@@ -231,17 +234,17 @@ async fn rewrite(
             length => writer.write_all(&block[..length])?,
         }
     }
-    durable::pause(&**disk).await;
+    durable::simulate_delay(&**disk).await;
     writer.finish()?;
     disk.rename(TEMPORARY_FILE, &name)?;
-    durable::pause(&**disk).await;
+    durable::simulate_delay(&**disk).await;
     disk.sync_dir()?;
     Ok(())
 }
 
 fn damaged(disk: &dyn Disk, reason: &str) -> StartError {
     StartError::Damaged {
-        place: disk.place(),
+        directory: disk.location(),
         file: String::from(RECOVERED_FILE),
         offset: 0,
         reason: String::from(reason),

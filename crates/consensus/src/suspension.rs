@@ -1,4 +1,4 @@
-//! Whether the machine slept: a lease must not outlive a nap that the monotonic clock doesn't count.
+//! Detects system suspends. The monotonic clock doesn't advance during a suspend, so a lease could outlive its time.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -6,42 +6,42 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
-/// Smaller differences come from reading two clocks one after the other.
-const NOTICED: Duration = Duration::from_millis(5);
+/// Differences up to this come from reading the two clocks one after the other.
+const CLOCK_TOLERANCE: Duration = Duration::from_millis(5);
 
-/// Notices, each time it is asked, whether the machine was suspended since.
+/// Detects at each call whether the machine was suspended since the last one.
 #[derive(Debug)]
 pub(crate) struct Suspension {
-    seen: Mutex<Seen>,
+    observed: Mutex<Observed>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Seen {
-    /// Time spent suspended since the machine was started.
+struct Observed {
+    /// Total time in suspend since boot.
     suspended: Duration,
-    /// When a suspension was noticed last, if ever.
-    noticed: Option<Instant>,
+    /// When the last suspend was detected, if any.
+    detected: Option<Instant>,
 }
 
 impl Default for Suspension {
     fn default() -> Self {
-        Self { seen: Mutex::new(Seen { suspended: suspended(), noticed: None }) }
+        Self { observed: Mutex::new(Observed { suspended: suspended(), detected: None }) }
     }
 }
 
 impl Suspension {
-    /// How long the machine is known to have been awake.
+    /// Returns the time since the last suspend was detected.
     pub(crate) fn awake_for(&self) -> Duration {
         let suspended = suspended();
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if suspended > seen.suspended + NOTICED {
-            *seen = Seen { suspended, noticed: Some(Instant::now()) };
+        let mut seen = self.observed.lock().unwrap_or_else(PoisonError::into_inner);
+        if suspended > seen.suspended + CLOCK_TOLERANCE {
+            *seen = Observed { suspended, detected: Some(Instant::now()) };
         }
-        seen.noticed.map_or(Duration::MAX, |noticed| noticed.elapsed())
+        seen.detected.map_or(Duration::MAX, |detected| detected.elapsed())
     }
 }
 
-/// Time that the machine spent suspended since it was started.
+/// Returns the total time in suspend since boot.
 fn suspended() -> Duration {
     let read = |clock| {
         let time = clock_gettime(clock);
@@ -49,7 +49,7 @@ fn suspended() -> Duration {
         let nanoseconds = u32::try_from(time.tv_nsec).unwrap_or_default();
         Duration::new(seconds, nanoseconds)
     };
-    // In this order the difference is never too large.
+    // In this order the difference is never overestimated.
     let with_sleep = read(ClockId::Boottime);
     let without = read(ClockId::Monotonic);
     with_sleep.saturating_sub(without)

@@ -1,4 +1,4 @@
-//! Who spawns, joins: the tasks and threads of one member.
+//! The tasks and threads of a member, which are joined when it shuts down.
 
 use std::future::Future;
 use std::io;
@@ -20,19 +20,19 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    /// Runs a future until it ends by itself or the member is dropped.
+    /// Spawns a task. It is aborted when the member is dropped.
     pub(crate) fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner).spawn(future);
     }
 
-    /// Runs a thread that ends by itself when the member shuts down.
+    /// Spawns a thread, which has to end when the member shuts down.
     pub(crate) fn thread(&self, name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
         let handle = thread::Builder::new().name(String::from(name)).spawn(run)?;
         self.threads.lock().unwrap_or_else(PoisonError::into_inner).push(handle);
         Ok(())
     }
 
-    /// Waits for all of them; each has been told to end before.
+    /// Waits for all tasks and threads, after they have received the signal to stop.
     pub(crate) async fn join(&self) {
         let mut tasks =
             std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
@@ -47,7 +47,7 @@ impl Tasks {
     }
 }
 
-/// Tells all tasks of a member to end. Clones are the same signal.
+/// Signal for all tasks of a member to stop. Clones share the signal.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stop {
     state: Arc<StopState>,
@@ -69,7 +69,7 @@ impl Stop {
         self.state.is_stopped.load(Ordering::Acquire)
     }
 
-    /// Returns when the signal was given.
+    /// Returns when the signal has been sent.
     pub(crate) async fn stopped(&self) {
         let mut stopped = pin!(self.state.stopped.notified());
         stopped.as_mut().enable();
@@ -79,9 +79,9 @@ impl Stop {
     }
 }
 
-/// Runs blocking work as the disk wants it: on a thread of its own, or right here.
+/// Runs blocking work as the disk requires it: on a thread of its own, or inline.
 ///
-/// The work isn't stopped when the future is dropped; it ends by itself.
+/// Dropping the future doesn't cancel the work.
 pub(crate) async fn blocking<T: Send + 'static>(
     disk: &Arc<dyn Disk>,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -91,11 +91,11 @@ pub(crate) async fn blocking<T: Send + 'static>(
         Workers::Threads => {
             let (done, outcome) = oneshot::channel();
             let run = move || {
-                // Nobody may be waiting any more.
+                // The caller may have stopped waiting.
                 let _ = done.send(work());
             };
             thread::Builder::new().name(String::from("disk")).spawn(run)?;
-            outcome.await.unwrap_or_else(|_| Err(io::Error::other("the work panicked")))
+            outcome.await.unwrap_or_else(|_| Err(io::Error::other("a blocking task panicked")))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The seam to the network.
+//! Interface to the network.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -7,32 +7,32 @@ use bytes::Bytes;
 
 use crate::peer::Peer;
 
-/// What [`Transport::call`] returns.
+/// Future returned by [`Transport::call`].
 pub type TransportFuture = Pin<Box<dyn Future<Output = Result<Bytes, TransportError>> + Send>>;
 
-/// Carries one message to a peer and its answer back.
+/// Sends messages to peers and returns their responses.
 ///
-/// Messages may be lost, late, twice or out of order; an answer must belong to the message it answers.
-/// On the other side the message goes to [`Consensus::handle`](crate::Consensus::handle), whose result is the answer.
+/// Messages may be lost, delayed, duplicated or reordered; a response must belong to its message.
+/// The receiving side passes the message to [`Consensus::handle`](crate::Consensus::handle) and sends the result back.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends `message` to `peer`, which is found by its address and must turn out to have the peer's id.
+    /// Sends `message` to the address of `peer`. The receiver checks that the message is for its own id.
     ///
-    /// The caller gives up by dropping the future.
+    /// The caller cancels the call by dropping the future.
     fn call(&self, peer: Peer, message: Bytes) -> TransportFuture;
 }
 
-/// Why there was no answer.
+/// Error of [`Transport::call`].
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TransportError {
-    /// The peer cannot be reached now; try again later.
+    /// The peer is unreachable, and the message didn't arrive.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// The call broke; it may have arrived.
+    /// The connection broke, and the message may have arrived.
     #[error("broken: {0}")]
     Broken(String),
 }
 
-/// The transport of a server that is alone: nobody can be reached.
+/// Transport of a single server, which has no peers.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoTransport;
 

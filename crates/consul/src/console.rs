@@ -1,4 +1,4 @@
-//! The outside world of a command: its three streams and its environment, all of which tests can supply.
+//! The standard streams and the environment of a command. Tests supply their own.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -7,64 +7,66 @@ use std::io::{self, Read, Write};
 
 use daemon::escape;
 
-/// What a command reads from and writes to.
+/// Standard streams and environment variables of a command.
 pub struct Console<'a> {
     /// Standard input.
-    pub input: &'a mut (dyn Read + Send),
-    /// Standard output, for results.
-    pub output: &'a mut (dyn Write + Send),
-    /// Standard error, for what isn't part of the result.
-    pub errors: &'a mut dyn Write,
-    /// Whether standard output is a terminal, for people rather than programs.
-    pub output_is_terminal: bool,
-    /// Whether standard error is a terminal, so that a progress bar makes sense.
-    pub errors_is_terminal: bool,
+    pub stdin: &'a mut (dyn Read + Send),
+    /// Standard output, for results and error messages.
+    pub stdout: &'a mut (dyn Write + Send),
+    /// Standard error, for warnings and hints.
+    pub stderr: &'a mut dyn Write,
+    /// Whether standard output is a terminal; text from the cluster is escaped there.
+    pub stdout_is_terminal: bool,
+    /// Whether standard error is a terminal; a progress bar is drawn only there.
+    pub stderr_is_terminal: bool,
     /// The environment variables whose names begin with `CONSUL_`, `AWS_`, `AZURE_` or `GOOGLE_`, and `SHELL`.
-    pub environment: BTreeMap<String, String>,
+    pub env: BTreeMap<String, String>,
 }
 
 impl Console<'_> {
-    /// Looks up environment variables, for parts that don't know of consoles.
-    pub fn lookup(&self) -> impl Fn(&str) -> Option<String> + use<> {
-        let environment = self.environment.clone();
+    /// Returns a function that looks up environment variables, for crates that don't know [`Console`].
+    pub fn env_lookup(&self) -> impl Fn(&str) -> Option<String> + use<> {
+        let environment = self.env.clone();
         move |name| environment.get(name).filter(|value| !value.is_empty()).cloned()
     }
 
-    /// Prints a line of the result, and the messages of failures too:
-    /// the original's commands print their errors to standard output, and scripts look for them there.
-    pub fn say(&mut self, line: impl Display) {
-        // A reader that has gone away has heard enough; the exit status still tells.
-        let _ = writeln!(self.output, "{line}");
+    /// Prints a line to standard output.
+    ///
+    /// Error messages go there too, as in the original: scripts look for them there.
+    pub fn println(&mut self, line: impl Display) {
+        // A closed pipe is no error; the exit status still reports the outcome.
+        let _ = writeln!(self.stdout, "{line}");
     }
 
-    /// Prints a line that isn't part of the result.
-    pub fn note(&mut self, line: impl Display) {
-        let _ = writeln!(self.errors, "{line}");
+    /// Prints a line to standard error.
+    pub fn eprintln(&mut self, line: impl Display) {
+        let _ = writeln!(self.stderr, "{line}");
     }
 
-    /// Writes bytes of the result as they are.
+    /// Writes raw bytes to standard output.
     ///
     /// # Errors
-    /// When the reader has gone away or the disk is full.
+    /// When the pipe is closed or the disk is full.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.output.write_all(bytes)
+        self.stdout.write_all(bytes)
     }
 
-    /// Text of others as one field of a line: line ends in it can't forge lines on a terminal.
-    /// To programs it goes as it is.
-    pub(crate) fn field<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        if self.output_is_terminal { escape::field(text) } else { Cow::Borrowed(text) }
+    /// Escapes control characters in text from the cluster if standard output is a terminal.
+    ///
+    /// Otherwise a line break or a control sequence in a name could forge lines there. Programs get the text unchanged.
+    pub(crate) fn escape<'t>(&self, text: &'t str) -> Cow<'t, str> {
+        if self.stdout_is_terminal { escape::field(text) } else { Cow::Borrowed(text) }
     }
 
-    /// The environment variable of that name, unless it is empty.
-    pub fn variable(&self, name: &str) -> Option<&str> {
-        self.environment.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    /// Returns an environment variable, unless it is empty.
+    pub fn env_var(&self, name: &str) -> Option<&str> {
+        self.env.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 }
 
 impl fmt::Debug for Console<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The environment has secrets in it.
+        // The environment contains secrets.
         f.debug_struct("Console").finish_non_exhaustive()
     }
 }
@@ -73,26 +75,22 @@ impl fmt::Debug for Console<'_> {
 pub(crate) mod tests {
     use super::*;
 
-    /// What a command printed, and its exit status.
+    /// Exit status and output of a command.
     #[derive(Debug, PartialEq, Eq)]
-    pub(crate) struct Printed {
+    pub(crate) struct Output {
         pub(crate) status: u8,
-        pub(crate) output: String,
-        pub(crate) errors: String,
+        pub(crate) stdout: String,
+        pub(crate) stderr: String,
     }
 
     /// Runs a command line as `main` would.
-    pub(crate) fn consul(
-        arguments: &[&str],
-        input: &[u8],
-        environment: &[(&str, &str)],
-    ) -> Printed {
+    pub(crate) fn consul(arguments: &[&str], input: &[u8], environment: &[(&str, &str)]) -> Output {
         run(arguments, input, environment, false)
     }
 
-    /// The same for somebody who looks at a terminal; its output.
+    /// Runs a command line with a terminal as standard output, and returns what it printed there.
     pub(crate) fn on_terminal(arguments: &[&str]) -> String {
-        run(arguments, b"", &[], true).output
+        run(arguments, b"", &[], true).stdout
     }
 
     fn run(
@@ -100,26 +98,26 @@ pub(crate) mod tests {
         input: &[u8],
         environment: &[(&str, &str)],
         output_is_terminal: bool,
-    ) -> Printed {
+    ) -> Output {
         let arguments: Vec<String> =
             arguments.iter().map(|&argument| argument.to_owned()).collect();
         let (mut output, mut errors, mut input) = (Vec::new(), Vec::new(), input);
         let mut console = Console {
-            input: &mut input,
-            output: &mut output,
-            errors: &mut errors,
-            output_is_terminal,
-            errors_is_terminal: false,
-            environment: environment
+            stdin: &mut input,
+            stdout: &mut output,
+            stderr: &mut errors,
+            stdout_is_terminal: output_is_terminal,
+            stderr_is_terminal: false,
+            env: environment
                 .iter()
                 .map(|&(name, value)| (name.to_owned(), value.to_owned()))
                 .collect(),
         };
         let status = crate::command::dispatch(&arguments, &mut console);
-        Printed {
+        Output {
             status,
-            output: String::from_utf8_lossy(&output).into_owned(),
-            errors: String::from_utf8_lossy(&errors).into_owned(),
+            stdout: String::from_utf8_lossy(&output).into_owned(),
+            stderr: String::from_utf8_lossy(&errors).into_owned(),
         }
     }
 }

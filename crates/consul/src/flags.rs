@@ -1,10 +1,10 @@
-//! Command-line flags with the habits of Go's `flag` package, which is what people's scripts rely on.
+//! Command-line flags with the semantics of Go's `flag` package, which scripts for the original rely on.
 //!
-//! `-name=value`, `-name value` and `--name` all work; a switch takes a value only after `=`;
-//! reading stops at the first argument that is no flag, or after `--`.
-//! No argument library reads `-http-addr=x` and `-stale=false`, hence this one.
+//! `-name=value`, `-name value` and `--name` are accepted; a switch takes a value only after `=`;
+//! parsing stops at the first argument that isn't a flag, or after `--`.
+//! Common argument parsers don't accept `-http-addr=x` and `-stale=false`, hence this one.
 //!
-//! A command describes itself once, as a [`Syntax`]: what is read and what `-h` prints come from the same table.
+//! Each command has one table, a [`Syntax`], for both the parser and the text of `-h`.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -12,24 +12,24 @@ use std::time::Duration;
 use model::GoDuration;
 use model::strconv::{parse_bool, parse_int, parse_uint};
 
-/// What kind of value a flag takes, with the one it has when it isn't given.
+/// Type and default of a flag's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Value {
-    /// On or off; the value is optional and follows `=`.
+    /// A boolean; the value is optional and follows `=`.
     Switch(bool),
-    /// Any text.
+    /// A string.
     Text(&'static str),
-    /// A whole number.
+    /// A signed integer.
     Int(i64),
-    /// A whole number that is not negative.
+    /// An unsigned integer.
     Uint(u64),
-    /// A duration in Go's syntax; the default is one too, or empty for "not given".
+    /// A duration in Go's syntax, as is the default; an empty default means none.
     Duration(&'static str),
-    /// Any text, as often as one likes.
-    Many,
+    /// A string; the flag can be repeated.
+    List,
 }
 
-/// One flag of a command.
+/// A flag of a command.
 #[derive(Debug, Clone, Copy)]
 pub struct Flag {
     name: &'static str,
@@ -40,12 +40,12 @@ pub struct Flag {
 }
 
 impl Flag {
-    /// A flag `-name` that is on or off.
+    /// Creates a boolean flag `-name`.
     pub const fn switch(name: &'static str, default: bool, help: &'static str) -> Self {
         Self::new(name, Value::Switch(default), "", help)
     }
 
-    /// A flag `-name=placeholder` that takes a value.
+    /// Creates a flag that `-h` shows as `-name=<placeholder>`.
     pub const fn new(
         name: &'static str,
         value: Value,
@@ -55,29 +55,29 @@ impl Flag {
         Self { name, value, placeholder, help, hidden: false }
     }
 
-    /// The same flag, read but not shown by `-h`.
+    /// Hides the flag from `-h` and shell completion; it is still accepted.
     pub const fn hidden(self) -> Self {
         Self { hidden: true, ..self }
     }
 
-    /// The name without its dash.
+    /// Returns the name, without the dash.
     pub const fn name(&self) -> &'static str {
         self.name
     }
 
-    /// What the flag takes.
+    /// Returns the type and the default of the value.
     pub const fn value(&self) -> Value {
         self.value
     }
 
-    /// What it does.
+    /// Returns the description that `-h` shows.
     pub const fn help(&self) -> &'static str {
         self.help
     }
 
     fn check(&self, text: &str) -> Result<(), String> {
         match self.value {
-            Value::Text(_) | Value::Many => Ok(()),
+            Value::Text(_) | Value::List => Ok(()),
             Value::Switch(_) => parse_bool(text).map(drop).ok_or_else(|| {
                 format!(
                     "invalid boolean value {text:?} for -{}: strconv.ParseBool: parsing {text:?}: invalid syntax",
@@ -97,47 +97,47 @@ impl Flag {
     }
 }
 
-/// All there is to know about a command's line: how to read it and how to explain it.
+/// Command line of a command: its flags and arguments, and its help.
 #[derive(Debug, Clone, Copy)]
 pub struct Syntax {
-    /// The words that name the command, such as `kv get`.
+    /// Name of the command, such as `kv get`.
     pub name: &'static str,
-    /// What follows the flags, such as `[KEY]`.
+    /// Positional arguments, such as `[KEY]`.
     pub arguments: &'static str,
-    /// One line for the listing of commands.
+    /// Synopsis for the list of commands, in the imperative.
     pub summary: &'static str,
-    /// What the command does, in paragraphs.
+    /// Description, in paragraphs.
     pub about: &'static str,
-    /// Calls that work when pasted, one a line.
+    /// Example command lines, one per line; each works as it is.
     pub example: &'static str,
-    /// The flags, in groups so that commands can share some.
+    /// Flags, in groups that commands can share.
     pub flags: &'static [&'static [Flag]],
 }
 
-/// Why reading a command line ended early.
+/// Reasons why a command isn't run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Stop {
-    /// `-h` or `-help` was given.
+pub enum ParseError {
+    /// `-h` or `-help` is among the flags.
     Help,
-    /// Something was wrong; the lines to tell the user.
-    Bad(String),
+    /// The command line is invalid; contains the error message.
+    Invalid(String),
 }
 
-/// A command line that was read.
+/// A parsed command line.
 #[derive(Debug, Clone)]
 pub struct Parsed {
     flags: &'static [&'static [Flag]],
     given: Vec<(&'static str, String)>,
-    /// What follows the flags.
+    /// Positional arguments.
     pub arguments: Vec<String>,
 }
 
 impl Syntax {
-    /// Reads the arguments that follow the command's name.
+    /// Parses the arguments that follow the command's name.
     ///
     /// # Errors
-    /// [`Stop::Help`] when help was asked for, [`Stop::Bad`] when the arguments don't fit the table.
-    pub fn parse(&self, arguments: &[String]) -> Result<Parsed, Stop> {
+    /// [`ParseError::Help`] if help is requested, [`ParseError::Invalid`] for unknown flags and invalid values.
+    pub fn parse(&self, arguments: &[String]) -> Result<Parsed, ParseError> {
         let mut given = Vec::new();
         let mut rest = arguments.iter();
         while let Some(argument) = rest.as_slice().first() {
@@ -151,7 +151,7 @@ impl Syntax {
                 None => body,
             };
             if body.is_empty() || body.starts_with(['-', '=']) {
-                return Err(Stop::Bad(format!("bad flag syntax: {argument}")));
+                return Err(ParseError::Invalid(format!("bad flag syntax: {argument}")));
             }
             let (name, value) = match body.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
@@ -159,54 +159,69 @@ impl Syntax {
             };
             let Some(flag) = self.find(name) else {
                 if matches!(name, "h" | "help") {
-                    return Err(Stop::Help);
+                    return Err(ParseError::Help);
                 }
-                return Err(Stop::Bad(self.unknown(name)));
+                return Err(ParseError::Invalid(self.unknown(name)));
             };
             let value = match (value, flag.value) {
                 (Some(value), _) => value,
                 (None, Value::Switch(_)) => "true".to_owned(),
                 (None, _) => match rest.next() {
                     Some(value) => value.clone(),
-                    None => return Err(Stop::Bad(format!("flag needs an argument: -{name}"))),
+                    None => {
+                        return Err(ParseError::Invalid(format!(
+                            "flag needs an argument: -{name}"
+                        )));
+                    }
                 },
             };
-            flag.check(&value).map_err(Stop::Bad)?;
+            flag.check(&value).map_err(ParseError::Invalid)?;
             given.push((flag.name, value));
         }
         Ok(Parsed { flags: self.flags, given, arguments: rest.cloned().collect() })
     }
 
-    /// The text that `-h` prints.
-    pub fn help(&self) -> String {
+    /// Returns the first line of the help: how the command is called.
+    fn usage(&self) -> String {
         let mut text = format!("Usage: consul {} [options]", self.name);
         if !self.arguments.is_empty() {
             let _ = write!(text, " {}", self.arguments);
         }
+        text
+    }
+
+    /// Returns the lines to print after a usage error.
+    pub fn hint(&self) -> String {
+        format!("{}\nFor more information, try 'consul {} -h'.", self.usage(), self.name)
+    }
+
+    /// Returns the text that `-h` prints.
+    pub fn help(&self) -> String {
+        let mut text = self.usage();
         text.push_str("\n\n");
         for paragraph in self.about.split("\n\n") {
             wrap(&mut text, "  ", paragraph);
             text.push('\n');
         }
-        text.push_str("Example:\n\n");
+        text.push_str("Examples:\n\n");
         for line in self.example.lines() {
             let _ = writeln!(text, "      $ {line}");
         }
-        if self.shown().next().is_some() {
+        if self.visible_flags().next().is_some() {
             text.push_str("\nOptions:\n");
         }
-        for flag in self.shown() {
+        for flag in self.visible_flags() {
             let _ = match flag.value {
                 Value::Switch(_) => write!(text, "\n  -{}\n", flag.name),
                 _ => write!(text, "\n  -{}=<{}>\n", flag.name, flag.placeholder),
             };
-            wrap(&mut text, "      ", &format!("{}{}", flag.help, default_note(flag.value)));
+            wrap(&mut text, "      ", &format!("{}{}", flag.help, value_note(flag.value)));
         }
         text
     }
 
-    /// The flags that `-h` shows.
-    pub fn shown(&self) -> impl Iterator<Item = &'static Flag> + use<> {
+    /// Returns the flags that `-h` shows.
+    pub fn visible_flags(&self) -> impl Iterator<Item = &'static Flag> + use<> {
         all(self.flags).filter(|flag| !flag.hidden)
     }
 
@@ -216,7 +231,7 @@ impl Syntax {
 
     fn unknown(&self, name: &str) -> String {
         let mut text = format!("flag provided but not defined: -{name}");
-        if let Some(near) = nearest(name, self.shown().map(Flag::name)) {
+        if let Some(near) = nearest(name, self.visible_flags().map(Flag::name)) {
             let _ = write!(text, "\ndid you mean -{near}?");
         }
         text
@@ -224,17 +239,17 @@ impl Syntax {
 }
 
 impl Parsed {
-    /// Whether the flag was given at all.
+    /// Returns whether the flag is on the command line.
     pub fn given(&self, name: &str) -> bool {
         self.given.iter().any(|(given, _)| *given == name)
     }
 
-    /// Every flag that was given, in order, with its text.
-    pub fn in_order(&self) -> impl Iterator<Item = (&'static str, &str)> {
+    /// Returns the flags on the command line with their values, in order.
+    pub fn given_flags(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.given.iter().map(|(name, text)| (*name, text.as_str()))
     }
 
-    /// A switch.
+    /// Returns the value of a boolean flag.
     pub fn switch(&self, name: &str) -> bool {
         match (self.last(name), self.default(name)) {
             (Some(text), _) => parse_bool(text).unwrap_or(false),
@@ -243,7 +258,7 @@ impl Parsed {
         }
     }
 
-    /// A text.
+    /// Returns the value of a string flag.
     pub fn text(&self, name: &str) -> &str {
         match (self.last(name), self.default(name)) {
             (Some(text), _) => text,
@@ -252,7 +267,7 @@ impl Parsed {
         }
     }
 
-    /// A whole number.
+    /// Returns the value of a signed integer flag.
     pub fn int(&self, name: &str) -> i64 {
         match (self.last(name), self.default(name)) {
             (Some(text), _) => parse_int(text).unwrap_or(0),
@@ -261,7 +276,7 @@ impl Parsed {
         }
     }
 
-    /// A whole number that is not negative.
+    /// Returns the value of an unsigned integer flag.
     pub fn uint(&self, name: &str) -> u64 {
         match (self.last(name), self.default(name)) {
             (Some(text), _) => parse_uint(text).unwrap_or(0),
@@ -270,7 +285,7 @@ impl Parsed {
         }
     }
 
-    /// A duration; `None` when it wasn't given and has no default, or is negative.
+    /// Returns the value of a duration flag; `None` if it is negative, or not given and without a default.
     pub fn duration(&self, name: &str) -> Option<Duration> {
         GoDuration::parse(self.text(name)).ok().filter(|span| span.0 >= 0).map(GoDuration::to_std)
     }
@@ -282,7 +297,7 @@ impl Parsed {
     fn default(&self, name: &str) -> Value {
         all(self.flags)
             .find(|flag| flag.name == name)
-            .expect("a command asks only for flags of its own table")
+            .expect("the flag is in the command's table")
             .value
     }
 }
@@ -291,15 +306,16 @@ fn all(groups: &'static [&'static [Flag]]) -> impl Iterator<Item = &'static Flag
     groups.iter().flat_map(|group| group.iter())
 }
 
-fn default_note(value: Value) -> String {
+/// Returns what the help adds to a flag's description: its default, or that it can be repeated.
+fn value_note(value: Value) -> String {
     match value {
-        Value::Switch(true) => " On by default; switch it off with =false.".to_owned(),
+        Value::Switch(true) => " [default: true]".to_owned(),
         Value::Text(text) | Value::Duration(text) if !text.is_empty() => {
-            format!(" Default: {text}.")
+            format!(" [default: {text}]")
         }
-        Value::Int(number) if number > 0 => format!(" Default: {number}."),
-        Value::Uint(number) if number > 0 => format!(" Default: {number}."),
-        Value::Many => " May be given several times.".to_owned(),
+        Value::Int(number) if number > 0 => format!(" [default: {number}]"),
+        Value::Uint(number) if number > 0 => format!(" [default: {number}]"),
+        Value::List => " Can be repeated.".to_owned(),
         Value::Switch(false)
         | Value::Text(_)
         | Value::Duration(_)
@@ -308,14 +324,14 @@ fn default_note(value: Value) -> String {
     }
 }
 
-/// A paragraph in lines of at most 80 columns.
+/// Wraps a paragraph at 80 columns.
 pub fn paragraph(indent: &str, text: &str) -> String {
     let mut lines = String::new();
     wrap(&mut lines, indent, text);
     lines
 }
 
-/// Adds `paragraph` in lines of at most 80 columns.
+/// Appends `paragraph` to `text`, wrapped at 80 columns.
 fn wrap(text: &mut String, indent: &str, paragraph: &str) {
     const WIDTH: usize = 80;
     let mut column = 0;
@@ -338,21 +354,21 @@ fn wrap(text: &mut String, indent: &str, paragraph: &str) {
     text.push('\n');
 }
 
-/// The candidate that `word` most likely stands for, when it is at most two slips away.
+/// Returns the candidate with the smallest edit distance to `word`, if that is at most 2.
 pub fn nearest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    // Longer input can't be a slip away from any name of ours, and the distance is quadratic.
+    // No name is that long, and computing the distance takes quadratic time.
     if word.len() > 64 {
         return None;
     }
     candidates
-        .map(|candidate| (distance(word, candidate), candidate))
-        .filter(|(slips, candidate)| *slips <= 2 && *slips < candidate.len())
-        .min_by_key(|(slips, _)| *slips)
+        .map(|candidate| (edit_distance(word, candidate), candidate))
+        .filter(|(edits, candidate)| *edits <= 2 && *edits < candidate.len())
+        .min_by_key(|(edits, _)| *edits)
         .map(|(_, candidate)| candidate)
 }
 
-/// The number of letters to insert, delete or replace to turn one word into the other.
-fn distance(left: &str, right: &str) -> usize {
+/// Returns the Levenshtein distance of two words.
+fn edit_distance(left: &str, right: &str) -> usize {
     let right: Vec<char> = right.chars().collect();
     let mut row: Vec<usize> = (0..=right.len()).collect();
     for (i, a) in left.chars().enumerate() {
@@ -374,32 +390,32 @@ mod tests {
     const SYNTAX: Syntax = Syntax {
         name: "try",
         arguments: "[THING]",
-        summary: "Tries",
-        about: "Tries a thing.",
+        summary: "Try a thing",
+        about: "Try a thing.",
         example: "consul try thing",
         flags: &[
             &[
-                Flag::new("http-addr", Value::Text("127.0.0.1:8500"), "addr", "Where."),
-                Flag::switch("stale", false, "Old is fine."),
-                Flag::new("wait", Value::Duration("2s"), "time", "How long."),
+                Flag::new("http-addr", Value::Text("127.0.0.1:8500"), "addr", "Agent address."),
+                Flag::switch("stale", false, "Allow stale results."),
+                Flag::new("wait", Value::Duration("2s"), "time", "Maximum wait."),
             ],
             &[
                 Flag::new("flags", Value::Uint(0), "number", "Flags."),
                 Flag::new("protocol", Value::Int(-1), "number", "Protocol."),
-                Flag::new("join", Value::Many, "addr", "Whom."),
-                Flag::new("rpc-addr", Value::Text(""), "addr", "Gone.").hidden(),
+                Flag::new("join", Value::List, "addr", "Agent to join."),
+                Flag::new("rpc-addr", Value::Text(""), "addr", "Ignored.").hidden(),
             ],
         ],
     };
 
-    fn parse(line: &str) -> Result<Parsed, Stop> {
+    fn parse(line: &str) -> Result<Parsed, ParseError> {
         let words: Vec<String> =
             line.split(' ').filter(|w| !w.is_empty()).map(str::to_owned).collect();
         SYNTAX.parse(&words)
     }
 
     #[test]
-    fn reads_every_spelling() {
+    fn parses_every_spelling() {
         let cases = [
             ("-http-addr=a:1 k", "a:1", false, "k"),
             ("-http-addr a:1 k", "a:1", false, "k"),
@@ -425,13 +441,13 @@ mod tests {
     }
 
     #[test]
-    fn reads_numbers_durations_and_lists() {
+    fn parses_numbers_durations_and_lists() {
         let parsed =
             parse("-flags=0x1f -protocol -3 -wait 1m30s -join a -join=b -rpc-addr x").unwrap();
         assert_eq!(parsed.uint("flags"), 31);
         assert_eq!(parsed.int("protocol"), -3);
         assert_eq!(parsed.duration("wait"), Some(Duration::from_secs(90)));
-        let joins: Vec<_> = parsed.in_order().filter(|(name, _)| *name == "join").collect();
+        let joins: Vec<_> = parsed.given_flags().filter(|(name, _)| *name == "join").collect();
         assert_eq!(joins, [("join", "a"), ("join", "b")]);
 
         let untouched = parse("").unwrap();
@@ -441,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn says_what_is_wrong() {
+    fn reports_invalid_flags() {
         let cases = [
             ("-x", "flag provided but not defined: -x"),
             ("--xyzzy=1", "flag provided but not defined: -xyzzy"),
@@ -469,22 +485,22 @@ mod tests {
             ("-=x", "bad flag syntax: -=x"),
         ];
         for (line, message) in cases {
-            assert_eq!(parse(line).unwrap_err(), Stop::Bad(message.to_owned()), "{line}");
+            assert_eq!(parse(line).unwrap_err(), ParseError::Invalid(message.to_owned()), "{line}");
         }
         for line in ["-h", "-help", "--help", "-stale -h x"] {
-            assert_eq!(parse(line).unwrap_err(), Stop::Help, "{line}");
+            assert_eq!(parse(line).unwrap_err(), ParseError::Help, "{line}");
         }
     }
 
     #[test]
-    fn help_shows_the_table() {
+    fn help_lists_visible_flags() {
         let help = SYNTAX.help();
         for part in [
             "Usage: consul try [options] [THING]",
             "      $ consul try thing",
-            "  -http-addr=<addr>\n      Where. Default: 127.0.0.1:8500.",
-            "  -stale\n      Old is fine.",
-            "  -join=<addr>\n      Whom. May be given several times.",
+            "  -http-addr=<addr>\n      Agent address. [default: 127.0.0.1:8500]",
+            "  -stale\n      Allow stale results.",
+            "  -join=<addr>\n      Agent to join. Can be repeated.",
         ] {
             assert!(help.contains(part), "{part} in\n{help}");
         }

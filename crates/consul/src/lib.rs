@@ -1,9 +1,9 @@
-//! The command line of the program: how flags are read, what each command does, and what it prints.
+//! The command line of `consul`: flags, commands and their output.
 //!
-//! Commands ask an agent through the crate `client`; `consul agent` is one itself, through the crate `daemon`.
-//! It is a library so that tests and fuzz targets reach its decoders; `main.rs` only calls [`command::main`].
+//! Most commands send requests to an agent through the crate `client`; `consul agent` runs one through the crate `daemon`.
+//! This is a library so that tests and fuzz targets can reach its decoders; `main.rs` only calls [`command::main`].
 //!
-//! Start with [`command`], the list of commands; a new one is a file there and a variant of [`command::Command`].
+//! Start with [`command`], the list of commands. A new command is a file there and a variant of [`command::Command`].
 
 pub mod command;
 pub mod console;

@@ -1,4 +1,4 @@
-//! The program `consul`: everything is in the library beside this file.
+//! The `consul` binary; see the library of this crate.
 
 use std::process::ExitCode;
 

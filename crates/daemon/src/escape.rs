@@ -1,23 +1,23 @@
-//! Control characters in text of others, escaped so that they are shown instead of obeyed.
+//! Escaping of control characters in untrusted text.
 //!
-//! Names, values and reasons are stored by anybody who may write them.
-//! A terminal obeys the control sequences in them, and a line end in them forges a line of a table or of the log.
+//! Any client with write access chooses names, values and reasons. A terminal would execute control
+//! sequences in them, and a newline would forge a table row or a log line.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::io::{self, Write};
 
-/// One field of a line that people read: every control character is escaped.
+/// Escapes every control character, for one field of human-readable output.
 pub fn field(text: &str) -> Cow<'_, str> {
     escape(text, |_| false)
 }
 
-/// One line of the log: control characters are escaped, tabs excepted.
+/// Escapes every control character except tabs, for one log line.
 pub fn line(text: &str) -> Cow<'_, str> {
     escape(text, |c| c == '\t')
 }
 
-/// The same as [`field`] for bytes that need not be text.
+/// Like [`field`], for bytes that may be invalid UTF-8.
 pub fn bytes(bytes: &[u8]) -> String {
     let mut escaped = String::with_capacity(bytes.len() + 16);
     for chunk in bytes.utf8_chunks() {
@@ -43,7 +43,7 @@ fn escape(text: &str, keeps: impl Fn(char) -> bool) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// Whether a terminal obeys this character: control characters, line separators, and what reorders the text around it.
+/// Whether `c` is a control character, a line separator or a bidirectional formatting character.
 fn is_control(c: char) -> bool {
     let reorders = matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') || reorders
@@ -61,28 +61,28 @@ fn push(escaped: &mut String, c: char) {
     };
 }
 
-/// A terminal to which bytes of any origin may be written: it keeps their lines and tabs and shows other control characters.
+/// A writer for untrusted bytes that escapes control characters except newlines and tabs.
 #[derive(Debug)]
 pub struct Terminal<W> {
     inner: W,
-    /// The beginning of a character, or a carriage return: what follows decides what it is.
+    /// An incomplete UTF-8 sequence or a carriage return, held until the next byte is known.
     pending: Vec<u8>,
 }
 
 impl<W: Write> Terminal<W> {
-    /// Escapes what is written to it and passes the rest on to `inner`.
+    /// Wraps `inner`.
     pub fn new(inner: W) -> Self {
         Self { inner, pending: Vec::new() }
     }
 
-    /// Writes what still waits for more.
+    /// Writes the pending bytes in escaped form and flushes.
     pub fn finish(&mut self) -> io::Result<()> {
         let rest = std::mem::take(&mut self.pending);
-        let mut shown = String::new();
+        let mut escaped = String::new();
         for byte in rest {
-            push_byte(&mut shown, byte);
+            push_byte(&mut escaped, byte);
         }
-        self.inner.write_all(shown.as_bytes())?;
+        self.inner.write_all(escaped.as_bytes())?;
         self.inner.flush()
     }
 }
@@ -96,30 +96,31 @@ impl<W: Write> Write for Terminal<W> {
         }
         let mut all = std::mem::take(&mut self.pending);
         all.extend_from_slice(bytes);
-        let mut shown = String::with_capacity(all.len() + 16);
+        let mut escaped = String::with_capacity(all.len() + 16);
         let mut chunks = all.utf8_chunks().peekable();
         while let Some(chunk) = chunks.next() {
             let is_last = chunks.peek().is_none();
             let mut characters = chunk.valid().chars().peekable();
             while let Some(c) = characters.next() {
                 match (c, characters.peek()) {
-                    // A carriage return belongs to a line end of Windows; alone it would overwrite its line.
-                    ('\n' | '\t', _) | ('\r', Some('\n')) => shown.push(c),
+                    // CRLF is kept. A lone carriage return would overwrite its line.
+                    ('\n' | '\t', _) | ('\r', Some('\n')) => escaped.push(c),
                     ('\r', None) if is_last && chunk.invalid().is_empty() => {
                         self.pending.push(b'\r');
                     }
-                    _ => push(&mut shown, c),
+                    _ => push(&mut escaped, c),
                 }
             }
             let invalid = chunk.invalid();
-            let is_cut = std::str::from_utf8(invalid).is_err_and(|why| why.error_len().is_none());
-            if is_last && is_cut {
+            let is_incomplete =
+                std::str::from_utf8(invalid).is_err_and(|error| error.error_len().is_none());
+            if is_last && is_incomplete {
                 self.pending.extend_from_slice(invalid);
             } else {
-                invalid.iter().for_each(|byte| push_byte(&mut shown, *byte));
+                invalid.iter().for_each(|byte| push_byte(&mut escaped, *byte));
             }
         }
-        self.inner.write_all(shown.as_bytes())?;
+        self.inner.write_all(escaped.as_bytes())?;
         Ok(bytes.len())
     }
 
@@ -128,11 +129,11 @@ impl<W: Write> Write for Terminal<W> {
     }
 }
 
-/// A byte that is no character by itself.
-fn push_byte(shown: &mut String, byte: u8) {
+/// Appends the escaped form of a carriage return or an invalid UTF-8 byte.
+fn push_byte(escaped: &mut String, byte: u8) {
     let _ = match byte {
-        b'\r' => shown.write_str("\\r"),
-        byte => write!(shown, "\\x{byte:02x}"),
+        b'\r' => escaped.write_str("\\r"),
+        byte => write!(escaped, "\\x{byte:02x}"),
     };
 }
 
@@ -141,13 +142,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn control_characters_are_shown() {
+    fn control_characters_are_escaped() {
         for (text, as_field, as_line) in [
             ("Zürich 🦀 \\n", "Zürich 🦀 \\n", "Zürich 🦀 \\n"),
             ("\u{1b}[2J\u{1b}[H", "\\x1b[2J\\x1b[H", "\\x1b[2J\\x1b[H"),
             ("a\nNode:\tb\r", "a\\nNode:\\tb\\r", "a\\nNode:\tb\\r"),
             ("\0\u{7}\u{7f}", "\\x00\\x07\\x7f", "\\x00\\x07\\x7f"),
-            // The one-character form of ESC [, and a reversal of what follows.
+            // CSI (the one-character form of ESC [) and a right-to-left override.
             ("\u{9b}2J\u{202e}x", "\\u009b2J\\u202ex", "\\u009b2J\\u202ex"),
         ] {
             assert_eq!(field(text), as_field);
@@ -157,15 +158,15 @@ mod tests {
     }
 
     #[test]
-    fn a_terminal_gets_lines_and_no_sequences() {
-        for (bytes, shown) in [
+    fn terminal_keeps_newlines_and_escapes_control_sequences() {
+        for (bytes, escaped) in [
             (&b"plain\n\ttext\n"[..], "plain\n\ttext\n"),
             ("Zürich 🦀\n".as_bytes(), "Zürich 🦀\n"),
             (b"\x1b]0;title\x07\r\nnext\rover\n\r", "\\x1b]0;title\\x07\r\nnext\\rover\n\\r"),
             (b"Z\xfcrich \x9b2J \xf0\x9f", "Z\\xfcrich \\x9b2J \\xf0\\x9f"),
             ("\u{9b}2J".as_bytes(), "\\u009b2J"),
         ] {
-            // However it is cut into pieces.
+            // The result does not depend on how the input is split.
             for size in 1..=bytes.len() {
                 let mut terminal = Terminal::new(Vec::new());
                 for piece in bytes.chunks(size) {
@@ -173,7 +174,7 @@ mod tests {
                     terminal.flush().unwrap();
                 }
                 terminal.finish().unwrap();
-                assert_eq!(String::from_utf8(terminal.inner).unwrap(), shown, "{size}");
+                assert_eq!(String::from_utf8(terminal.inner).unwrap(), escaped, "{size}");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The agent as a running process: its configuration, how its parts are composed, its signals, its log and its metrics.
+//! The agent as a process: configuration, composition of its components, signals, logging and metrics.
 //!
 //! This crate has no behaviour of its own: it decodes configuration files, hands typed values to the other crates and runs them.
 //! The commands of the program are in the crate `consul`; `consul agent` calls [`run::agent`].

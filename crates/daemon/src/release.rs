@@ -1,10 +1,10 @@
-//! Which release this is, for programs and for people.
+//! Version constants.
 
-/// The release of the original whose behaviour this program has, as clients look for it.
+/// The Consul version that this program is compatible with and reports to clients.
 pub const COMPATIBLE_VERSION: &str = "0.7.1";
 
-/// Our own build, for people.
+/// The version of this implementation.
 pub const BUILD: &str = env!("CARGO_PKG_VERSION");
 
-/// The compiler that the sources ask for.
+/// The minimum supported Rust version.
 pub const COMPILER: &str = env!("CARGO_PKG_RUST_VERSION");

@@ -1,4 +1,4 @@
-//! What the system may tell a running agent.
+//! Unix signal handling.
 
 use std::io::Write as _;
 
@@ -7,22 +7,22 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::metrics::Registry;
 use crate::run::say;
 
-/// The signals that an agent heeds.
+/// Listeners for SIGINT, SIGTERM, SIGHUP and SIGUSR1.
 #[derive(Debug)]
 pub struct Signals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
     hang_up: tokio::signal::unix::Signal,
     dump: tokio::signal::unix::Signal,
-    figures: Registry,
+    metrics: Registry,
 }
 
-/// What a signal asks for.
+/// A signal that the caller must act on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Told {
-    /// To stop.
+pub enum Signal {
+    /// SIGINT or SIGTERM: shut down.
     Stop(Stop),
-    /// To read the configuration again.
+    /// SIGHUP: reload the configuration.
     Reload,
 }
 
@@ -36,43 +36,43 @@ pub enum Stop {
 }
 
 impl Signals {
-    /// Listens from now on; `figures` is what a signal shows.
-    pub fn listen(figures: Registry) -> anyhow::Result<Self> {
+    /// Installs the signal handlers. SIGUSR1 dumps `metrics` to standard error.
+    pub fn listen(metrics: Registry) -> anyhow::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
             hang_up: signal(SignalKind::hangup())?,
             dump: signal(SignalKind::user_defined1())?,
-            figures,
+            metrics,
         })
     }
 
-    /// The next signal that asks for something.
-    pub async fn next(&mut self) -> Told {
+    /// Waits for a stop or reload signal, and handles SIGUSR1 in the meantime.
+    pub async fn next(&mut self) -> Signal {
         loop {
             tokio::select! {
                 biased;
-                stop = stop(&mut self.interrupt, &mut self.terminate) => return Told::Stop(stop),
+                stop = stop(&mut self.interrupt, &mut self.terminate) => return Signal::Stop(stop),
                 _ = self.hang_up.recv() => {
                     say("==> Caught signal: hangup");
-                    return Told::Reload;
+                    return Signal::Reload;
                 }
                 _ = self.dump.recv() => {
-                    // A reader who has gone away doesn't matter.
-                    let _ = std::io::stderr().write_all(self.figures.dump().as_bytes());
+                    // A closed standard error must not stop the agent.
+                    let _ = std::io::stderr().write_all(self.metrics.dump().as_bytes());
                 }
             }
         }
     }
 
-    /// The next signal that asks the agent to stop; the others are heard later.
+    /// Waits for a stop signal. Other signals stay pending.
     pub async fn next_stop(&mut self) -> Stop {
         stop(&mut self.interrupt, &mut self.terminate).await
     }
 
-    /// Returns when the agent is to stop, whatever else comes before.
+    /// Waits for a stop signal. Reload signals are discarded.
     pub async fn stop(&mut self) {
-        while self.next().await == Told::Reload {}
+        while self.next().await == Signal::Reload {}
     }
 }
 

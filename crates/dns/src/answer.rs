@@ -1,210 +1,232 @@
-//! What was found, as records: which of it is shown, under which names, and how much of it fits.
+//! Builds answers from catalog entries: which records they have, under which names, and how many fit.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use model::{Node, Placement, Placements, Shown, Text, parse_address};
+use model::{Endpoint, Node, ServiceEndpoints, Text, parse_address};
 
-use crate::domain::Name;
-use crate::message::{Data, Message, Outcome, Record, kind};
+use crate::message::{Message, Record, RecordData, RecordType, ResponseCode};
+use crate::name::Name;
 use crate::zone::Zone;
 
-/// The name that a question is about, and what of it is wanted.
+/// A question, and the limits of its answer.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Asked<'a> {
-    /// As it was spelled; answers are spelled so too.
+pub(crate) struct Query<'a> {
+    /// The name in the client's spelling, which answers repeat.
     pub(crate) name: &'a Name,
-    /// The type of records.
-    pub(crate) kind: u16,
-    /// What may be sent over UDP; `None` over TCP.
-    pub(crate) bounds: Option<Bounds>,
-    /// Seconds since 1970, for whom it matters.
+    pub(crate) record_type: RecordType,
+    /// The limit for answers over UDP; `None` over TCP.
+    pub(crate) udp_limit: Option<UdpLimit>,
+    /// The time in seconds since 1970, for the serial number of the SOA record.
     pub(crate) now: u64,
 }
 
-/// How large an answer may be.
+/// The size limit of an answer over UDP. Names count uncompressed, as in the original.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Bounds {
-    /// The whole message, as if no name were shortened.
+pub(crate) struct UdpLimit {
+    /// The largest size of the whole message, in bytes.
     pub(crate) size: usize,
-    /// What of it is not records.
+    /// How many bytes of the message aren't records.
     pub(crate) overhead: usize,
 }
 
-/// What was found out about names of hosts that stand where an address is expected, by their lower-cased names.
-pub(crate) type Chains = BTreeMap<Name, Vec<Record>>;
+/// The resolved records of host names that are registered as addresses, by the host name in lower case.
+pub(crate) type CnameChains = BTreeMap<Name, Vec<Record>>;
 
-/// Where a service or node was found.
+/// The datacenter from which a node or service was read.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Found<'a> {
-    /// The datacenter that the answer came from.
+pub(crate) struct AnswerSource<'a> {
     pub(crate) datacenter: &'a Text,
-    /// Whether nodes there are shown at their address for other datacenters.
+    /// Whether nodes are returned with their WAN address.
     pub(crate) prefer_wan: bool,
 }
 
-/// What of a service's instances matters for records of this type.
-pub(crate) fn shown(wanted: u16) -> Shown {
-    match wanted {
-        kind::SRV => Shown::Ports,
-        kind::A => Shown::Ipv4,
-        kind::AAAA => Shown::Ipv6,
-        kind::ANY => Shown::Addresses,
-        kind::CNAME => Shown::Hosts,
-        _ => Shown::Nothing,
+/// Returns the filter for service instances that have records of this type.
+pub(crate) fn service_record_type(record_type: RecordType) -> model::RecordType {
+    match record_type {
+        RecordType::Srv => model::RecordType::Srv,
+        RecordType::A => model::RecordType::A,
+        RecordType::Aaaa => model::RecordType::Aaaa,
+        RecordType::Any => model::RecordType::Any,
+        RecordType::Cname => model::RecordType::Cname,
+        RecordType::Ns | RecordType::Soa | RecordType::Ptr | RecordType::Other(_) => {
+            model::RecordType::Other
+        }
     }
 }
 
-/// Whether nodes have records of this type at all; of others is said that there are none without a look.
-pub(crate) fn nodes_have(wanted: u16) -> bool {
-    matches!(wanted, kind::A | kind::AAAA | kind::ANY)
+/// Whether nodes have records of this type. For other types the answer is empty without a read from the catalog.
+pub(crate) fn nodes_have(record_type: RecordType) -> bool {
+    match record_type {
+        RecordType::A | RecordType::Aaaa | RecordType::Any => true,
+        RecordType::Cname
+        | RecordType::Ns
+        | RecordType::Soa
+        | RecordType::Ptr
+        | RecordType::Srv
+        | RecordType::Other(_) => false,
+    }
 }
 
-/// The name of a host, if an address is one.
-pub(crate) fn host(address: &[u8]) -> Option<Name> {
+/// Whether a host name is an answer to a question for this type, as a CNAME record.
+fn is_answered_by_cname(record_type: RecordType) -> bool {
+    match record_type {
+        RecordType::A | RecordType::Aaaa | RecordType::Any | RecordType::Cname => true,
+        RecordType::Ns
+        | RecordType::Soa
+        | RecordType::Ptr
+        | RecordType::Srv
+        | RecordType::Other(_) => false,
+    }
+}
+
+/// Returns the registered address as a name if it is a host name and not an IP address.
+pub(crate) fn host_name(address: &[u8]) -> Option<Name> {
     match parse_address(address) {
         Some(_) => None,
         None => Name::parse(address).filter(|name| name.wire().len() > 1),
     }
 }
 
-/// The names of hosts that an answer about a service will show.
-pub(crate) fn hosts<'a>(
-    placements: &'a Placements,
-    found: Found<'a>,
+/// Returns the host names among the addresses of service instances.
+pub(crate) fn host_names<'a>(
+    instances: &'a ServiceEndpoints,
+    source: AnswerSource<'a>,
 ) -> impl Iterator<Item = Name> + 'a {
-    let address = move |it: &Placement| host(it.service.address_on(&it.node, found.prefer_wan));
-    placements.picked.iter().filter_map(address)
+    let host_name = move |endpoint: &Endpoint| {
+        host_name(endpoint.service.address_on(&endpoint.node, source.prefer_wan))
+    };
+    instances.endpoints.iter().filter_map(host_name)
 }
 
 impl Zone {
-    /// There is no such name.
-    pub(crate) fn nothing(&self, asked: Asked<'_>) -> Message {
-        let mut message = self.empty(asked, Outcome::NoSuchName);
-        message.authority.push(self.authority(asked.now));
+    /// Returns the answer for a name that doesn't exist.
+    pub(crate) fn nx_domain(&self, query: Query<'_>) -> Message {
+        let mut message = self.empty(query, ResponseCode::NxDomain);
+        message.authority.push(self.soa_record(query.now));
         message
     }
 
-    /// Without records; but whoever asks about the authority is told of it first.
-    pub(crate) fn empty(&self, asked: Asked<'_>, outcome: Outcome) -> Message {
-        let mut message = Message::of(outcome);
-        if asked.kind == kind::SOA {
-            message.authority.push(self.authority(asked.now));
+    /// Returns an answer without records. If the question is for SOA, the authority section contains that record.
+    pub(crate) fn empty(&self, query: Query<'_>, response_code: ResponseCode) -> Message {
+        let mut message = Message::new(response_code);
+        if query.record_type == RecordType::Soa {
+            message.authority.push(self.soa_record(query.now));
         }
         message
     }
 
-    /// There is such a name, and nothing of the type that is asked for (RFC 2308, section 2.2).
-    pub(crate) fn no_data(&self, asked: Asked<'_>) -> Message {
-        let mut message = Message::of(Outcome::Found);
-        message.authority.push(self.authority(asked.now));
+    /// Returns the answer for a name that exists but has no records of the requested type: NODATA (RFC 2308, section 2.2).
+    pub(crate) fn no_data(&self, query: Query<'_>) -> Message {
+        let mut message = Message::new(ResponseCode::NoError);
+        message.authority.push(self.soa_record(query.now));
         message
     }
 
-    /// The domain itself: its authority, and the nodes of some servers as its name servers.
-    pub(crate) fn apex(&self, asked: Asked<'_>, servers: &Placements) -> Message {
-        let mut message = Message::of(Outcome::Found);
-        if matches!(asked.kind, kind::SOA | kind::ANY) {
-            let record = self.authority(asked.now);
-            message.answers.push(Record { name: asked.name.clone(), ..record });
+    /// Returns the answer for the domain itself: its SOA record, and the nodes of some servers as name servers.
+    pub(crate) fn apex(&self, query: Query<'_>, servers: &ServiceEndpoints) -> Message {
+        let mut message = Message::new(ResponseCode::NoError);
+        let record = self.soa_record(query.now);
+        if record.data.matches(query.record_type) {
+            message.answers.push(Record { name: query.name.clone(), ..record });
         }
-        for Placement { node, .. } in &servers.picked {
+        for Endpoint { node, .. } in &servers.endpoints {
             let Some(target) = self.name(&node.name, "node", &self.datacenter) else {
                 continue;
             };
             message.answers.push(Record {
-                name: asked.name.clone(),
+                name: query.name.clone(),
                 ttl: 0,
-                data: Data::NameServer(target.clone()),
+                data: RecordData::Ns(target.clone()),
             });
             if let Some(address) = parse_address(&node.address) {
                 message.additional.push(Record {
                     name: target,
                     ttl: self.node_ttl,
-                    data: Data::address(address),
+                    data: RecordData::address(address),
                 });
             }
         }
         if message.answers.is_empty() {
-            return self.no_data(asked);
+            return self.no_data(query);
         }
         message
     }
 
-    /// A node, if there is one.
+    /// Returns the answer for a node; NXDOMAIN if there is none.
     pub(crate) fn node(
         &self,
-        asked: Asked<'_>,
+        query: Query<'_>,
         node: Option<&Node>,
-        found: Found<'_>,
-        chains: &Chains,
+        source: AnswerSource<'_>,
+        chains: &CnameChains,
     ) -> Message {
         let Some(node) = node else {
-            return self.nothing(asked);
+            return self.nx_domain(query);
         };
-        let mut message = self.empty(asked, Outcome::Found);
-        let place = Place { name: asked.name, ttl: self.node_ttl };
-        let address = node.address(found.prefer_wan);
-        place.address(address, asked.kind, chains, &mut message.answers);
+        let mut message = self.empty(query, ResponseCode::NoError);
+        let owner = Owner { name: query.name, ttl: self.node_ttl };
+        let address = node.address(source.prefer_wan);
+        owner.push_address(address, query.record_type, chains, &mut message.answers);
         message
     }
 
-    /// An address under its made-up name.
-    pub(crate) fn address(&self, asked: Asked<'_>, address: IpAddr) -> Message {
-        let data = Data::address(address);
-        if !data.answers(asked.kind) {
-            return self.no_data(asked);
+    /// Returns the answer for a name of the form `<hex>.addr`.
+    pub(crate) fn address(&self, query: Query<'_>, address: IpAddr) -> Message {
+        let data = RecordData::address(address);
+        if !data.matches(query.record_type) {
+            return self.no_data(query);
         }
-        let mut message = Message::of(Outcome::Found);
-        message.answers.push(Record { name: asked.name.clone(), ttl: self.node_ttl, data });
+        let mut message = Message::new(ResponseCode::NoError);
+        message.answers.push(Record { name: query.name.clone(), ttl: self.node_ttl, data });
         message
     }
 
-    /// The name of the node that has the address that is asked about backwards.
-    pub(crate) fn pointer(&self, asked: Asked<'_>, node: &Node) -> Message {
-        let mut message = Message::of(Outcome::Found);
+    /// Returns the answer for the reverse name of a node's address.
+    pub(crate) fn ptr(&self, query: Query<'_>, node: &Node) -> Message {
+        let mut message = Message::new(ResponseCode::NoError);
         let target = self.name(&node.name, "node", &self.datacenter);
         message.answers.extend(target.map(|target| Record {
-            name: asked.name.clone(),
+            name: query.name.clone(),
             ttl: 0,
-            data: Data::Pointer(target),
+            data: RecordData::Ptr(target),
         }));
         message
     }
 
-    /// Instances of a service, which may be kept for so long.
+    /// Returns the answer for a service, with at most as many instances as fit.
     pub(crate) fn service(
         &self,
-        asked: Asked<'_>,
+        query: Query<'_>,
         ttl: u32,
-        placements: &Placements,
-        found: Found<'_>,
-        chains: &Chains,
+        instances: &ServiceEndpoints,
+        source: AnswerSource<'_>,
+        chains: &CnameChains,
     ) -> Message {
-        if !placements.is_any {
-            return self.nothing(asked);
+        if !instances.has_healthy {
+            return self.nx_domain(query);
         }
-        let mut entries: Vec<Entry> = Vec::with_capacity(placements.picked.len());
-        for placement in &placements.picked {
-            if asked.kind == kind::SRV {
-                entries.extend(self.port(asked.name, ttl, placement, found, chains));
+        let mut entries: Vec<Entry> = Vec::with_capacity(instances.endpoints.len());
+        for endpoint in &instances.endpoints {
+            if query.record_type == RecordType::Srv {
+                entries.extend(self.srv_entry(query.name, ttl, endpoint, source, chains));
                 continue;
             }
-            let place = Place { name: asked.name, ttl };
-            let address = placement.service.address_on(&placement.node, found.prefer_wan);
+            let owner = Owner { name: query.name, ttl };
+            let address = endpoint.service.address_on(&endpoint.node, source.prefer_wan);
             let mut records = Vec::with_capacity(1);
-            place.address(address, asked.kind, chains, &mut records);
-            entries.extend(records.into_iter().map(Entry::alone));
+            owner.push_address(address, query.record_type, chains, &mut records);
+            entries.extend(records.into_iter().map(Entry::without_extra));
         }
-        let mut message = self.empty(asked, Outcome::Found);
-        // What the entries may take, as if no name were shortened; over TCP only the message's end counts.
-        let mut room = None;
-        if let Some(bounds) = asked.bounds {
+        let mut message = self.empty(query, ResponseCode::NoError);
+        // The bytes available for entries with uncompressed names. Over TCP only the size of the encoded message is limited.
+        let mut available = None;
+        if let Some(limit) = query.udp_limit {
             let authority: usize = message.authority.iter().map(Record::size).sum();
-            let left = bounds.size.saturating_sub(bounds.overhead + authority);
-            room = Some(left);
-            let is_trimmed = trim(&mut entries, self.answers_max, left);
-            message.is_truncated = is_trimmed && self.tells_truncation;
+            let size = limit.size.saturating_sub(limit.overhead + authority);
+            available = Some(size);
+            let is_trimmed = trim(&mut entries, self.udp_answer_limit, size);
+            message.is_truncated = is_trimmed && self.enable_truncate;
         }
         message.answers.reserve_exact(entries.len());
         message.additional.reserve_exact(entries.len());
@@ -213,49 +235,49 @@ impl Zone {
             message.answers.push(record);
             message.additional.extend(extra);
         }
-        // Instances on one node have the same address. It is told for each: there are clients, HAProxy one of them, that give every additional record to a single answer.
-        if room.is_some_and(|room| size > room) {
-            message.tell_once();
+        // The address of a node is repeated for each of its instances, if there is room: some clients, such as HAProxy, assign each additional record to only one answer.
+        if available.is_some_and(|available| size > available) {
+            message.dedup_additional();
         }
         if message.answers.is_empty() && !message.is_truncated {
-            message.authority.push(self.authority(asked.now));
+            message.authority.push(self.soa_record(query.now));
         }
         message
     }
 
-    /// Where an instance listens, and the address of that place.
-    fn port(
+    /// Returns the SRV record of an instance, and the address records of its target.
+    fn srv_entry(
         &self,
         name: &Name,
         ttl: u32,
-        placement: &Placement,
-        found: Found<'_>,
-        chains: &Chains,
+        endpoint: &Endpoint,
+        source: AnswerSource<'_>,
+        chains: &CnameChains,
     ) -> Option<Entry> {
-        let Placement { node, service } = placement;
-        let address = service.address_on(node, found.prefer_wan);
-        let is_of_node = *address == node.address;
+        let Endpoint { node, service } = endpoint;
+        let address = service.address_on(node, source.prefer_wan);
+        let is_node_address = *address == node.address;
         let target = match parse_address(address) {
-            Some(address) if !is_of_node => self.name_of(address, found.datacenter)?,
-            // The original names the node here, where nobody listens.
-            None if !is_of_node => host(address)?,
-            _ => self.name(&node.name, "node", found.datacenter)?,
+            Some(address) if !is_node_address => self.address_name(address, source.datacenter)?,
+            // The original returns the node's name here, but the service isn't at that address.
+            None if !is_node_address => host_name(address)?,
+            _ => self.name(&node.name, "node", source.datacenter)?,
         };
         let mut extra = Vec::with_capacity(1);
-        let place = Place { name: &target, ttl };
-        match host(address) {
-            // The target is that host itself, so no alias leads there.
-            Some(host) if !is_of_node => {
-                extra.extend(chains.get(&host.lower()).into_iter().flatten().cloned())
+        let owner = Owner { name: &target, ttl };
+        match host_name(address) {
+            // The target is the host name itself, so no CNAME record is needed.
+            Some(host_name) if !is_node_address => {
+                extra.extend(chains.get(&host_name.to_lowercase()).into_iter().flatten().cloned())
             }
-            _ => place.address(address, kind::ANY, chains, &mut extra),
+            _ => owner.push_address(address, RecordType::Any, chains, &mut extra),
         }
         Some(Entry {
             record: Record {
                 name: name.clone(),
                 ttl,
-                data: Data::Port {
-                    // Others than these can be registered; the original sends what is left of them too.
+                data: RecordData::Srv {
+                    // Larger numbers can be registered; like the original, send the lower 16 bits.
                     port: u16::try_from(service.port & 0xffff).unwrap_or(0),
                     target,
                 },
@@ -264,8 +286,8 @@ impl Zone {
         })
     }
 
-    /// The made-up name of an address.
-    fn name_of(&self, address: IpAddr, datacenter: &Text) -> Option<Name> {
+    /// Returns the name `<hex>.addr.<datacenter>.<domain>` of an address.
+    fn address_name(&self, address: IpAddr, datacenter: &Text) -> Option<Name> {
         let mut digits = [0; 32];
         let mut write = |bytes: &[u8]| {
             const DIGITS: &[u8; 16] = b"0123456789abcdef";
@@ -283,54 +305,60 @@ impl Zone {
     }
 }
 
-/// Where the records of an address go.
-struct Place<'a> {
+/// The owner name and the TTL of records.
+struct Owner<'a> {
     name: &'a Name,
     ttl: u32,
 }
 
-impl Place<'_> {
-    /// What can be said about an address to someone who asks for records of this type.
-    fn address(&self, address: &[u8], wanted: u16, chains: &Chains, out: &mut Vec<Record>) {
+impl Owner<'_> {
+    /// Appends the records of a registered address that have this type.
+    fn push_address(
+        &self,
+        address: &[u8],
+        record_type: RecordType,
+        chains: &CnameChains,
+        out: &mut Vec<Record>,
+    ) {
         let Some(address) = parse_address(address) else {
-            if matches!(wanted, kind::ANY | kind::CNAME | kind::A | kind::AAAA) {
-                self.alias(address, chains, out);
+            if is_answered_by_cname(record_type) {
+                self.push_cname(address, chains, out);
             }
             return;
         };
-        let data = Data::address(address);
-        if data.answers(wanted) {
+        let data = RecordData::address(address);
+        if data.matches(record_type) {
             out.push(self.record(data));
         }
     }
 
-    /// The name of a host, and what was found out about it.
-    fn alias(&self, address: &[u8], chains: &Chains, out: &mut Vec<Record>) {
-        let Some(target) = host(address) else {
+    /// Appends a CNAME record to a host name, and the host's resolved records.
+    fn push_cname(&self, address: &[u8], chains: &CnameChains, out: &mut Vec<Record>) {
+        let Some(target) = host_name(address) else {
             return;
         };
-        let chain = chains.get(&target.lower());
-        out.push(self.record(Data::Alias(target)));
+        let chain = chains.get(&target.to_lowercase());
+        out.push(self.record(RecordData::Cname(target)));
         out.extend(chain.into_iter().flatten().cloned());
     }
 
-    fn record(&self, data: Data) -> Record {
+    fn record(&self, data: RecordData) -> Record {
         Record { name: self.name.clone(), ttl: self.ttl, data }
     }
 }
 
-/// A record of the answer, and those that it makes worth telling.
+/// A record of the answer section, and the additional records that belong to it.
 struct Entry {
     record: Record,
     extra: Vec<Record>,
 }
 
 impl Entry {
-    fn alone(record: Record) -> Self {
+    fn without_extra(record: Record) -> Self {
         Self { record, extra: Vec::new() }
     }
 
-    /// Without compression.
+    /// The encoded size without name compression, in bytes.
     fn size(&self) -> usize {
         self.record.size() + self.extra_size()
     }
@@ -339,28 +367,30 @@ impl Entry {
         self.extra.iter().map(Record::size).sum()
     }
 
-    /// Whether its extra records are the same as these.
+    /// Whether both entries have the same additional records.
     fn shares_extra(&self, other: &Self) -> bool {
         let (one, other) = (self.extra.first(), other.extra.first());
         matches!((one, other), (Some(one), Some(other)) if one.name == other.name)
     }
 }
 
-/// Leaves out answers from the end until the rest fits, what several of them need counted once, and says whether there were any.
-fn trim(entries: &mut Vec<Entry>, count_max: usize, room: usize) -> bool {
+/// Removes entries from the end until the rest fits, and returns whether any were removed.
+///
+/// Additional records that several entries share count once.
+fn trim(entries: &mut Vec<Entry>, count_max: usize, available: usize) -> bool {
     let count = entries.len();
     entries.truncate(count_max);
     let mut size = 0;
     let mut fitting = 0;
-    for (place, entry) in entries.iter().enumerate() {
+    for (index, entry) in entries.iter().enumerate() {
         size += entry.record.size();
-        if !entries[..place].iter().any(|before| before.shares_extra(entry)) {
+        if !entries[..index].iter().any(|before| before.shares_extra(entry)) {
             size += entry.extra_size();
         }
-        if size > room {
+        if size > available {
             break;
         }
-        fitting = place + 1;
+        fitting = index + 1;
     }
     entries.truncate(fitting);
     fitting < count

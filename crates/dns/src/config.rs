@@ -1,4 +1,4 @@
-//! What can be set.
+//! The settings of the DNS interface.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,40 +7,40 @@ use std::time::Duration;
 
 use model::Text;
 
-/// How names are answered on this agent.
+/// Settings of the DNS interface.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Config {
-    /// The zone that is answered here, in lower case and with its final dot. Default: `consul.`.
+    /// The domain of the catalog, in lower case and with its final dot. Default: `consul.`.
     pub domain: String,
-    /// This agent's datacenter, which names without one mean.
+    /// The agent's datacenter; names without a datacenter refer to it.
     pub datacenter: Text,
-    /// This agent's node.
+    /// The agent's node name.
     pub node: Text,
-    /// Whose questions these are, since no name server passes on a token. Default: nobody's.
+    /// The ACL token for reads from the catalog, since DNS requests carry none. Default: empty, the anonymous token.
     pub token: Text,
-    /// Who is asked about other names, in this order. Default: nobody.
+    /// The name servers for names outside the domain, in the order in which they are tried. Default: none.
     pub recursors: Vec<SocketAddr>,
-    /// How long each of them may take. Default: 2 s.
+    /// How long to wait for each recursor. Default: 2 s.
     pub recursor_timeout: Duration,
-    /// Whether any server may answer from what it has. Default: yes.
+    /// Whether servers other than the leader may answer, with data that may be stale. Default: true.
     pub allow_stale: bool,
-    /// How long ago such a server may have heard of its leader; beyond, the leader is asked. Default: ten years.
+    /// How long ago such a server may have heard from the leader. If it is longer, the read is repeated on the leader. Default: 10 years.
     pub max_stale: Duration,
-    /// How long answers about nodes may be kept. Default: not at all.
+    /// The TTL of answers about nodes. Default: 0.
     pub node_ttl: Duration,
-    /// How long answers about services may be kept, by name in lower case; `*` stands for the others. Default: not at all.
+    /// The TTL of answers about services, by service name in lower case; `*` applies to all others. Default: 0.
     pub service_ttl: BTreeMap<String, Duration>,
-    /// Whether answers over UDP that were cut short say so. Default: no.
+    /// Whether UDP answers from which records were left out have the TC bit. Default: false.
     pub enable_truncate: bool,
-    /// How many answers one over UDP has at most; never more than eight. Default: 3.
+    /// The largest number of answer records over UDP; values above 8 count as 8. Default: 3.
     pub udp_answer_limit: usize,
-    /// Whether instances with warnings are left out too. Default: no.
+    /// Whether instances with checks in the warning state are left out, as critical ones always are. Default: false.
     pub only_passing: bool,
-    /// Whether names in answers are written out each time. Default: no.
+    /// Whether names in answers are left uncompressed. Default: false.
     pub disable_compression: bool,
-    /// Whether nodes of other datacenters are shown at their wide-area address. Default: no.
+    /// Whether nodes in other datacenters are returned with their WAN address. Default: false.
     pub translate_wan_addrs: bool,
-    /// Where the chance begins by which answers are shuffled. Any number.
+    /// The seed for shuffling answers. Any number.
     pub seed: u64,
 }
 
@@ -67,7 +67,7 @@ impl Default for Config {
     }
 }
 
-/// Without the token: what is printed for debugging ends in logs.
+/// Leaves out the token, since debug output ends up in logs.
 impl fmt::Debug for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Config")

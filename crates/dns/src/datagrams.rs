@@ -1,8 +1,8 @@
-//! The UDP socket, which answers from where it was asked.
+//! The UDP socket, which answers from the address that received the request.
 //!
-//! A socket of all addresses of a machine would leave the choice of one to the kernel, which takes that of the way to the client.
-//! Clients don't take an answer from elsewhere than they sent the question to.
-//! So such a socket is told with each datagram where that went, and tells the kernel with each answer where it comes from; others do without.
+//! Clients only accept answers from the address that they sent their request to.
+//! If a socket is bound to a wildcard address, the kernel would choose the source address of an answer by the route to the client.
+//! So such a socket asks the kernel for the destination of each datagram (`IP_PKTINFO`), and sets it as the source of the answer.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -17,20 +17,20 @@ use nix::sys::socket::{
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-/// The socket.
+/// The UDP socket of the server.
 #[derive(Debug)]
 pub(crate) struct Datagrams {
     socket: UdpSocket,
-    /// Whether it has all addresses of the machine.
-    is_everywhere: bool,
+    /// Whether it is bound to `0.0.0.0` or `::`.
+    is_wildcard: bool,
 }
 
-/// Who sent a datagram.
+/// The sender of a datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Client {
     pub(crate) address: SocketAddr,
-    /// Which of our addresses it was sent to, where there are several.
-    asked_at: Option<IpAddr>,
+    /// The address that received the datagram; known only for wildcard sockets.
+    local_address: Option<IpAddr>,
 }
 
 impl Datagrams {
@@ -39,37 +39,37 @@ impl Datagrams {
         match address {
             _ if !address.is_unspecified() => {}
             IpAddr::V4(_) => setsockopt(&socket, Ipv4PacketInfo, &true)?,
-            // Of datagrams over IPv4 it tells the same.
+            // It covers IPv4 datagrams on this socket, too.
             IpAddr::V6(_) => setsockopt(&socket, Ipv6RecvPacketInfo, &true)?,
         }
-        Ok(Self { socket, is_everywhere: address.is_unspecified() })
+        Ok(Self { socket, is_wildcard: address.is_unspecified() })
     }
 
     /// Waits for the next datagram.
     pub(crate) async fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, Client)> {
-        if self.is_everywhere {
-            let receive = || receive_at(&self.socket, buffer);
+        if self.is_wildcard {
+            let receive = || receive_with_local_address(&self.socket, buffer);
             return self.socket.async_io(Interest::READABLE, receive).await;
         }
         let (length, address) = self.socket.recv_from(buffer).await?;
-        Ok((length, Client::at_only_address(address)))
+        Ok((length, Client::new(address)))
     }
 
-    /// The next datagram, if it is here.
+    /// Returns the next datagram if one is queued, or else [`io::ErrorKind::WouldBlock`].
     pub(crate) fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, Client)> {
-        if self.is_everywhere {
-            let receive = || receive_at(&self.socket, buffer);
+        if self.is_wildcard {
+            let receive = || receive_with_local_address(&self.socket, buffer);
             return self.socket.try_io(Interest::READABLE, receive);
         }
         let (length, address) = self.socket.try_recv_from(buffer)?;
-        Ok((length, Client::at_only_address(address)))
+        Ok((length, Client::new(address)))
     }
 
-    /// Answers from where the client sent its question to.
+    /// Sends an answer from the address that received the request.
     pub(crate) async fn send(&self, answer: &[u8], client: Client) -> io::Result<()> {
-        match client.asked_at {
-            Some(from) => {
-                let send = || send_from(&self.socket, answer, client.address, from);
+        match client.local_address {
+            Some(source) => {
+                let send = || send_from_local_address(&self.socket, answer, client.address, source);
                 self.socket.async_io(Interest::WRITABLE, send).await
             }
             None => self.socket.send_to(answer, client.address).await.map(|_| ()),
@@ -78,12 +78,15 @@ impl Datagrams {
 }
 
 impl Client {
-    fn at_only_address(address: SocketAddr) -> Self {
-        Self { address, asked_at: None }
+    fn new(address: SocketAddr) -> Self {
+        Self { address, local_address: None }
     }
 }
 
-fn receive_at(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Client)> {
+fn receive_with_local_address(
+    socket: &UdpSocket,
+    buffer: &mut [u8],
+) -> io::Result<(usize, Client)> {
     let mut control = cmsg_space!(in6_pktinfo);
     let mut buffers = [IoSliceMut::new(buffer)];
     let received = recvmsg::<SockaddrStorage>(
@@ -98,9 +101,11 @@ fn receive_at(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Clien
         .or_else(|| {
             sender.and_then(|it| it.as_sockaddr_in6().map(|it| SocketAddr::V6((*it).into())))
         })
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "a datagram of nobody"))?;
-    let asked_at = received.cmsgs()?.find_map(|told| match told {
-        // Not where it went, which may be everybody's address, but the one of ours that this stands for.
+        .ok_or_else(|| {
+            io::Error::new(io::ErrorKind::InvalidData, "a datagram without a sender address")
+        })?;
+    let local_address = received.cmsgs()?.find_map(|message| match message {
+        // `ipi_addr` may be a broadcast address; `ipi_spec_dst` is the local address that received the datagram.
         ControlMessageOwned::Ipv4PacketInfo(info) => {
             Some(IpAddr::V4(Ipv4Addr::from(info.ipi_spec_dst.s_addr.to_ne_bytes())))
         }
@@ -109,30 +114,35 @@ fn receive_at(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Clien
         }
         _ => None,
     });
-    Ok((received.bytes, Client { address, asked_at }))
+    Ok((received.bytes, Client { address, local_address }))
 }
 
-fn send_from(socket: &UdpSocket, answer: &[u8], to: SocketAddr, from: IpAddr) -> io::Result<()> {
-    // No interface is named: the way back may be another one.
+fn send_from_local_address(
+    socket: &UdpSocket,
+    answer: &[u8],
+    to: SocketAddr,
+    source: IpAddr,
+) -> io::Result<()> {
+    // The interface is left open, since the route back may use another one.
     let (v4, v6);
-    let told = match from {
-        IpAddr::V4(from) => {
+    let message = match source {
+        IpAddr::V4(source) => {
             v4 = in_pktinfo {
                 ipi_ifindex: 0,
-                ipi_spec_dst: in_addr { s_addr: u32::from_ne_bytes(from.octets()) },
+                ipi_spec_dst: in_addr { s_addr: u32::from_ne_bytes(source.octets()) },
                 ipi_addr: in_addr { s_addr: 0 },
             };
             ControlMessage::Ipv4PacketInfo(&v4)
         }
-        IpAddr::V6(from) => {
-            v6 = in6_pktinfo { ipi6_addr: in6_addr { s6_addr: from.octets() }, ipi6_ifindex: 0 };
+        IpAddr::V6(source) => {
+            v6 = in6_pktinfo { ipi6_addr: in6_addr { s6_addr: source.octets() }, ipi6_ifindex: 0 };
             ControlMessage::Ipv6PacketInfo(&v6)
         }
     };
     sendmsg(
         socket.as_raw_fd(),
         &[IoSlice::new(answer)],
-        &[told],
+        &[message],
         MsgFlags::empty(),
         Some(&SockaddrStorage::from(to)),
     )?;

@@ -1,243 +1,280 @@
-//! Messages: what is asked, what is answered, and the bytes of both.
+//! DNS messages: their types, decoding and encoding (RFC 1035, section 4).
 //!
-//! `hickory-proto` reads what others sent. What we send is written here: the original's bounds are on the size without compression, and the library's writer takes an allocation for every end of a name that it might refer to later, and compares with each of them in turn.
+//! `hickory-proto` decodes received messages. Answers are encoded here: the original's limits apply to the size without compression, and the library's encoder allocates for every suffix of a name that it might refer to later, and compares with each of them in turn.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use hickory_proto::op::{Message as Received, MessageType, OpCode};
-use hickory_proto::rr::{Name as ReceivedName, RData};
+use hickory_proto::op::{Message as HickoryMessage, MessageType, OpCode};
+use hickory_proto::rr::{Name as HickoryName, RData};
 
-use crate::domain::Name;
+use crate::name::Name;
 
-/// How long the header is.
-pub(crate) const HEADER: usize = 12;
+/// The size of the header, in bytes.
+pub(crate) const HEADER_SIZE: usize = 12;
 
-/// How long a message over UDP may be if its receiver says nothing else.
-pub(crate) const PLAIN_MAX: usize = 512;
+/// The largest UDP message that every receiver accepts, in bytes (RFC 1035, section 2.3.4).
+pub(crate) const UDP_PAYLOAD_DEFAULT: usize = 512;
 
-/// How long one over UDP may be that we made; it fits into every link's packets, and says so in answers.
-pub(crate) const EXTENDED_MAX: u16 = 1232;
+/// The largest UDP message that this server sends and advertises with EDNS, in bytes.
+///
+/// It fits into one packet on every common link, so that answers aren't fragmented.
+pub(crate) const UDP_PAYLOAD_MAX: u16 = 1232;
 
-/// How long any can be.
+/// The largest message over TCP, in bytes.
 pub(crate) const MESSAGE_MAX: usize = 65_535;
 
-/// The class of all our records: the internet's.
-const IN: u16 = 1;
+/// The class `IN`, which all records here have.
+const CLASS_IN: u16 = 1;
 
-/// Questions that a message may have; of more than one the first counts, as in the original.
+/// The type of the pseudo-record that carries EDNS (RFC 6891).
+const TYPE_OPT: u16 = 41;
+
+/// The largest number of questions in a message. If there are several, the first is answered, as in the original.
 const QUESTIONS_MAX: u16 = 4;
 
-/// Types of records, as numbers: any may be asked for.
-pub(crate) mod kind {
-    pub(crate) const A: u16 = 1;
-    pub(crate) const NS: u16 = 2;
-    pub(crate) const CNAME: u16 = 5;
-    pub(crate) const SOA: u16 = 6;
-    pub(crate) const PTR: u16 = 12;
-    pub(crate) const AAAA: u16 = 28;
-    pub(crate) const SRV: u16 = 33;
-    pub(crate) const OPT: u16 = 41;
-    pub(crate) const ANY: u16 = 255;
-}
-
-/// How it went.
+/// The type of a resource record, or the types that a question asks for (TYPE and QTYPE in RFC 1035, section 3.2).
+///
+/// Match it without `_`: each new type then has to be considered everywhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    /// There is such a name, though perhaps nothing of that type.
-    Found = 0,
-    /// The question can't be read.
-    Unreadable = 1,
-    /// It could not be found out.
-    Failed = 2,
-    /// There is no such name.
-    NoSuchName = 3,
-    /// Nothing that is done here.
-    NotDone = 4,
-    /// A later version of the extensions than there is; needs the extension itself to be told.
-    LaterVersion = 16,
+pub(crate) enum RecordType {
+    A,
+    Ns,
+    Cname,
+    Soa,
+    Ptr,
+    Aaaa,
+    Srv,
+    /// All types, `*` in RFC 1035.
+    Any,
+    /// A type of which the domain has no records, such as TXT or MX, by its number.
+    Other(u16),
 }
 
-/// What is asked.
+impl RecordType {
+    /// Returns the type with this number.
+    pub(crate) fn from_code(code: u16) -> Self {
+        match code {
+            1 => Self::A,
+            2 => Self::Ns,
+            5 => Self::Cname,
+            6 => Self::Soa,
+            12 => Self::Ptr,
+            28 => Self::Aaaa,
+            33 => Self::Srv,
+            255 => Self::Any,
+            code => Self::Other(code),
+        }
+    }
+
+    /// The number of this type in messages.
+    pub(crate) fn code(self) -> u16 {
+        match self {
+            Self::A => 1,
+            Self::Ns => 2,
+            Self::Cname => 5,
+            Self::Soa => 6,
+            Self::Ptr => 12,
+            Self::Aaaa => 28,
+            Self::Srv => 33,
+            Self::Any => 255,
+            Self::Other(code) => code,
+        }
+    }
+}
+
+/// The response code (RCODE) of an answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ResponseCode {
+    /// The name exists, though it may have no records of the requested type.
+    NoError = 0,
+    /// The request is malformed.
+    FormErr = 1,
+    /// The servers or recursors could not be reached, or failed.
+    ServFail = 2,
+    /// The name doesn't exist.
+    NxDomain = 3,
+    /// The operation is not supported.
+    NotImp = 4,
+    /// The EDNS version is not supported. The code takes more than 4 bits, so that the answer needs an OPT record.
+    BadVers = 16,
+}
+
+/// The question of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Question {
-    /// About this name, as it was spelled.
+    /// The name, in the client's spelling.
     pub(crate) name: Name,
-    /// The type of records, see [`kind`].
-    pub(crate) kind: u16,
-    /// Only told back: everything here is in one class.
+    pub(crate) record_type: RecordType,
+    /// The class, which is ignored and copied into the answer.
     pub(crate) class: u16,
 }
 
-/// A question with what came along.
+/// A decoded request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Request {
     pub(crate) id: u16,
     pub(crate) recursion_desired: bool,
-    /// Who asks checks signatures on its own (only passed on).
+    /// The CD bit, only forwarded to recursors.
     pub(crate) checking_disabled: bool,
-    /// Who asks wants to know whether signatures were checked (only passed on).
+    /// The AD bit, only forwarded to recursors.
     pub(crate) authentic_data: bool,
-    /// `None` if there is none, which has an answer too.
+    /// The first question. A request without one is answered with an error.
     pub(crate) question: Option<Question>,
-    /// What the extension says, if it is there.
-    pub(crate) extension: Option<Extension>,
+    pub(crate) edns: Option<Edns>,
 }
 
-/// EDNS: what a message says about its sender.
+/// The EDNS parameters of a request (RFC 6891).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Extension {
-    /// How long a message over UDP it takes.
-    pub(crate) size: u16,
+pub(crate) struct Edns {
+    /// The largest UDP message that the sender accepts, in bytes.
+    pub(crate) udp_payload_size: u16,
     pub(crate) version: u8,
-    /// It wants signatures along with what is signed.
+    /// The DO bit: the sender wants DNSSEC records.
     pub(crate) dnssec_ok: bool,
 }
 
-/// What a datagram, or a piece of a stream, turned out to be.
+/// The result of decoding a datagram or a message from a TCP stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Decoded {
     Request(Request),
-    /// Something that is told so.
-    Refused {
+    /// A malformed or unsupported request, which is answered with an error.
+    Invalid {
         id: u16,
-        operation: u8,
+        opcode: u8,
         recursion_desired: bool,
-        outcome: Outcome,
+        response_code: ResponseCode,
     },
-    /// Too short for a message, or an answer, to which no one answers.
-    Noise,
+    /// A response, or fewer bytes than a header has. It gets no answer.
+    Dropped,
 }
 
 impl Request {
-    /// How long an answer over UDP may be that we make.
-    pub(crate) fn size_max(&self) -> usize {
-        match self.extension {
-            Some(extension) => usize::from(extension.size.min(EXTENDED_MAX)).max(PLAIN_MAX),
-            None => PLAIN_MAX,
-        }
+    /// The largest UDP answer to this request that this server builds, in bytes.
+    pub(crate) fn udp_answer_max(&self) -> usize {
+        self.udp_payload_max().min(usize::from(UDP_PAYLOAD_MAX))
     }
 
-    /// How long an answer over UDP may be that someone else made.
-    pub(crate) fn size_taken(&self) -> usize {
-        self.extension.map_or(PLAIN_MAX, |it| usize::from(it.size).max(PLAIN_MAX))
+    /// The largest UDP message that the client accepts, in bytes; it limits answers that are forwarded from recursors.
+    pub(crate) fn udp_payload_max(&self) -> usize {
+        self.edns.map_or(UDP_PAYLOAD_DEFAULT, |edns| {
+            usize::from(edns.udp_payload_size).max(UDP_PAYLOAD_DEFAULT)
+        })
     }
 }
 
-/// Reads what came.
+/// Decodes a message from a client.
 pub(crate) fn decode(bytes: &[u8]) -> Decoded {
-    let Some(header) = bytes.first_chunk::<HEADER>() else {
-        return Decoded::Noise;
+    let Some(header) = bytes.first_chunk::<HEADER_SIZE>() else {
+        return Decoded::Dropped;
     };
     let [id_high, id_low, flags, _, questions_high, questions_low, ..] = *header;
     if flags & 0x80 != 0 {
-        return Decoded::Noise;
+        return Decoded::Dropped;
     }
-    let refused = |outcome| Decoded::Refused {
+    let opcode = flags >> 3 & 0xf;
+    let invalid = |response_code| Decoded::Invalid {
         id: u16::from_be_bytes([id_high, id_low]),
-        operation: flags >> 3 & 0xf,
+        opcode,
         recursion_desired: flags & 1 != 0,
-        outcome,
+        response_code,
     };
-    if flags >> 3 & 0xf != 0 {
-        return refused(Outcome::NotDone);
+    if opcode != 0 {
+        return invalid(ResponseCode::NotImp);
     }
-    // The library makes room for as many as it is told of.
+    // The library allocates for as many questions as the header announces.
     if u16::from_be_bytes([questions_high, questions_low]) > QUESTIONS_MAX {
-        return refused(Outcome::Unreadable);
+        return invalid(ResponseCode::FormErr);
     }
-    let Ok(received) = Received::from_vec(bytes) else {
-        return refused(Outcome::Unreadable);
+    let Ok(message) = HickoryMessage::from_vec(bytes) else {
+        return invalid(ResponseCode::FormErr);
     };
-    debug_assert!(received.metadata.message_type == MessageType::Query);
-    debug_assert!(received.metadata.op_code == OpCode::Query);
-    let question = match received.queries.first() {
-        Some(query) => match name(query.name()) {
+    debug_assert!(message.metadata.message_type == MessageType::Query);
+    debug_assert!(message.metadata.op_code == OpCode::Query);
+    let question = match message.queries.first() {
+        Some(query) => match convert_name(query.name()) {
             Some(name) => Some(Question {
                 name,
-                kind: query.query_type().into(),
+                record_type: RecordType::from_code(query.query_type().into()),
                 class: query.query_class().into(),
             }),
-            None => return refused(Outcome::Unreadable),
+            None => return invalid(ResponseCode::FormErr),
         },
         None => None,
     };
     Decoded::Request(Request {
-        id: received.metadata.id,
-        recursion_desired: received.metadata.recursion_desired,
-        checking_disabled: received.metadata.checking_disabled,
-        authentic_data: received.metadata.authentic_data,
+        id: message.metadata.id,
+        recursion_desired: message.metadata.recursion_desired,
+        checking_disabled: message.metadata.checking_disabled,
+        authentic_data: message.metadata.authentic_data,
         question,
-        extension: received.edns.map(|edns| Extension {
-            size: edns.max_payload(),
+        edns: message.edns.map(|edns| Edns {
+            udp_payload_size: edns.max_payload(),
             version: edns.version(),
             dnssec_ok: edns.flags().dnssec_ok,
         }),
     })
 }
 
-fn name(received: &ReceivedName) -> Option<Name> {
-    Name::of(received.iter(), None)
+fn convert_name(name: &HickoryName) -> Option<Name> {
+    Name::from_labels(name.iter(), None)
 }
 
-/// Reads the addresses and aliases among the answers of somebody else; no more than `limit`.
+/// Decodes the A, AAAA and CNAME records among the answers of a recursor, at most `limit` of them.
 pub(crate) fn decode_answers(bytes: &[u8], limit: usize) -> Vec<Record> {
-    let questions = bytes.get(4..6).and_then(|it| it.first_chunk());
-    if questions.is_none_or(|it| u16::from_be_bytes(*it) > QUESTIONS_MAX) {
+    let questions = bytes.get(4..6).and_then(|count| count.first_chunk());
+    if questions.is_none_or(|count| u16::from_be_bytes(*count) > QUESTIONS_MAX) {
         return Vec::new();
     }
-    let Ok(received) = Received::from_vec(bytes) else {
+    let Ok(message) = HickoryMessage::from_vec(bytes) else {
         return Vec::new();
     };
-    let records = received.answers.iter().filter_map(|record| {
+    let records = message.answers.iter().filter_map(|record| {
         let data = match &record.data {
-            RData::A(address) => Data::Ipv4(address.0),
-            RData::AAAA(address) => Data::Ipv6(address.0),
-            RData::CNAME(target) => Data::Alias(name(&target.0)?),
+            RData::A(address) => RecordData::A(address.0),
+            RData::AAAA(address) => RecordData::Aaaa(address.0),
+            RData::CNAME(target) => RecordData::Cname(convert_name(&target.0)?),
             _ => return None,
         };
-        Some(Record { name: name(&record.name)?, ttl: record.ttl, data })
+        Some(Record { name: convert_name(&record.name)?, ttl: record.ttl, data })
     });
     records.take(limit).collect()
 }
 
-/// One thing that is so.
+/// A resource record of an answer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Record {
-    /// Of this name.
+    /// The owner name.
     pub(crate) name: Name,
-    /// For so many seconds.
+    /// Time to live, in seconds.
     pub(crate) ttl: u32,
-    /// What is so.
-    pub(crate) data: Data,
+    pub(crate) data: RecordData,
 }
 
-/// What a record says.
+/// The type and data (RDATA) of a resource record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Data {
-    Ipv4(Ipv4Addr),
-    Ipv6(Ipv6Addr),
-    /// CNAME.
-    Alias(Name),
-    /// PTR.
-    Pointer(Name),
-    /// NS.
-    NameServer(Name),
-    /// SRV; all have the same priority and weight.
-    Port {
+pub(crate) enum RecordData {
+    A(Ipv4Addr),
+    Aaaa(Ipv6Addr),
+    Cname(Name),
+    Ptr(Name),
+    Ns(Name),
+    /// Priority and weight are 1 in all of them.
+    Srv {
         port: u16,
         target: Name,
     },
-    /// SOA.
-    Authority(Arc<Authority>),
+    Soa(Arc<Soa>),
 }
 
-/// What there is to say about a zone.
+/// The data of a SOA record. The fields are called as in RFC 1035, section 3.3.13.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Authority {
-    pub(crate) server: Name,
-    pub(crate) mailbox: Name,
+pub(crate) struct Soa {
+    /// The primary name server.
+    pub(crate) mname: Name,
+    /// The mailbox of the person responsible.
+    pub(crate) rname: Name,
     pub(crate) serial: u32,
     pub(crate) refresh: u32,
     pub(crate) retry: u32,
@@ -245,58 +282,66 @@ pub(crate) struct Authority {
     pub(crate) minimum: u32,
 }
 
-impl Data {
-    /// An address.
+impl RecordData {
+    /// Returns the data of an A or AAAA record.
     pub(crate) fn address(address: IpAddr) -> Self {
         match address {
-            IpAddr::V4(address) => Self::Ipv4(address),
-            IpAddr::V6(address) => Self::Ipv6(address),
+            IpAddr::V4(address) => Self::A(address),
+            IpAddr::V6(address) => Self::Aaaa(address),
         }
     }
 
-    /// Whether it answers a question about this type.
-    pub(crate) fn answers(&self, wanted: u16) -> bool {
-        wanted == self.kind() || wanted == kind::ANY
+    /// Whether a question for `requested` asks for this record.
+    pub(crate) fn matches(&self, requested: RecordType) -> bool {
+        requested == self.record_type() || requested == RecordType::Any
     }
 
-    fn kind(&self) -> u16 {
+    /// Whether this record takes part in resolving a host name to its addresses.
+    pub(crate) fn is_address_or_cname(&self) -> bool {
         match self {
-            Self::Ipv4(_) => kind::A,
-            Self::Ipv6(_) => kind::AAAA,
-            Self::Alias(_) => kind::CNAME,
-            Self::Pointer(_) => kind::PTR,
-            Self::NameServer(_) => kind::NS,
-            Self::Port { .. } => kind::SRV,
-            Self::Authority(_) => kind::SOA,
+            Self::A(_) | Self::Aaaa(_) | Self::Cname(_) => true,
+            Self::Ptr(_) | Self::Ns(_) | Self::Srv { .. } | Self::Soa(_) => false,
         }
     }
 
-    /// Without compression.
+    fn record_type(&self) -> RecordType {
+        match self {
+            Self::A(_) => RecordType::A,
+            Self::Aaaa(_) => RecordType::Aaaa,
+            Self::Cname(_) => RecordType::Cname,
+            Self::Ptr(_) => RecordType::Ptr,
+            Self::Ns(_) => RecordType::Ns,
+            Self::Srv { .. } => RecordType::Srv,
+            Self::Soa(_) => RecordType::Soa,
+        }
+    }
+
+    /// The encoded size without name compression, in bytes.
     fn size(&self) -> usize {
         match self {
-            Self::Ipv4(_) => 4,
-            Self::Ipv6(_) => 16,
-            Self::Alias(name) | Self::Pointer(name) | Self::NameServer(name) => name.wire().len(),
-            Self::Port { target, .. } => 6 + target.wire().len(),
-            Self::Authority(it) => it.server.wire().len() + it.mailbox.wire().len() + 20,
+            Self::A(_) => 4,
+            Self::Aaaa(_) => 16,
+            Self::Cname(name) | Self::Ptr(name) | Self::Ns(name) => name.wire().len(),
+            Self::Srv { target, .. } => 6 + target.wire().len(),
+            Self::Soa(soa) => soa.mname.wire().len() + soa.rname.wire().len() + 20,
         }
     }
 }
 
 impl Record {
-    /// Without compression.
+    /// The encoded size without name compression, in bytes.
     pub(crate) fn size(&self) -> usize {
         self.name.wire().len() + 10 + self.data.size()
     }
 }
 
-/// What is answered.
+/// The answer to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Message {
-    pub(crate) outcome: Outcome,
-    /// Whether it is ours to say.
+    pub(crate) response_code: ResponseCode,
+    /// The AA bit.
     pub(crate) is_authoritative: bool,
-    /// Whether something was left out that the asker should come for over TCP.
+    /// The TC bit: records were left out, and the client should retry over TCP.
     pub(crate) is_truncated: bool,
     pub(crate) answers: Vec<Record>,
     pub(crate) authority: Vec<Record>,
@@ -304,10 +349,10 @@ pub(crate) struct Message {
 }
 
 impl Message {
-    /// Of nothing but this.
-    pub(crate) fn of(outcome: Outcome) -> Self {
+    /// Returns an authoritative answer without records.
+    pub(crate) fn new(response_code: ResponseCode) -> Self {
         Self {
-            outcome,
+            response_code,
             is_authoritative: true,
             is_truncated: false,
             answers: Vec::new(),
@@ -316,54 +361,64 @@ impl Message {
         }
     }
 
-    /// Leaves out additional records that are there already.
-    pub(crate) fn tell_once(&mut self) {
-        let mut told = BTreeSet::new();
-        let is_new: Vec<bool> = self.additional.iter().map(|it| told.insert(it)).collect();
+    /// Removes duplicate additional records, and keeps the order of the others.
+    pub(crate) fn dedup_additional(&mut self) {
+        let mut seen = BTreeSet::new();
+        let is_new: Vec<bool> = self.additional.iter().map(|record| seen.insert(record)).collect();
         let mut is_new = is_new.into_iter();
         self.additional.retain(|_| is_new.next().unwrap_or(false));
     }
 }
 
-/// How answers are written on this agent.
+/// The settings of this agent that affect how answers are encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Style {
-    /// Whether other names are looked up for who asks.
+pub(crate) struct EncodeOptions {
+    /// The RA bit: recursors are configured.
     pub(crate) recursion_available: bool,
-    /// Whether names may refer to ones before.
+    /// Whether names are compressed (RFC 1035, section 4.1.4).
     pub(crate) compression: bool,
 }
 
-/// How long the question and, if there is one, the extension are in the answer to a request, with the header.
+/// Returns how many bytes of the answer to a request are header, question and OPT record.
 pub(crate) fn overhead(request: &Request) -> usize {
     let question = request.question.as_ref().map_or(0, |question| question.name.wire().len() + 4);
-    HEADER + question + request.extension.map_or(0, |_| 11)
+    HEADER_SIZE + question + request.edns.map_or(0, |_| 11)
 }
 
-/// Writes an answer that is no longer than `limit`.
+/// Encodes an answer of at most `limit` bytes.
 ///
-/// What is too long loses what it tells twice, then all that is additional, then answers from the end, and says so.
-pub(crate) fn encode(request: &Request, message: Message, style: Style, limit: usize) -> Vec<u8> {
-    let bytes = write(request, &message, style);
+/// From an answer that is too long, duplicate additional records are removed first, then all additional records, then answers from the end; in the last case the TC bit is set.
+pub(crate) fn encode(
+    request: &Request,
+    message: Message,
+    options: EncodeOptions,
+    limit: usize,
+) -> Vec<u8> {
+    let bytes = encode_whole(request, &message, options);
     if bytes.len() <= limit {
         return bytes;
     }
-    shorten(request, message, style, limit)
+    encode_truncated(request, message, options, limit)
 }
 
 #[cold]
-fn shorten(request: &Request, mut message: Message, style: Style, limit: usize) -> Vec<u8> {
+fn encode_truncated(
+    request: &Request,
+    mut message: Message,
+    options: EncodeOptions,
+    limit: usize,
+) -> Vec<u8> {
     if message.additional.len() > 1 {
-        message.tell_once();
-        let bytes = write(request, &message, style);
+        message.dedup_additional();
+        let bytes = encode_whole(request, &message, options);
         if bytes.len() <= limit {
             return bytes;
         }
     }
     message.additional.clear();
     loop {
-        let bytes = write(request, &message, style);
-        // A question alone fits everywhere.
+        let bytes = encode_whole(request, &message, options);
+        // A question without records fits into every limit.
         if bytes.len() <= limit || (message.answers.is_empty() && message.authority.is_empty()) {
             return bytes;
         }
@@ -371,117 +426,118 @@ fn shorten(request: &Request, mut message: Message, style: Style, limit: usize) 
         if message.answers.is_empty() {
             message.authority.clear();
         }
-        // The half each time: some may be left out that would fit, and it ends soon.
+        // Halving may remove records that would fit, but it takes few rounds.
         message.answers.truncate(message.answers.len() / 2);
     }
 }
 
-fn write(request: &Request, message: &Message, style: Style) -> Vec<u8> {
+fn encode_whole(request: &Request, message: &Message, options: EncodeOptions) -> Vec<u8> {
     let records = message.answers.len() + message.authority.len() + message.additional.len();
-    let mut writer = Writer::new(records, style.compression);
-    let outcome = message.outcome as u16;
+    let mut encoder = Encoder::new(records, options.compression);
+    let response_code = message.response_code as u16;
     let flags = 0x8000
         | u16::from(message.is_authoritative) << 10
         | u16::from(message.is_truncated) << 9
         | u16::from(request.recursion_desired) << 8
-        | u16::from(style.recursion_available) << 7
-        | outcome & 0xf;
-    // Nothing here is signed. Who asks for signatures and is told of extensions expects them, even if the answer's own
-    // bit is clear: systemd-resolved fails then. Without extensions it asks again for none. Only a later version can't be
-    // refused without.
-    let expects_signatures = request.extension.is_some_and(|it| it.dnssec_ok);
-    let extension = request
-        .extension
-        .filter(|_| !expects_signatures || message.outcome == Outcome::LaterVersion);
-    writer.u16(request.id);
-    writer.u16(flags);
-    writer.u16(u16::from(request.question.is_some()));
-    writer.count(message.answers.len());
-    writer.count(message.authority.len());
-    writer.count(message.additional.len() + usize::from(extension.is_some()));
+        | u16::from(options.recursion_available) << 7
+        | response_code & 0xf;
+    // Records here are not signed. A client that sets the DO bit and gets an OPT record back expects signatures, even if
+    // the DO bit of the answer is clear: systemd-resolved fails then. Without an OPT record it retries without DNSSEC.
+    // BADVERS can't be encoded without an OPT record.
+    let expects_signatures = request.edns.is_some_and(|edns| edns.dnssec_ok);
+    let edns = request
+        .edns
+        .filter(|_| !expects_signatures || message.response_code == ResponseCode::BadVers);
+    encoder.u16(request.id);
+    encoder.u16(flags);
+    encoder.u16(u16::from(request.question.is_some()));
+    encoder.count(message.answers.len());
+    encoder.count(message.authority.len());
+    encoder.count(message.additional.len() + usize::from(edns.is_some()));
     if let Some(question) = &request.question {
-        writer.name(&question.name);
-        writer.u16(question.kind);
-        writer.u16(question.class);
+        encoder.question(question);
     }
     let sections = [&message.answers, &message.authority, &message.additional];
     for record in sections.into_iter().flatten() {
-        writer.record(record);
+        encoder.record(record);
     }
-    if let Some(extension) = extension {
-        writer.extension(EXTENDED_MAX, outcome >> 4, extension.dnssec_ok);
+    if let Some(edns) = edns {
+        encoder.opt(UDP_PAYLOAD_MAX, response_code >> 4, edns.dnssec_ok);
     }
-    writer.out
+    encoder.out
 }
 
-/// Writes a refusal of something that could not be read so far as to have a question.
-pub(crate) fn encode_refusal(
+/// Encodes the answer to an invalid request: a header alone, since the question may be unreadable.
+pub(crate) fn encode_invalid(
     id: u16,
-    operation: u8,
+    opcode: u8,
     recursion_desired: bool,
-    outcome: Outcome,
+    response_code: ResponseCode,
 ) -> Vec<u8> {
-    let mut writer = Writer::new(0, false);
-    writer.u16(id);
-    let flags = 0x8000 | u16::from(operation & 0xf) << 11 | u16::from(recursion_desired) << 8;
-    writer.u16(flags | outcome as u16 & 0xf);
-    writer.out.extend_from_slice(&[0; 8]);
-    writer.out
+    let mut encoder = Encoder::new(0, false);
+    encoder.u16(id);
+    let flags = 0x8000 | u16::from(opcode & 0xf) << 11 | u16::from(recursion_desired) << 8;
+    encoder.u16(flags | response_code as u16 & 0xf);
+    encoder.out.extend_from_slice(&[0; 8]);
+    encoder.out
 }
 
-/// Writes another server's error, of which only a header came, with the question that it is about.
-pub(crate) fn encode_error(header: &[u8], question: &Question) -> Vec<u8> {
-    let mut writer = Writer::new(0, false);
-    writer.out.extend_from_slice(&header[..4]);
+/// Encodes a recursor's error that came as a header alone, and adds the question.
+pub(crate) fn encode_recursor_error(header: &[u8], question: &Question) -> Vec<u8> {
+    let mut encoder = Encoder::new(0, false);
+    encoder.out.extend_from_slice(&header[..4]);
     for count in [1, 0, 0, 0] {
-        writer.u16(count);
+        encoder.u16(count);
     }
-    writer.name(&question.name);
-    writer.u16(question.kind);
-    writer.u16(question.class);
-    writer.out
+    encoder.question(question);
+    encoder.out
 }
 
-/// Writes a question to somebody else; the size says how long an answer over UDP is taken, if it is more than everybody sends.
-pub(crate) fn encode_question(request: &Request, question: &Question, size: u16) -> Vec<u8> {
-    let mut writer = Writer::new(0, false);
+/// Encodes a request to a recursor.
+///
+/// `udp_payload_size` is the largest answer over UDP that is accepted, in bytes; it is sent only if the client used EDNS.
+pub(crate) fn encode_request(
+    request: &Request,
+    question: &Question,
+    udp_payload_size: u16,
+) -> Vec<u8> {
+    let mut encoder = Encoder::new(0, false);
     let flags = u16::from(request.recursion_desired) << 8
         | u16::from(request.authentic_data) << 5
         | u16::from(request.checking_disabled) << 4;
     for value in [request.id, flags, 1, 0, 0] {
-        writer.u16(value);
+        encoder.u16(value);
     }
-    writer.u16(u16::from(request.extension.is_some()));
-    writer.name(&question.name);
-    writer.u16(question.kind);
-    writer.u16(question.class);
-    if let Some(extension) = request.extension {
-        writer.extension(size, 0, extension.dnssec_ok);
+    encoder.u16(u16::from(request.edns.is_some()));
+    encoder.question(question);
+    if let Some(edns) = request.edns {
+        encoder.opt(udp_payload_size, 0, edns.dnssec_ok);
     }
-    writer.out
+    encoder.out
 }
 
-/// The bytes so far, and where names lie in them.
-struct Writer {
+/// Appends the parts of a message, and compresses names.
+struct Encoder {
     out: Vec<u8>,
-    /// Open addressing by the hash of what is left of a name from some label on: the hash, and where that lies. Empty without compression.
-    places: Vec<(u32, u16)>,
+    /// A hash table with open addressing of the name suffixes in `out`: the hash of a suffix and its offset. Offset 0 marks a free slot. Empty without compression.
+    suffixes: Vec<(u32, u16)>,
+    /// How many more suffixes the table may take.
     free: usize,
 }
 
-impl Writer {
+impl Encoder {
     fn new(records: usize, compression: bool) -> Self {
-        let places = if compression && records > 0 {
-            // Two or three new ends of names come with a record.
+        let slots = if compression && records > 0 {
+            // A record adds two or three new suffixes.
             (records * 4 + 8).next_power_of_two().min(4096)
         } else {
             0
         };
         Self {
             out: Vec::with_capacity((64 + records * 64).min(MESSAGE_MAX)),
-            places: vec![(0, 0); places],
-            // A quarter stays free, so that every search ends soon.
-            free: places / 4 * 3,
+            suffixes: vec![(0, 0); slots],
+            // A quarter of the slots stays free, so that every search ends soon.
+            free: slots / 4 * 3,
         }
     }
 
@@ -497,64 +553,73 @@ impl Writer {
         self.u16(u16::try_from(count).unwrap_or(u16::MAX));
     }
 
+    fn question(&mut self, question: &Question) {
+        self.name(&question.name);
+        self.u16(question.record_type.code());
+        self.u16(question.class);
+    }
+
     fn record(&mut self, record: &Record) {
         self.name(&record.name);
-        self.u16(record.data.kind());
-        self.u16(IN);
+        self.u16(record.data.record_type().code());
+        self.u16(CLASS_IN);
         self.u32(record.ttl);
         let length_at = self.out.len();
         self.u16(0);
         match &record.data {
-            Data::Ipv4(address) => self.out.extend_from_slice(&address.octets()),
-            Data::Ipv6(address) => self.out.extend_from_slice(&address.octets()),
-            Data::Alias(name) | Data::Pointer(name) | Data::NameServer(name) => self.name(name),
-            Data::Port { port, target } => {
+            RecordData::A(address) => self.out.extend_from_slice(&address.octets()),
+            RecordData::Aaaa(address) => self.out.extend_from_slice(&address.octets()),
+            RecordData::Cname(name) | RecordData::Ptr(name) | RecordData::Ns(name) => {
+                self.name(name);
+            }
+            RecordData::Srv { port, target } => {
                 // Priority and weight.
                 self.u16(1);
                 self.u16(1);
                 self.u16(*port);
-                // Not all who read this kind understand a reference here; others may refer to it.
-                self.name_written_out(target);
+                // The target must not be compressed (RFC 2782), but later names may point to it.
+                self.uncompressed_name(target);
             }
-            Data::Authority(it) => {
-                self.name(&it.server);
-                self.name(&it.mailbox);
-                for value in [it.serial, it.refresh, it.retry, it.expire, it.minimum] {
+            RecordData::Soa(soa) => {
+                self.name(&soa.mname);
+                self.name(&soa.rname);
+                for value in [soa.serial, soa.refresh, soa.retry, soa.expire, soa.minimum] {
                     self.u32(value);
                 }
             }
         }
         let length = self.out.len() - length_at - 2;
-        let length = u16::try_from(length).expect("two names and five numbers are the longest");
+        let length = u16::try_from(length).expect("record data is at most as long as an SOA");
         self.out[length_at..length_at + 2].copy_from_slice(&length.to_be_bytes());
     }
 
-    fn extension(&mut self, size: u16, outcome_high: u16, dnssec_ok: bool) {
+    /// Appends an OPT record; `response_code_high` are the upper 8 bits of the extended response code.
+    fn opt(&mut self, udp_payload_size: u16, response_code_high: u16, dnssec_ok: bool) {
         self.out.push(0);
-        self.u16(kind::OPT);
-        self.u16(size);
-        // The upper part of the outcome, and version 0.
-        self.u16(outcome_high << 8);
+        self.u16(TYPE_OPT);
+        self.u16(udp_payload_size);
+        // The lower byte is the version, 0.
+        self.u16(response_code_high << 8);
         self.u16(u16::from(dnssec_ok) << 15);
         self.u16(0);
     }
 
-    /// Writes a name, the end of it as a reference where that lies here already.
+    /// Appends a name, and replaces its longest suffix that `out` contains already with a pointer.
     fn name(&mut self, name: &Name) {
-        self.name_in(name, true);
+        self.append_name(name, true);
     }
 
-    fn name_written_out(&mut self, name: &Name) {
-        self.name_in(name, false);
+    fn uncompressed_name(&mut self, name: &Name) {
+        self.append_name(name, false);
     }
 
-    fn name_in(&mut self, name: &Name, may_refer: bool) {
+    fn append_name(&mut self, name: &Name, may_point: bool) {
         let wire = name.wire();
-        if self.places.is_empty() {
+        if self.suffixes.is_empty() {
             self.out.extend_from_slice(wire);
             return;
         }
-        // Where its labels begin, and the hashes of what is left from there on, from the right.
+        // The offsets at which the labels begin, and the hashes of the suffixes from there on, computed from the right.
         let mut starts = [0_u8; 128];
         let mut count = 0;
         let mut at = 0;
@@ -577,45 +642,48 @@ impl Writer {
         }
         for (start, hash) in starts[..count].iter().zip(hashes) {
             let start = usize::from(*start);
-            match self.place(hash, &wire[start..]) {
-                Ok(place) if may_refer => {
-                    self.u16(0xc000 | place);
+            match self.find_suffix(hash, &wire[start..]) {
+                Ok(offset) if may_point => {
+                    self.u16(0xc000 | offset);
                     return;
                 }
                 Ok(_) => {}
                 Err(slot) => {
-                    if let Ok(here @ 1..0x4000) = u16::try_from(self.out.len())
+                    // Pointers have 14 bits.
+                    if let Ok(offset @ 1..0x4000) = u16::try_from(self.out.len())
                         && self.free > 0
                     {
                         self.free -= 1;
-                        self.places[slot] = (hash, here);
+                        self.suffixes[slot] = (hash, offset);
                     }
                 }
             }
-            // Written label by label, since a later one may be compared with it.
+            // Labels are appended one by one, since the next suffix may be compared with this one.
             let next = start + 1 + usize::from(wire[start]);
             self.out.extend_from_slice(&wire[start..next]);
         }
         self.out.push(0);
     }
 
-    /// Where this end of a name lies, or else the slot for it.
-    fn place(&self, hash: u32, wire: &[u8]) -> Result<u16, usize> {
-        let mask = self.places.len() - 1;
+    /// Returns the offset of a suffix in `out`, or else the free slot for it.
+    fn find_suffix(&self, hash: u32, suffix: &[u8]) -> Result<u16, usize> {
+        let mask = self.suffixes.len() - 1;
         let mut slot = hash as usize & mask;
         loop {
-            match self.places[slot] {
+            match self.suffixes[slot] {
                 (_, 0) => return Err(slot),
-                (of, place) if of == hash && self.is_at(place, wire) => return Ok(place),
+                (known, offset) if known == hash && self.is_at(offset, suffix) => {
+                    return Ok(offset);
+                }
                 _ => slot = (slot + 1) & mask,
             }
         }
     }
 
-    /// Whether exactly this end of a name lies there, perhaps by way of references.
-    fn is_at(&self, place: u16, wire: &[u8]) -> bool {
-        let mut at = usize::from(place);
-        let mut rest = wire;
+    /// Whether the name at this offset, with pointers followed, is exactly `suffix`.
+    fn is_at(&self, offset: u16, suffix: &[u8]) -> bool {
+        let mut at = usize::from(offset);
+        let mut rest = suffix;
         loop {
             let Some(length) = self.out.get(at).copied() else {
                 return false;
@@ -624,7 +692,7 @@ impl Writer {
                 let Some(low) = self.out.get(at + 1) else {
                     return false;
                 };
-                // References go back only, so that this ends.
+                // Pointers only lead backwards, so the loop ends.
                 at = usize::from(length & 0x3f) << 8 | usize::from(*low);
                 continue;
             }

@@ -1,182 +1,172 @@
-//! What a name asks for: the grammar of names inside the domain, and of those that are addresses backwards.
+//! Domain names in wire format.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::fmt;
+use std::sync::Arc;
 
-use model::Text;
+/// The largest size of a name in wire format, in bytes (RFC 1035, section 2.3.4).
+const NAME_MAX: usize = 255;
 
-use crate::domain::Name;
-use crate::parents::Network;
+/// The largest size of a label, in bytes.
+const LABEL_MAX: usize = 63;
 
-/// What a name asks for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Lookup {
-    /// The domain itself.
-    Apex,
-    /// `<node>.node[.<dc>]`.
-    Node { name: Text, datacenter: Option<Text> },
-    /// `[<tag>.]<service>.service[.<dc>]` or `_<service>._<tag>.service[.<dc>]`.
-    Service { name: Text, tag: Option<Text>, datacenter: Option<Text> },
-    /// `<id or name>.query[.<dc>]`.
-    PreparedQuery { name: Text, datacenter: Option<Text> },
-    /// `<hex>.addr[.<dc>]`: names that are made up for addresses which have none.
-    Address(IpAddr),
-    /// The same of a length that no address has; there is such a name, and nothing under it.
-    NoAddress,
-    /// An address backwards, for the name of a node; `None` if it is no whole address.
-    Reverse(Option<IpAddr>),
-    /// A part of an address backwards: no node has that name, but those of addresses in this network lie below it.
-    ReversePart(Network),
-    /// No record has this name, but others that lie below it: a keyword alone, or a datacenter.
-    Parent { datacenter: Option<Text> },
-    /// Inside of the domain, and nothing that could be there.
-    Nothing,
-    /// Somebody else's.
-    Elsewhere,
-}
+/// A domain name in wire format: each label after its length, and the root's empty label at the end. Cheap to clone.
+///
+/// It is never longer than the protocol allows, and keeps its spelling.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Name(Arc<[u8]>);
 
-/// Reads a name.
-pub(crate) fn parse(name: &Name, domain: &Name) -> Lookup {
-    let labels: Vec<Vec<u8>> = name.labels().map(<[u8]>::to_ascii_lowercase).collect();
-    let labels: Vec<&[u8]> = labels.iter().map(Vec::as_slice).collect();
-    let is_reverse = labels.last().is_some_and(|label| *label == b"arpa");
-    let depth = domain.labels().count();
-    // The longer end wins; a domain that is the root has none.
-    if name.is_in(domain) && !(is_reverse && depth == 0) {
-        return inside(&labels[..labels.len() - depth]);
-    }
-    if is_reverse {
-        return reverse(&labels[..labels.len() - 1]);
-    }
-    Lookup::Elsewhere
-}
-
-/// Reads the labels before the domain, from the right: what is no keyword names a datacenter, and the leftmost such one counts.
-fn inside(labels: &[&[u8]]) -> Lookup {
-    if labels.is_empty() {
-        return Lookup::Apex;
-    }
-    let mut datacenter = None;
-    let mut rest = labels;
-    while let Some((last, before)) = rest.split_last() {
-        match *last {
-            b"service" | b"node" | b"query" | b"addr" if before.is_empty() => {
-                return Lookup::Parent { datacenter };
+impl Name {
+    /// Returns the name with these labels, followed by those of `zone`; `None` if a label is empty or something is too long.
+    pub(crate) fn from_labels<'a>(
+        labels: impl IntoIterator<Item = &'a [u8]>,
+        zone: Option<&Self>,
+    ) -> Option<Self> {
+        let mut wire = [0; NAME_MAX];
+        let mut end = 0;
+        for label in labels {
+            let length = u8::try_from(label.len()).ok()?;
+            if label.is_empty() || label.len() > LABEL_MAX || end + 1 + label.len() >= NAME_MAX {
+                return None;
             }
-            b"service" => return service(before, datacenter),
-            b"node" => {
-                let name = joined(before);
-                return Lookup::Node { name, datacenter };
-            }
-            b"query" => {
-                let name = joined(before);
-                return Lookup::PreparedQuery { name, datacenter };
-            }
-            b"addr" => {
-                return match before {
-                    [digits] => address(digits),
-                    _ => Lookup::Nothing,
-                };
-            }
-            other => datacenter = Some(Text::from(other)),
+            wire[end] = length;
+            wire[end + 1..end + 1 + label.len()].copy_from_slice(label);
+            end += 1 + label.len();
         }
-        rest = before;
+        let rest = zone.map_or(&[0][..], |zone| &zone.0);
+        let whole = wire.get_mut(end..end + rest.len())?;
+        whole.copy_from_slice(rest);
+        end += rest.len();
+        Some(Self(Arc::from(&wire[..end])))
     }
-    match labels {
-        [_] => Lookup::Parent { datacenter },
-        _ => Lookup::Nothing,
-    }
-}
 
-fn service(labels: &[&[u8]], datacenter: Option<Text>) -> Lookup {
-    let (name, tag) = match labels {
-        [] => return Lookup::Nothing,
-        [[b'_', name @ ..], [b'_', protocol @ ..]] => {
-            // Everything is reached over TCP, so that one asks for no tag.
-            let tag = (protocol != b"tcp" && !protocol.is_empty()).then(|| Text::from(protocol));
-            (name, tag)
+    /// Parses a name such as `web.service.consul`, with or without the final dot.
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
+        let text = text.strip_suffix(b".").unwrap_or(text);
+        if text.is_empty() {
+            return Self::from_labels([], None);
         }
-        [name] => (*name, None),
-        [tag @ .., name] => (*name, Some(joined(tag))),
-    };
-    if name.is_empty() {
-        return Lookup::Nothing;
+        Self::from_labels(text.split(|byte| *byte == b'.'), None)
     }
-    Lookup::Service { name: Text::from(name), tag, datacenter }
-}
 
-/// Names of nodes and tags may have dots, which make several labels of them.
-fn joined(labels: &[&[u8]]) -> Text {
-    match labels {
-        [one] => Text::from(*one),
-        labels => Text::from(labels.join(&b'.')),
+    /// The uncompressed wire format.
+    pub(crate) fn wire(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// The labels from left to right, without the root's empty one.
+    pub(crate) fn labels(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.0[..];
+        std::iter::from_fn(move || {
+            let (length, after) = rest.split_first()?;
+            let (label, after) = after.split_at_checked(usize::from(*length))?;
+            rest = after;
+            (!label.is_empty()).then_some(label)
+        })
+    }
+
+    /// Whether this is the name of a zone or of something in it, regardless of case.
+    pub(crate) fn is_in(&self, zone: &Self) -> bool {
+        let Some(skipped) = self.0.len().checked_sub(zone.0.len()) else {
+            return false;
+        };
+        // The suffix must begin at a label, not in the middle of one.
+        let mut at = 0;
+        while at < skipped {
+            at += 1 + usize::from(self.0[at]);
+        }
+        // Lengths are below 64 and so never equal to a letter; comparing them regardless of case does no harm.
+        at == skipped && self.0[at..].eq_ignore_ascii_case(&zone.0)
+    }
+
+    /// Whether both names are equal regardless of case.
+    pub(crate) fn eq_ignore_case(&self, other: &Self) -> bool {
+        self.0.eq_ignore_ascii_case(&other.0)
+    }
+
+    /// Returns the name in lower case.
+    pub(crate) fn to_lowercase(&self) -> Self {
+        Self(Arc::from(self.0.to_ascii_lowercase()))
     }
 }
 
-fn address(digits: &[u8]) -> Lookup {
-    let address = match digits.len() {
-        8 => hex::<4>(digits).map(|bytes| IpAddr::V4(Ipv4Addr::from(bytes))),
-        32 => hex::<16>(digits).map(|bytes| IpAddr::V6(Ipv6Addr::from(bytes))),
-        _ => return Lookup::NoAddress,
-    };
-    address.map_or(Lookup::Nothing, Lookup::Address)
-}
-
-fn hex<const N: usize>(digits: &[u8]) -> Option<[u8; N]> {
-    let mut bytes = [0; N];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-        *byte = nibble(pair[0])? << 4 | nibble(pair[1])?;
-    }
-    Some(bytes)
-}
-
-fn nibble(digit: u8) -> Option<u8> {
-    let value = char::from(digit).to_digit(16)?;
-    u8::try_from(value).ok()
-}
-
-/// Reads what stands before `arpa`.
-fn reverse(labels: &[&[u8]]) -> Lookup {
-    let address = labels.split_last().and_then(|(kind, backwards)| {
-        let digits = backwards.iter().rev();
-        match *kind {
-            b"in-addr" if backwards.len() <= 4 => {
-                let mut octets = [0; 4];
-                for (place, label) in digits.enumerate() {
-                    octets[place] = octet(label)?;
+/// Writes the name with its final dot. Bytes that aren't printable, dots in labels and backslashes become `\DDD`.
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.len() == 1 {
+            return f.write_str(".");
+        }
+        for label in self.labels() {
+            for byte in label {
+                if byte.is_ascii_graphic() && !matches!(byte, b'.' | b'\\') {
+                    write!(f, "{}", char::from(*byte))?;
+                } else {
+                    write!(f, "\\{byte:03}")?;
                 }
-                let address = IpAddr::V4(Ipv4Addr::from(octets));
-                Some((address, backwards.len() * 8, 32))
             }
-            b"ip6" if backwards.len() <= 32 => {
-                let mut bytes = [0_u8; 16];
-                for (place, label) in digits.enumerate() {
-                    let [digit] = label else {
-                        return None;
-                    };
-                    bytes[place / 2] |= nibble(*digit)? << if place % 2 == 0 { 4 } else { 0 };
-                }
-                let address = IpAddr::V6(Ipv6Addr::from(bytes));
-                Some((address, backwards.len() * 4, 128))
-            }
-            _ => None,
+            f.write_str(".")?;
         }
-    });
-    match address {
-        Some((address, length, whole)) if length == whole => Lookup::Reverse(Some(address)),
-        Some((address, length @ 1.., _)) => {
-            Lookup::ReversePart(Network { address, length: u32::try_from(length).unwrap_or(0) })
-        }
-        _ => Lookup::Reverse(None),
+        Ok(())
     }
 }
 
-/// A byte in the one spelling that names have.
-fn octet(digits: &[u8]) -> Option<u8> {
-    let is_plain =
-        digits.iter().all(u8::is_ascii_digit) && (digits.len() == 1 || digits[0] != b'0');
-    let text = std::str::from_utf8(digits).ok().filter(|_| is_plain)?;
-    text.parse().ok()
+impl fmt::Debug for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    fn name(text: &str) -> Name {
+        Name::parse(text.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn names_are_parsed_and_displayed() {
+        for (text, shown) in [
+            ("", "."),
+            (".", "."),
+            ("consul", "consul."),
+            ("Web.Service.consul.", "Web.Service.consul."),
+            ("a\\ b.c", "a\\092\\032b.c."),
+        ] {
+            assert_eq!(name(text).to_string(), shown);
+        }
+        let label = "x".repeat(63);
+        let long = [&*label; 3].join(".");
+        assert!(Name::parse(format!("{long}.{}", "y".repeat(61)).as_bytes()).is_some());
+        for bad in ["a..b", "..", ".a", &"x".repeat(64), &format!("{long}.{}", "y".repeat(62))] {
+            assert!(Name::parse(bad.as_bytes()).is_none(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_name_with_its_zone_has_at_most_255_bytes() {
+        let label = [b'x'; 60];
+        for labels in 0..8 {
+            for zone in ["", "consul", &"z".repeat(63)] {
+                let zone = name(zone);
+                let made = Name::from_labels(std::iter::repeat_n(&label[..], labels), Some(&zone));
+                assert_eq!(made.is_some(), labels * 61 + zone.wire().len() <= 255);
+            }
+        }
+    }
+
+    #[test]
+    fn names_belong_to_zones() {
+        for (inner, zone, expected) in [
+            ("consul", "consul", true),
+            ("a.CONSUL", "consul", true),
+            ("aconsul", "consul", false),
+            ("consul", "a.consul", false),
+            ("a.my.test", "my.test", true),
+            ("a.test", "my.test", false),
+            ("anything", ".", true),
+            (".", ".", true),
+        ] {
+            assert_eq!(name(inner).is_in(&name(zone)), expected, "{inner} {zone}");
+        }
+    }
+}

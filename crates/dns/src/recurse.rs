@@ -1,6 +1,6 @@
-//! Other name servers, asked about what is not ours.
+//! Forwarding of requests to the recursors.
 //!
-//! An answer is believed only if it comes from where the question went, to the port that was opened for it alone, under its random id and with its question: whoever can't see the question has to guess all of these at once.
+//! An answer is accepted only if it comes from the recursor's address, to a port that was opened for this request alone, with the random ID and the question of the request. An attacker who can't see the request has to guess all of these at once.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -10,59 +10,63 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
-use crate::message::{self, HEADER, Question, Request};
+use crate::message::{self, HEADER_SIZE, Question, Request};
 use crate::server::Transport;
 
-/// Questions that wait for others at a time; each has a socket of its own. Those beyond fail at once.
-const OUTSTANDING_MAX: usize = 512;
+/// The largest number of requests that wait for recursors; each has a socket of its own. Further ones fail at once.
+const PENDING_MAX: usize = 512;
 
-/// How long an answer over UDP may be that is asked for.
-const DATAGRAM_MAX: u16 = 4096;
+/// The largest UDP answer that is advertised to recursors, in bytes.
+const RECURSOR_PAYLOAD_MAX: u16 = 4096;
 
-/// How long one may be that is passed on: what is longer has come without its end.
-pub(crate) const TAKEN_MAX: usize = DATAGRAM_MAX as usize;
+/// The largest UDP answer that is forwarded, in bytes. Longer ones were cut off on receipt.
+pub(crate) const UDP_ANSWER_MAX: usize = RECURSOR_PAYLOAD_MAX as usize;
 
-/// Who is asked, in this order.
+/// The recursors, in the order in which they are tried.
 #[derive(Debug)]
 pub(crate) struct Recursors {
     addresses: Vec<SocketAddr>,
-    /// How long each may take.
+    /// How long to wait for each recursor.
     timeout: Duration,
-    room: Semaphore,
+    permits: Semaphore,
 }
 
 impl Recursors {
     pub(crate) fn new(addresses: Vec<SocketAddr>, timeout: Duration) -> Self {
-        Self { addresses, timeout, room: Semaphore::new(OUTSTANDING_MAX) }
+        Self { addresses, timeout, permits: Semaphore::new(PENDING_MAX) }
     }
 
-    /// Whether nobody can be asked.
+    /// Whether no recursors are configured.
     pub(crate) fn is_empty(&self) -> bool {
         self.addresses.is_empty()
     }
 
-    /// The first answer that anybody gives, whatever it says, as it came but for the id, which is that of the request; `None` if nobody does.
+    /// Forwards a request, and returns the first answer with any response code; `None` if no recursor answers.
     ///
-    /// It may be longer than the asker takes.
-    pub(crate) async fn ask(
+    /// The answer gets the ID of the request and is otherwise unchanged. It may be longer than the client accepts.
+    pub(crate) async fn forward(
         &self,
         request: &Request,
         question: &Question,
         transport: Transport,
     ) -> Option<Vec<u8>> {
-        let Ok(_seat) = self.room.try_acquire() else {
-            tracing::warn!("more than {OUTSTANDING_MAX} questions wait for recursors");
+        let Ok(_permit) = self.permits.try_acquire() else {
+            tracing::warn!(
+                "cannot forward a DNS request: {PENDING_MAX} are waiting for recursors already"
+            );
             return None;
         };
         for address in &self.addresses {
-            let asking = exchange(*address, request, question, transport);
-            match tokio::time::timeout(self.timeout, asking).await {
+            let answer = exchange(*address, request, question, transport);
+            match tokio::time::timeout(self.timeout, answer).await {
                 Ok(Ok(answer)) => return Some(answer),
                 Ok(Err(error)) => tracing::warn!("recursor {address} failed: {error}"),
-                Err(_) => tracing::warn!("recursor {address} didn't answer in time"),
+                Err(_) => {
+                    tracing::warn!("recursor {address} didn't answer within {:?}", self.timeout);
+                }
             }
         }
-        tracing::warn!("no recursor answered for {}", question.name);
+        tracing::warn!("cannot resolve {}: no recursor answered", question.name);
         None
     }
 }
@@ -73,9 +77,10 @@ async fn exchange(
     question: &Question,
     transport: Transport,
 ) -> io::Result<Vec<u8>> {
-    let size = request.extension.map_or(0, |extension| extension.size.min(DATAGRAM_MAX));
-    let mut query = message::encode_question(request, question, size);
-    // Not from the chance that shuffles: whoever watches the order of answers must not be able to tell it.
+    let udp_payload_size =
+        request.edns.map_or(0, |edns| edns.udp_payload_size.min(RECURSOR_PAYLOAD_MAX));
+    let mut query = message::encode_request(request, question, udp_payload_size);
+    // Not from the seeded generator that shuffles answers: its state could be inferred from their order.
     let id = rand::random::<[u8; 2]>();
     query[..2].copy_from_slice(&id);
     let mut answer = match transport {
@@ -83,31 +88,31 @@ async fn exchange(
         Transport::Tcp => over_tcp(address, &query).await?,
     };
     if answer[4..6] == [0, 0] {
-        answer = message::encode_error(&answer, question);
+        answer = message::encode_recursor_error(&answer, question);
     }
     answer[..2].copy_from_slice(&request.id.to_be_bytes());
-    // In the asker's spelling.
+    // Restore the client's spelling.
     let name = question.name.wire();
-    answer[HEADER..HEADER + name.len()].copy_from_slice(name);
+    answer[HEADER_SIZE..HEADER_SIZE + name.len()].copy_from_slice(name);
     Ok(answer)
 }
 
 async fn over_udp(address: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let any: SocketAddr = if address.is_ipv4() {
+    let local: SocketAddr = if address.is_ipv4() {
         (Ipv4Addr::UNSPECIFIED, 0).into()
     } else {
         (Ipv6Addr::UNSPECIFIED, 0).into()
     };
-    // Port 0: one that the kernel draws. Connected: from nobody else is anything received.
-    let socket = UdpSocket::bind(any).await?;
+    // With port 0 the kernel chooses a random port. A connected socket only receives datagrams from this recursor.
+    let socket = UdpSocket::bind(local).await?;
     socket.connect(address).await?;
     socket.send(query).await?;
-    // With room for a byte too many.
-    let mut buffer = vec![0; TAKEN_MAX + 1];
+    // One byte more shows that an answer was cut off.
+    let mut buffer = vec![0; UDP_ANSWER_MAX + 1];
     loop {
         let length = socket.recv(&mut buffer).await?;
-        // Others are thrown away, and the right one may still come.
-        if answers(&buffer[..length], query) {
+        // Other datagrams are dropped, since the right one may still arrive.
+        if is_answer_to(&buffer[..length], query) {
             buffer.truncate(length);
             return Ok(buffer);
         }
@@ -120,39 +125,42 @@ async fn over_tcp(address: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     stream.write_all(&[&length.to_be_bytes(), query].concat()).await?;
     let length = stream.read_u16().await?;
     let mut answer = Vec::new();
-    // It grows with what arrives.
+    // The buffer grows with the bytes received, not by the announced length.
     let mut limited = stream.take(u64::from(length));
     limited.read_to_end(&mut answer).await?;
-    if answer.len() < usize::from(length) || !answers(&answer, query) {
-        let text = "what came is no answer to the question";
+    if answer.len() < usize::from(length) || !is_answer_to(&answer, query) {
+        let text = "the answer doesn't match the request";
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     }
     Ok(answer)
 }
 
-/// Whether this is an answer to that question: its id, and its one question in whatever case. Errors may come without it: some servers send no more than a header when they refuse or can't read a question.
-fn answers(answer: &[u8], query: &[u8]) -> bool {
-    let asked = match message::decode(query) {
+/// Whether `answer` has the ID and the question of `query`, regardless of case.
+///
+/// Errors may come without a question: some servers send only a header if they refuse a request or can't decode it.
+fn is_answer_to(answer: &[u8], query: &[u8]) -> bool {
+    let name_size = match message::decode(query) {
         message::Decoded::Request(Request { question: Some(question), .. }) => {
             question.name.wire().len()
         }
         _ => return false,
     };
-    if let Some(header) = answer.first_chunk::<HEADER>()
+    if let Some(header) = answer.first_chunk::<HEADER_SIZE>()
         && header[4..6] == [0, 0]
     {
         return header[..2] == query[..2] && header[2] & 0xf8 == 0x80 && header[3] & 0xf != 0;
     }
-    let (name, rest) = (HEADER..HEADER + asked, HEADER + asked..HEADER + asked + 4);
-    let (Some(header), Some(told), Some(told_kind)) =
-        (answer.first_chunk::<HEADER>(), answer.get(name.clone()), answer.get(rest.clone()))
+    let name_end = HEADER_SIZE + name_size;
+    let (name, rest) = (HEADER_SIZE..name_end, name_end..name_end + 4);
+    let (Some(header), Some(answer_name), Some(answer_type)) =
+        (answer.first_chunk::<HEADER_SIZE>(), answer.get(name.clone()), answer.get(rest.clone()))
     else {
         return false;
     };
     header[..2] == query[..2]
-        // An answer, of the plain operation.
+        // A response with opcode QUERY.
         && header[2] & 0xf8 == 0x80
         && header[4..6] == [0, 1]
-        && told.eq_ignore_ascii_case(&query[name])
-        && *told_kind == query[rest]
+        && answer_name.eq_ignore_ascii_case(&query[name])
+        && *answer_type == query[rest]
 }

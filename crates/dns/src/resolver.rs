@@ -1,4 +1,4 @@
-//! A question's way: what it asks for, whoever knows that, and the answer.
+//! Resolves requests: names in the domain from the catalog, other names through the recursors.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,78 +9,81 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join, join_all};
 use metrics::{Counter, Histogram};
 use model::{
-    AddressLookup, Ask, CatalogNodes, Error, Execution, FoundInstances, GoDuration, Node,
-    NodeLookup, Placements, Portion, QueryExecute, QueryList, QuerySource, ServiceLookup, Shown,
-    Text,
+    AddressLookup, CatalogNodes, Error, ExecuteOptions, GoDuration, Node, NodeLookup, QueryExecute,
+    QueryInstances, QueryList, QuerySource, ResultDetail, ServiceEndpoints, ServiceLookup, Text,
+    TypedRead,
 };
 use rpc::{Cluster, Consistency, ReadOptions};
 
 use crate::Config;
-use crate::answer::{self, Asked, Bounds, Chains, Found};
-use crate::domain::Name;
+use crate::answer::{self, AnswerSource, CnameChains, Query, UdpLimit};
+use crate::lookup::{self, Lookup};
 use crate::message::{
-    self, Data, Decoded, MESSAGE_MAX, Message, Outcome, Question, Record, Request, Style, kind,
+    self, Decoded, EncodeOptions, MESSAGE_MAX, Message, Question, Record, RecordType, Request,
+    ResponseCode,
 };
-use crate::name::{self, Lookup};
-use crate::parents::{Nodes, Parents};
+use crate::name::Name;
+use crate::node_cache::{NodeCache, NodeNames};
 use crate::recurse::{self, Recursors};
 use crate::server::Transport;
 use crate::zone::Zone;
 
-/// Answers that are older than this are counted.
-const STALE: Duration = Duration::from_secs(5);
+/// The age from which answers count in the metric `consul.dns.stale_queries`.
+const STALE_AFTER: Duration = Duration::from_secs(5);
 
-/// Instances that are looked at for an answer over TCP: more addresses than that fit into no message.
+/// The largest number of instances that are read for an answer over TCP. No message has room for more addresses.
 const INSTANCES_MAX: usize = 4096;
 
-/// How many name servers the domain has at most.
+/// The largest number of name servers of the domain.
 const NAME_SERVERS_MAX: usize = 3;
 
-/// Names of hosts that are followed for one question, all together; further ones are told without what they stand for, and circles end.
-const FOLLOWED_MAX: usize = 16;
+/// The largest number of host names that are resolved for one request, including nested ones, so that CNAME loops end.
+///
+/// Further host names are returned without their addresses.
+const HOSTS_MAX: usize = 16;
 
-/// Records that are taken from what somebody else says about a name.
-const CHAIN_MAX: usize = 5;
+/// The largest number of records that are returned for one host name, as in the original.
+const HOST_RECORDS_MAX: usize = 5;
 
-/// The service of the servers themselves.
-const SERVERS: &str = "consul";
+/// The service under which the servers are registered.
+const SERVER_SERVICE: &str = "consul";
 
-/// Everything that answers need.
+/// Answers DNS requests.
 #[derive(Debug)]
 pub(crate) struct Resolver {
     zone: Zone,
     cluster: Cluster,
     token: Text,
-    /// The empty text, shared.
-    nobody: Text,
-    /// From where prepared queries measure that want to be near to this agent.
+    /// The empty text, which stands for the agent's datacenter in reads.
+    local_datacenter: Text,
+    /// The origin from which prepared queries sort by distance if they are near this agent.
     source: QuerySource,
     only_passing: bool,
     allow_stale: bool,
     max_stale: Duration,
     recursors: Recursors,
-    parents: Parents,
-    style: Style,
-    /// The next seed of a shuffle.
-    chance: AtomicU64,
+    node_cache: NodeCache,
+    encode_options: EncodeOptions,
+    /// The seed for the next shuffle.
+    seed: AtomicU64,
     domain_query: Histogram,
     pointer_query: Histogram,
     stale_queries: Counter,
 }
 
-/// What is left of a question for following names of hosts.
+/// The number of host names that may still be resolved for a request.
 struct RecursionLimits {
-    names: AtomicUsize,
+    hosts: AtomicUsize,
 }
 
 impl Resolver {
     pub(crate) fn new(config: Config, cluster: Cluster) -> Self {
         let zone = Zone::new(&config);
-        let node = config.node.to_lossy();
+        let node = config.node.to_str_lossy();
         Self {
             zone,
             cluster,
-            nobody: Text::default(),
+            local_datacenter: Text::default(),
             source: QuerySource {
                 datacenter: config.datacenter.clone(),
                 node: config.node.clone(),
@@ -89,21 +92,21 @@ impl Resolver {
             only_passing: config.only_passing,
             allow_stale: config.allow_stale,
             max_stale: config.max_stale,
-            style: Style {
+            encode_options: EncodeOptions {
                 recursion_available: !config.recursors.is_empty(),
                 compression: !config.disable_compression,
             },
-            chance: AtomicU64::new(config.seed),
+            seed: AtomicU64::new(config.seed),
             domain_query: metrics::histogram!(format!("consul.dns.domain_query.{node}")),
             pointer_query: metrics::histogram!(format!("consul.dns.ptr_query.{node}")),
             stale_queries: metrics::counter!("consul.dns.stale_queries"),
             recursors: Recursors::new(config.recursors, config.recursor_timeout),
-            parents: Parents::default(),
+            node_cache: NodeCache::default(),
             token: config.token,
         }
     }
 
-    /// Answers what came; `None` if no one answers that.
+    /// Answers a message from a client.
     pub(crate) fn respond(
         self: &Arc<Self>,
         bytes: &[u8],
@@ -111,399 +114,422 @@ impl Resolver {
         peer: SocketAddr,
     ) -> Response {
         match message::decode(bytes) {
-            Decoded::Noise => Response::None,
-            Decoded::Refused { id, operation, recursion_desired, outcome } => {
-                Response::Ready(message::encode_refusal(id, operation, recursion_desired, outcome))
+            Decoded::Dropped => Response::None,
+            Decoded::Invalid { id, opcode, recursion_desired, response_code } => {
+                let answer = message::encode_invalid(id, opcode, recursion_desired, response_code);
+                Response::Ready(answer)
             }
             Decoded::Request(request) => {
                 let resolver = Arc::clone(self);
-                Response::Later(Box::pin(
-                    async move { resolver.answer(request, transport, peer).await },
-                ))
+                Response::Pending(Box::pin(async move {
+                    resolver.answer(request, transport, peer).await
+                }))
             }
         }
     }
 
     async fn answer(&self, request: Request, transport: Transport, peer: SocketAddr) -> Vec<u8> {
-        let began = Instant::now();
+        let start = Instant::now();
         let limit = match transport {
-            Transport::Udp => request.size_max(),
+            Transport::Udp => request.udp_answer_max(),
             Transport::Tcp => MESSAGE_MAX,
         };
-        let encode = |message| message::encode(&request, message, self.style, limit);
+        let encode = |message| message::encode(&request, message, self.encode_options, limit);
         let Some(question) = &request.question else {
-            return encode(foreign(Outcome::Failed));
+            return encode(not_authoritative(ResponseCode::ServFail));
         };
-        if request.extension.is_some_and(|it| it.version > 0) {
-            return encode(foreign(Outcome::LaterVersion));
+        if request.edns.is_some_and(|edns| edns.version > 0) {
+            return encode(not_authoritative(ResponseCode::BadVers));
         }
-        let lookup = name::parse(&question.name, &self.zone.domain);
-        let asked = Asked {
+        let lookup = lookup::parse(&question.name, &self.zone.domain);
+        let query = Query {
             name: &question.name,
-            kind: question.kind,
-            bounds: (transport == Transport::Udp)
-                .then(|| Bounds { size: limit, overhead: message::overhead(&request) }),
+            record_type: question.record_type,
+            udp_limit: (transport == Transport::Udp)
+                .then(|| UdpLimit { size: limit, overhead: message::overhead(&request) }),
             now: now(),
         };
         let bytes = match lookup {
-            Lookup::Elsewhere => self.pass_on(&request, question, transport).await,
-            reverse @ (Lookup::Reverse(_) | Lookup::ReversePart(_)) => {
-                let bytes = match self.reverse(asked, &reverse).await {
+            Lookup::External => self.forward(&request, question, transport).await,
+            lookup @ (Lookup::Reverse(_) | Lookup::ReverseNetwork(_)) => {
+                let bytes = match self.reverse(query, &lookup).await {
                     Some(message) => encode(message),
-                    None => self.pass_on(&request, question, transport).await,
+                    None => self.forward(&request, question, transport).await,
                 };
-                self.pointer_query.record(milliseconds(began));
+                self.pointer_query.record(milliseconds(start));
                 bytes
             }
-            inside => {
-                let leave = RecursionLimits { names: AtomicUsize::new(FOLLOWED_MAX) };
-                let message = self.look_up(asked, inside, &leave).await;
+            lookup => {
+                let limits = RecursionLimits { hosts: AtomicUsize::new(HOSTS_MAX) };
+                let message = self.resolve(query, lookup, &limits).await;
                 let bytes = encode(message);
-                self.domain_query.record(milliseconds(began));
+                self.domain_query.record(milliseconds(start));
                 bytes
             }
         };
         tracing::debug!(
             "request for {{{} {} {}}} ({}) from client {peer} ({transport})",
             question.name,
-            question.kind,
+            question.record_type.code(),
             question.class,
-            GoDuration(i64::try_from(began.elapsed().as_nanos()).unwrap_or(i64::MAX)),
+            GoDuration(i64::try_from(start.elapsed().as_nanos()).unwrap_or(i64::MAX)),
         );
         bytes
     }
 
-    /// Asks the recursors on behalf of the client.
-    async fn pass_on(
+    /// Forwards a request to the recursors; the answer is SERVFAIL if none of them answers.
+    async fn forward(
         &self,
         request: &Request,
         question: &Question,
         transport: Transport,
     ) -> Vec<u8> {
         let failed = |recursion_available| {
-            let style = Style { recursion_available, ..self.style };
-            message::encode(request, foreign(Outcome::Failed), style, MESSAGE_MAX)
+            let options = EncodeOptions { recursion_available, ..self.encode_options };
+            let message = not_authoritative(ResponseCode::ServFail);
+            message::encode(request, message, options, MESSAGE_MAX)
         };
         if self.recursors.is_empty() {
-            // The original promises recursion for addresses backwards in the same breath in which it has none.
+            // As in the original, the RA bit is set for reverse names even without recursors.
             let is_reverse = question.name.labels().last() == Some(b"arpa");
             return failed(is_reverse);
         }
-        let Some(mut answer) = self.recursors.ask(request, question, transport).await else {
+        let Some(mut answer) = self.recursors.forward(request, question, transport).await else {
             return failed(true);
         };
-        // Recursion is available, here.
+        // Set the RA bit.
         answer[3] |= 0x80;
         if transport == Transport::Udp
-            && answer.len() > request.size_taken().min(recurse::TAKEN_MAX)
+            && answer.len() > request.udp_payload_max().min(recurse::UDP_ANSWER_MAX)
         {
             return self.truncated(request, &answer);
         }
         answer
     }
 
-    /// What can be told over UDP of an answer that is too long for it.
+    /// Returns an empty answer with the TC bit in place of a recursor's answer that is too long for UDP.
     fn truncated(&self, request: &Request, answer: &[u8]) -> Vec<u8> {
-        let mut message = foreign(Outcome::Found);
+        let mut message = not_authoritative(ResponseCode::NoError);
         message.is_truncated = true;
-        // The recursor knows extensions, and may send signatures over TCP.
+        // Without the DO bit the answer has an OPT record: the recursor supports EDNS, and may send signatures over TCP.
         let mut request = request.clone();
-        if let Some(extension) = &mut request.extension {
-            extension.dnssec_ok = false;
+        if let Some(edns) = &mut request.edns {
+            edns.dnssec_ok = false;
         }
-        let mut bytes = message::encode(&request, message, self.style, MESSAGE_MAX);
+        let mut bytes = message::encode(&request, message, self.encode_options, MESSAGE_MAX);
         bytes[3] = answer[3];
         bytes
     }
 
-    /// The node of an address, or that nodes have such addresses; `None` if there is none, or it can't be found out.
-    async fn reverse(&self, asked: Asked<'_>, lookup: &Lookup) -> Option<Message> {
-        // Most addresses are no node's, so the recursors are asked also while no server answers.
+    /// Answers a question for a reverse name; `None` if no node has such an address, or the catalog can't be read.
+    async fn reverse(&self, query: Query<'_>, lookup: &Lookup) -> Option<Message> {
+        // Most reverse names aren't those of nodes, so errors are ignored: the recursors are asked even if no server answers.
         match lookup {
             Lookup::Reverse(Some(address)) => {
-                let question = AddressLookup { address: *address };
-                let node = self.ask(question, None).await.ok()??;
-                Some(self.zone.pointer(asked, &node))
+                let request = AddressLookup { address: *address };
+                let node = self.read(request, None).await.ok()??;
+                Some(self.zone.ptr(query, &node))
             }
-            Lookup::ReversePart(network) => {
+            Lookup::ReverseNetwork(network) => {
                 let nodes = self.nodes(None).await?;
-                let has_any = nodes.has_in(*network);
-                // The domain's authority is none for these names.
-                has_any.then(|| Message::of(Outcome::Found))
+                let has_nodes = nodes.has_address_in(*network);
+                // The SOA record of the domain doesn't apply to reverse names.
+                has_nodes.then(|| Message::new(ResponseCode::NoError))
             }
             _ => None,
         }
     }
 
-    /// The nodes of a datacenter, for names that lead to them; `None` if they can't be listed.
-    async fn nodes(&self, datacenter: Option<&Text>) -> Option<Arc<Nodes>> {
-        let place = datacenter.unwrap_or(&self.zone.datacenter);
-        if let Some(nodes) = self.parents.recall(place, Instant::now()) {
+    /// Returns the node names and addresses of a datacenter from the cache or the catalog; `None` if they can't be read.
+    async fn nodes(&self, datacenter: Option<&Text>) -> Option<Arc<NodeNames>> {
+        let name = datacenter.unwrap_or(&self.zone.datacenter);
+        if let Some(nodes) = self.node_cache.get(name, Instant::now()) {
             return Some(nodes);
         }
-        let nodes = self.ask(CatalogNodes, datacenter).await.ok()?;
-        Some(self.parents.keep(place, &nodes, Instant::now()))
+        let nodes = self.read(CatalogNodes, datacenter).await.ok()?;
+        Some(self.node_cache.insert(name, &nodes, Instant::now()))
     }
 
-    /// Whether an instance of a service has a tag that ends with a dot and this one.
+    /// Whether an instance of a service has a tag that ends with a dot and `tag`.
     async fn has_longer_tag(&self, service: &Text, tag: &Text, datacenter: Option<&Text>) -> bool {
-        let question = ServiceLookup {
+        let request = ServiceLookup {
             service: service.clone(),
             tag: None,
             only_passing: self.only_passing,
-            shown: Shown::Ports,
+            record_type: model::RecordType::Srv,
             prefer_wan: false,
             limit: INSTANCES_MAX,
-            seed: self.seed(),
+            seed: self.next_seed(),
         };
-        let Ok(placements) = self.ask(question, datacenter).await else {
+        let Ok(instances) = self.read(request, datacenter).await else {
             return false;
         };
-        let mut tags = placements.picked.iter().flat_map(|it| it.service.tags.iter().flatten());
+        let mut tags = instances.endpoints.iter().flat_map(|it| it.service.tags.iter().flatten());
         tags.any(|longer| is_below(longer, tag))
     }
 
-    /// Whether a prepared query has a name that ends with a dot and this one.
+    /// Whether a prepared query has a name that ends with a dot and `name`.
     async fn has_longer_query(&self, name: &Text, datacenter: Option<&Text>) -> bool {
-        let queries = self.ask(QueryList, datacenter).await;
+        let queries = self.read(QueryList, datacenter).await;
         queries.is_ok_and(|queries| queries.iter().any(|it| is_below(&it.name, name)))
     }
 
-    /// Answers a question about a name in the domain.
-    fn look_up<'a>(
+    /// Answers a question for a name in the domain; SERVFAIL if the catalog can't be read.
+    fn resolve<'a>(
         &'a self,
-        asked: Asked<'a>,
+        query: Query<'a>,
         lookup: Lookup,
-        leave: &'a RecursionLimits,
+        limits: &'a RecursionLimits,
     ) -> BoxFuture<'a, Message> {
-        self.found(asked, lookup, leave)
-            .map(|found| found.unwrap_or_else(|_| Message::of(Outcome::Failed)))
+        self.try_resolve(query, lookup, limits)
+            .map(|message| message.unwrap_or_else(|_| Message::new(ResponseCode::ServFail)))
             .boxed()
     }
 
-    async fn found(
+    async fn try_resolve(
         &self,
-        asked: Asked<'_>,
+        query: Query<'_>,
         lookup: Lookup,
-        leave: &RecursionLimits,
+        limits: &RecursionLimits,
     ) -> Result<Message, Error> {
         let zone = &self.zone;
         Ok(match lookup {
-            Lookup::Apex => match asked.kind {
-                kind::NS => zone.apex(asked, &self.servers().await?),
-                kind::ANY => zone.apex(asked, &self.servers().await.unwrap_or_default()),
-                _ => zone.apex(asked, &Placements::default()),
+            Lookup::Apex => match query.record_type {
+                RecordType::Ns => zone.apex(query, &self.servers().await?),
+                RecordType::Any => zone.apex(query, &self.servers().await.unwrap_or_default()),
+                RecordType::A
+                | RecordType::Aaaa
+                | RecordType::Cname
+                | RecordType::Soa
+                | RecordType::Ptr
+                | RecordType::Srv
+                | RecordType::Other(_) => zone.apex(query, &ServiceEndpoints::default()),
             },
-            Lookup::Parent { datacenter } => {
-                // No other can be reached.
-                let is_there = datacenter.is_none_or(|it| it == zone.datacenter.lower());
-                if is_there { zone.no_data(asked) } else { zone.nothing(asked) }
+            Lookup::EmptyNonTerminal { datacenter } => {
+                // Only the local datacenter can be reached.
+                let exists = datacenter.is_none_or(|it| it == zone.datacenter.to_lowercase());
+                if exists { zone.no_data(query) } else { zone.nx_domain(query) }
             }
             Lookup::Node { name, datacenter } => {
-                // Of types that no node has the original doesn't even look whether there is such a node.
-                if !answer::nodes_have(asked.kind) {
-                    return Ok(zone.empty(asked, Outcome::Found));
+                // Like the original, return an empty answer for these types even if the node doesn't exist.
+                if !answer::nodes_have(query.record_type) {
+                    return Ok(zone.empty(query, ResponseCode::NoError));
                 }
-                let found = self.place(datacenter.as_ref());
-                let question = NodeLookup { node: name.clone() };
-                let node: Option<Arc<Node>> = self.ask(question, datacenter.as_ref()).await?;
+                let source = self.source(datacenter.as_ref());
+                let request = NodeLookup { node: name.clone() };
+                let node: Option<Arc<Node>> = self.read(request, datacenter.as_ref()).await?;
                 if node.is_none()
                     && let Some(nodes) = self.nodes(datacenter.as_ref()).await
                     && nodes.has_below(&name)
                 {
-                    return Ok(zone.no_data(asked));
+                    return Ok(zone.no_data(query));
                 }
-                let host =
-                    node.as_ref().and_then(|node| answer::host(node.address(found.prefer_wan)));
-                let chains = self.follow(host, asked.kind, leave).await;
-                zone.node(asked, node.as_deref(), found, &chains)
+                let address = node.as_ref().map(|node| node.address(source.prefer_wan));
+                let host_name = address.and_then(|address| answer::host_name(address));
+                let chains = self.resolve_hosts(host_name, query.record_type, limits).await;
+                zone.node(query, node.as_deref(), source, &chains)
             }
             Lookup::Service { name, tag, datacenter } => {
-                let found = self.place(datacenter.as_ref());
-                let question = ServiceLookup {
+                let source = self.source(datacenter.as_ref());
+                let request = ServiceLookup {
                     service: name.clone(),
                     tag: tag.clone(),
                     only_passing: self.only_passing,
-                    shown: answer::shown(asked.kind),
-                    prefer_wan: found.prefer_wan,
-                    limit: self.limit(asked),
-                    seed: self.seed(),
+                    record_type: answer::service_record_type(query.record_type),
+                    prefer_wan: source.prefer_wan,
+                    limit: self.limit(query),
+                    seed: self.next_seed(),
                 };
-                let placements = self.ask(question, datacenter.as_ref()).await?;
-                let is_parent = !placements.is_any
+                let instances = self.read(request, datacenter.as_ref()).await?;
+                let has_names_below = !instances.has_healthy
                     && match &tag {
                         // `_tcp`, above `_web._tcp`.
                         None => name.starts_with(b"_"),
                         Some(tag) => self.has_longer_tag(&name, tag, datacenter.as_ref()).await,
                     };
-                if is_parent {
-                    return Ok(zone.no_data(asked));
+                if has_names_below {
+                    return Ok(zone.no_data(query));
                 }
-                let hosts = answer::hosts(&placements, found);
-                let chains = self.follow(hosts, asked.kind, leave).await;
+                let host_names = answer::host_names(&instances, source);
+                let chains = self.resolve_hosts(host_names, query.record_type, limits).await;
                 let ttl = zone.service_ttl(&name);
-                zone.service(asked, ttl, &placements, found, &chains)
+                zone.service(query, ttl, &instances, source, &chains)
             }
             Lookup::PreparedQuery { name, datacenter } => {
-                let question = QueryExecute {
+                let request = QueryExecute {
                     query: name.clone(),
-                    execution: Execution {
-                        datacenter: self.place(datacenter.as_ref()).datacenter.clone(),
+                    options: ExecuteOptions {
+                        datacenter: self.source(datacenter.as_ref()).datacenter.clone(),
                         source: self.source.clone(),
-                        // There, 0 would mean all.
-                        limit: self.limit(asked).max(1),
-                        portion: Portion::Places {
-                            shown: answer::shown(asked.kind),
-                            translates_wan: zone.prefers_wan,
+                        // In prepared queries, 0 means no limit.
+                        limit: self.limit(query).max(1),
+                        detail: ResultDetail::Endpoints {
+                            record_type: answer::service_record_type(query.record_type),
+                            translate_wan: zone.translate_wan_addrs,
                         },
-                        seed: self.seed(),
+                        seed: self.next_seed(),
                     },
                 };
-                let executed = match self.ask(question, datacenter.as_ref()).await? {
+                let result = match self.read(request, datacenter.as_ref()).await? {
                     Err(Error::NotFound(_)) => {
-                        let is_parent = self.has_longer_query(&name, datacenter.as_ref()).await;
-                        return Ok(if is_parent {
-                            zone.no_data(asked)
+                        let has_names_below =
+                            self.has_longer_query(&name, datacenter.as_ref()).await;
+                        return Ok(if has_names_below {
+                            zone.no_data(query)
                         } else {
-                            zone.nothing(asked)
+                            zone.nx_domain(query)
                         });
                     }
-                    executed => executed?,
+                    result => result?,
                 };
-                let FoundInstances::Places(placements) = &executed.found else {
-                    return Ok(Message::of(Outcome::Failed));
+                let QueryInstances::Endpoints(instances) = &result.instances else {
+                    return Ok(Message::new(ResponseCode::ServFail));
                 };
-                let found = self.place(Some(&executed.datacenter));
-                let hosts = answer::hosts(placements, found);
-                let chains = self.follow(hosts, asked.kind, leave).await;
-                let ttl = zone.query_ttl(&executed);
-                zone.service(asked, ttl, placements, found, &chains)
+                let source = self.source(Some(&result.datacenter));
+                let host_names = answer::host_names(instances, source);
+                let chains = self.resolve_hosts(host_names, query.record_type, limits).await;
+                let ttl = zone.query_ttl(&result);
+                zone.service(query, ttl, instances, source, &chains)
             }
-            Lookup::Address(address) => zone.address(asked, address),
-            Lookup::NoAddress => zone.empty(asked, Outcome::Found),
-            Lookup::Nothing => zone.nothing(asked),
-            Lookup::Reverse(_) | Lookup::ReversePart(_) | Lookup::Elsewhere => {
-                Message::of(Outcome::Failed)
+            Lookup::Address(address) => zone.address(query, address),
+            Lookup::InvalidAddressLength => zone.empty(query, ResponseCode::NoError),
+            Lookup::NoSuchName => zone.nx_domain(query),
+            Lookup::Reverse(_) | Lookup::ReverseNetwork(_) | Lookup::External => {
+                Message::new(ResponseCode::ServFail)
             }
         })
     }
 
-    /// How many instances may be shown.
-    fn limit(&self, asked: Asked<'_>) -> usize {
-        match asked.bounds {
-            // One more tells whether there are more.
-            Some(_) => self.zone.answers_max + usize::from(self.zone.tells_truncation),
+    /// The largest number of instances to read from the catalog.
+    fn limit(&self, query: Query<'_>) -> usize {
+        match query.udp_limit {
+            // One more shows whether the answer is incomplete.
+            Some(_) => self.zone.udp_answer_limit + usize::from(self.zone.enable_truncate),
             None => INSTANCES_MAX,
         }
     }
 
-    /// Some of the servers, for the domain's name servers.
-    async fn servers(&self) -> Result<Placements, Error> {
-        let question = ServiceLookup {
-            service: Text::from(SERVERS),
+    /// Returns some of the servers, which are the name servers of the domain.
+    async fn servers(&self) -> Result<ServiceEndpoints, Error> {
+        let request = ServiceLookup {
+            service: Text::from(SERVER_SERVICE),
             tag: None,
             only_passing: false,
-            shown: Shown::Ports,
+            record_type: model::RecordType::Srv,
             prefer_wan: false,
             limit: NAME_SERVERS_MAX,
-            seed: self.seed(),
+            seed: self.next_seed(),
         };
-        self.ask(question, None).await
+        self.read(request, None).await
     }
 
-    /// Where an answer will come from.
-    fn place<'a>(&'a self, datacenter: Option<&'a Text>) -> Found<'a> {
+    /// Returns the datacenter from which an answer comes, and whether it needs WAN addresses.
+    fn source<'a>(&'a self, datacenter: Option<&'a Text>) -> AnswerSource<'a> {
         let datacenter = datacenter.unwrap_or(&self.zone.datacenter);
-        Found {
+        AnswerSource {
             datacenter,
-            prefer_wan: self.zone.prefers_wan && *datacenter != self.zone.datacenter,
+            prefer_wan: self.zone.translate_wan_addrs && *datacenter != self.zone.datacenter,
         }
     }
 
-    /// Asks the servers, and once more the leader if the answer is too old.
-    async fn ask<Q: Ask + Clone>(
+    /// Reads from the catalog, and again from the leader if the answer is older than `max_stale`.
+    async fn read<Q: TypedRead + Clone>(
         &self,
-        question: Q,
+        request: Q,
         datacenter: Option<&Text>,
-    ) -> Result<Q::Answer, Error> {
+    ) -> Result<Q::Response, Error> {
         let mut options = ReadOptions {
             token: self.token.clone(),
-            datacenter: datacenter.unwrap_or(&self.nobody).clone(),
+            datacenter: datacenter.unwrap_or(&self.local_datacenter).clone(),
             consistency: if self.allow_stale { Consistency::Stale } else { Consistency::Default },
             index: 0,
             wait: Duration::ZERO,
         };
-        let told = |error: &Error| tracing::warn!("the servers were asked in vain: {error}");
+        let log_error = |error: &Error| {
+            tracing::warn!("cannot read from the catalog for a DNS request: {error}")
+        };
         if !self.allow_stale {
-            let answered = self.cluster.read(question, options).await;
-            return Ok(answered.inspect_err(told)?.answer);
+            let result = self.cluster.read(request, options).await;
+            return Ok(result.inspect_err(log_error)?.response);
         }
-        let asked = self.cluster.read(question.clone(), options.clone());
-        let mut answered = asked.await.inspect_err(told)?;
-        if answered.meta.last_contact > self.max_stale {
+        let mut result =
+            self.cluster.read(request.clone(), options.clone()).await.inspect_err(log_error)?;
+        if result.meta.last_contact > self.max_stale {
             tracing::warn!("Query results too stale, re-requesting");
             options.consistency = Consistency::Default;
-            let asked = self.cluster.read(question, options);
-            answered = asked.await.inspect_err(told)?;
+            result = self.cluster.read(request, options).await.inspect_err(log_error)?;
         }
-        if answered.meta.last_contact > STALE {
+        if result.meta.last_contact > STALE_AFTER {
             self.stale_queries.increment(1);
         }
-        Ok(answered.answer)
+        Ok(result.response)
     }
 
-    /// Finds out what names of hosts stand for, as far as there is leave and it belongs to an answer about this type.
-    async fn follow(
+    /// Resolves host names within the limits. The result is empty if answers of this type don't include their records.
+    async fn resolve_hosts(
         &self,
-        hosts: impl IntoIterator<Item = Name>,
-        wanted: u16,
-        leave: &RecursionLimits,
-    ) -> Chains {
-        let wanted = match wanted {
-            kind::A | kind::AAAA => wanted,
-            kind::ANY | kind::SRV => kind::ANY,
-            _ => return Chains::new(),
+        host_names: impl IntoIterator<Item = Name>,
+        record_type: RecordType,
+        limits: &RecursionLimits,
+    ) -> CnameChains {
+        let record_type = match record_type {
+            RecordType::A | RecordType::Aaaa => record_type,
+            RecordType::Any | RecordType::Srv => RecordType::Any,
+            RecordType::Cname
+            | RecordType::Ns
+            | RecordType::Soa
+            | RecordType::Ptr
+            | RecordType::Other(_) => return CnameChains::new(),
         };
         let mut names: Vec<Name> = Vec::new();
-        for host in hosts {
-            if !names.iter().any(|known| known.is(&host)) && leave.take() {
-                names.push(host);
+        for host_name in host_names {
+            if !names.iter().any(|known| known.eq_ignore_case(&host_name)) && limits.try_take() {
+                names.push(host_name);
             }
         }
         if names.is_empty() {
-            return Chains::new();
+            return CnameChains::new();
         }
-        let chains = join_all(names.iter().map(|name| self.chain(name, wanted, leave))).await;
-        names.iter().map(Name::lower).zip(chains).collect()
+        let hosts = names.iter().map(|name| self.resolve_host(name, record_type, limits));
+        let chains = join_all(hosts).await;
+        names.iter().map(Name::to_lowercase).zip(chains).collect()
     }
 
-    /// What a name of a host stands for: its addresses of this type, or with [`kind::ANY`] of both, and aliases on the way.
-    async fn chain(&self, host: &Name, wanted: u16, leave: &RecursionLimits) -> Vec<Record> {
-        if host.is_in(&self.zone.domain) {
-            let asked = Asked {
-                name: host,
-                kind: wanted,
-                bounds: Some(Bounds {
-                    size: message::PLAIN_MAX,
-                    overhead: message::HEADER + host.wire().len() + 4,
+    /// Resolves a host name to its address records of this type, or of both types for [`RecordType::Any`], and the CNAME records on the way.
+    async fn resolve_host(
+        &self,
+        host_name: &Name,
+        record_type: RecordType,
+        limits: &RecursionLimits,
+    ) -> Vec<Record> {
+        if host_name.is_in(&self.zone.domain) {
+            let query = Query {
+                name: host_name,
+                record_type,
+                udp_limit: Some(UdpLimit {
+                    size: message::UDP_PAYLOAD_DEFAULT,
+                    overhead: message::HEADER_SIZE + host_name.wire().len() + 4,
                 }),
                 now: now(),
             };
-            let lookup = name::parse(host, &self.zone.domain);
-            let mut answers = self.look_up(asked, lookup, leave).await.answers;
-            // The domain itself has other records.
-            answers.retain(|it| matches!(it.data, Data::Ipv4(_) | Data::Ipv6(_) | Data::Alias(_)));
-            answers.truncate(CHAIN_MAX);
+            let lookup = lookup::parse(host_name, &self.zone.domain);
+            let mut answers = self.resolve(query, lookup, limits).await.answers;
+            // The domain itself also has SOA and NS records.
+            answers.retain(|record| record.data.is_address_or_cname());
+            answers.truncate(HOST_RECORDS_MAX);
             return answers;
         }
         if self.recursors.is_empty() {
             return Vec::new();
         }
-        if wanted != kind::ANY {
-            return self.outside(host, wanted).await;
+        if record_type != RecordType::Any {
+            return self.external_addresses(host_name, record_type).await;
         }
-        let (mut records, others) =
-            join(self.outside(host, kind::A), self.outside(host, kind::AAAA)).await;
+        let (mut records, others) = join(
+            self.external_addresses(host_name, RecordType::A),
+            self.external_addresses(host_name, RecordType::Aaaa),
+        )
+        .await;
         for record in others {
             if !records.contains(&record) {
                 records.push(record);
@@ -512,63 +538,62 @@ impl Resolver {
         records
     }
 
-    /// What a recursor says of a host's addresses of this type.
-    async fn outside(&self, host: &Name, wanted: u16) -> Vec<Record> {
-        let question = Question { name: host.clone(), kind: wanted, class: 1 };
+    /// Resolves a host name outside the domain through the recursors.
+    async fn external_addresses(&self, host_name: &Name, record_type: RecordType) -> Vec<Record> {
+        let question = Question { name: host_name.clone(), record_type, class: 1 };
         let request = Request {
             id: 0,
             recursion_desired: true,
             checking_disabled: false,
             authentic_data: false,
             question: None,
-            extension: None,
+            edns: None,
         };
-        let asked = self.recursors.ask(&request, &question, Transport::Udp);
-        match asked.await {
-            Some(answer) => message::decode_answers(&answer, CHAIN_MAX),
+        match self.recursors.forward(&request, &question, Transport::Udp).await {
+            Some(answer) => message::decode_answers(&answer, HOST_RECORDS_MAX),
             None => Vec::new(),
         }
     }
 
-    fn seed(&self) -> u64 {
-        // Far apart, though whoever draws from it mixes anyway.
+    fn next_seed(&self) -> u64 {
+        // Any odd number would do, since the generator mixes its seed.
         const STEP: u64 = 0xd134_2543_de82_ef95;
-        self.chance.fetch_add(STEP, Ordering::Relaxed)
+        self.seed.fetch_add(STEP, Ordering::Relaxed)
     }
 }
 
 impl RecursionLimits {
-    /// Whether one more may be followed.
-    fn take(&self) -> bool {
-        let one_less = |left: usize| left.checked_sub(1);
-        let taken = self.names.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
+    /// Takes one host name from the limit; returns `false` if it is used up.
+    fn try_take(&self) -> bool {
+        let decrement = |left: usize| left.checked_sub(1);
+        let taken = self.hosts.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement);
         taken.is_ok()
     }
 }
 
-/// Whether a name ends with a dot and `end`, which is in lower case.
-fn is_below(name: &Text, end: &[u8]) -> bool {
-    let name = name.lower();
-    let before = name.strip_suffix(end);
+/// Whether a name ends with a dot and `suffix`, which must be in lower case.
+fn is_below(name: &Text, suffix: &[u8]) -> bool {
+    let name = name.to_lowercase();
+    let before = name.strip_suffix(suffix);
     before.is_some_and(|before| before.len() > 1 && before.ends_with(b"."))
 }
 
-/// What comes of a message.
+/// The reaction to a message from a client.
 pub(crate) enum Response {
-    /// Nobody answers that.
+    /// The message is dropped.
     None,
-    /// The answer.
+    /// The answer is complete.
     Ready(Vec<u8>),
-    /// The answer, once it is known.
-    Later(BoxFuture<'static, Vec<u8>>),
+    /// The answer needs reads from the catalog or recursors.
+    Pending(BoxFuture<'static, Vec<u8>>),
 }
 
-/// About something that is not ours.
-fn foreign(outcome: Outcome) -> Message {
-    Message { is_authoritative: false, ..Message::of(outcome) }
+/// Returns an answer without the AA bit and without records.
+fn not_authoritative(response_code: ResponseCode) -> Message {
+    Message { is_authoritative: false, ..Message::new(response_code) }
 }
 
-/// Seconds since 1970; a clock before that shows 0.
+/// Returns the seconds since 1970, or 0 if the clock is before that.
 fn now() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| since.as_secs())

@@ -1,7 +1,7 @@
-//! The sockets: UDP and TCP on one port.
+//! The UDP and TCP sockets, on the same port.
 //!
-//! One task takes all datagrams, and answers those at once that it can: on a server nothing has to be waited for.
-//! A connection has a task of its own, and its questions are answered one after the other.
+//! One task receives all datagrams, and answers those at once whose answer doesn't have to wait; on a server that is the rule.
+//! Each connection has a task of its own, which answers its requests in order.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,34 +26,34 @@ use crate::Config;
 use crate::datagrams::{Client, Datagrams};
 use crate::resolver::{Resolver, Response};
 
-/// Connections that the kernel holds ready; beyond, clients wait for their handshake.
+/// The length of the kernel's queue of connections to accept.
 const BACKLOG: i32 = 128;
 
-/// How many free ports are tried for one that is free for UDP and for TCP.
+/// How often a random port is tried until one is free for both UDP and TCP.
 const PORT_ATTEMPTS: usize = 16;
 
-/// What the kernel may keep of datagrams that came in a burst; it takes less where the system allows less.
+/// The size of the kernel's receive buffer for bursts of datagrams, in bytes. The system may limit it further.
 const RECEIVE_BUFFER: usize = 1 << 20;
 
-/// The longest question that is read; a datagram's rest is cut off, and on a connection it ends the connection.
-const QUESTION_MAX: usize = 4096;
+/// The largest request, in bytes. Longer datagrams are cut off, and a longer request over TCP closes the connection.
+const REQUEST_MAX: usize = 4096;
 
-/// Datagrams that wait for their answers at a time. One beyond gets none, and is asked again by its client.
-const WAITING_MAX: usize = 2048;
+/// The largest number of UDP requests that wait for their answers. Further ones are dropped, and clients retry.
+const PENDING_MAX: usize = 2048;
 
-/// Datagrams that are taken in a row before answers that have come meanwhile are sent.
+/// The largest number of datagrams that are received before pending answers are sent.
 const BURST: usize = 32;
 
-/// Connections at a time; further ones are closed at once.
+/// The largest number of connections; further ones are closed at once.
 const CONNECTIONS_MAX: usize = 256;
 
-/// And those of one source, so that it doesn't keep all others out.
-const CONNECTIONS_OF_SOURCE_MAX: usize = 128;
+/// The largest number of connections from one IP address, so that one client can't use up all of them.
+const CONNECTIONS_PER_CLIENT_MAX: usize = 128;
 
-/// How long a connection may take for its next question, or for taking an answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a connection may take to send its next request or to receive an answer.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How a question came.
+/// The transport of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Transport {
     Udp,
@@ -69,7 +69,7 @@ impl fmt::Display for Transport {
     }
 }
 
-/// Both sockets of a port, taken and not served yet.
+/// A bound UDP and TCP socket on the same port.
 #[derive(Debug)]
 pub struct Listener {
     udp: Datagrams,
@@ -77,17 +77,17 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Takes the address for UDP and TCP; port 0 takes any port that is free for both.
+    /// Binds both sockets to this address; port 0 selects one that is free for both.
     ///
-    /// To be called inside of the runtime that will serve it.
+    /// Must be called within the runtime that will serve it.
     ///
     /// # Errors
-    /// If one of the two can't be had.
+    /// If one of the sockets can't be bound.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let mut attempt = 1;
         loop {
             match Self::bind_both(address) {
-                // Somebody else may have the UDP port of the number that TCP was given.
+                // The port that the kernel chose for TCP may be taken for UDP.
                 Err(_) if address.port() == 0 && attempt < PORT_ATTEMPTS => attempt += 1,
                 result => return result,
             }
@@ -99,7 +99,7 @@ impl Listener {
         let tcp = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
         tcp.set_reuse_address(true)?;
         tcp.set_nonblocking(true)?;
-        // Linux hands this down to the accepted sockets.
+        // On Linux, accepted sockets inherit this option.
         tcp.set_tcp_nodelay(true)?;
         tcp.bind(&address.into())?;
         tcp.listen(BACKLOG)?;
@@ -112,118 +112,120 @@ impl Listener {
         Ok(Self { udp, tcp })
     }
 
-    /// Where it is, with the port that was taken.
+    /// The address that the sockets are bound to.
     ///
     /// # Errors
-    /// If the system doesn't say.
+    /// If the system can't report the address.
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         self.tcp.local_addr()
     }
 
-    /// Answers until `until` resolves; nothing goes on afterwards.
+    /// Answers requests until `shutdown` resolves, then stops all tasks.
     pub async fn serve(
         self,
         mut config: Config,
         cluster: Cluster,
-        until: impl Future<Output = ()>,
+        shutdown: impl Future<Output = ()>,
     ) {
         let Self { udp, tcp } = self;
-        if let Ok(here) = tcp.local_addr() {
-            config.recursors.retain(|it| !is_here(*it, here));
+        if let Ok(local) = tcp.local_addr() {
+            config.recursors.retain(|it| !is_self(*it, local));
         }
         let resolver = Arc::new(Resolver::new(config, cluster));
-        let mut until = pin!(until);
-        // A task of its own: as many datagrams as a task may take in a turn must not keep connections out.
-        let mut accepting = JoinSet::new();
+        let mut shutdown = pin!(shutdown);
+        // A separate task, so that many datagrams can't hold up connections.
+        let mut connection_task = JoinSet::new();
         let accepted = Arc::clone(&resolver);
-        accepting.spawn(async move { connections(&tcp, &accepted).await });
+        connection_task.spawn(async move { serve_tcp(&tcp, &accepted).await });
         tokio::select! {
             biased;
-            () = &mut until => {}
-            () = datagrams(&udp, &resolver) => {}
-            _ = accepting.join_next() => {}
+            () = &mut shutdown => {}
+            () = serve_udp(&udp, &resolver) => {}
+            _ = connection_task.join_next() => {}
         }
-        // With it go the connections.
-        accepting.shutdown().await;
+        // This closes all connections, too.
+        connection_task.shutdown().await;
     }
 }
 
-/// Whether a recursor is this server itself, which would ask itself until all who may wait do so.
-fn is_here(recursor: SocketAddr, here: SocketAddr) -> bool {
-    let (ip, own) = (recursor.ip(), here.ip());
-    // An address that can be had is one of the machine's.
-    let is_ours = ip == own
-        || (ip.is_unspecified() && own.is_loopback())
-        || (own.is_unspecified() && std::net::UdpSocket::bind((ip, 0)).is_ok());
-    let is_here = is_ours && recursor.port() == here.port();
-    if is_here {
-        tracing::warn!("recursor {recursor} is this server itself, and isn't asked");
+/// Whether a recursor is this server itself. Requests to it would loop until the limit of pending ones is reached.
+fn is_self(recursor: SocketAddr, local: SocketAddr) -> bool {
+    let (ip, local_ip) = (recursor.ip(), local.ip());
+    // Only local addresses can be bound.
+    let is_local = ip == local_ip
+        || (ip.is_unspecified() && local_ip.is_loopback())
+        || (local_ip.is_unspecified() && std::net::UdpSocket::bind((ip, 0)).is_ok());
+    let is_self = is_local && recursor.port() == local.port();
+    if is_self {
+        tracing::warn!("ignoring recursor {recursor}: it is the DNS address of this agent");
     }
-    is_here
+    is_self
 }
 
-/// An answer on its way, and whose it is.
-type Waiting = BoxFuture<'static, (Vec<u8>, Client)>;
+/// An answer in progress, with its client.
+type PendingAnswer = BoxFuture<'static, (Vec<u8>, Client)>;
 
-/// Answers datagrams, for ever.
-async fn datagrams(socket: &Datagrams, resolver: &Arc<Resolver>) {
-    let mut waiting: FuturesUnordered<Waiting> = FuturesUnordered::new();
-    let mut buffer = vec![0; QUESTION_MAX];
+/// Answers datagrams; never returns.
+async fn serve_udp(socket: &Datagrams, resolver: &Arc<Resolver>) {
+    let mut pending: FuturesUnordered<PendingAnswer> = FuturesUnordered::new();
+    let mut buffer = vec![0; REQUEST_MAX];
     loop {
         tokio::select! {
             biased;
-            Some((answer, client)) = waiting.next(), if !waiting.is_empty() => {
+            Some((answer, client)) = pending.next(), if !pending.is_empty() => {
                 send(socket, &answer, client).await;
             }
             received = socket.receive(&mut buffer) => {
-                let mut next = settle(received);
-                let mut left = BURST;
+                let mut next = received_datagram(received);
+                let mut remaining = BURST;
                 while let Some((length, client)) = next {
-                    let question = &buffer[..length];
-                    let response = resolver.respond(question, Transport::Udp, client.address);
-                    datagram(socket, response, client, &mut waiting).await;
-                    left -= 1;
-                    if left == 0 {
+                    let request = &buffer[..length];
+                    let response = resolver.respond(request, Transport::Udp, client.address);
+                    answer_datagram(socket, response, client, &mut pending).await;
+                    remaining -= 1;
+                    if remaining == 0 {
                         break;
                     }
-                    next = settle(socket.try_receive(&mut buffer));
+                    next = received_datagram(socket.try_receive(&mut buffer));
                 }
             }
         }
     }
 }
 
-/// What was received, if anything was.
-fn settle(received: io::Result<(usize, Client)>) -> Option<(usize, Client)> {
+/// Returns the received datagram, if any, and logs errors.
+fn received_datagram(received: io::Result<(usize, Client)>) -> Option<(usize, Client)> {
     match received {
         Ok(received) => Some(received),
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => None,
         Err(error) => {
-            // Of a datagram that was sent before; the next one is received all the same.
+            // This reports a failure to send an earlier answer; the next datagram can still be received.
             tracing::debug!("cannot receive a datagram: {error}");
             None
         }
     }
 }
 
-/// Answers at once what can be, and has the rest wait.
-async fn datagram(
+/// Answers a datagram at once if the answer doesn't have to wait, or else adds it to the pending ones.
+async fn answer_datagram(
     socket: &Datagrams,
     response: Response,
     client: Client,
-    waiting: &mut FuturesUnordered<Waiting>,
+    pending: &mut FuturesUnordered<PendingAnswer>,
 ) {
     match response {
         Response::None => {}
         Response::Ready(answer) => send(socket, &answer, client).await,
-        Response::Later(mut answer) => {
-            // Not `select!`: that this waits for nothing is the point.
+        Response::Pending(mut answer) => {
+            // Poll once, without waiting.
             match poll_fn(|context| Poll::Ready(answer.poll_unpin(context))).await {
                 Poll::Ready(answer) => send(socket, &answer, client).await,
-                Poll::Pending if waiting.len() < WAITING_MAX => {
-                    waiting.push(answer.map(move |answer| (answer, client)).boxed());
+                Poll::Pending if pending.len() < PENDING_MAX => {
+                    pending.push(answer.map(move |answer| (answer, client)).boxed());
                 }
-                Poll::Pending => tracing::warn!("more than {WAITING_MAX} questions wait"),
+                Poll::Pending => {
+                    tracing::warn!("dropped a DNS request: {PENDING_MAX} are pending already");
+                }
             }
         }
     }
@@ -235,15 +237,15 @@ async fn send(socket: &Datagrams, answer: &[u8], client: Client) {
     }
 }
 
-/// Answers connections, for ever.
-async fn connections(listener: &TcpListener, resolver: &Arc<Resolver>) {
+/// Accepts connections; never returns.
+async fn serve_tcp(listener: &TcpListener, resolver: &Arc<Resolver>) {
     let mut open: JoinSet<IpAddr> = JoinSet::new();
     let mut sources: BTreeMap<IpAddr, usize> = BTreeMap::new();
     loop {
         tokio::select! {
             biased;
             Some(ended) = open.join_next(), if !open.is_empty() => {
-                // Tasks don't panic on what they are sent; should one do so, its source counts one more from then on.
+                // If a task panics, its address is unknown and keeps counting one connection more.
                 if let Ok(source) = ended
                     && let Some(count) = sources.get_mut(&source)
                 {
@@ -258,22 +260,22 @@ async fn connections(listener: &TcpListener, resolver: &Arc<Resolver>) {
                     Ok(accepted) => accepted,
                     Err(error) => {
                         tracing::warn!("cannot accept a connection: {error}");
-                        // Most likely there are too many open files: others must get on to close some.
+                        // The usual cause is too many open files; wait until some are closed.
                         tokio::time::sleep(Duration::from_millis(100)).await;
                         continue;
                     }
                 };
                 let source = peer.ip();
-                let of_source = sources.get(&source).copied().unwrap_or(0);
-                if open.len() >= CONNECTIONS_MAX || of_source >= CONNECTIONS_OF_SOURCE_MAX {
-                    tracing::debug!("too many connections for one more from {peer}");
+                let count = sources.get(&source).copied().unwrap_or(0);
+                if open.len() >= CONNECTIONS_MAX || count >= CONNECTIONS_PER_CLIENT_MAX {
+                    tracing::debug!("closed a connection from {peer}: too many are open");
                     continue;
                 }
-                sources.insert(source, of_source + 1);
+                sources.insert(source, count + 1);
                 let resolver = Arc::clone(resolver);
                 open.spawn(async move {
-                    if let Err(error) = connection(stream, peer, &resolver).await {
-                        tracing::debug!("the connection of {peer} ended: {error}");
+                    if let Err(error) = serve_connection(stream, peer, &resolver).await {
+                        tracing::debug!("the connection from {peer} failed: {error}");
                     }
                     source
                 });
@@ -282,47 +284,50 @@ async fn connections(listener: &TcpListener, resolver: &Arc<Resolver>) {
     }
 }
 
-/// Answers what comes over a connection, in that order, until it ends or takes too long.
-async fn connection(
+/// Answers the requests of a connection in order, until it ends or times out.
+async fn serve_connection(
     mut stream: TcpStream,
     peer: SocketAddr,
     resolver: &Arc<Resolver>,
 ) -> io::Result<()> {
     let mut received = Vec::with_capacity(512);
     loop {
-        // The next one has to be here whole by then, however slowly it comes.
-        let deadline = Instant::now() + PATIENCE;
+        // The whole request must arrive by then, so that slow clients don't keep connections open.
+        let deadline = Instant::now() + TIMEOUT;
         let length = loop {
-            if let Some(length) = whole(&received)? {
+            if let Some(length) = complete_message(&received)? {
                 break length;
             }
             if timeout_at(deadline, stream.read_buf(&mut received)).await?? == 0 {
                 return Ok(());
             }
         };
-        let question = &received[2..2 + length];
-        let answer = match resolver.respond(question, Transport::Tcp, peer) {
+        let request = &received[2..2 + length];
+        let answer = match resolver.respond(request, Transport::Tcp, peer) {
             Response::None => return Ok(()),
             Response::Ready(answer) => answer,
-            Response::Later(answer) => answer.await,
+            Response::Pending(answer) => answer.await,
         };
         received.drain(..2 + length);
         let length = u16::try_from(answer.len()).map_err(io::Error::other)?;
         let mut framed = Vec::with_capacity(2 + answer.len());
         framed.extend_from_slice(&length.to_be_bytes());
         framed.extend_from_slice(&answer);
-        timeout(PATIENCE, stream.write_all(&framed)).await??;
+        timeout(TIMEOUT, stream.write_all(&framed)).await??;
     }
 }
 
-/// How long the first message is, if it is here whole. One that is too long to be a question is an error.
-fn whole(received: &[u8]) -> io::Result<Option<usize>> {
+/// Returns the length of the first message if it was received completely.
+///
+/// # Errors
+/// If it is longer than [`REQUEST_MAX`].
+fn complete_message(received: &[u8]) -> io::Result<Option<usize>> {
     let Some(length) = received.first_chunk() else {
         return Ok(None);
     };
     let length = usize::from(u16::from_be_bytes(*length));
-    if length > QUESTION_MAX {
-        let text = "a question that is too long";
+    if length > REQUEST_MAX {
+        let text = "the request is too long";
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     }
     Ok((received.len() >= 2 + length).then_some(length))

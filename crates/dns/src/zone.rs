@@ -1,115 +1,117 @@
-//! The domain as it is set up on this agent: what it is called, and how long answers may be kept.
+//! The zone of the domain: its settings, TTLs and SOA record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Executed, GoDuration, Text};
+use model::{GoDuration, QueryResult, Text};
 
 use crate::Config;
-use crate::domain::Name;
-use crate::message::{Authority, Data, Record};
+use crate::message::{Record, RecordData, Soa};
+use crate::name::Name;
 
-/// Answers over UDP that the original gives at most, whatever is set.
-const ANSWERS_MAX: usize = 8;
+/// The upper bound of `udp_answer_limit`, as in the original.
+const UDP_ANSWER_LIMIT_MAX: usize = 8;
 
-/// The key of the time for services without one of their own.
+/// The key in `service_ttl` for services without a TTL of their own.
 const ANY_SERVICE: &str = "*";
 
-/// The domain.
+/// The zone for which this agent is authoritative.
 #[derive(Debug)]
 pub(crate) struct Zone {
     pub(crate) domain: Name,
     pub(crate) datacenter: Text,
     pub(crate) node_ttl: u32,
     service_ttl: BTreeMap<String, u32>,
-    pub(crate) answers_max: usize,
-    pub(crate) tells_truncation: bool,
-    pub(crate) prefers_wan: bool,
-    server: Name,
-    mailbox: Name,
+    pub(crate) udp_answer_limit: usize,
+    pub(crate) enable_truncate: bool,
+    pub(crate) translate_wan_addrs: bool,
+    mname: Name,
+    rname: Name,
 }
 
 impl Zone {
-    /// Reads what is set. In place of a domain that can't be one there is the default: the root, for one, would be everybody's names.
+    /// Returns the zone for these settings.
+    ///
+    /// An invalid domain is replaced by the default one.
     pub(crate) fn new(config: &Config) -> Self {
-        let domain = Name::parse(config.domain.as_bytes()).map(|name| name.lower());
+        let domain = Name::parse(config.domain.as_bytes()).map(|name| name.to_lowercase());
         let domain = domain.unwrap_or_else(|| {
             let domain = Config::default().domain;
-            tracing::error!("{} cannot be a domain, {domain} is answered", config.domain);
-            Name::parse(domain.as_bytes()).expect("the default is a name")
+            tracing::error!("invalid domain {:?}: answering for {domain} instead", config.domain);
+            Name::parse(domain.as_bytes()).expect("the default domain is valid")
         });
-        let under = |label: &str| {
+        let child = |label: &str| {
             let labels = [label.as_bytes()];
-            Name::of(labels, Some(&domain)).unwrap_or_else(|| domain.clone())
+            Name::from_labels(labels, Some(&domain)).unwrap_or_else(|| domain.clone())
         };
         let ttl = config.service_ttl.iter();
         Self {
-            server: under("ns"),
-            mailbox: under("postmaster"),
+            mname: child("ns"),
+            rname: child("postmaster"),
             domain,
             datacenter: config.datacenter.clone(),
             node_ttl: seconds(config.node_ttl),
             service_ttl: ttl.map(|(name, ttl)| (name.clone(), seconds(*ttl))).collect(),
-            answers_max: config.udp_answer_limit.min(ANSWERS_MAX),
-            tells_truncation: config.enable_truncate,
-            prefers_wan: config.translate_wan_addrs,
+            udp_answer_limit: config.udp_answer_limit.min(UDP_ANSWER_LIMIT_MAX),
+            enable_truncate: config.enable_truncate,
+            translate_wan_addrs: config.translate_wan_addrs,
         }
     }
 
-    /// How long answers about a service may be kept; the name is that of the question, in lower case.
+    /// The TTL of answers about a service, in seconds. `name` must be in lower case.
     pub(crate) fn service_ttl(&self, name: &[u8]) -> u32 {
         if self.service_ttl.is_empty() {
             return 0;
         }
-        let any = || self.service_ttl.get(ANY_SERVICE).copied();
-        self.own_ttl(name).or_else(any).unwrap_or(0)
+        let default = || self.service_ttl.get(ANY_SERVICE).copied();
+        self.configured_ttl(name).or_else(default).unwrap_or(0)
     }
 
-    fn own_ttl(&self, name: &[u8]) -> Option<u32> {
+    fn configured_ttl(&self, name: &[u8]) -> Option<u32> {
         let name = std::str::from_utf8(name).ok()?;
         self.service_ttl.get(name).copied()
     }
 
-    /// How long answers about what a prepared query found may be kept: as it says itself, else as answers about that service.
-    pub(crate) fn query_ttl(&self, executed: &Executed) -> u32 {
-        if executed.dns_ttl.is_empty() {
-            // A query spells the service as it likes, and finds what is set under that spelling too.
-            let spelled = self.own_ttl(&executed.service);
-            return spelled.unwrap_or_else(|| self.service_ttl(&executed.service.lower()));
+    /// The TTL of answers about the result of a prepared query, in seconds: its own if it has one, or else that of the service.
+    pub(crate) fn query_ttl(&self, result: &QueryResult) -> u32 {
+        if result.dns_ttl.is_empty() {
+            // Settings under the exact spelling of the query's service take precedence.
+            let exact = self.configured_ttl(&result.service);
+            return exact.unwrap_or_else(|| self.service_ttl(&result.service.to_lowercase()));
         }
-        // It was looked at when the query was written, but a restored one may say anything.
-        let ttl = GoDuration::parse(&executed.dns_ttl.to_lossy());
+        // The TTL was validated when the query was written, but a restored one may be invalid.
+        let ttl = GoDuration::parse(&result.dns_ttl.to_str_lossy());
         ttl.map_or(0, |ttl| seconds(ttl.to_std()))
     }
 
-    /// `<first>.<second>.<datacenter>.<domain>`, where the first may have dots.
-    pub(crate) fn name(&self, first: &[u8], second: &str, datacenter: &[u8]) -> Option<Name> {
-        let labels = first.split(|byte| *byte == b'.').chain([second.as_bytes(), datacenter]);
-        Name::of(labels, Some(&self.domain))
+    /// Returns `<name>.<keyword>.<datacenter>.<domain>`, where `name` may contain dots.
+    pub(crate) fn name(&self, name: &[u8], keyword: &str, datacenter: &[u8]) -> Option<Name> {
+        let labels = name.split(|byte| *byte == b'.').chain([keyword.as_bytes(), datacenter]);
+        Name::from_labels(labels, Some(&self.domain))
     }
 
-    /// What there is to say about the domain, at this time in seconds since 1970.
-    pub(crate) fn authority(&self, now: u64) -> Record {
+    /// Returns the SOA record of the domain. `now` is in seconds since 1970 and becomes the serial number.
+    pub(crate) fn soa_record(&self, now: u64) -> Record {
         Record {
             name: self.domain.clone(),
             ttl: 0,
-            data: Data::Authority(Arc::new(Authority {
-                server: self.server.clone(),
-                mailbox: self.mailbox.clone(),
-                // As serials do, it begins anew after the largest.
+            data: RecordData::Soa(Arc::new(Soa {
+                mname: self.mname.clone(),
+                rname: self.rname.clone(),
+                // Serial numbers wrap around (RFC 1982).
                 serial: u32::try_from(now & u64::from(u32::MAX)).unwrap_or(0),
                 refresh: 3600,
                 retry: 600,
                 expire: 86_400,
-                // Nobody should remember that something isn't there.
+                // Negative answers must not be cached.
                 minimum: 0,
             })),
         }
     }
 }
 
-/// As messages count it; more than can be said is the most that can.
+/// Converts a duration to a TTL, and limits it to the largest one (RFC 2181, section 8).
 fn seconds(duration: Duration) -> u32 {
     const TTL_MAX: u32 = i32::MAX.unsigned_abs();
     u32::try_from(duration.as_secs()).unwrap_or(TTL_MAX).min(TTL_MAX)

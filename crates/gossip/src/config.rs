@@ -1,4 +1,4 @@
-//! What a member is told when it starts, and the pace of its pool.
+//! Configuration of a member, and the timing of its pool.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::keyring::Keyring;
-use crate::known::Medium;
 use crate::member::{Member, Versions};
+use crate::member_file::Storage;
 
 /// The longest name of a member, in bytes.
 pub const NAME_LENGTH_MAX: usize = 255;
@@ -17,50 +17,54 @@ pub const NAME_LENGTH_MAX: usize = 255;
 /// The longest label of a pool, in bytes.
 pub const LABEL_LENGTH_MAX: usize = 255;
 
-/// All that a member's tags may take together, in bytes as they are sent.
+/// The maximum size of a member's tags on the wire, in bytes.
 pub const TAGS_SIZE_MAX: usize = 512;
 
-/// Decides whether a member may be in this pool; an error's text goes to whoever wanted to join.
+/// Checks whether a member may join this pool. The error text is sent to the member that tried to
+/// join.
 pub type Admit = Arc<dyn Fn(&Member) -> Result<(), String> + Send + Sync>;
 
-/// How a member takes part in a pool.
+/// Configuration of a member of a pool.
 #[derive(Clone)]
 pub struct Config {
-    /// The name, which nobody else in the pool may have. 1 to [`NAME_LENGTH_MAX`] bytes without control characters.
+    /// The member's name, unique in the pool. 1 to [`NAME_LENGTH_MAX`] bytes without control
+    /// characters.
     pub name: String,
-    /// Where the others reach this member. With port 0 the network's own port is told to them.
+    /// The address that other members use. Port 0 stands for the port that the network listens on.
     pub advertise: SocketAddr,
-    /// What this member tells of itself; [`TAGS_SIZE_MAX`] bytes in all.
+    /// The member's tags; at most [`TAGS_SIZE_MAX`] bytes in all.
     pub tags: BTreeMap<String, String>,
-    /// Which pool this is, such as `lan:dc1`: packets of another label are rejected and counted.
+    /// The label of the pool, such as `lan:dc1`. Packets with another label are rejected and
+    /// counted.
     pub label: String,
-    /// The pace. Default: [`Timing::lan`].
+    /// Timing of the pool. Default: [`Timing::lan`].
     pub timing: Timing,
-    /// For how long a failed member is remembered and tried. Default: 72 hours.
+    /// How long a failed member is kept and retried before it is reaped. Default: 72 hours.
     pub reconnect_timeout: Duration,
-    /// For how long a member that has left is remembered. Default: 24 hours.
+    /// How long a member that left is kept before it is reaped. Default: 24 hours.
     pub tombstone_timeout: Duration,
-    /// Whether the members known before are tried at start although this one had left. Default: no.
+    /// Whether a restarted member rejoins its previous pool even if it had left it. Default: no.
     pub rejoin_after_leave: bool,
-    /// The file of known members, usually a [`FileMedium`](crate::known::FileMedium), which makes a restarted member
-    /// find its pool again. `None`: nothing is kept.
-    pub known: Option<Arc<dyn Medium>>,
-    /// The keys, if what is sent is encrypted.
+    /// Storage of the member file, from which a restarted member finds its pool again; usually a
+    /// [`FileStorage`](crate::member_file::FileStorage). `None`: nothing is saved.
+    pub member_file: Option<Arc<dyn Storage>>,
+    /// The encryption keys. `None`: gossip is not encrypted.
     pub keyring: Option<Keyring>,
     /// Whether network coordinates are computed. Default: yes.
     pub coordinates: bool,
-    /// The versions of the gossip protocol that are told to others. Default: 1 to 5, speaking 2.
+    /// The gossip protocol versions that this member advertises. Default: 1 to 5, speaking 2.
     pub protocol: Versions,
-    /// The versions of what rides on gossip that are told to others. Default: 2 to 4, speaking 4.
+    /// The delegate (Serf) protocol versions that this member advertises. Default: 2 to 4, speaking
+    /// 4.
     pub delegate: Versions,
-    /// Who is let in. Default: everybody.
+    /// Admission check for other members. Default: all are admitted.
     pub admit: Admit,
-    /// Where all chance comes from.
+    /// Seed of all random generators.
     pub seed: u64,
 }
 
 impl Config {
-    /// The defaults of a pool within one datacenter.
+    /// Returns the defaults of a pool within one datacenter.
     pub fn new(name: impl Into<String>, advertise: SocketAddr, label: impl Into<String>) -> Self {
         const HOUR: Duration = Duration::from_secs(3600);
         Self {
@@ -72,11 +76,11 @@ impl Config {
             reconnect_timeout: 72 * HOUR,
             tombstone_timeout: 24 * HOUR,
             rejoin_after_leave: false,
-            known: None,
+            member_file: None,
             keyring: None,
             coordinates: true,
-            protocol: Versions { min: 1, max: 5, current: 2 },
-            delegate: Versions { min: 2, max: 4, current: 4 },
+            protocol: Versions::PROTOCOL,
+            delegate: Versions::DELEGATE,
             admit: Arc::new(|_| Ok(())),
             seed: 0,
         }
@@ -94,39 +98,41 @@ impl fmt::Debug for Config {
     }
 }
 
-/// The pace of a pool.
+/// Timing of a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// How long connecting, and an exchange over a connection, may take.
+    /// Timeout of a request over TCP, connecting included.
     pub stream_timeout: Duration,
-    /// How many others are asked to probe a member that doesn't answer.
+    /// Number of members that are asked for an indirect probe when a member doesn't respond.
     pub indirect_probes: usize,
-    /// Each broadcast is sent this many times, multiplied by the logarithm of the pool's size.
+    /// Each broadcast is sent this many times the logarithm of the pool's size.
     pub retransmit_factor: u32,
-    /// A suspicion lasts at least this many probe intervals, multiplied by the logarithm of the pool's size.
+    /// The minimum suspicion timeout is this many probe intervals times the logarithm of the pool's
+    /// size.
     pub suspicion_factor: u32,
-    /// A suspicion that nobody confirms lasts this many times the shortest.
+    /// The timeout of a suspicion without confirmations is this many times the minimum.
     pub suspicion_factor_max: u32,
-    /// How often two members compare all that they know; stretched in pools of more than 32.
+    /// Interval of full state syncs with a random member. Stretched in pools of more than 32
+    /// members.
     pub sync_interval: Duration,
-    /// How often a member probes another.
+    /// Interval between two probes.
     pub probe_interval: Duration,
-    /// How long a probe's answer may take before others are asked to probe.
+    /// Time without an ack after which indirect probes begin.
     pub probe_timeout: Duration,
-    /// In a pool with fewer members the failure detector runs at double speed.
+    /// In a pool with fewer members than this the failure detector runs at double speed.
     pub small_pool: usize,
-    /// How often news are passed on.
+    /// Interval at which queued broadcasts are sent.
     pub gossip_interval: Duration,
-    /// To how many others.
+    /// Number of members that each round of broadcasts goes to.
     pub gossip_fan_out: usize,
-    /// For how long a member that was declared dead is still told so.
+    /// How long a member that was declared down is still notified, so that it can refute that.
     pub gossip_to_dead: Duration,
-    /// The local health score stays below this.
+    /// Upper bound (exclusive) of the local health score.
     pub awareness_max: u32,
 }
 
 impl Timing {
-    /// Within a datacenter.
+    /// Returns the timing within a datacenter.
     pub const fn lan() -> Self {
         Self {
             stream_timeout: Duration::from_secs(10),
@@ -145,7 +151,7 @@ impl Timing {
         }
     }
 
-    /// Between datacenters.
+    /// Returns the timing between datacenters.
     pub const fn wan() -> Self {
         Self {
             stream_timeout: Duration::from_secs(30),
@@ -161,7 +167,7 @@ impl Timing {
         }
     }
 
-    /// On one machine, for tests.
+    /// Returns the timing of tests on one machine.
     pub const fn local() -> Self {
         Self {
             stream_timeout: Duration::from_secs(1),
@@ -177,7 +183,7 @@ impl Timing {
     }
 }
 
-/// Why a member could not start.
+/// Error of [`Gossip::start`](crate::Gossip::start).
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The name is empty, longer than [`NAME_LENGTH_MAX`], or has control characters.
@@ -189,15 +195,15 @@ pub enum StartError {
     /// The tags are too large.
     #[error(transparent)]
     Tags(#[from] TagsError),
-    /// The file of known members can't be used.
-    #[error("known members file: {0}")]
-    Known(#[source] io::Error),
+    /// The member file can't be read.
+    #[error("cannot read the member file: {0}")]
+    MemberFile(#[source] io::Error),
 }
 
-/// The tags are larger than what is sent along with a member.
+/// Error: the tags exceed [`TAGS_SIZE_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("tags take {size} bytes, more than {TAGS_SIZE_MAX}")]
 pub struct TagsError {
-    /// What they would take.
+    /// Their size on the wire, in bytes.
     pub size: usize,
 }

@@ -1,7 +1,8 @@
-//! Who is connected to a member, and who has to go so that others get their turn.
+//! Admission and eviction of TCP connections.
 //!
-//! The port of gossip is open to strangers. Places and memory are therefore shared by source: where one of them runs
-//! out, the source that holds most of it loses its oldest connection whose request isn't whole yet.
+//! Unknown hosts can connect to the gossip port, so connection slots and memory are shared by source address.
+//! When either runs out, the source that uses most of it loses its oldest connection with an incomplete
+//! request.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,17 +12,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
-/// How many connections are served at a time.
+/// Maximum number of connections served at a time.
 pub(crate) const CONNECTIONS_MAX: usize = 64;
 
-/// How many bytes all requests may have together that haven't been answered.
-pub(crate) const ROOM: usize = 32 << 20;
+/// Maximum total size of requests without a response, in bytes.
+pub(crate) const REQUEST_BYTES_MAX: usize = 32 << 20;
 
-/// The connections that are open.
+/// The open connections.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
     state: Mutex<State>,
-    /// One has ended.
+    /// Notified when a connection ends.
     pub(crate) ended: Notify,
 }
 
@@ -29,21 +30,21 @@ pub(crate) struct Connections {
 struct State {
     opened: u64,
     open: BTreeMap<u64, Connection>,
-    taken: usize,
+    reserved: usize,
 }
 
 #[derive(Debug)]
 struct Connection {
     source: IpAddr,
-    /// `None` until its task runs.
+    /// `None` until the task is spawned.
     task: Option<AbortHandle>,
-    taken: usize,
-    is_whole: bool,
+    reserved: usize,
+    is_complete: bool,
 }
 
-/// A place among the connections, given back when it goes.
+/// A connection slot, released on drop.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Slot {
     id: u64,
     connections: Arc<Connections>,
 }
@@ -53,24 +54,29 @@ impl Connections {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A place for a new connection; another may have to go for it. `None` while all are being answered.
-    pub(crate) fn place(self: &Arc<Self>, source: IpAddr) -> Option<Place> {
+    /// Acquires a slot for a new connection, evicting another connection if necessary. Returns `None` if all
+    /// connections are waiting for their response.
+    pub(crate) fn acquire(self: &Arc<Self>, source: IpAddr) -> Option<Slot> {
         let mut state = self.state();
         if state.open.len() >= CONNECTIONS_MAX {
-            let victim = state.unfinished_of_the_greediest(|_| 1)?;
-            state.end(victim);
+            let victim = state.eviction_candidate(|_| 1)?;
+            state.close(victim);
         }
         state.opened += 1;
         let id = state.opened;
-        let connection =
-            Connection { source: source.to_canonical(), task: None, taken: 0, is_whole: false };
+        let connection = Connection {
+            source: source.to_canonical(),
+            task: None,
+            reserved: 0,
+            is_complete: false,
+        };
         state.open.insert(id, connection);
         drop(state);
-        Some(Place { id, connections: Arc::clone(self) })
+        Some(Slot { id, connections: Arc::clone(self) })
     }
 
-    /// This task serves the connection, and is aborted if that has to go.
-    pub(crate) fn served_by(&self, id: u64, task: AbortHandle) {
+    /// Sets the task that serves the connection. It is aborted when the connection is evicted.
+    pub(crate) fn set_task(&self, id: u64, task: AbortHandle) {
         match self.state().open.get_mut(&id) {
             Some(connection) => connection.task = Some(task),
             None => task.abort(),
@@ -79,10 +85,10 @@ impl Connections {
 }
 
 impl State {
-    /// The oldest connection whose request isn't whole, of the source that has most of something.
-    fn unfinished_of_the_greediest(&self, has: impl Fn(&Connection) -> usize) -> Option<u64> {
+    /// Returns the oldest connection with an incomplete request, of the source with the highest total `usage`.
+    fn eviction_candidate(&self, has: impl Fn(&Connection) -> usize) -> Option<u64> {
         let mut sources: BTreeMap<IpAddr, (usize, u64)> = BTreeMap::new();
-        for (id, connection) in self.open.iter().filter(|(_, open)| !open.is_whole) {
+        for (id, connection) in self.open.iter().filter(|(_, open)| !open.is_complete) {
             let (sum, _) = sources.entry(connection.source).or_insert((0, *id));
             *sum += has(connection);
         }
@@ -90,9 +96,9 @@ impl State {
         greediest.filter(|(sum, _)| *sum > 0).map(|(_, id)| id)
     }
 
-    fn end(&mut self, id: u64) {
+    fn close(&mut self, id: u64) {
         if let Some(connection) = self.open.remove(&id) {
-            self.taken -= connection.taken;
+            self.reserved -= connection.reserved;
             if let Some(task) = connection.task {
                 task.abort();
             }
@@ -100,54 +106,54 @@ impl State {
     }
 }
 
-impl Place {
+impl Slot {
     pub(crate) const fn id(&self) -> u64 {
         self.id
     }
 
-    /// Takes room for so much more of the request.
-    pub(crate) fn take(&self, bytes: usize) -> io::Result<()> {
+    /// Reserves memory for more bytes of the request, evicting other connections if necessary.
+    pub(crate) fn reserve(&self, bytes: usize) -> io::Result<()> {
         let mut state = self.connections.state();
         let state = &mut *state;
-        let displaced = || io::Error::other("others needed its place");
+        let displaced = || io::Error::other("connection evicted in favor of other hosts");
         let connection = state.open.get_mut(&self.id).ok_or_else(displaced)?;
-        connection.taken += bytes;
-        state.taken += bytes;
-        while state.taken > ROOM {
-            let victim = state.unfinished_of_the_greediest(|open| open.taken);
+        connection.reserved += bytes;
+        state.reserved += bytes;
+        while state.reserved > REQUEST_BYTES_MAX {
+            let victim = state.eviction_candidate(|open| open.reserved);
             let victim = victim.ok_or_else(displaced)?;
             if victim == self.id {
-                // Its task is this one, which ends by itself.
+                // The victim's task is the current one, which ends with this error.
                 if let Some(connection) = state.open.remove(&self.id) {
-                    state.taken -= connection.taken;
+                    state.reserved -= connection.reserved;
                 }
                 return Err(displaced());
             }
-            state.end(victim);
+            state.close(victim);
         }
         Ok(())
     }
 
-    /// The request is whole; from now on it keeps its place until it is answered.
-    pub(crate) fn whole(&self) {
+    /// Marks the request as complete. The connection isn't evicted from then on.
+    pub(crate) fn mark_complete(&self) {
         if let Some(connection) = self.connections.state().open.get_mut(&self.id) {
-            connection.is_whole = true;
+            connection.is_complete = true;
         }
     }
 
-    /// The request was answered, and takes no room any more.
-    pub(crate) fn answered(&self) {
+    /// Releases the memory of the request after its response.
+    pub(crate) fn release_memory(&self) {
         let mut state = self.connections.state();
         if let Some(connection) = state.open.get_mut(&self.id) {
-            let taken = std::mem::take(&mut connection.taken);
-            state.taken -= taken;
+            let taken = std::mem::take(&mut connection.reserved);
+            state.reserved -= taken;
         }
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
-        self.connections.state().end(self.id);
+        self.connections.state().close(self.id);
         self.connections.ended.notify_one();
     }
 }
@@ -161,47 +167,47 @@ mod tests {
     }
 
     #[test]
-    fn the_greediest_gives_way() {
+    fn the_largest_consumer_is_evicted() {
         let connections = Arc::new(Connections::default());
-        let modest = connections.place(source(1)).unwrap();
+        let modest = connections.acquire(source(1)).unwrap();
         let greedy: Vec<_> =
-            (1..CONNECTIONS_MAX).map(|_| connections.place(source(2)).unwrap()).collect();
-        let newcomer = connections.place(source(3)).unwrap();
-        assert!(modest.take(1).is_ok() && newcomer.take(1).is_ok());
-        assert!(greedy[0].take(1).is_err(), "the oldest of it");
-        assert!(greedy[1].take(1).is_ok());
+            (1..CONNECTIONS_MAX).map(|_| connections.acquire(source(2)).unwrap()).collect();
+        let newcomer = connections.acquire(source(3)).unwrap();
+        assert!(modest.reserve(1).is_ok() && newcomer.reserve(1).is_ok());
+        assert!(greedy[0].reserve(1).is_err(), "the oldest of it");
+        assert!(greedy[1].reserve(1).is_ok());
         // One that was answered in full stays; where all are, the next one waits.
-        for place in &greedy {
-            place.whole();
+        for slot in &greedy {
+            slot.mark_complete();
         }
-        modest.whole();
-        newcomer.whole();
-        assert!(connections.place(source(4)).is_none());
+        modest.mark_complete();
+        newcomer.mark_complete();
+        assert!(connections.acquire(source(4)).is_none());
         drop(modest);
-        assert!(connections.place(source(4)).is_some());
+        assert!(connections.acquire(source(4)).is_some());
     }
 
     #[test]
-    fn room_is_shared_by_source() {
+    fn capacity_is_shared_by_source() {
         let connections = Arc::new(Connections::default());
-        let modest = connections.place(source(1)).unwrap();
-        modest.take(1000).unwrap();
-        let greedy: Vec<_> = (0..3).map(|_| connections.place(source(2)).unwrap()).collect();
-        for place in &greedy {
-            place.take(15 << 20).unwrap();
+        let modest = connections.acquire(source(1)).unwrap();
+        modest.reserve(1000).unwrap();
+        let greedy: Vec<_> = (0..3).map(|_| connections.acquire(source(2)).unwrap()).collect();
+        for slot in &greedy {
+            slot.reserve(15 << 20).unwrap();
         }
-        assert!(greedy[0].take(1).is_err());
-        assert!(modest.take(1000).is_ok());
-        // What is whole is held until it is answered, and then room for others.
-        greedy[1].whole();
-        greedy[2].whole();
-        assert!(modest.take(3 << 20).is_err());
-        greedy[1].answered();
-        let other = connections.place(source(1)).unwrap();
-        assert!(other.take(3 << 20).is_ok());
+        assert!(greedy[0].reserve(1).is_err());
+        assert!(modest.reserve(1000).is_ok());
+        // A complete request holds its memory until it is answered.
+        greedy[1].mark_complete();
+        greedy[2].mark_complete();
+        assert!(modest.reserve(3 << 20).is_err());
+        greedy[1].release_memory();
+        let other = connections.acquire(source(1)).unwrap();
+        assert!(other.reserve(3 << 20).is_ok());
         drop(greedy);
         drop(other);
         drop(modest);
-        assert_eq!(connections.state().taken, 0);
+        assert_eq!(connections.state().reserved, 0);
     }
 }

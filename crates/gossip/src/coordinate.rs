@@ -1,11 +1,11 @@
-//! Network coordinates: where this member is in the space of round-trip times.
+//! Network coordinates, which estimate round-trip times between members (Vivaldi).
 //!
-//! The method is Vivaldi's: every measured round trip is a spring between two members, and each of them moves a little
-//! to relax it. On top of the Euclidean part stands a height, the way that every packet from here has to go; a
-//! correction averages what the space can't express; and a weak pull keeps the pool as a whole from drifting away.
+//! Each measured round trip acts as a spring between two members, and moves the local one a little to relax it.
+//! A height models the access link that every packet of a member passes; an adjustment averages what the
+//! Euclidean space can't express; and a weak gravity keeps the pool from drifting away from the origin.
 //!
-//! Whatever a peer says of itself, our own coordinate stays finite and within [`REACH_MAX`]: coordinates that can't be
-//! are refused, and so is a step that would lead out there.
+//! Whatever peers report, the local coordinate stays finite and within [`COMPONENT_MAX`]: invalid coordinates
+//! are rejected, and so are updates that would exceed the bounds.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,125 +13,125 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// Dimensions of the Euclidean part.
+/// Number of dimensions of the Euclidean part.
 pub const DIMENSIONS: usize = 8;
 
-/// The largest error, and the one to begin with.
+/// The maximum error, which is also the initial one.
 pub const ERROR_MAX: f64 = 1.5;
 
-/// The smallest height, in seconds.
+/// The minimum height, in seconds.
 pub const HEIGHT_MIN: f64 = 10e-6;
 
-/// The longest round trip that is believed.
+/// The maximum round-trip time that is accepted.
 pub const ROUND_TRIP_MAX: Duration = Duration::from_secs(10);
 
-/// How far out a coordinate may be, in seconds: along each dimension, in height, and by its correction. Several times
+/// The maximum absolute value of a dimension, the height and the adjustment, in seconds. It is several times
 /// what round trips of [`ROUND_TRIP_MAX`] lead to.
-pub const REACH_MAX: f64 = 60.0;
+pub const COMPONENT_MAX: f64 = 60.0;
 
-/// How much one sample may change the error.
-const ERROR_SHARE: f64 = 0.25;
+/// Vivaldi's c_e: the maximum effect of a sample on the error.
+const VIVALDI_CE: f64 = 0.25;
 
-/// How much of the difference one sample may move us.
-const MOVE_SHARE: f64 = 0.25;
+/// Vivaldi's c_c: the maximum effect of a sample on the position.
+const VIVALDI_CC: f64 = 0.25;
 
-/// Samples over which the correction is averaged.
+/// Number of samples over which the adjustment is averaged.
 const ADJUSTMENT_WINDOW: usize = 20;
 
-/// Samples of one peer of which the median counts.
+/// Number of samples per peer of which the median is used.
 const LATENCY_WINDOW: usize = 3;
 
-/// The distance from the origin, in seconds, at which the pull towards it amounts to a second.
+/// The distance from the origin, in seconds, at which gravity amounts to one second.
 const GRAVITY_RHO: f64 = 150.0;
 
-/// Smaller than any length worth to be divided by.
-const ZERO: f64 = 1e-6;
+/// Values below this count as zero in divisions.
+const ZERO_THRESHOLD: f64 = 1e-6;
 
-/// Peers whose last samples are kept. A pool with more members works as well; it forgets some samples early.
+/// Maximum number of peers with stored samples. In a larger pool some samples are dropped early.
 const PEERS_MAX: usize = 16_384;
 
-/// A point in the space of round-trip times, in seconds.
+/// A network coordinate, in seconds.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Coordinate {
     /// The Euclidean part, [`DIMENSIONS`] long.
     pub vec: Vec<f64>,
-    /// How unsure the estimate is, from 0 to [`ERROR_MAX`].
+    /// The estimated error, from 0 to [`ERROR_MAX`].
     pub error: f64,
-    /// A correction that may be negative.
+    /// The adjustment of estimates, which may be negative.
     pub adjustment: f64,
-    /// The part that every path from here has.
+    /// The height: the latency of the member's access link.
     pub height: f64,
 }
 
-/// Why a measurement was not taken into account.
+/// Reason why a measurement is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CoordinateError {
-    /// The peer counts in other dimensions.
+    /// The peer's coordinate has another number of dimensions.
     #[error("coordinate has {0} dimensions instead of {DIMENSIONS}")]
     Dimensions(usize),
-    /// A number of the peer's coordinate is not finite or out of all bounds.
+    /// A value of the peer's coordinate is not finite or out of bounds.
     #[error("coordinate is out of bounds")]
     Bounds,
     /// The round trip is longer than [`ROUND_TRIP_MAX`].
     #[error("round trip of {0:?} is too long")]
     RoundTrip(Duration),
-    /// The step would have led us out of bounds.
-    #[error("coordinate would leave its bounds")]
+    /// The update would move the local coordinate out of bounds.
+    #[error("updated coordinate would be out of bounds")]
     Step,
 }
 
 impl Default for Coordinate {
-    /// The origin, of which nothing is sure.
+    /// Returns the origin, with the maximum error.
     fn default() -> Self {
         Self { vec: vec![0.0; DIMENSIONS], error: ERROR_MAX, adjustment: 0.0, height: HEIGHT_MIN }
     }
 }
 
 impl Coordinate {
-    /// Whether this can be a coordinate of our space.
+    /// Checks the number of dimensions and the bounds.
     pub fn check(&self) -> Result<(), CoordinateError> {
         if self.vec.len() != DIMENSIONS {
             return Err(CoordinateError::Dimensions(self.vec.len()));
         }
-        // None of these comparisons holds for what is not a number.
-        let is_good = self.vec.iter().all(|part| part.abs() <= REACH_MAX)
+        // All these comparisons are false for NaN.
+        let is_good = self.vec.iter().all(|part| part.abs() <= COMPONENT_MAX)
             && (0.0..=ERROR_MAX).contains(&self.error)
-            && self.adjustment.abs() <= REACH_MAX
-            && (0.0..=REACH_MAX).contains(&self.height);
+            && self.adjustment.abs() <= COMPONENT_MAX
+            && (0.0..=COMPONENT_MAX).contains(&self.height);
         if is_good { Ok(()) } else { Err(CoordinateError::Bounds) }
     }
 
-    /// The estimated round trip to another one, in seconds.
+    /// Returns the estimated round-trip time to another coordinate, in seconds.
     ///
-    /// A correction that would turn time back is left out. Between coordinates that pass [`Self::check`] it is finite
-    /// and not negative; dimensions that only one of the two has don't count.
+    /// Adjustments that would make it negative are ignored. The result is finite and not negative if both
+    /// coordinates pass [`Self::check`]. Dimensions that only one of them has are ignored.
     pub fn distance(&self, other: &Self) -> f64 {
         let raw = self.raw_distance(other);
         let adjusted = raw + self.adjustment + other.adjustment;
         if adjusted > 0.0 { adjusted } else { raw }
     }
 
-    /// The distance before corrections.
+    /// Returns the distance without adjustments.
     fn raw_distance(&self, other: &Self) -> f64 {
-        length(&self.away_from(other)) + self.height + other.height
+        length(&self.difference(other)) + self.height + other.height
     }
 
-    /// The way from another one to this one.
-    fn away_from(&self, other: &Self) -> Vec<f64> {
+    /// Returns the vector from another coordinate to this one.
+    fn difference(&self, other: &Self) -> Vec<f64> {
         self.vec.iter().zip(&other.vec).map(|(a, b)| a - b).collect()
     }
 
-    /// Moves away from another one by so many seconds, or towards it if they are negative.
-    fn push(&mut self, force: f64, from: &Self, chance: &mut ChaCha8Rng) {
-        let mut direction = self.away_from(from);
+    /// Moves away from another coordinate by `force` seconds, or towards it if negative.
+    fn apply_force(&mut self, force: f64, from: &Self, rng: &mut ChaCha8Rng) {
+        let mut direction = self.difference(from);
         let distance = length(&direction);
-        if distance > ZERO {
+        if distance > ZERO_THRESHOLD {
             direction.iter_mut().for_each(|part| *part /= distance);
             self.height += (self.height + from.height) * force / distance;
             self.height = self.height.max(HEIGHT_MIN);
         } else {
-            // In one place every way leads apart.
-            direction = any_direction(chance);
+            // Coordinates at the same position are pushed apart in a random direction.
+            direction = random_direction(rng);
         }
         for (part, direction) in self.vec.iter_mut().zip(direction) {
             *part += direction * force;
@@ -139,45 +139,44 @@ impl Coordinate {
     }
 }
 
-/// Finds this member's coordinate, one measured round trip after the other.
+/// Estimates this member's coordinate from measured round-trip times.
 #[derive(Debug)]
 pub struct Client {
-    /// Passes [`Coordinate::check`] always.
+    /// Always passes [`Coordinate::check`].
     coordinate: Coordinate,
-    /// By how much the last estimates were short, oldest first.
-    shortfalls: VecDeque<f64>,
+    /// Differences between the last measured and estimated round trips, oldest first.
+    adjustment_samples: VecDeque<f64>,
     /// The last round trips of each peer in seconds, oldest first.
     latencies: BTreeMap<String, VecDeque<f64>>,
-    chance: ChaCha8Rng,
+    rng: ChaCha8Rng,
 }
 
 impl Client {
-    /// Begins at the origin.
+    /// Creates a client at the origin.
     pub fn new(seed: u64) -> Self {
         Self {
             coordinate: Coordinate::default(),
-            shortfalls: VecDeque::with_capacity(ADJUSTMENT_WINDOW),
+            adjustment_samples: VecDeque::with_capacity(ADJUSTMENT_WINDOW),
             latencies: BTreeMap::new(),
-            chance: ChaCha8Rng::seed_from_u64(seed),
+            rng: ChaCha8Rng::seed_from_u64(seed),
         }
     }
 
-    /// Where this member is.
+    /// Returns this member's coordinate.
     pub fn coordinate(&self) -> &Coordinate {
         &self.coordinate
     }
 
-    /// Goes on from a coordinate that this member had before it was restarted.
+    /// Restores the coordinate from before a restart.
     pub fn restore(&mut self, coordinate: Coordinate) -> Result<(), CoordinateError> {
         coordinate.check()?;
         self.coordinate = coordinate;
-        self.shortfalls.clear();
+        self.adjustment_samples.clear();
         Ok(())
     }
 
-    /// Takes a round trip to a peer into account, given where that peer says it is, and returns where we are now.
-    ///
-    /// A measurement that is refused moves nothing.
+    /// Updates the coordinate from a round trip to a peer and the peer's coordinate, and returns it.
+    /// A rejected measurement changes nothing.
     pub fn update(
         &mut self,
         peer: &str,
@@ -188,33 +187,34 @@ impl Client {
         if round_trip > ROUND_TRIP_MAX {
             return Err(CoordinateError::RoundTrip(round_trip));
         }
-        let round_trip = self.typical(peer, round_trip.as_secs_f64());
+        let round_trip = self.median_latency(peer, round_trip.as_secs_f64());
         let mut next = self.coordinate.clone();
-        relax(&mut next, other, round_trip, &mut self.chance);
+        relax(&mut next, other, round_trip, &mut self.rng);
 
         let shortfall = round_trip - next.raw_distance(other);
-        let skipped = usize::from(self.shortfalls.len() == ADJUSTMENT_WINDOW);
-        let sum = self.shortfalls.iter().skip(skipped).sum::<f64>() + shortfall;
-        // Each end of a path corrects half of it; samples that are still missing count as good ones.
+        let skipped = usize::from(self.adjustment_samples.len() == ADJUSTMENT_WINDOW);
+        let sum = self.adjustment_samples.iter().skip(skipped).sum::<f64>() + shortfall;
+        // Each end of a path contributes half of the adjustment. Missing samples count as exact.
         next.adjustment = sum / (2.0 * ADJUSTMENT_WINDOW as f64);
 
         let origin = Coordinate::default();
         let pull = -(next.distance(&origin) / GRAVITY_RHO).powi(2);
-        next.push(pull, &origin, &mut self.chance);
+        next.apply_force(pull, &origin, &mut self.rng);
 
         next.check().map_err(|_| CoordinateError::Step)?;
         self.coordinate = next;
-        keep_last(&mut self.shortfalls, shortfall, ADJUSTMENT_WINDOW);
+        keep_last(&mut self.adjustment_samples, shortfall, ADJUSTMENT_WINDOW);
         Ok(&self.coordinate)
     }
 
-    /// Drops what is known of a peer that is gone.
+    /// Drops the samples of a peer.
     pub fn forget(&mut self, peer: &str) {
         self.latencies.remove(peer);
     }
 
-    /// The median of a peer's last round trips, this one included, so that a single late packet moves nobody.
-    fn typical(&mut self, peer: &str, round_trip: f64) -> f64 {
+    /// Adds a sample and returns the median of the peer's last ones, so that a single late packet has no
+    /// effect.
+    fn median_latency(&mut self, peer: &str, round_trip: f64) -> f64 {
         if !self.latencies.contains_key(peer) {
             if self.latencies.len() >= PEERS_MAX {
                 self.latencies.pop_first();
@@ -229,21 +229,17 @@ impl Client {
     }
 }
 
-/// Moves so that the estimate comes closer to the round trip: far if we are unsure and the other is not.
-fn relax(
-    coordinate: &mut Coordinate,
-    other: &Coordinate,
-    round_trip: f64,
-    chance: &mut ChaCha8Rng,
-) {
+/// Moves the coordinate so that the estimate approaches the measured round trip. The step is large if the local
+/// error is large and the peer's is small.
+fn relax(coordinate: &mut Coordinate, other: &Coordinate, round_trip: f64, rng: &mut ChaCha8Rng) {
     let distance = coordinate.distance(other);
-    let round_trip = round_trip.max(ZERO);
-    let wrongness = (distance - round_trip).abs() / round_trip;
-    let weight = coordinate.error / (coordinate.error + other.error).max(ZERO);
-    let share = ERROR_SHARE * weight;
-    coordinate.error = (wrongness * share + coordinate.error * (1.0 - share)).min(ERROR_MAX);
-    let force = MOVE_SHARE * weight * (round_trip - distance);
-    coordinate.push(force, other, chance);
+    let round_trip = round_trip.max(ZERO_THRESHOLD);
+    let relative_error = (distance - round_trip).abs() / round_trip;
+    let weight = coordinate.error / (coordinate.error + other.error).max(ZERO_THRESHOLD);
+    let share = VIVALDI_CE * weight;
+    coordinate.error = (relative_error * share + coordinate.error * (1.0 - share)).min(ERROR_MAX);
+    let force = VIVALDI_CC * weight * (round_trip - distance);
+    coordinate.apply_force(force, other, rng);
 }
 
 fn keep_last(samples: &mut VecDeque<f64>, sample: f64, count: usize) {
@@ -257,11 +253,11 @@ fn length(vec: &[f64]) -> f64 {
     vec.iter().map(|part| part * part).sum::<f64>().sqrt()
 }
 
-/// A direction of length one.
-fn any_direction(chance: &mut ChaCha8Rng) -> Vec<f64> {
-    let mut direction: Vec<f64> = (0..DIMENSIONS).map(|_| chance.random::<f64>() - 0.5).collect();
+/// Returns a random unit vector.
+fn random_direction(rng: &mut ChaCha8Rng) -> Vec<f64> {
+    let mut direction: Vec<f64> = (0..DIMENSIONS).map(|_| rng.random::<f64>() - 0.5).collect();
     let drawn = length(&direction);
-    if drawn > ZERO {
+    if drawn > ZERO_THRESHOLD {
         direction.iter_mut().for_each(|part| *part /= drawn);
     } else {
         direction = vec![0.0; DIMENSIONS];

@@ -1,4 +1,4 @@
-//! The one task that owns the state of the pool: all waiting in one place, all change in another.
+//! The task of a member. It owns the state of the pool, waits for input, and carries out the pool's outputs.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -14,35 +14,36 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::config::{Config, LABEL_LENGTH_MAX, StartError};
 use crate::event::Event;
-use crate::exchange::{Clocks, KeyAnswer};
-use crate::figures;
-use crate::handle::{Joined, KeyReport, View, Wish};
+use crate::exchange::{Clocks, KeyResponse};
+use crate::handle::{DriverRequest, JoinReport, KeyReport, SharedState};
 use crate::item;
-use crate::keyring::{Change, Changed};
-use crate::known::{self, AfterLeave, KnownFile, Written};
-use crate::network::{Arrival, Network, NetworkFuture};
-use crate::pool::{Asked, Outcome, Output, Pool, Purpose};
+use crate::keyring::{KeyChange, KeyChangeResult};
+use crate::member_file::{self, MemberFile, RejoinAfterLeave, WriteResult};
+use crate::metrics;
+use crate::network::{Incoming, Network, NetworkFuture};
+use crate::pool::{Output, Pool, Purpose, RequestAction, ResponseOutcome};
 
-/// How many requests of ours may be under way; more wait in line.
+/// Maximum number of outgoing requests in progress; further ones are queued.
 const EXCHANGES_MAX: usize = 32;
 
-/// How many requests may wait in line. Beyond that they fail at once, as if the other side had not answered.
-const EXCHANGES_WAITING_MAX: usize = 65_536;
+/// Maximum number of queued outgoing requests. Further ones fail at once, as if the other member had not
+/// responded.
+const EXCHANGES_QUEUED_MAX: usize = 65_536;
 
-/// How often members are tried that were known before a restart and haven't been met since.
+/// Interval of attempts to rejoin members from the member file that haven't been met since the restart.
 const REJOIN_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How many datagrams are read at a time before timers get their turn.
-const ARRIVALS_AT_ONCE: usize = 1024;
+/// Maximum number of packets that are handled before timers.
+const INCOMING_BATCH_MAX: usize = 1024;
 
-/// Makes the task of a member.
+/// Creates the task of a member.
 pub(crate) fn start(
     config: Config,
     network: Arc<dyn Network>,
-    view: Arc<View>,
-    wishes: mpsc::Receiver<Wish>,
+    shared: Arc<SharedState>,
+    requests: mpsc::Receiver<DriverRequest>,
 ) -> Result<NetworkFuture<'static, ()>, StartError> {
-    if !item::is_name(&config.name) {
+    if !item::is_valid_name(&config.name) {
         return Err(StartError::Name(config.name));
     }
     if config.label.len() > LABEL_LENGTH_MAX {
@@ -55,13 +56,13 @@ pub(crate) fn start(
     if address.port() == 0 {
         address.set_port(network.local().port());
     }
-    let mut remembered = known::Known::default();
+    let mut remembered = member_file::SavedState::default();
     let mut file = None;
-    if let Some(medium) = &config.known {
+    if let Some(storage) = &config.member_file {
         let after_leave =
-            if config.rejoin_after_leave { AfterLeave::Rejoin } else { AfterLeave::Forget };
-        let opened = KnownFile::open(Arc::clone(medium), after_leave, now);
-        let (opened, known) = opened.map_err(StartError::Known)?;
+            if config.rejoin_after_leave { RejoinAfterLeave::Yes } else { RejoinAfterLeave::No };
+        let opened = MemberFile::open(Arc::clone(storage), after_leave, now);
+        let (opened, known) = opened.map_err(StartError::MemberFile)?;
         remembered = known;
         file = Some(opened);
     }
@@ -74,151 +75,153 @@ pub(crate) fn start(
         event: remembered.clocks.events,
         query: remembered.clocks.queries,
     };
-    pool.remember(clocks, remembered.coordinate);
-    network.screen(pool.screen());
+    pool.restore(clocks, remembered.coordinate);
+    network.set_request_filter(pool.request_filter());
     remembered.members.remove(&name);
     let mut driver = Driver {
         pool,
         network: Arc::clone(&network),
-        view,
-        wishes,
+        shared,
+        requests,
         timeout,
         name,
-        file,
+        member_file: file,
         rejoin: remembered.members.into_iter().collect(),
         rejoin_at: Some(now),
         rejoin_until,
-        rejoined: 0,
-        exchanges: FuturesUnordered::new(),
-        waiting: VecDeque::new(),
+        rejoin_attempts: 0,
+        in_flight: FuturesUnordered::new(),
+        queued: VecDeque::new(),
         writes: FuturesUnordered::new(),
-        changes: VecDeque::new(),
-        change: None,
-        has_arrivals: false,
+        key_changes: VecDeque::new(),
+        key_change: None,
+        was_incoming: false,
         joins: BTreeMap::new(),
         key_reports: BTreeMap::new(),
-        leavers: Vec::new(),
-        callers: 0,
+        leave_replies: Vec::new(),
+        last_caller_id: 0,
     };
-    // What is shown must be there before the first caller looks.
-    driver.settle();
+    // The published state must exist before the first handle reads it.
+    driver.apply_outputs();
     Ok(network.run(Box::pin(driver.run())))
 }
 
 struct Driver {
     pool: Pool,
     network: Arc<dyn Network>,
-    view: Arc<View>,
-    wishes: mpsc::Receiver<Wish>,
+    shared: Arc<SharedState>,
+    requests: mpsc::Receiver<DriverRequest>,
     timeout: Duration,
     name: String,
-    file: Option<KnownFile>,
-    /// Where members were before this one was restarted, to be tried one after another: all of them until one answers,
-    /// and from then on now and then those that haven't been met, since they may be on the other side of a split.
+    member_file: Option<MemberFile>,
+    /// Members from the member file and their addresses. After a restart they are tried one after another until
+    /// one responds. From then on, those that haven't been met are tried at intervals, since they may be on the
+    /// other side of a partition.
     rejoin: VecDeque<(String, SocketAddr)>,
-    /// When the next one is due; `None` while one is being tried.
+    /// Time of the next attempt; `None` while one is in progress.
     rejoin_at: Option<Instant>,
-    /// When they are given up.
+    /// When the attempts end.
     rejoin_until: Instant,
-    /// How many of them were tried in this round.
-    rejoined: usize,
-    exchanges: FuturesUnordered<NetworkFuture<'static, Answered>>,
-    waiting: VecDeque<(SocketAddr, Bytes, Purpose)>,
-    writes: FuturesUnordered<NetworkFuture<'static, Option<Written>>>,
-    /// Changes of keys that wait for the one that is being made.
-    changes: VecDeque<(Change, Changer)>,
-    change: Option<NetworkFuture<'static, (Option<Changed>, Changer)>>,
-    /// Whether the last turn was about something that arrived.
-    has_arrivals: bool,
-    joins: BTreeMap<u64, Join>,
-    key_reports: BTreeMap<u64, Keys>,
-    leavers: Vec<oneshot::Sender<()>>,
-    callers: u64,
+    /// Number of attempts in this round.
+    rejoin_attempts: usize,
+    in_flight: FuturesUnordered<NetworkFuture<'static, CompletedRequest>>,
+    queued: VecDeque<(SocketAddr, Bytes, Purpose)>,
+    writes: FuturesUnordered<NetworkFuture<'static, Option<WriteResult>>>,
+    /// Keyring changes that wait for the current one.
+    key_changes: VecDeque<(KeyChange, KeyChangeOrigin)>,
+    key_change: Option<NetworkFuture<'static, (Option<KeyChangeResult>, KeyChangeOrigin)>>,
+    /// Whether the last wakeup was a received packet.
+    was_incoming: bool,
+    joins: BTreeMap<u64, PendingJoin>,
+    key_reports: BTreeMap<u64, PendingKeyOperation>,
+    leave_replies: Vec<oneshot::Sender<()>>,
+    last_caller_id: u64,
 }
 
-/// A request of ours, with what came of it.
-type Answered = (SocketAddr, Purpose, io::Result<Bytes>);
+/// An outgoing request's address, purpose and result.
+type CompletedRequest = (SocketAddr, Purpose, io::Result<Bytes>);
 
-/// A caller who wants to join; without an answer to give it is this member itself, after a restart.
-struct Join {
-    joined: Joined,
+/// A join in progress. Without a reply channel it is a rejoin after a restart.
+struct PendingJoin {
+    joined: JoinReport,
     missing: usize,
-    answer: Option<oneshot::Sender<Joined>>,
+    reply: Option<oneshot::Sender<JoinReport>>,
 }
 
-/// A caller who asked for an operation on keys.
-struct Keys {
+/// A key operation in progress on all members.
+struct PendingKeyOperation {
     report: KeyReport,
     missing: usize,
     until: Instant,
-    answer: oneshot::Sender<KeyReport>,
+    reply: oneshot::Sender<KeyReport>,
 }
 
-/// Who wants a change of keys.
-enum Changer {
-    /// A caller of this member.
+/// The origin of a keyring change, which gets its result.
+enum KeyChangeOrigin {
+    /// A local caller, by its id.
     Caller(u64),
-    /// Another member.
+    /// Another member's request.
     Member(oneshot::Sender<Bytes>),
 }
 
-/// Why the task got to run.
-enum Cause {
-    Arrival(Arrival),
-    Answered(Answered),
-    Written(Option<Written>),
-    Changed(Option<Changed>, Changer),
-    Wish(Wish),
+/// The reason why the task woke up.
+enum Wakeup {
+    Incoming(Incoming),
+    Response(CompletedRequest),
+    Written(Option<WriteResult>),
+    Changed(Option<KeyChangeResult>, KeyChangeOrigin),
+    Request(DriverRequest),
     TagsChanged,
     Timer,
-    /// Nobody holds a handle any more.
-    Abandoned,
+    /// All handles were dropped.
+    HandlesDropped,
 }
 
 impl Driver {
     async fn run(mut self) {
-        self.rejoin_due(Instant::now());
-        self.settle();
+        self.try_rejoin(Instant::now());
+        self.apply_outputs();
         loop {
-            let cause = self.select().await;
+            let cause = self.next_wakeup().await;
             let now = Instant::now();
-            self.has_arrivals = matches!(cause, Cause::Arrival(_));
-            self.pool.notice(now);
-            // What has arrived meanwhile is read before an overdue timer accuses anybody.
-            for _ in 0..ARRIVALS_AT_ONCE {
-                let Some(arrival) = self.network.arrived() else {
+            self.was_incoming = matches!(cause, Wakeup::Incoming(_));
+            self.pool.on_wake(now);
+            // Packets that arrived in the meantime are handled before an overdue timer raises a suspicion.
+            for _ in 0..INCOMING_BATCH_MAX {
+                let Some(arrival) = self.network.try_receive() else {
                     break;
                 };
-                self.arrival(now, arrival);
+                self.handle_incoming(now, arrival);
             }
             match cause {
-                Cause::Wish(Wish::Shutdown { answer }) => {
-                    self.end().await;
-                    let _ = answer.send(());
+                Wakeup::Request(DriverRequest::Shutdown { reply }) => {
+                    self.shut_down().await;
+                    let _ = reply.send(());
                     return;
                 }
-                Cause::Abandoned => return self.end().await,
+                Wakeup::HandlesDropped => return self.shut_down().await,
                 cause => self.apply(now, cause),
             }
             self.pool.tick(now);
-            self.rejoin_due(now);
-            self.key_reports_due(now);
-            self.change_next();
-            self.settle();
-            self.write(now);
+            self.try_rejoin(now);
+            self.send_due_key_reports(now);
+            self.start_next_key_change();
+            self.apply_outputs();
+            self.write_member_file(now);
         }
     }
 
-    async fn select(&mut self) -> Cause {
-        // Datagrams come first, but not those alone: however many come, everything else gets every other turn.
-        if std::mem::take(&mut self.has_arrivals)
-            && let Some(cause) = self.select_other().now_or_never()
+    async fn next_wakeup(&mut self) -> Wakeup {
+        // Packets have priority. So that a flood of them blocks nothing else, every other wakeup goes to the
+        // other sources.
+        if std::mem::take(&mut self.was_incoming)
+            && let Some(cause) = self.next_other_wakeup().now_or_never()
         {
             return cause;
         }
         let timer = [
-            self.pool.next(),
-            self.file.as_ref().and_then(KnownFile::due_at),
+            self.pool.next_deadline(),
+            self.member_file.as_ref().and_then(MemberFile::next_write_at),
             self.key_reports.values().map(|keys| keys.until).min(),
             self.rejoin_at.filter(|_| !self.rejoin.is_empty()),
         ];
@@ -231,37 +234,37 @@ impl Driver {
         };
         tokio::select! {
             biased;
-            arrival = self.network.arrival() => Cause::Arrival(arrival),
-            cause = Self::other(
-                &mut self.exchanges,
-                &mut self.wishes,
-                &self.view,
+            arrival = self.network.receive() => Wakeup::Incoming(arrival),
+            cause = Self::other_wakeup(
+                &mut self.in_flight,
+                &mut self.requests,
+                &self.shared,
                 &mut self.writes,
-                &mut self.change,
+                &mut self.key_change,
             ) => cause,
-            () = timer => Cause::Timer,
+            () = timer => Wakeup::Timer,
         }
     }
 
-    async fn select_other(&mut self) -> Cause {
-        Self::other(
-            &mut self.exchanges,
-            &mut self.wishes,
-            &self.view,
+    async fn next_other_wakeup(&mut self) -> Wakeup {
+        Self::other_wakeup(
+            &mut self.in_flight,
+            &mut self.requests,
+            &self.shared,
             &mut self.writes,
-            &mut self.change,
+            &mut self.key_change,
         )
         .await
     }
 
-    /// Everything that isn't an arrival or a timer.
-    async fn other(
-        exchanges: &mut FuturesUnordered<NetworkFuture<'static, Answered>>,
-        wishes: &mut mpsc::Receiver<Wish>,
-        view: &View,
-        writes: &mut FuturesUnordered<NetworkFuture<'static, Option<Written>>>,
-        change: &mut Option<NetworkFuture<'static, (Option<Changed>, Changer)>>,
-    ) -> Cause {
+    /// Waits for any wakeup except packets and timers.
+    async fn other_wakeup(
+        exchanges: &mut FuturesUnordered<NetworkFuture<'static, CompletedRequest>>,
+        requests: &mut mpsc::Receiver<DriverRequest>,
+        shared: &SharedState,
+        writes: &mut FuturesUnordered<NetworkFuture<'static, Option<WriteResult>>>,
+        change: &mut Option<NetworkFuture<'static, (Option<KeyChangeResult>, KeyChangeOrigin)>>,
+    ) -> Wakeup {
         let changed = async {
             match change {
                 Some(change) => change.await,
@@ -270,113 +273,121 @@ impl Driver {
         };
         tokio::select! {
             biased;
-            Some(answered) = exchanges.next() => Cause::Answered(answered),
-            wish = wishes.recv() => wish.map_or(Cause::Abandoned, Cause::Wish),
-            () = view.tags_changed.notified() => Cause::TagsChanged,
-            Some(written) = writes.next() => Cause::Written(written),
-            (changed, changer) = changed => Cause::Changed(changed, changer),
+            Some(answered) = exchanges.next() => Wakeup::Response(answered),
+            request = requests.recv() => request.map_or(Wakeup::HandlesDropped, Wakeup::Request),
+            () = shared.tags_changed.notified() => Wakeup::TagsChanged,
+            Some(written) = writes.next() => Wakeup::Written(written),
+            (changed, changer) = changed => Wakeup::Changed(changed, changer),
         }
     }
 
-    fn apply(&mut self, now: Instant, cause: Cause) {
+    fn apply(&mut self, now: Instant, cause: Wakeup) {
         match cause {
-            Cause::Arrival(arrival) => self.arrival(now, arrival),
-            Cause::Answered(answered) => self.answered(now, answered),
-            Cause::Wish(wish) => self.wish(now, wish),
-            Cause::TagsChanged => {
-                let wanted = self.view.roster().tags_wanted.take();
+            Wakeup::Incoming(arrival) => self.handle_incoming(now, arrival),
+            Wakeup::Response(answered) => self.handle_response(now, answered),
+            Wakeup::Request(request) => self.handle_request(now, request),
+            Wakeup::TagsChanged => {
+                let wanted = self.shared.roster().tags_wanted.take();
                 if let Some(tags) = wanted {
                     self.pool.set_tags(tags);
                 }
             }
-            Cause::Written(Some(written)) => {
-                if let Some(file) = &mut self.file
-                    && let Some(error) = file.done(written, now)
+            Wakeup::Written(Some(written)) => {
+                if let Some(file) = &mut self.member_file
+                    && let Some(error) = file.write_finished(written, now)
                 {
-                    tracing::warn!(%error, "the file of known members was not written");
+                    tracing::warn!(%error, "failed to write the member file; retrying later");
                 }
             }
-            Cause::Changed(changed, changer) => {
-                self.change = None;
-                self.changed(changed, changer);
+            Wakeup::Changed(changed, changer) => {
+                self.key_change = None;
+                self.key_change_finished(changed, changer);
             }
-            // No thread could be had; nothing is written to it any more.
-            Cause::Written(None) => self.file = None,
-            Cause::Timer | Cause::Abandoned => {}
+            // No thread could be started, so the file is given up.
+            Wakeup::Written(None) => self.member_file = None,
+            Wakeup::Timer | Wakeup::HandlesDropped => {}
         }
     }
 
-    fn arrival(&mut self, now: Instant, arrival: Arrival) {
+    fn handle_incoming(&mut self, now: Instant, arrival: Incoming) {
         match arrival {
-            Arrival::Datagram { from, bytes } => self.pool.datagram(now, from, &bytes),
-            Arrival::Request { from, bytes, answer } => match self.pool.asked(now, from, &bytes) {
-                Asked::Answered(bytes) => {
-                    let _ = answer.send(bytes);
+            Incoming::Datagram { from, bytes } => self.pool.handle_datagram(now, from, &bytes),
+            Incoming::Request { from, bytes, reply } => {
+                match self.pool.handle_request(now, from, &bytes) {
+                    RequestAction::Respond(bytes) => {
+                        let _ = reply.send(bytes);
+                    }
+                    RequestAction::Ignore => {}
+                    RequestAction::ChangeKeys(change) => {
+                        self.key_changes.push_back((change, KeyChangeOrigin::Member(reply)));
+                    }
                 }
-                Asked::Ignored => {}
-                Asked::Change(change) => {
-                    self.changes.push_back((change, Changer::Member(answer)));
-                }
-            },
-        }
-    }
-
-    fn answered(&mut self, now: Instant, (to, purpose, result): Answered) {
-        match self.pool.answered(now, to, purpose, result) {
-            Outcome::Done => {}
-            Outcome::Joined { caller, result } => self.join_answered(now, caller, to, result),
-            Outcome::Keys { caller, name, answer } => self.keys_answered(caller, name, answer),
-        }
-    }
-
-    fn wish(&mut self, now: Instant, wish: Wish) {
-        match wish {
-            Wish::Join { addresses, replay_events, answer } => {
-                self.join(now, &addresses, replay_events, answer)
             }
-            Wish::Leave { answer } => {
+        }
+    }
+
+    fn handle_response(&mut self, now: Instant, (to, purpose, result): CompletedRequest) {
+        match self.pool.handle_response(now, to, purpose, result) {
+            ResponseOutcome::Done => {}
+            ResponseOutcome::Joined { caller, result } => {
+                self.join_response(now, caller, to, result)
+            }
+            ResponseOutcome::Keys { caller, name, response: reply } => {
+                self.key_response(caller, name, reply)
+            }
+        }
+    }
+
+    fn handle_request(&mut self, now: Instant, request: DriverRequest) {
+        match request {
+            DriverRequest::Join { addresses, replay_events, reply } => {
+                self.join(now, &addresses, replay_events, reply)
+            }
+            DriverRequest::Leave { reply } => {
                 self.rejoin.clear();
-                if let Some(file) = &mut self.file {
+                if let Some(file) = &mut self.member_file {
                     file.leave();
                 }
                 self.pool.leave(now);
                 if self.pool.has_left() {
-                    let _ = answer.send(());
+                    let _ = reply.send(());
                 } else {
-                    self.leavers.push(answer);
+                    self.leave_replies.push(reply);
                 }
             }
-            Wish::ForceLeave { name, answer } => {
+            DriverRequest::ForceLeave { name, reply } => {
                 self.pool.force_leave(now, &name);
-                let _ = answer.send(());
+                let _ = reply.send(());
             }
-            Wish::UserEvent { name, payload, coalesce, answer } => {
-                let _ = answer.send(self.pool.user_event(name, payload, coalesce));
+            DriverRequest::UserEvent { name, payload, coalesce, reply } => {
+                let _ = reply.send(self.pool.user_event(name, payload, coalesce));
             }
-            Wish::Keys { operation, limit, answer } => {
-                let caller = self.caller();
-                let own = self.pool.keys(&operation);
-                let missing = self.pool.ask_keys(&operation, caller);
-                let mut keys = Keys {
+            DriverRequest::Keys { operation, limit, reply } => {
+                let caller = self.new_caller_id();
+                let own = self.pool.handle_key_operation(&operation);
+                let missing = self.pool.request_key_operation(&operation, caller);
+                let mut keys = PendingKeyOperation {
                     report: KeyReport { members: missing + 1, ..KeyReport::default() },
                     missing: missing + 1,
                     until: now + limit,
-                    answer,
+                    reply,
                 };
                 match own {
                     Ok(own) => keys.count(self.name.clone(), Some(own)),
-                    Err(change) => self.changes.push_back((change, Changer::Caller(caller))),
+                    Err(change) => {
+                        self.key_changes.push_back((change, KeyChangeOrigin::Caller(caller)))
+                    }
                 }
                 self.key_reports.insert(caller, keys);
             }
-            // Handled where the loop can end.
-            Wish::Shutdown { .. } => {}
+            // Handled in `run`, where the loop can end.
+            DriverRequest::Shutdown { .. } => {}
         }
     }
 
-    const fn caller(&mut self) -> u64 {
-        self.callers += 1;
-        self.callers
+    const fn new_caller_id(&mut self) -> u64 {
+        self.last_caller_id += 1;
+        self.last_caller_id
     }
 
     fn join(
@@ -384,28 +395,31 @@ impl Driver {
         now: Instant,
         addresses: &[SocketAddr],
         replay_events: bool,
-        answer: oneshot::Sender<Joined>,
+        reply: oneshot::Sender<JoinReport>,
     ) {
         if addresses.is_empty() {
-            let _ = answer.send(Joined::default());
+            let _ = reply.send(JoinReport::default());
             return;
         }
         if self.pool.is_leaving() {
             let why = || String::from("this member is leaving its pool");
             let failures = addresses.iter().map(|address| (*address, why()));
-            let _ = answer.send(Joined { reached: 0, failures: failures.collect() });
+            let _ = reply.send(JoinReport { reached: 0, failures: failures.collect() });
             return;
         }
-        let caller = self.caller();
-        let join =
-            Join { joined: Joined::default(), missing: addresses.len(), answer: Some(answer) };
+        let caller = self.new_caller_id();
+        let join = PendingJoin {
+            joined: JoinReport::default(),
+            missing: addresses.len(),
+            reply: Some(reply),
+        };
         self.joins.insert(caller, join);
         for address in addresses {
             self.pool.join(now, *address, caller, replay_events);
         }
     }
 
-    fn join_answered(
+    fn join_response(
         &mut self,
         now: Instant,
         caller: u64,
@@ -424,21 +438,21 @@ impl Driver {
             return;
         }
         if let Some(join) = self.joins.remove(&caller) {
-            match join.answer {
-                Some(answer) => {
-                    let _ = answer.send(join.joined);
+            match join.reply {
+                Some(reply) => {
+                    let _ = reply.send(join.joined);
                 }
-                None => self.rejoin_answered(now, join.joined.reached > 0),
+                None => self.rejoin_finished(now, join.joined.reached > 0),
             }
         }
     }
 
-    /// Tries the next of the members that were known before a restart, if it is time.
-    fn rejoin_due(&mut self, now: Instant) {
+    /// Tries to rejoin the next member from the member file, if it is time.
+    fn try_rejoin(&mut self, now: Instant) {
         if self.rejoin_at.is_none_or(|at| now < at) {
             return;
         }
-        // Who was met, or heard of, is tried by the pool itself.
+        // The pool itself reconnects to members that it knows.
         let pool = &self.pool;
         self.rejoin.retain(|(name, _)| !pool.knows(name));
         if now >= self.rejoin_until {
@@ -449,61 +463,64 @@ impl Driver {
             return;
         };
         self.rejoin.push_back((name, address));
-        self.rejoined += 1;
+        self.rejoin_attempts += 1;
         self.rejoin_at = None;
-        let caller = self.caller();
-        let join = Join { joined: Joined::default(), missing: 1, answer: None };
+        let caller = self.new_caller_id();
+        let join = PendingJoin { joined: JoinReport::default(), missing: 1, reply: None };
         self.joins.insert(caller, join);
         self.pool.join(now, address, caller, true);
     }
 
-    /// One of them has answered, or not.
-    fn rejoin_answered(&mut self, now: Instant, is_joined: bool) {
-        // Alone, the next one is tried at once until all were.
-        let is_urgent = !is_joined && self.pool.is_alone() && self.rejoined < self.rejoin.len();
+    /// Handles the result of an attempt to rejoin.
+    fn rejoin_finished(&mut self, now: Instant, is_joined: bool) {
+        // While this member is alone, the next one is tried at once until all were tried.
+        let is_urgent =
+            !is_joined && self.pool.is_alone() && self.rejoin_attempts < self.rejoin.len();
         if is_urgent {
             self.rejoin_at = Some(now);
         } else {
             if self.pool.is_alone() {
-                self.rejoined = 0;
+                self.rejoin_attempts = 0;
             }
             self.rejoin_at = Some(now + REJOIN_INTERVAL);
         }
     }
 
-    /// Makes the next change of keys, one after another.
-    fn change_next(&mut self) {
-        if self.change.is_none()
-            && let Some((change, changer)) = self.changes.pop_front()
+    /// Starts the next keyring change if none is in progress.
+    fn start_next_key_change(&mut self) {
+        if self.key_change.is_none()
+            && let Some((change, changer)) = self.key_changes.pop_front()
         {
             let changed = self.network.change_keys(change);
-            self.change = Some(Box::pin(async move { (changed.await, changer) }));
+            self.key_change = Some(Box::pin(async move { (changed.await, changer) }));
         }
     }
 
-    fn changed(&mut self, changed: Option<Changed>, changer: Changer) {
+    fn key_change_finished(&mut self, changed: Option<KeyChangeResult>, changer: KeyChangeOrigin) {
         let error = match changed {
-            Some(Changed(Ok(()))) => String::new(),
-            Some(Changed(Err(error))) => error.to_string(),
-            None => String::from("no thread could be had for the change"),
+            Some(KeyChangeResult(Ok(()))) => String::new(),
+            Some(KeyChangeResult(Err(error))) => error.to_string(),
+            None => String::from("cannot start a thread to change the keyring"),
         };
-        let answer = KeyAnswer { error, ..KeyAnswer::default() };
+        let reply = KeyResponse { error, ..KeyResponse::default() };
         match changer {
-            Changer::Caller(caller) => self.keys_answered(caller, self.name.clone(), Some(answer)),
-            Changer::Member(asker) => {
-                let _ = asker.send(self.pool.keys_answer(answer));
+            KeyChangeOrigin::Caller(caller) => {
+                self.key_response(caller, self.name.clone(), Some(reply))
+            }
+            KeyChangeOrigin::Member(asker) => {
+                let _ = asker.send(self.pool.key_response(reply));
             }
         }
     }
 
-    fn keys_answered(&mut self, caller: u64, name: String, answer: Option<KeyAnswer>) {
+    fn key_response(&mut self, caller: u64, name: String, reply: Option<KeyResponse>) {
         if let Some(keys) = self.key_reports.get_mut(&caller) {
-            keys.count(name, answer);
+            keys.count(name, reply);
         }
     }
 
-    /// Answers who asked for an operation on keys, if all have answered or the time is over.
-    fn key_reports_due(&mut self, now: Instant) {
+    /// Sends the reports of key operations that are complete or timed out.
+    fn send_due_key_reports(&mut self, now: Instant) {
         let due: Vec<_> = self
             .key_reports
             .iter()
@@ -512,88 +529,90 @@ impl Driver {
             .collect();
         for caller in due {
             if let Some(keys) = self.key_reports.remove(&caller) {
-                let _ = keys.answer.send(keys.report);
+                let _ = keys.reply.send(keys.report);
             }
         }
     }
 
-    /// Does what the pool wants, and shows what it shows.
-    fn settle(&mut self) {
+    /// Carries out the pool's outputs and publishes its state.
+    fn apply_outputs(&mut self) {
         let outputs = self.pool.outputs();
-        let view = Arc::clone(&self.view);
+        let shared = Arc::clone(&self.shared);
         for output in outputs {
             match output {
                 Output::Send { to, bytes } => self.network.send(to, bytes),
                 Output::Exchange { to, request, purpose } => self.exchange(to, request, purpose),
-                Output::Tell(event) => {
-                    self.remember(&event);
-                    view.subscribers.tell(&event);
+                Output::Emit(event) => {
+                    self.save_event(&event);
+                    shared.subscribers.publish(&event);
                 }
-                Output::Show(id, shown) => {
-                    view.roster().members.insert(id, shown);
+                Output::PublishMember(id, shown) => {
+                    shared.roster().members.insert(id, shown);
                 }
-                Output::Hide(id) => {
-                    let mut roster = view.roster();
+                Output::RemoveMember(id) => {
+                    let mut roster = shared.roster();
                     roster.members.remove(&id);
                     roster.coordinates.remove(&id);
                 }
-                Output::Place(id, coordinate) => {
-                    if let Some(file) = &mut self.file
+                Output::PublishCoordinate(id, coordinate) => {
+                    if let Some(file) = &mut self.member_file
                         && id == self.pool.local_id()
                     {
-                        file.coordinate(&coordinate);
+                        file.set_coordinate(&coordinate);
                     }
-                    view.roster().coordinates.insert(id, coordinate);
+                    shared.roster().coordinates.insert(id, coordinate);
                 }
                 Output::Left => {
-                    for leaver in self.leavers.drain(..) {
+                    for leaver in self.leave_replies.drain(..) {
                         let _ = leaver.send(());
                     }
                 }
             }
         }
-        while self.exchanges.len() < EXCHANGES_MAX {
-            let Some((to, request, purpose)) = self.waiting.pop_front() else {
+        while self.in_flight.len() < EXCHANGES_MAX {
+            let Some((to, request, purpose)) = self.queued.pop_front() else {
                 break;
             };
-            self.begin(to, request, purpose);
+            self.start_exchange(to, request, purpose);
         }
         let mut stats = self.pool.stats();
         stats.query_queue = self.key_reports.len();
-        view.roster().stats = stats;
+        shared.roster().stats = stats;
     }
 
     fn exchange(&mut self, to: SocketAddr, request: Bytes, purpose: Purpose) {
-        // A probe is worth nothing if it has to wait in line.
+        // A queued probe would measure the queue, not the member.
         let is_urgent = matches!(purpose, Purpose::Ping { .. });
-        if is_urgent && self.exchanges.len() < 2 * EXCHANGES_MAX
-            || self.exchanges.len() < EXCHANGES_MAX
+        if is_urgent && self.in_flight.len() < 2 * EXCHANGES_MAX
+            || self.in_flight.len() < EXCHANGES_MAX
         {
-            self.begin(to, request, purpose);
-        } else if self.waiting.len() < EXCHANGES_WAITING_MAX {
-            self.waiting.push_back((to, request, purpose));
+            self.start_exchange(to, request, purpose);
+        } else if self.queued.len() < EXCHANGES_QUEUED_MAX {
+            self.queued.push_back((to, request, purpose));
         } else {
-            let failed = async move { (to, purpose, Err(io::Error::other("too busy"))) };
-            self.exchanges.push(Box::pin(failed));
+            let failed = async move {
+                (to, purpose, Err(io::Error::other("too many requests in progress")))
+            };
+            self.in_flight.push(Box::pin(failed));
         }
     }
 
-    fn begin(&self, to: SocketAddr, request: Bytes, purpose: Purpose) {
+    fn start_exchange(&self, to: SocketAddr, request: Bytes, purpose: Purpose) {
         let exchange = self.network.exchange(to, request, self.timeout);
-        let is_comparison = matches!(purpose, Purpose::Compare | Purpose::Join { .. });
-        self.exchanges.push(Box::pin(async move {
+        let is_comparison = matches!(purpose, Purpose::Sync | Purpose::Join { .. });
+        self.in_flight.push(Box::pin(async move {
             let began = Instant::now();
-            let answer = exchange.await;
+            let reply = exchange.await;
             if is_comparison {
-                figures::compared(began.elapsed());
+                metrics::record_sync(began.elapsed());
             }
-            (to, purpose, answer)
+            (to, purpose, reply)
         }));
     }
 
-    /// Takes note of who comes and goes, for the next start.
-    fn remember(&mut self, event: &Event) {
-        let Some(file) = &mut self.file else {
+    /// Updates the member file after an event.
+    fn save_event(&mut self, event: &Event) {
+        let Some(file) = &mut self.member_file else {
             return;
         };
         match event {
@@ -606,49 +625,49 @@ impl Driver {
             _ => {}
         }
         let clocks = self.pool.clocks();
-        file.clocks(known::Clocks {
+        file.set_clocks(member_file::Clocks {
             members: clocks.member,
             events: clocks.event,
             queries: clocks.query,
         });
     }
 
-    fn write(&mut self, now: Instant) {
-        if let Some(file) = &mut self.file
-            && let Some(write) = file.due(now)
+    fn write_member_file(&mut self, now: Instant) {
+        if let Some(file) = &mut self.member_file
+            && let Some(write) = file.take_write(now)
         {
-            self.writes.push(self.network.write(write));
+            self.writes.push(self.network.write_member_file(write));
         }
     }
 
-    async fn end(mut self) {
-        self.settle();
+    async fn shut_down(mut self) {
+        self.apply_outputs();
         let now = Instant::now();
-        if let Some(file) = &mut self.file {
+        if let Some(file) = &mut self.member_file {
             if let Some(Some(written)) = self.writes.next().await {
-                let _ = file.done(written, now);
+                let _ = file.write_finished(written, now);
             }
-            file.hurry();
-            if let Some(write) = file.due(now) {
-                let _ = self.network.write(write).await;
+            file.write_soon();
+            if let Some(write) = file.take_write(now) {
+                let _ = self.network.write_member_file(write).await;
             }
         }
         self.network.close().await;
-        self.view.subscribers.close();
+        self.shared.subscribers.close();
     }
 }
 
-impl Keys {
-    fn count(&mut self, name: String, answer: Option<KeyAnswer>) {
+impl PendingKeyOperation {
+    fn count(&mut self, name: String, reply: Option<KeyResponse>) {
         self.missing -= 1;
-        let Some(answer) = answer else {
+        let Some(reply) = reply else {
             return;
         };
-        self.report.answered += 1;
-        if !answer.error.is_empty() {
-            self.report.errors.insert(name, answer.error);
+        self.report.responded += 1;
+        if !reply.error.is_empty() {
+            self.report.errors.insert(name, reply.error);
         }
-        for key in answer.keys {
+        for key in reply.keys {
             *self.report.keys.entry(key).or_default() += 1;
         }
     }

@@ -1,4 +1,4 @@
-//! What happens in a pool, and how it is told to those who asked.
+//! Events of a pool, and their subscribers.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -9,68 +9,70 @@ use tokio::sync::Notify;
 
 use crate::member::Member;
 
-/// How many events may wait for one subscriber; the oldest give way and are counted in [`Event::Missed`].
+/// Maximum number of queued events per subscriber. Beyond it the oldest are dropped and counted in
+/// [`Event::Missed`].
 pub const EVENTS_QUEUED_MAX: usize = 2048;
 
-/// Name and payload of a user event together, in bytes.
+/// Maximum size of a user event's name and payload together, in bytes.
 pub const USER_EVENT_SIZE_MAX: usize = 512;
 
-/// Something that happened in the pool.
+/// An event of the pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A member is there, for the first time or again.
+    /// A member joined, for the first time or again.
     Joined(Member),
-    /// A member tells something else of itself, or is reached elsewhere.
+    /// A member changed its tags, versions or address.
     Updated(Member),
-    /// A member has announced that it leaves.
+    /// A member announced that it will leave.
     Leaving(Member),
-    /// A member has said good-bye, or somebody did in its place.
+    /// A member left, or was forced to leave.
     Left(Member),
-    /// A member doesn't answer any more.
+    /// A member failed.
     Failed(Member),
-    /// A member was failed or left for so long that it is forgotten.
+    /// A member was removed after it had been failed or left for long.
     Reaped(Member),
-    /// Somebody has sent a user event.
+    /// A user event was received.
     User(UserEvent),
-    /// So many events were lost here because nobody took them; look at the whole pool instead.
+    /// This many events were dropped because the subscriber was too slow. It should list all
+    /// members instead.
     Missed(u64),
 }
 
 /// A user event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserEvent {
-    /// Its Lamport time.
+    /// The Lamport time.
     pub ltime: u64,
-    /// Its name.
+    /// The name.
     pub name: String,
-    /// What it carries.
+    /// The payload.
     pub payload: Bytes,
-    /// Whether a later one of the same name may stand for it.
+    /// Whether receivers may coalesce it with later events of the same name.
     pub coalesce: bool,
 }
 
-/// Why a user event was not sent.
+/// Error of [`Gossip::user_event`](crate::Gossip::user_event).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EventError {
-    /// Name and payload are too long together.
+    /// Name and payload exceed [`USER_EVENT_SIZE_MAX`].
     #[error("user event exceeds limit of {USER_EVENT_SIZE_MAX} bytes")]
     TooLarge,
-    /// The name has control characters, which nobody takes.
+    /// The name has control characters.
     #[error("user event name has control characters")]
     Name,
-    /// This member has shut down.
+    /// The member has shut down.
     #[error("gossip has been shut down")]
     Closed,
 }
 
-/// The events of a pool from the moment of subscribing.
+/// A subscription to the events of a pool.
 #[derive(Debug)]
 pub struct Events {
     queue: Arc<Queue>,
 }
 
 impl Events {
-    /// The next event; `None` when the member has shut down and all is told.
+    /// Returns the next event, or `None` after the member has shut down and the queue is empty.
     pub async fn next(&mut self) -> Option<Event> {
         loop {
             let mut changed = pin!(self.queue.changed.notified());
@@ -88,7 +90,7 @@ impl Events {
         }
     }
 
-    /// The next event if one waits.
+    /// Returns the next queued event, if there is one.
     pub fn try_next(&mut self) -> Option<Event> {
         self.queue.waiting().take()
     }
@@ -122,7 +124,7 @@ impl Waiting {
     }
 }
 
-/// All who subscribed.
+/// The subscribers of a pool's events.
 #[derive(Debug, Default)]
 pub(crate) struct Subscribers {
     queues: Mutex<(Vec<Weak<Queue>>, bool)>,
@@ -141,8 +143,8 @@ impl Subscribers {
         Events { queue }
     }
 
-    /// Tells everybody, and forgets who has gone.
-    pub(crate) fn tell(&self, event: &Event) {
+    /// Queues an event for each subscriber, and removes subscribers that were dropped.
+    pub(crate) fn publish(&self, event: &Event) {
         self.queues().0.retain(|queue| {
             let Some(queue) = queue.upgrade() else {
                 return false;

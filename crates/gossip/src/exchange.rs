@@ -1,83 +1,84 @@
-//! What goes over connections: the comparison of all that two members know, the probe over a connection, keys.
+//! Requests and responses over connections: full state sync (memberlist's push/pull), probes over TCP, key
+//! operations.
 //!
-//! A comparison has two steps. The one who begins sends a summary, 20 bytes a member; the other answers with what
-//! it knows better and with a list of what it wants; then the first gives that in a second request.
+//! A sync has two steps. The initiator sends a summary of 24 bytes per member. The other member responds with
+//! its newer state and a list of what it wants; the initiator sends that in a second request.
 
 use crate::event::UserEvent;
-use crate::fields::{Fields, Malformed, Reader};
+use crate::fields::{DecodeError, Reader, Writer};
 use crate::handle::KeyOperation;
 use crate::identity::{Id, Identity};
 use crate::item::{Alive, read_event, write_event};
 use crate::keyring::KEYS_MAX;
 
-/// The most user events that a member remembers.
+/// Maximum number of user events that a member remembers.
 pub(crate) const EVENT_KEYS_MAX: usize = 512;
 
-/// The longest key or error text that is believed, in bytes.
+/// Maximum length of a key or error text that is accepted, in bytes.
 const TEXT_LENGTH_MAX: usize = 1024;
 
-/// What one member asks of another.
+/// A request to another member.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Request {
-    /// Are you there?
+    /// A probe over TCP.
     Ping,
-    /// Let's compare.
-    Compare(Box<Compare>),
-    /// This is what you wanted.
-    Give(Given),
-    /// Do this with your keys.
+    /// Begins a full state sync.
+    Sync(Box<SyncRequest>),
+    /// Sends the state that the other member wanted.
+    Push(StateDelta),
+    /// Runs an operation on the other member's keyring.
     Keys(KeyOperation),
 }
 
-/// What comes back.
+/// A response to a [`Request`].
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Answer {
-    /// I am, in this life.
+pub(crate) enum Response {
+    /// Acks a probe, with the member's current identity.
     Pong(Identity),
-    /// What I know better, and what I want.
-    Compared(Box<Compared>),
-    /// Thanks.
-    Taken,
-    /// What became of it.
-    Keys(KeyAnswer),
-    /// I don't let you in, or don't understand.
+    /// Response to a sync: newer state, and what the responder wants.
+    Sync(Box<SyncResponse>),
+    /// The request was accepted.
+    Accepted,
+    /// The result of a key operation.
+    Keys(KeyResponse),
+    /// The request was refused; the text says why.
     Refused(String),
 }
 
-/// The beginning of a comparison.
+/// The request that begins a full state sync.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Compare {
-    /// Whether the sender is about to join.
+pub(crate) struct SyncRequest {
+    /// Whether the sender is joining.
     pub(crate) is_join: bool,
-    /// The sender itself.
+    /// The sender's own state.
     pub(crate) own: Alive,
     pub(crate) clocks: Clocks,
-    /// All members that the sender knows, itself included.
+    /// Summaries of all members that the sender knows, itself included.
     pub(crate) members: Vec<Summary>,
-    /// The recent user events that it has seen.
+    /// The recent user events that the sender has seen.
     pub(crate) events: Vec<EventKey>,
 }
 
-/// The answer to it.
+/// The response to a [`SyncRequest`].
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Compared {
-    /// The sender itself.
+pub(crate) struct SyncResponse {
+    /// The responder's own state.
     pub(crate) own: Alive,
     pub(crate) clocks: Clocks,
-    /// What it wants to be told.
+    /// Members whose state the responder wants.
     pub(crate) wanted: Vec<Id>,
     pub(crate) wanted_events: Vec<EventKey>,
-    pub(crate) given: Given,
+    pub(crate) delta: StateDelta,
 }
 
-/// What one knows better than the other.
+/// State that one member has and the other lacks.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Given {
-    pub(crate) members: Vec<Known>,
+pub(crate) struct StateDelta {
+    pub(crate) members: Vec<KnownMember>,
     pub(crate) events: Vec<UserEvent>,
 }
 
-/// The Lamport clocks.
+/// Lamport clocks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Clocks {
     pub(crate) member: u64,
@@ -85,59 +86,59 @@ pub(crate) struct Clocks {
     pub(crate) query: u64,
 }
 
-/// Time and hash of a user event.
+/// Identifies a user event by its Lamport time and a hash of its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct EventKey {
     pub(crate) ltime: u64,
     pub(crate) hash: u64,
 }
 
-/// Which state of a member one knows.
+/// The version of a member's state that the sender has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Summary {
     pub(crate) id: Id,
-    pub(crate) version: Version,
+    pub(crate) version: StateVersion,
 }
 
-/// How late what is known of a member is: of its life, and of what it says of itself.
+/// Orders the known states of a member: its SWIM state, and its record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Version {
+pub(crate) struct StateVersion {
     pub(crate) generation: u32,
-    /// 0 at the end of a life, which is final whatever the incarnation was.
+    /// 0 if the state is down or left, which is final for the generation whatever the incarnation was.
     pub(crate) incarnation: u16,
-    pub(crate) standing: Standing,
-    /// Which record of itself, by generation and revision, and whether somebody said good-bye for it since.
+    pub(crate) state: SwimState,
+    /// The record's generation and revision, and whether the member was forced to leave after it.
     pub(crate) record: (u32, u32, bool),
 }
 
-/// How a member stands.
+/// SWIM state of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Standing {
+pub(crate) enum SwimState {
     Alive,
     Suspect,
     Down,
     Left,
 }
 
-/// All that is known of a member.
+/// The full state of a member.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Known {
+pub(crate) struct KnownMember {
     pub(crate) alive: Alive,
-    /// The generation that its record is from, at most the identity's own.
+    /// The generation in which the record was made; at most that of the identity.
     pub(crate) record_generation: u32,
-    pub(crate) standing: Standing,
-    /// Whether somebody said good-bye for it after that record.
-    pub(crate) is_forced: bool,
-    /// For how many seconds it has been down.
+    pub(crate) state: SwimState,
+    /// Whether the member was forced to leave after that record.
+    pub(crate) is_force_left: bool,
+    /// Seconds since the member went down.
     pub(crate) age: u32,
 }
 
-/// What became of an operation on keys.
+/// Result of a key operation on one member.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct KeyAnswer {
-    /// What went wrong; empty if nothing did.
+pub(crate) struct KeyResponse {
+    /// The error; empty on success.
     pub(crate) error: String,
-    /// The keys of the ring, in base64, if that was asked.
+    /// The installed keys in base64, in response to [`KeyOperation::List`].
     pub(crate) keys: Vec<String>,
 }
 
@@ -146,7 +147,7 @@ impl Request {
         let mut to = Vec::new();
         match self {
             Self::Ping => to.put_u8(1),
-            Self::Compare(compare) => {
+            Self::Sync(compare) => {
                 to.put_u8(2);
                 to.put_u8(u8::from(compare.is_join));
                 compare.own.write(&mut to);
@@ -157,7 +158,7 @@ impl Request {
                 }
                 write_keys(&compare.events, &mut to);
             }
-            Self::Give(given) => {
+            Self::Push(given) => {
                 to.put_u8(3);
                 given.write(&mut to);
             }
@@ -169,24 +170,24 @@ impl Request {
                     KeyOperation::Remove(key) => (7, key.as_str()),
                 };
                 to.put_u8(tag);
-                to.put_bytes(cut(key).as_bytes());
+                to.put_bytes(truncate(key).as_bytes());
             }
         }
         to
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let request = match reader.u8()? {
             1 => Self::Ping,
-            2 => Self::Compare(Box::new(Compare {
+            2 => Self::Sync(Box::new(SyncRequest {
                 is_join: reader.bool()?,
                 own: Alive::read(&mut reader)?,
                 clocks: Clocks::read(&mut reader)?,
                 members: reader.list(Summary::read)?,
                 events: reader.list_of(EVENT_KEYS_MAX, read_key)?,
             })),
-            3 => Self::Give(Given::read(&mut reader)?),
+            3 => Self::Push(StateDelta::read(&mut reader)?),
             tag @ 4..=7 => {
                 let key = read_text(&mut reader)?;
                 Self::Keys(match tag {
@@ -196,14 +197,14 @@ impl Request {
                     _ => KeyOperation::Remove(key),
                 })
             }
-            _ => return Err(Malformed::Format),
+            _ => return Err(DecodeError::Format),
         };
         reader.end()?;
         Ok(request)
     }
 }
 
-impl Answer {
+impl Response {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut to = Vec::new();
         match self {
@@ -211,7 +212,7 @@ impl Answer {
                 to.put_u8(1);
                 identity.write(&mut to);
             }
-            Self::Compared(compared) => {
+            Self::Sync(compared) => {
                 to.put_u8(2);
                 compared.own.write(&mut to);
                 compared.clocks.write(&mut to);
@@ -220,58 +221,58 @@ impl Answer {
                     to.put_u64(id.0);
                 }
                 write_keys(&compared.wanted_events, &mut to);
-                compared.given.write(&mut to);
+                compared.delta.write(&mut to);
             }
-            Self::Taken => to.put_u8(3),
-            Self::Keys(answer) => {
+            Self::Accepted => to.put_u8(3),
+            Self::Keys(response) => {
                 to.put_u8(4);
-                to.put_bytes(cut(&answer.error).as_bytes());
-                to.put_count(answer.keys.len());
-                for key in &answer.keys {
-                    to.put_bytes(cut(key).as_bytes());
+                to.put_bytes(truncate(&response.error).as_bytes());
+                to.put_count(response.keys.len());
+                for key in &response.keys {
+                    to.put_bytes(truncate(key).as_bytes());
                 }
             }
             Self::Refused(reason) => {
                 to.put_u8(5);
-                to.put_bytes(cut(reason).as_bytes());
+                to.put_bytes(truncate(reason).as_bytes());
             }
         }
         to
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
-        let answer = match reader.u8()? {
+        let response = match reader.u8()? {
             1 => Self::Pong(Identity::read(&mut reader)?),
-            2 => Self::Compared(Box::new(Compared {
+            2 => Self::Sync(Box::new(SyncResponse {
                 own: Alive::read(&mut reader)?,
                 clocks: Clocks::read(&mut reader)?,
                 wanted: reader.list(|reader| Ok(Id(reader.u64()?)))?,
                 wanted_events: reader.list_of(EVENT_KEYS_MAX, read_key)?,
-                given: Given::read(&mut reader)?,
+                delta: StateDelta::read(&mut reader)?,
             })),
-            3 => Self::Taken,
-            4 => Self::Keys(KeyAnswer {
+            3 => Self::Accepted,
+            4 => Self::Keys(KeyResponse {
                 error: read_text(&mut reader)?,
                 keys: reader.list_of(KEYS_MAX, read_text)?,
             }),
             5 => Self::Refused(read_text(&mut reader)?),
-            _ => return Err(Malformed::Format),
+            _ => return Err(DecodeError::Format),
         };
         reader.end()?;
-        Ok(answer)
+        Ok(response)
     }
 }
 
-impl Given {
-    fn write(&self, to: &mut impl Fields) {
+impl StateDelta {
+    fn write(&self, to: &mut impl Writer) {
         to.put_count(self.members.len());
-        for known in &self.members {
-            known.alive.write(to);
-            to.put_u32(known.record_generation);
-            to.put_u8(known.standing.code());
-            to.put_u8(u8::from(known.is_forced));
-            to.put_u32(known.age);
+        for member in &self.members {
+            member.alive.write(to);
+            to.put_u32(member.record_generation);
+            to.put_u8(member.state.code());
+            to.put_u8(u8::from(member.is_force_left));
+            to.put_u32(member.age);
         }
         to.put_count(self.events.len());
         for event in &self.events {
@@ -279,14 +280,14 @@ impl Given {
         }
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             members: reader.list(|reader| {
-                Ok(Known {
+                Ok(KnownMember {
                     alive: Alive::read(reader)?,
                     record_generation: reader.u32()?,
-                    standing: Standing::read(reader)?,
-                    is_forced: reader.bool()?,
+                    state: SwimState::read(reader)?,
+                    is_force_left: reader.bool()?,
                     age: reader.u32()?,
                 })
             })?,
@@ -296,19 +297,19 @@ impl Given {
 }
 
 impl Clocks {
-    fn write(self, to: &mut impl Fields) {
+    fn write(self, to: &mut impl Writer) {
         to.put_u64(self.member);
         to.put_u64(self.event);
         to.put_u64(self.query);
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { member: reader.u64()?, event: reader.u64()?, query: reader.u64()? })
     }
 }
 
-impl Standing {
-    /// Whether a life is over.
+impl SwimState {
+    /// Whether this state is final for the generation.
     pub(crate) const fn is_end(self) -> bool {
         matches!(self, Self::Down | Self::Left)
     }
@@ -322,62 +323,68 @@ impl Standing {
         }
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(match reader.u8()? {
             0 => Self::Alive,
             1 => Self::Suspect,
             2 => Self::Down,
             3 => Self::Left,
-            _ => return Err(Malformed::Value),
+            _ => return Err(DecodeError::Value),
         })
     }
 }
 
-impl Version {
+impl StateVersion {
     pub(crate) const fn new(
         generation: u32,
         incarnation: u16,
-        standing: Standing,
+        swim_state: SwimState,
         record: (u32, u32, bool),
     ) -> Self {
-        let is_over = standing.is_end();
-        Self { generation, incarnation: if is_over { 0 } else { incarnation }, standing, record }
+        let is_over = swim_state.is_end();
+        Self {
+            generation,
+            incarnation: if is_over { 0 } else { incarnation },
+            state: swim_state,
+            record,
+        }
     }
 
-    /// A member's state within one life gets worse until a new incarnation begins, and its end is final.
-    fn life(&self) -> (u32, bool, u16, Standing) {
-        (self.generation, self.standing.is_end(), self.incarnation, self.standing)
+    /// The order of SWIM states: later generations win, then final states, then later incarnations, then the
+    /// worse state.
+    fn swim_order(&self) -> (u32, bool, u16, SwimState) {
+        (self.generation, self.state.is_end(), self.incarnation, self.state)
     }
 
-    /// Whether there is something to learn from it. Two sides may both have something to learn.
+    /// Whether any part of this version is newer than the other's. This may hold in both directions at once.
     pub(crate) fn is_partly_later_than(&self, other: &Self) -> bool {
-        self.life() > other.life() || self.record > other.record
+        self.swim_order() > other.swim_order() || self.record > other.record
     }
 }
 
 impl Summary {
-    fn write(&self, to: &mut impl Fields) {
+    fn write(&self, to: &mut impl Writer) {
         let version = &self.version;
         to.put_u64(self.id.0);
         to.put_u32(version.generation);
         to.put_u16(version.incarnation);
-        to.put_u8(version.standing.code());
+        to.put_u8(version.state.code());
         to.put_u32(version.record.0);
         to.put_u32(version.record.1);
         to.put_u8(u8::from(version.record.2));
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let id = Id(reader.u64()?);
         let generation = reader.u32()?;
         let incarnation = reader.u16()?;
-        let standing = Standing::read(reader)?;
+        let swim_state = SwimState::read(reader)?;
         let record = (reader.u32()?, reader.u32()?, reader.bool()?);
-        Ok(Self { id, version: Version::new(generation, incarnation, standing, record) })
+        Ok(Self { id, version: StateVersion::new(generation, incarnation, swim_state, record) })
     }
 }
 
-fn write_keys(keys: &[EventKey], to: &mut impl Fields) {
+fn write_keys(keys: &[EventKey], to: &mut impl Writer) {
     to.put_count(keys.len());
     for key in keys {
         to.put_u64(key.ltime);
@@ -385,18 +392,18 @@ fn write_keys(keys: &[EventKey], to: &mut impl Fields) {
     }
 }
 
-fn read_key(reader: &mut Reader<'_>) -> Result<EventKey, Malformed> {
+fn read_key(reader: &mut Reader<'_>) -> Result<EventKey, DecodeError> {
     Ok(EventKey { ltime: reader.u64()?, hash: reader.u64()? })
 }
 
-fn read_text(reader: &mut Reader<'_>) -> Result<String, Malformed> {
+fn read_text(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
     let text = reader.text()?;
     if text.len() > TEXT_LENGTH_MAX {
-        return Err(Malformed::Value);
+        return Err(DecodeError::Value);
     }
     Ok(text.to_owned())
 }
 
-fn cut(text: &str) -> &str {
+fn truncate(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_LENGTH_MAX)]
 }

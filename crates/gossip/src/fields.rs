@@ -1,34 +1,35 @@
-//! Fields of what is sent: big-endian integers, bytes with their length before them. Reading believes nothing.
+//! Encoding of message fields: big-endian integers, and bytes with a length prefix. Decoding checks
+//! every value.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// What was received is not what we send.
+/// Error of decoding a received message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Malformed {
-    /// It ends too early.
-    #[error("cut off")]
+pub enum DecodeError {
+    /// The message ends too early.
+    #[error("unexpected end of message")]
     Short,
-    /// It goes on after its end.
+    /// Bytes follow the end of the message.
     #[error("trailing bytes")]
     Long,
-    /// Not one of our packets at all, or one of a later version.
+    /// Not a gossip packet, or one of a later version.
     #[error("unknown format")]
     Format,
-    /// The checksum is wrong.
-    #[error("damaged")]
+    /// The checksum doesn't match.
+    #[error("checksum mismatch")]
     Checksum,
-    /// Encrypted where we aren't, with none of our keys, or not encrypted where we are.
-    #[error("not readable with our keys")]
+    /// The packet can't be decrypted with any of this member's keys, or only one side is encrypted.
+    #[error("cannot be decrypted with this member's keys")]
     Key,
-    /// It belongs to another pool.
-    #[error("another pool's label")]
+    /// The packet has the label of another pool.
+    #[error("label of another pool")]
     Label,
-    /// A field has a value that we never send.
-    #[error("impossible value")]
+    /// A field has an invalid value.
+    #[error("invalid field value")]
     Value,
 }
 
-/// Reads fields one after another.
+/// Decodes fields one after another.
 #[derive(Debug, Clone)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
@@ -47,92 +48,92 @@ impl<'a> Reader<'a> {
         self.rest
     }
 
-    pub(crate) fn take(&mut self, length: usize) -> Result<&'a [u8], Malformed> {
-        let (taken, rest) = self.rest.split_at_checked(length).ok_or(Malformed::Short)?;
+    pub(crate) fn take(&mut self, length: usize) -> Result<&'a [u8], DecodeError> {
+        let (taken, rest) = self.rest.split_at_checked(length).ok_or(DecodeError::Short)?;
         self.rest = rest;
         Ok(taken)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
-        let (taken, rest) = self.rest.split_first_chunk().ok_or(Malformed::Short)?;
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+        let (taken, rest) = self.rest.split_first_chunk().ok_or(DecodeError::Short)?;
         self.rest = rest;
         Ok(*taken)
     }
 
-    pub(crate) fn u8(&mut self) -> Result<u8, Malformed> {
+    pub(crate) fn u8(&mut self) -> Result<u8, DecodeError> {
         Ok(u8::from_be_bytes(self.array()?))
     }
 
-    pub(crate) fn u16(&mut self) -> Result<u16, Malformed> {
+    pub(crate) fn u16(&mut self) -> Result<u16, DecodeError> {
         Ok(u16::from_be_bytes(self.array()?))
     }
 
-    pub(crate) fn u32(&mut self) -> Result<u32, Malformed> {
+    pub(crate) fn u32(&mut self) -> Result<u32, DecodeError> {
         Ok(u32::from_be_bytes(self.array()?))
     }
 
-    pub(crate) fn u64(&mut self) -> Result<u64, Malformed> {
+    pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
         Ok(u64::from_be_bytes(self.array()?))
     }
 
-    pub(crate) fn f64(&mut self) -> Result<f64, Malformed> {
+    pub(crate) fn f64(&mut self) -> Result<f64, DecodeError> {
         Ok(f64::from_be_bytes(self.array()?))
     }
 
-    pub(crate) fn bool(&mut self) -> Result<bool, Malformed> {
+    pub(crate) fn bool(&mut self) -> Result<bool, DecodeError> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(Malformed::Value),
+            _ => Err(DecodeError::Value),
         }
     }
 
-    /// Bytes with a length of one byte before them.
-    pub(crate) fn short_bytes(&mut self) -> Result<&'a [u8], Malformed> {
+    /// Reads bytes with a length prefix of one byte.
+    pub(crate) fn short_bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = self.u8()?;
         self.take(usize::from(length))
     }
 
-    /// Bytes with a length of two bytes before them.
-    pub(crate) fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
+    /// Reads bytes with a length prefix of two bytes.
+    pub(crate) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = self.u16()?;
         self.take(usize::from(length))
     }
 
-    pub(crate) fn short_text(&mut self) -> Result<&'a str, Malformed> {
-        std::str::from_utf8(self.short_bytes()?).map_err(|_| Malformed::Value)
+    pub(crate) fn short_text(&mut self) -> Result<&'a str, DecodeError> {
+        std::str::from_utf8(self.short_bytes()?).map_err(|_| DecodeError::Value)
     }
 
-    pub(crate) fn text(&mut self) -> Result<&'a str, Malformed> {
-        std::str::from_utf8(self.bytes()?).map_err(|_| Malformed::Value)
+    pub(crate) fn text(&mut self) -> Result<&'a str, DecodeError> {
+        std::str::from_utf8(self.bytes()?).map_err(|_| DecodeError::Value)
     }
 
-    pub(crate) fn address(&mut self) -> Result<SocketAddr, Malformed> {
+    pub(crate) fn address(&mut self) -> Result<SocketAddr, DecodeError> {
         let ip = match self.u8()? {
             4 => IpAddr::V4(Ipv4Addr::from(self.array::<4>()?)),
             6 => IpAddr::V6(Ipv6Addr::from(self.array::<16>()?)),
-            _ => return Err(Malformed::Value),
+            _ => return Err(DecodeError::Value),
         };
         Ok(SocketAddr::new(ip, self.u16()?))
     }
 
-    /// So many things of a kind; memory is taken only as they are read.
+    /// Reads a list with a count prefix. Memory grows with the elements read, not with the count.
     pub(crate) fn list<T>(
         &mut self,
-        read: impl FnMut(&mut Self) -> Result<T, Malformed>,
-    ) -> Result<Vec<T>, Malformed> {
+        read: impl FnMut(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Vec<T>, DecodeError> {
         self.list_of(usize::MAX, read)
     }
 
-    /// The same, of at most so many.
+    /// Reads a list of at most `most` elements.
     pub(crate) fn list_of<T>(
         &mut self,
         most: usize,
-        mut read: impl FnMut(&mut Self) -> Result<T, Malformed>,
-    ) -> Result<Vec<T>, Malformed> {
+        mut read: impl FnMut(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Vec<T>, DecodeError> {
         let count = self.u32()?;
         if count as usize > most {
-            return Err(Malformed::Value);
+            return Err(DecodeError::Value);
         }
         let mut list = Vec::new();
         for _ in 0..count {
@@ -141,13 +142,13 @@ impl<'a> Reader<'a> {
         Ok(list)
     }
 
-    pub(crate) fn end(&self) -> Result<(), Malformed> {
-        if self.rest.is_empty() { Ok(()) } else { Err(Malformed::Long) }
+    pub(crate) fn end(&self) -> Result<(), DecodeError> {
+        if self.rest.is_empty() { Ok(()) } else { Err(DecodeError::Long) }
     }
 }
 
-/// Writes fields one after another. Lengths were checked where the values came in.
-pub(crate) trait Fields {
+/// Encodes fields one after another. Callers have checked the lengths.
+pub(crate) trait Writer {
     fn put(&mut self, bytes: &[u8]);
 
     fn put_u8(&mut self, value: u8) {
@@ -183,7 +184,7 @@ pub(crate) trait Fields {
     }
 
     fn put_count(&mut self, count: usize) {
-        self.put_u32(u32::try_from(count).expect("nobody knows so many members"));
+        self.put_u32(u32::try_from(count).expect("lists are much shorter than 2^32"));
     }
 
     fn put_address(&mut self, address: SocketAddr) {
@@ -201,7 +202,7 @@ pub(crate) trait Fields {
     }
 }
 
-impl Fields for Vec<u8> {
+impl Writer for Vec<u8> {
     fn put(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);
     }

@@ -1,4 +1,4 @@
-//! The handle that callers hold, and what they may ask.
+//! The handle to a member, and the requests that it sends to the member's task.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,13 +19,13 @@ use crate::item::{self, Record};
 use crate::member::{Member, Status};
 use crate::network::Network;
 
-/// How many wishes of callers may wait for the task; who comes later waits for room.
-const WISHES_WAITING_MAX: usize = 64;
+/// Maximum number of queued requests to the member's task. Further callers wait.
+const REQUESTS_QUEUED_MAX: usize = 64;
 
-/// How long a good-bye may take to spread, before it is taken as said.
+/// How long to wait for a leave message to spread.
 pub(crate) const BROADCAST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A member of a pool. Clones are the same member.
+/// A handle to this process's member of a pool. Clones share the member.
 #[derive(Debug, Clone)]
 pub struct Gossip {
     shared: Arc<Shared>,
@@ -34,132 +34,138 @@ pub struct Gossip {
 #[derive(Debug)]
 struct Shared {
     local: Id,
-    view: Arc<View>,
-    wishes: mpsc::Sender<Wish>,
+    state: Arc<SharedState>,
+    requests: mpsc::Sender<DriverRequest>,
     task: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What came of an attempt to join.
+/// Result of [`Gossip::join`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Joined {
-    /// How many of the addresses answered and let this member in.
+pub struct JoinReport {
+    /// Number of addresses that were joined successfully.
     pub reached: usize,
-    /// The others, and why.
+    /// The failed addresses, and the reasons.
     pub failures: Vec<(SocketAddr, String)>,
 }
 
-/// What to do with the keys of all members.
+/// An operation on the keyrings of all members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyOperation {
-    /// Count who has which.
+    /// List the installed keys.
     List,
-    /// Add a key, in base64, with which packets can be read from then on.
+    /// Install a key, given in base64. It decrypts received packets from then on.
     Install(String),
-    /// Encrypt with this key from now on.
+    /// Make an installed key the primary one, which encrypts.
     Use(String),
-    /// Forget a key.
+    /// Remove a key.
     Remove(String),
 }
 
-/// What the members said to an operation on keys.
+/// Result of [`Gossip::keys`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyReport {
-    /// How many were asked: all that are alive, this one included.
+    /// Number of alive members, this one included.
     pub members: usize,
-    /// How many answered in time, be it with an error.
-    pub answered: usize,
-    /// What went wrong, by member.
+    /// Number of members that responded in time, with or without an error.
+    pub responded: usize,
+    /// Errors by member name.
     pub errors: BTreeMap<String, String>,
-    /// Which keys, in base64, are in how many rings.
+    /// Number of members that have each key, by the key in base64.
     pub keys: BTreeMap<String, usize>,
 }
 
-/// Figures for an operator.
+/// Statistics for operators.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Whether what is sent is encrypted.
+    /// Whether gossip is encrypted.
     pub encrypted: bool,
-    /// User events that are still being passed on.
+    /// User events in the broadcast queue.
     pub event_queue: usize,
-    /// The Lamport clock of user events.
+    /// Lamport clock of user events.
     pub event_time: u64,
-    /// Members that are failed.
+    /// Failed members.
     pub failed: usize,
-    /// The local health score: 0 is healthy.
+    /// Local health score; 0 is healthy.
     pub health_score: u32,
-    /// News about members that are still being passed on.
+    /// Member updates in the broadcast queue.
     pub intent_queue: usize,
-    /// Members that have left.
+    /// Members that left.
     pub left: usize,
-    /// The Lamport clock of members' comings and goings.
+    /// Lamport clock of member updates.
     pub member_time: u64,
-    /// Members known, this one and the gone ones included.
+    /// All known members, including this one and those that failed or left.
     pub members: usize,
-    /// Questions about keys that wait for answers.
+    /// Key operations in progress.
     pub query_queue: usize,
-    /// The Lamport clock of such questions.
+    /// Lamport clock of key operations.
     pub query_time: u64,
-    /// Packets and connections of a pool with another label, which were rejected.
+    /// Rejected packets and requests with the label of another pool.
     pub foreign_packets: u64,
-    /// Packets and connections that nobody could read: damaged, or not encrypted with one of the keys.
+    /// Rejected packets and requests that were damaged, or not encrypted with an installed key.
     pub unreadable_packets: u64,
 }
 
 impl Gossip {
-    /// Takes part in a pool from now on, alone at first unless the file of known members leads to others.
+    /// Starts a member. It is alone in its pool until it joins another member or finds one in its member file.
     pub async fn start(config: Config, network: Arc<dyn Network>) -> Result<Self, StartError> {
         let local = Id::of(&config.name);
-        let view = Arc::new(View::default());
-        let (wishes, wished) = mpsc::channel(WISHES_WAITING_MAX);
+        let view = Arc::new(SharedState::default());
+        let (requests, wished) = mpsc::channel(REQUESTS_QUEUED_MAX);
         let task = driver::start(config, network, Arc::clone(&view), wished)?;
         #[expect(
             clippy::disallowed_methods,
             reason = "this is the one task of a member; `shutdown` joins it"
         )]
         let task = tokio::spawn(task);
-        let shared = Shared { local, view, wishes, task: Mutex::new(Some(task)) };
+        let shared = Shared { local, state: view, requests, task: Mutex::new(Some(task)) };
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// This member itself.
+    /// Returns this member.
     pub fn local(&self) -> Member {
-        let roster = self.shared.view.roster();
+        let roster = self.shared.state.roster();
         let local = roster.members.get(&self.shared.local);
         local.expect("a member knows itself from its start").member()
     }
 
-    /// All members by name: this one, and also those that failed or left, until they are reaped.
+    /// Returns all members sorted by name, including this one and those that failed or left and aren't reaped
+    /// yet.
     pub fn members(&self) -> Vec<Member> {
-        let roster = self.shared.view.roster();
-        let mut members: Vec<_> = roster.members.values().map(Shown::member).collect();
+        let roster = self.shared.state.roster();
+        let mut members: Vec<_> = roster.members.values().map(PublishedMember::member).collect();
         drop(roster);
         members.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         members
     }
 
-    /// How many members are known, as [`members`](Self::members) would list them.
+    /// Returns the number of members that [`members`](Self::members) would list.
     pub fn members_count(&self) -> usize {
-        self.shared.view.roster().members.len()
+        self.shared.state.roster().members.len()
     }
 
-    /// One member.
+    /// Returns a member by its name.
     pub fn member(&self, name: &str) -> Option<Member> {
-        let roster = self.shared.view.roster();
+        let roster = self.shared.state.roster();
         let shown = roster.members.get(&Id::of(name));
-        shown.map(Shown::member)
+        shown.map(PublishedMember::member)
     }
 
-    /// What happens from now on, in a queue of its own of [`EVENTS_QUEUED_MAX`](crate::EVENTS_QUEUED_MAX) events.
+    /// Subscribes to future events. The subscription queues up to
+    /// [`EVENTS_QUEUED_MAX`](crate::EVENTS_QUEUED_MAX) of them.
     pub fn subscribe(&self) -> Events {
-        self.shared.view.subscribers.subscribe()
+        self.shared.state.subscribers.subscribe()
     }
 
-    /// Joins the pools of those who listen at these addresses; one that answers is enough.
+    /// Joins the pool through members at these addresses. One successful address is enough.
     ///
-    /// With `replay_events`, recent user events that were sent before are told as well.
-    pub async fn join(&self, addresses: &[SocketAddr], replay_events: bool) -> Joined {
-        let asked = |answer| Wish::Join { addresses: addresses.to_vec(), replay_events, answer };
-        self.ask(asked).await.unwrap_or_else(|| Joined {
+    /// With `replay_events`, subscribers also get recent user events that were sent before the join.
+    pub async fn join(&self, addresses: &[SocketAddr], replay_events: bool) -> JoinReport {
+        let asked = |answer| DriverRequest::Join {
+            addresses: addresses.to_vec(),
+            replay_events,
+            reply: answer,
+        };
+        self.request(asked).await.unwrap_or_else(|| JoinReport {
             reached: 0,
             failures: addresses
                 .iter()
@@ -168,20 +174,28 @@ impl Gossip {
         })
     }
 
-    /// Says good-bye and waits, at most five seconds for each of the two steps, until the others were told.
+    /// Leaves the pool gracefully. Waits until the leave has spread, at most five seconds for each of its two
+    /// phases.
     pub async fn leave(&self) {
-        let _ = timeout(3 * BROADCAST_TIMEOUT, self.ask(|answer| Wish::Leave { answer })).await;
+        let _ = timeout(
+            3 * BROADCAST_TIMEOUT,
+            self.request(|answer| DriverRequest::Leave { reply: answer }),
+        )
+        .await;
     }
 
-    /// Says good-bye for a failed member. One that is alive refutes it and stays; an unknown one is no error.
+    /// Forces a failed member into the left state. An alive member refutes it and stays; an unknown name is no
+    /// error.
     pub async fn force_leave(&self, name: &str) {
         let name = name.to_owned();
-        let _ =
-            timeout(2 * BROADCAST_TIMEOUT, self.ask(|answer| Wish::ForceLeave { name, answer }))
-                .await;
+        let _ = timeout(
+            2 * BROADCAST_TIMEOUT,
+            self.request(|answer| DriverRequest::ForceLeave { name, reply: answer }),
+        )
+        .await;
     }
 
-    /// Sends a user event to all members, this one included, and returns its Lamport time.
+    /// Sends a user event to all members, this one included. Returns its Lamport time.
     pub async fn user_event(
         &self,
         name: &str,
@@ -195,105 +209,109 @@ impl Gossip {
             return Err(EventError::Name);
         }
         let name = name.to_owned();
-        let asked = |answer| Wish::UserEvent { name, payload, coalesce, answer };
-        self.ask(asked).await.ok_or(EventError::Closed)
+        let asked = |answer| DriverRequest::UserEvent { name, payload, coalesce, reply: answer };
+        self.request(asked).await.ok_or(EventError::Closed)
     }
 
-    /// Tells something else of this member from now on.
+    /// Replaces this member's tags.
     pub fn set_tags(&self, tags: BTreeMap<String, String>) -> Result<(), TagsError> {
         item::check_tags(&tags)?;
-        let mut roster = self.shared.view.roster();
+        let mut roster = self.shared.state.roster();
         roster.tags_wanted = Some(tags);
         drop(roster);
-        self.shared.view.tags_changed.notify_one();
+        self.shared.state.tags_changed.notify_one();
         Ok(())
     }
 
-    /// Where this member is in the space of network coordinates, unless they are switched off.
+    /// Returns this member's network coordinate, or `None` if coordinates are disabled.
     pub fn coordinate(&self) -> Option<Coordinate> {
-        let roster = self.shared.view.roster();
+        let roster = self.shared.state.roster();
         roster.coordinates.get(&self.shared.local).cloned()
     }
 
-    /// Where a member was when it last said so.
+    /// Returns the last coordinate received from a member.
     pub fn coordinate_of(&self, name: &str) -> Option<Coordinate> {
-        let roster = self.shared.view.roster();
+        let roster = self.shared.state.roster();
         roster.coordinates.get(&Id::of(name)).cloned()
     }
 
-    /// Asks all members that are alive, this one included, to do something with their keys, and counts the answers.
+    /// Runs a key operation on all alive members, this one included, and collects their responses.
     pub async fn keys(&self, operation: KeyOperation, limit: Duration) -> KeyReport {
-        let asked = |answer| Wish::Keys { operation, limit, answer };
-        self.ask(asked).await.unwrap_or_default()
+        let asked = |answer| DriverRequest::Keys { operation, limit, reply: answer };
+        self.request(asked).await.unwrap_or_default()
     }
 
-    /// Figures for an operator.
+    /// Returns statistics for operators.
     pub fn stats(&self) -> Stats {
-        self.shared.view.roster().stats.clone()
+        self.shared.state.roster().stats.clone()
     }
 
-    /// Ends without a good-bye: to the others it looks like a crash unless [`leave`](Self::leave) came before.
+    /// Stops the member without leaving. To the others this looks like a crash, unless [`leave`](Self::leave)
+    /// was called before.
     pub async fn shutdown(&self) {
-        let _ = self.ask(|answer| Wish::Shutdown { answer }).await;
+        let _ = self.request(|answer| DriverRequest::Shutdown { reply: answer }).await;
         let task = self.shared.task.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(task) = task
             && task.await.is_err()
         {
-            tracing::error!("the task of gossip panicked");
+            tracing::error!("gossip task panicked");
         }
     }
 
-    async fn ask<T>(&self, wish: impl FnOnce(oneshot::Sender<T>) -> Wish) -> Option<T> {
+    async fn request<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> DriverRequest,
+    ) -> Option<T> {
         let (answer, answered) = oneshot::channel();
-        self.shared.wishes.send(wish(answer)).await.ok()?;
+        self.shared.requests.send(request(answer)).await.ok()?;
         answered.await.ok()
     }
 }
 
-/// What a caller wants of the task.
+/// A request from a handle to the member's task.
 #[derive(Debug)]
-pub(crate) enum Wish {
-    Join { addresses: Vec<SocketAddr>, replay_events: bool, answer: oneshot::Sender<Joined> },
-    Leave { answer: oneshot::Sender<()> },
-    ForceLeave { name: String, answer: oneshot::Sender<()> },
-    UserEvent { name: String, payload: Bytes, coalesce: bool, answer: oneshot::Sender<u64> },
-    Keys { operation: KeyOperation, limit: Duration, answer: oneshot::Sender<KeyReport> },
-    Shutdown { answer: oneshot::Sender<()> },
+pub(crate) enum DriverRequest {
+    Join { addresses: Vec<SocketAddr>, replay_events: bool, reply: oneshot::Sender<JoinReport> },
+    Leave { reply: oneshot::Sender<()> },
+    ForceLeave { name: String, reply: oneshot::Sender<()> },
+    UserEvent { name: String, payload: Bytes, coalesce: bool, reply: oneshot::Sender<u64> },
+    Keys { operation: KeyOperation, limit: Duration, reply: oneshot::Sender<KeyReport> },
+    Shutdown { reply: oneshot::Sender<()> },
 }
 
-/// What the task shows to its handles.
+/// The state that the task publishes to its handles.
 #[derive(Debug, Default)]
-pub(crate) struct View {
+pub(crate) struct SharedState {
     roster: Mutex<Roster>,
     pub(crate) subscribers: Subscribers,
     pub(crate) tags_changed: tokio::sync::Notify,
 }
 
-/// The part of it that is looked at without waiting.
+/// Members and statistics that handles read without asking the task.
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
-    pub(crate) members: BTreeMap<Id, Shown>,
+    pub(crate) members: BTreeMap<Id, PublishedMember>,
     pub(crate) coordinates: BTreeMap<Id, Coordinate>,
     pub(crate) stats: Stats,
     pub(crate) tags_wanted: Option<BTreeMap<String, String>>,
 }
 
-impl View {
+impl SharedState {
     pub(crate) fn roster(&self) -> MutexGuard<'_, Roster> {
         self.roster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A member as the task shows it: a thousand members know a thousand each, so it is small.
+/// A published member. In a pool of a thousand, each member holds a thousand of these, so they are small.
 #[derive(Debug, Clone)]
-pub(crate) struct Shown {
+pub(crate) struct PublishedMember {
     pub(crate) record: Arc<Record>,
     pub(crate) address: SocketAddr,
     pub(crate) status: Status,
     pub(crate) since: Instant,
 }
 
-impl Shown {
+impl PublishedMember {
     pub(crate) fn member(&self) -> Member {
         let record = &*self.record;
         Member {

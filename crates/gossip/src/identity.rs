@@ -1,4 +1,4 @@
-//! Who somebody is to the SWIM core, and how its messages look.
+//! A member's identity in the SWIM core, and the encoding of the core's messages.
 
 use std::cmp::Ordering;
 use std::net::SocketAddr;
@@ -7,14 +7,14 @@ use bytes::{Buf, BufMut};
 use foca::{Header, Message};
 use sha2::{Digest, Sha256};
 
-use crate::fields::{Fields, Malformed, Reader};
+use crate::fields::{DecodeError, Reader, Writer};
 
-/// Stands for a member's name: the core compares it a thousand times for each piece of news.
+/// A hash of a member's name. The core compares ids a thousand times for each update, so they are small.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Id(pub(crate) u64);
 
 impl Id {
-    /// The first eight bytes of the name's SHA-256, so that no two names meet by accident.
+    /// Returns the first eight bytes of the name's SHA-256. Collisions by accident are practically impossible.
     pub(crate) fn of(name: &str) -> Self {
         let digest = Sha256::digest(name.as_bytes());
         let first = digest.first_chunk().expect("SHA-256 has 32 bytes");
@@ -22,27 +22,27 @@ impl Id {
     }
 }
 
-/// One life of a member at one address.
+/// The identity of a member: its name, generation and address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) id: Id,
-    /// Counts its lives: a restart, or a return after it was declared down. The higher one is true.
+    /// Incremented when the member restarts, or returns after it was declared down. The higher one wins.
     pub(crate) generation: u32,
     pub(crate) address: SocketAddr,
 }
 
 impl Identity {
-    pub(crate) fn write(&self, to: &mut impl Fields) {
+    pub(crate) fn write(&self, to: &mut impl Writer) {
         to.put_u64(self.id.0);
         to.put_u32(self.generation);
         to.put_address(self.address);
     }
 
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { id: Id(reader.u64()?), generation: reader.u32()?, address: reader.address()? })
     }
 
-    /// Whether this life follows that one; the address only settles a tie.
+    /// Whether this identity replaces the other. The address only breaks a tie of generations.
     pub(crate) fn is_newer_than(&self, other: &Self) -> bool {
         match self.generation.cmp(&other.generation) {
             Ordering::Equal => self.address > other.address,
@@ -68,27 +68,27 @@ impl foca::Identity for Identity {
     }
 }
 
-/// The core's messages: only their headers, since news travel in sections of their own.
+/// Codec of the core's messages. Only headers are encoded, since updates travel in sections of their own.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Codec;
 
 impl foca::Codec<Identity> for Codec {
-    type Error = Malformed;
+    type Error = DecodeError;
 
     fn encode_header(
         &mut self,
         header: &Header<Identity>,
         mut buffer: impl BufMut,
-    ) -> Result<(), Malformed> {
+    ) -> Result<(), DecodeError> {
         let bytes = encode_header(header);
         if buffer.remaining_mut() < bytes.len() {
-            return Err(Malformed::Long);
+            return Err(DecodeError::Long);
         }
         buffer.put_slice(&bytes);
         Ok(())
     }
 
-    fn decode_header(&mut self, mut buffer: impl Buf) -> Result<Header<Identity>, Malformed> {
+    fn decode_header(&mut self, mut buffer: impl Buf) -> Result<Header<Identity>, DecodeError> {
         let mut reader = Reader::new(buffer.chunk());
         let before = reader.rest().len();
         let header = decode_header(&mut reader)?;
@@ -101,19 +101,19 @@ impl foca::Codec<Identity> for Codec {
         &mut self,
         member: &foca::Member<Identity>,
         mut buffer: impl BufMut,
-    ) -> Result<(), Malformed> {
+    ) -> Result<(), DecodeError> {
         let mut bytes = Vec::with_capacity(32);
         member.id().write(&mut bytes);
         if buffer.remaining_mut() < bytes.len() {
-            return Err(Malformed::Long);
+            return Err(DecodeError::Long);
         }
         buffer.put_slice(&bytes);
         Ok(())
     }
 
-    /// Never called: what is handed to the core has no news in it.
-    fn decode_member(&mut self, _: impl Buf) -> Result<foca::Member<Identity>, Malformed> {
-        Err(Malformed::Format)
+    /// Never called: messages handed to the core contain no member updates.
+    fn decode_member(&mut self, _: impl Buf) -> Result<foca::Member<Identity>, DecodeError> {
+        Err(DecodeError::Format)
     }
 }
 
@@ -123,7 +123,7 @@ pub(crate) fn encode_header(header: &Header<Identity>) -> Vec<u8> {
     bytes
 }
 
-fn write_header(header: &Header<Identity>, bytes: &mut impl Fields) {
+fn write_header(header: &Header<Identity>, bytes: &mut impl Writer) {
     header.src.write(bytes);
     bytes.put_u16(header.src_incarnation);
     header.dst.write(bytes);
@@ -147,7 +147,7 @@ fn write_header(header: &Header<Identity>, bytes: &mut impl Fields) {
     }
 }
 
-pub(crate) fn decode_header(reader: &mut Reader<'_>) -> Result<Header<Identity>, Malformed> {
+pub(crate) fn decode_header(reader: &mut Reader<'_>) -> Result<Header<Identity>, DecodeError> {
     let src = Identity::read(reader)?;
     let src_incarnation = reader.u16()?;
     let dst = Identity::read(reader)?;
@@ -165,7 +165,7 @@ pub(crate) fn decode_header(reader: &mut Reader<'_>) -> Result<Header<Identity>,
         9 => Message::Gossip,
         10 => Message::Broadcast,
         11 => Message::TurnUndead,
-        _ => return Err(Malformed::Format),
+        _ => return Err(DecodeError::Format),
     };
     Ok(Header { src, src_incarnation, dst, message })
 }

@@ -1,4 +1,4 @@
-//! What is gossiped: news about members, user events, and small questions.
+//! Gossiped messages: member updates, user events, and requests without a response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,32 +8,33 @@ use bytes::Bytes;
 use crate::config::{NAME_LENGTH_MAX, TAGS_SIZE_MAX, TagsError};
 use crate::coordinate::{Coordinate, DIMENSIONS};
 use crate::event::{USER_EVENT_SIZE_MAX, UserEvent};
-use crate::fields::{Fields, Malformed, Reader};
+use crate::fields::{DecodeError, Reader, Writer};
 use crate::identity::{Id, Identity};
 use crate::member::Versions;
 
-/// One section of a packet, apart from the SWIM core's own message.
+/// A section of a packet, other than the SWIM core's own message.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Item {
-    /// A member is there.
+    /// A member is alive.
     Alive(Alive),
-    /// A member didn't answer somebody.
+    /// A member is suspected to be down.
     Suspect(Suspect),
-    /// A member is gone.
+    /// A member is down or has left.
     Down(Down),
-    /// Somebody says good-bye for a member.
+    /// An operator forces a member to leave.
     Leave(Leave),
     /// A user event.
     User(UserEvent),
-    /// A member that was asked to probe another got no answer from it either, but is itself well.
+    /// Response to an indirect probe that got no ack. It shows that the prober itself is healthy (Lifeguard's
+    /// NACK).
     Nack { number: u8, target: Id },
-    /// The receiver's message came from somebody unknown: it shall introduce itself.
-    Who,
-    /// Where the sender is in the space of network coordinates.
+    /// Asks the receiver to introduce itself, since the sender doesn't know it.
+    WhoAreYou,
+    /// The sender's network coordinate.
     Coordinate(Coordinate),
 }
 
-/// A member is there.
+/// A member is alive.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Alive {
     pub(crate) identity: Identity,
@@ -41,14 +42,14 @@ pub(crate) struct Alive {
     pub(crate) record: Arc<Record>,
 }
 
-/// What a member tells of itself. Only it makes new ones.
+/// A member's description of itself. Only the member creates new revisions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Record {
-    /// Counts them within a generation.
+    /// The revision within a generation.
     pub(crate) revision: u32,
-    /// The Lamport time of the change.
+    /// Lamport time of the change.
     pub(crate) time: u64,
-    /// Whether it is saying good-bye.
+    /// Whether the member is leaving.
     pub(crate) leaving: bool,
     pub(crate) name: String,
     pub(crate) tags: BTreeMap<String, String>,
@@ -56,25 +57,25 @@ pub(crate) struct Record {
     pub(crate) delegate: Versions,
 }
 
-/// A member didn't answer somebody.
+/// A member is suspected to be down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Suspect {
     pub(crate) identity: Identity,
     pub(crate) incarnation: u16,
-    /// Whom it didn't answer.
+    /// The member that got no ack.
     pub(crate) from: Id,
 }
 
-/// A member is gone.
+/// A member is down or has left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Down {
     pub(crate) identity: Identity,
     pub(crate) incarnation: u16,
-    /// With a good-bye.
+    /// Whether it left gracefully.
     pub(crate) left: bool,
 }
 
-/// Somebody says good-bye for a member: holds for this record of it and older ones.
+/// A forced leave. It applies to the given record of the member and to older ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Leave {
     pub(crate) id: Id,
@@ -83,18 +84,18 @@ pub(crate) struct Leave {
     pub(crate) time: u64,
 }
 
-/// The kinds of sections. 1 is the SWIM core's message.
+/// Section kinds. 1 is the SWIM core's message.
 const ALIVE: u8 = 2;
 const SUSPECT: u8 = 3;
 const DOWN: u8 = 4;
 const LEAVE: u8 = 5;
 const USER: u8 = 6;
 const NACK: u8 = 7;
-const WHO: u8 = 8;
+const WHO_ARE_YOU: u8 = 8;
 const COORDINATE: u8 = 9;
 
 impl Item {
-    /// The kind, the length, and the content.
+    /// Encodes the section: kind, length, content.
     pub(crate) fn encode(&self) -> Bytes {
         let mut content = Vec::with_capacity(128);
         let kind = match self {
@@ -130,7 +131,7 @@ impl Item {
                 content.put_u64(target.0);
                 NACK
             }
-            Self::Who => WHO,
+            Self::WhoAreYou => WHO_ARE_YOU,
             Self::Coordinate(coordinate) => {
                 for part in &coordinate.vec {
                     content.put_f64(*part);
@@ -147,8 +148,8 @@ impl Item {
         Bytes::from(bytes)
     }
 
-    /// `None` is a kind that a later release sends, and is skipped.
-    pub(crate) fn decode(kind: u8, content: &[u8]) -> Result<Option<Self>, Malformed> {
+    /// Decodes a section. Returns `None` for unknown kinds, which later releases may send; they are skipped.
+    pub(crate) fn decode(kind: u8, content: &[u8]) -> Result<Option<Self>, DecodeError> {
         let mut reader = Reader::new(content);
         let item = match kind {
             ALIVE => Self::Alive(Alive::read(&mut reader)?),
@@ -170,7 +171,7 @@ impl Item {
             }),
             USER => Self::User(read_event(&mut reader)?),
             NACK => Self::Nack { number: reader.u8()?, target: Id(reader.u64()?) },
-            WHO => Self::Who,
+            WHO_ARE_YOU => Self::WhoAreYou,
             COORDINATE => {
                 let mut vec = Vec::with_capacity(DIMENSIONS);
                 for _ in 0..DIMENSIONS {
@@ -182,7 +183,7 @@ impl Item {
                     adjustment: reader.f64()?,
                     height: reader.f64()?,
                 };
-                coordinate.check().map_err(|_| Malformed::Value)?;
+                coordinate.check().map_err(|_| DecodeError::Value)?;
                 Self::Coordinate(coordinate)
             }
             _ => return Ok(None),
@@ -192,15 +193,15 @@ impl Item {
     }
 }
 
-/// The front of an [`Alive`], enough to see whether it is news.
-pub(crate) struct AliveFront {
+/// The versions in an [`Alive`], enough to tell whether it is new.
+pub(crate) struct AliveVersion {
     pub(crate) identity: Identity,
     pub(crate) incarnation: u16,
     pub(crate) revision: u32,
 }
 
-impl AliveFront {
-    /// `None` for other kinds and for what can't be read.
+impl AliveVersion {
+    /// Decodes only the versions. Returns `None` for other kinds and for malformed content.
     pub(crate) fn peek(kind: u8, content: &[u8]) -> Option<Self> {
         if kind != ALIVE {
             return None;
@@ -215,7 +216,7 @@ impl AliveFront {
 }
 
 impl Alive {
-    pub(crate) fn write(&self, to: &mut impl Fields) {
+    pub(crate) fn write(&self, to: &mut impl Writer) {
         self.identity.write(to);
         to.put_u16(self.incarnation);
         let record = &*self.record;
@@ -229,16 +230,16 @@ impl Alive {
         write_tags(&record.tags, to);
     }
 
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let identity = Identity::read(reader)?;
         let incarnation = reader.u16()?;
         let revision = reader.u32()?;
         let time = reader.u64()?;
         let leaving = reader.bool()?;
         let name = reader.short_text()?;
-        // Whoever sends another's id with a name of its own could take its place.
-        if !is_name(name) || Id::of(name) != identity.id {
-            return Err(Malformed::Value);
+        // An id with the name of another member could take over that member's identity.
+        if !is_valid_name(name) || Id::of(name) != identity.id {
+            return Err(DecodeError::Value);
         }
         let protocol = read_versions(reader)?;
         let delegate = read_versions(reader)?;
@@ -251,17 +252,17 @@ impl Alive {
 
 const _: () = assert!(NAME_LENGTH_MAX == u8::MAX as usize);
 
-/// Whether somebody or something may have this name: it is printed in terminals and logs.
-pub(crate) fn is_name(name: &str) -> bool {
+/// Whether this is a valid name of a member. Names are printed in terminals and logs.
+pub(crate) fn is_valid_name(name: &str) -> bool {
     !name.is_empty() && name.len() <= NAME_LENGTH_MAX && !name.contains(char::is_control)
 }
 
-fn read_versions(reader: &mut Reader<'_>) -> Result<Versions, Malformed> {
+fn read_versions(reader: &mut Reader<'_>) -> Result<Versions, DecodeError> {
     Ok(Versions { min: reader.u8()?, max: reader.u8()?, current: reader.u8()? })
 }
 
-/// Tags: all of them after the length of all, each with its length before it.
-fn write_tags(tags: &BTreeMap<String, String>, to: &mut impl Fields) {
+/// Writes the total length of the tags, then each key and value with its length.
+fn write_tags(tags: &BTreeMap<String, String>, to: &mut impl Writer) {
     let mut bytes = Vec::with_capacity(tags_size(tags));
     for (key, value) in tags {
         bytes.put_bytes(key.as_bytes());
@@ -270,10 +271,10 @@ fn write_tags(tags: &BTreeMap<String, String>, to: &mut impl Fields) {
     to.put_bytes(&bytes);
 }
 
-fn read_tags(reader: &mut Reader<'_>) -> Result<BTreeMap<String, String>, Malformed> {
+fn read_tags(reader: &mut Reader<'_>) -> Result<BTreeMap<String, String>, DecodeError> {
     let bytes = reader.bytes()?;
     if bytes.len() > TAGS_SIZE_MAX {
-        return Err(Malformed::Value);
+        return Err(DecodeError::Value);
     }
     let mut reader = Reader::new(bytes);
     let mut tags = BTreeMap::new();
@@ -288,7 +289,7 @@ fn tags_size(tags: &BTreeMap<String, String>) -> usize {
     tags.iter().map(|(key, value)| key.len() + value.len() + 4).sum()
 }
 
-/// Whether these tags can be sent along with a member.
+/// Checks the size of a member's tags.
 pub(crate) fn check_tags(tags: &BTreeMap<String, String>) -> Result<(), TagsError> {
     let size = tags_size(tags);
     if size > TAGS_SIZE_MAX {
@@ -297,20 +298,20 @@ pub(crate) fn check_tags(tags: &BTreeMap<String, String>) -> Result<(), TagsErro
     Ok(())
 }
 
-pub(crate) fn write_event(event: &UserEvent, to: &mut impl Fields) {
+pub(crate) fn write_event(event: &UserEvent, to: &mut impl Writer) {
     to.put_u64(event.ltime);
     to.put_u8(u8::from(event.coalesce));
     to.put_bytes(event.name.as_bytes());
     to.put_bytes(&event.payload);
 }
 
-pub(crate) fn read_event(reader: &mut Reader<'_>) -> Result<UserEvent, Malformed> {
+pub(crate) fn read_event(reader: &mut Reader<'_>) -> Result<UserEvent, DecodeError> {
     let ltime = reader.u64()?;
     let coalesce = reader.bool()?;
     let name = reader.text()?;
     let payload = reader.bytes()?;
     if name.len() + payload.len() > USER_EVENT_SIZE_MAX || name.contains(char::is_control) {
-        return Err(Malformed::Value);
+        return Err(DecodeError::Value);
     }
     Ok(UserEvent {
         ltime,

@@ -1,16 +1,15 @@
-//! The keys that a pool encrypts its gossip with, and the file that they are kept in.
+//! The keyring that encrypts gossip, and its file.
 //!
-//! The first key of a ring is the primary one: it seals everything that goes out, while every key opens what comes in.
-//! That is what makes a change of keys possible without silence: install the new one everywhere, use it everywhere,
-//! remove the old one everywhere.
+//! The first key of a ring is the primary one: it encrypts all sent packets, while every key decrypts received
+//! ones. So keys can be rotated without an interruption: install the new key on all members, make it the
+//! primary one on all, then remove the old one from all.
 //!
-//! A sealed packet is a nonce of twelve bytes, the ciphertext, and a tag of sixteen bytes.
-//! Nonces are drawn at random, so two packets of one key share one with a chance of about q²/2⁹⁷ after q packets: one
-//! in 400,000 after a year in which a thousand members send twenty packets a second each.
-//! It takes two things from the caller: the generator is seeded from the operating system wherever keys are real, and
-//! no two members share its seed.
+//! A sealed packet consists of a nonce of 12 bytes, the ciphertext, and a tag of 16 bytes. Nonces are random,
+//! so two packets with one key share a nonce with a probability of about q²/2⁹⁷ after q packets: one in 400,000
+//! after a year in which a thousand members send twenty packets a second each. The caller must seed the
+//! generator from the operating system, and never give two members the same seed.
 //!
-//! `docs/gossip-files.md` describes the file.
+//! `docs/data-directory.md` describes the file.
 
 use std::fs;
 use std::io::{self, Read};
@@ -23,93 +22,94 @@ use aes_gcm::aes::Aes192;
 use aes_gcm::{AeadInOut, Aes128Gcm, Aes256Gcm, AesGcm, KeyInit, Nonce, Tag};
 use rand::Rng;
 
+use crate::atomic_write::write_atomically;
 use crate::handle::KeyOperation;
-use crate::replace::replace;
 
-/// Bytes of a key as `keygen` makes it; 24 and 32 are taken as well.
+/// Size of a key made by `keygen`, in bytes. Keys of 24 and 32 bytes are accepted, too.
 pub const KEY_BYTES: usize = 16;
 
-/// The most keys in one ring. A rotation needs two; every one more makes foreign packets dearer to refuse.
+/// Maximum number of keys in a ring. A rotation needs two; each further key makes it more expensive to reject
+/// foreign packets.
 pub const KEYS_MAX: usize = 64;
 
-/// Bytes that sealing adds to a packet.
+/// Size that encryption adds to a packet, in bytes.
 pub const SEAL_BYTES: usize = NONCE_BYTES + TAG_BYTES;
 
 const NONCE_BYTES: usize = 12;
 const TAG_BYTES: usize = 16;
 
-/// The largest file that is believed to be a keyring; one of [`KEYS_MAX`] keys has about 3 KiB.
+/// Maximum size of a keyring file. A file with [`KEYS_MAX`] keys has about 3 KiB.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// Why a key or a ring is refused.
+/// Error of a keyring operation.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyringError {
-    /// The text of a key is not base64.
+    /// A key is not valid base64.
     #[error("illegal base64 data at input byte {0}")]
     Base64(usize),
-    /// A key of another size.
+    /// A key has an invalid size.
     #[error("key size must be 16, 24 or 32 bytes")]
     KeySize,
-    /// The primary key seals what goes out; another one must take its place first.
+    /// The primary key can't be removed. Another key must become primary first.
     #[error("Removing the primary key is not allowed")]
     RemovePrimary,
     /// Only an installed key can become the primary one.
     #[error("Requested key is not in the keyring")]
     NotInstalled,
-    /// There are [`KEYS_MAX`] keys already.
+    /// The ring has [`KEYS_MAX`] keys already.
     #[error("a keyring holds at most {KEYS_MAX} keys")]
     Full,
-    /// What a ring is to be made of has no key in it.
+    /// The list of keys is empty.
     #[error("a keyring needs at least one key")]
     Empty,
-    /// The content of a keyring file.
+    /// A keyring file is not a JSON list of strings.
     #[error("not a JSON list of keys: {0}")]
     Json(String),
-    /// What is wrong with a keyring file.
+    /// A keyring file has invalid content.
     #[error("keyring {}: {source}", path.display())]
     File {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is invalid.
         source: Box<Self>,
     },
-    /// The file could not be read or written.
-    #[error("{verb} keyring {}: {source}", path.display())]
+    /// A keyring file can't be read or written.
+    #[error("cannot {verb} keyring {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The failed operation: `read` or `write`.
         verb: &'static str,
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// Why it failed.
+        /// The cause.
         source: io::Error,
     },
 }
 
-/// A keyring as it was found, or made.
+/// Result of [`Keyring::load_or_create`].
 #[derive(Debug)]
 pub struct Loaded {
-    /// The keys.
+    /// The keyring.
     pub keyring: Keyring,
-    /// Whether a key was given that has no effect, because the ring existed already. The user should be told.
-    pub ignored_given: bool,
+    /// Whether the given key was ignored because the file already exists. The user should be warned.
+    pub ignored_key: bool,
 }
 
-/// A handle on the keys of one pool; its clones are handles on the same keys.
+/// The keyring of a pool. Clones share the keys.
 ///
-/// Every change is in the file before it takes effect. A change whose file can't be written changes nothing.
+/// Every change is written to the file before it takes effect. If the write fails, nothing changes.
 #[derive(Clone)]
 pub struct Keyring(Arc<Shared>);
 
 struct Shared {
-    /// Never empty. Replaced as a whole, so that whoever seals or opens holds the lock for a moment only.
+    /// Never empty. Replaced as a whole, so that encryption and decryption hold the lock only for a moment.
     ring: RwLock<Arc<Vec<Key>>>,
-    /// Where changes are written; held during a change, which may wait for the disk.
+    /// The keyring file. Locked during a change, which may wait for the disk.
     file: Mutex<Option<PathBuf>>,
 }
 
 impl Keyring {
-    /// Takes the keys from a file. If there is none, makes it from the key that was given; without one there is no
-    /// encryption.
+    /// Loads the keyring from its file. If the file is missing, creates it with the given key. Without either,
+    /// returns `None`: gossip is not encrypted.
     pub fn load_or_create(
         path: &Path,
         given: Option<&str>,
@@ -119,16 +119,16 @@ impl Keyring {
         if let Some(content) = read(path).map_err(failed("read", path))? {
             let keys = decode_keys(&content).map_err(in_file)?;
             let keyring = Self::new(keys, Some(path.to_path_buf())).map_err(in_file)?;
-            return Ok(Some(Loaded { keyring, ignored_given: given.is_some() }));
+            return Ok(Some(Loaded { keyring, ignored_key: given.is_some() }));
         }
         let Some(given) = given else { return Ok(None) };
         let keyring = Self::new(vec![parse_key(given)?], Some(path.to_path_buf()))?;
         let list = serde_json::to_vec(&keyring.list()).expect("a list of texts is JSON");
-        replace(path, &list).map_err(failed("write", path))?;
-        Ok(Some(Loaded { keyring, ignored_given: false }))
+        write_atomically(path, &list).map_err(failed("write", path))?;
+        Ok(Some(Loaded { keyring, ignored_key: false }))
     }
 
-    /// A ring that no file keeps, the primary key first.
+    /// Creates a keyring without a file. The first key is the primary one.
     pub fn in_memory(keys: Vec<Vec<u8>>) -> Result<Self, KeyringError> {
         Self::new(keys, None)
     }
@@ -150,17 +150,17 @@ impl Keyring {
         Ok(Self(Arc::new(Shared { ring: RwLock::new(Arc::new(ring)), file: Mutex::new(path) })))
     }
 
-    /// The key that seals what goes out, in base64.
+    /// Returns the primary key in base64.
     pub fn primary(&self) -> String {
         encode_key(&self.ring()[0].bytes)
     }
 
-    /// All keys in base64, the primary one first.
+    /// Returns all keys in base64, the primary one first.
     pub fn list(&self) -> Vec<String> {
-        texts(&self.ring())
+        encode_keys(&self.ring())
     }
 
-    /// Adds a key that opens from now on. One that is there already is fine.
+    /// Installs a key for decryption. Does nothing if it is installed already.
     pub fn install(&self, key: &[u8]) -> Result<(), KeyringError> {
         self.change(|ring| {
             let key = Key::new(key)?;
@@ -185,7 +185,7 @@ impl Keyring {
         })
     }
 
-    /// Removes a key, but not the primary one. One that isn't there is fine.
+    /// Removes a key other than the primary one. Does nothing if it isn't installed.
     pub fn remove(&self, key: &[u8]) -> Result<(), KeyringError> {
         self.change(|ring| {
             if ring[0].bytes == key {
@@ -196,15 +196,10 @@ impl Keyring {
         })
     }
 
-    /// Encrypts with the primary key. What is associated is not in the packet, but the packet opens with it only.
-    pub fn seal(
-        &self,
-        chance: &mut (impl Rng + ?Sized),
-        associated: &[u8],
-        plain: &[u8],
-    ) -> Vec<u8> {
+    /// Encrypts with the primary key. The associated data is authenticated, but not part of the packet.
+    pub fn seal(&self, rng: &mut (impl Rng + ?Sized), associated: &[u8], plain: &[u8]) -> Vec<u8> {
         let mut nonce = [0; NONCE_BYTES];
-        chance.fill_bytes(&mut nonce);
+        rng.fill_bytes(&mut nonce);
         let mut packet = Vec::with_capacity(plain.len() + SEAL_BYTES);
         packet.extend_from_slice(&nonce);
         packet.extend_from_slice(plain);
@@ -213,11 +208,12 @@ impl Keyring {
         packet
     }
 
-    /// Decrypts with whichever key fits. `None` if none does, or if the packet or what is associated was changed.
+    /// Decrypts with any key of the ring. Returns `None` if no key fits, or if the packet or the associated
+    /// data was changed.
     pub fn open(&self, associated: &[u8], packet: &[u8]) -> Option<Vec<u8>> {
         let (nonce, rest) = packet.split_first_chunk::<NONCE_BYTES>()?;
         let (sealed, tag) = rest.split_last_chunk::<TAG_BYTES>()?;
-        // A key that doesn't fit notices before it decrypts, so the copy stays good for the next one.
+        // A wrong key fails before it decrypts, so the copy is still intact for the next one.
         let mut plain = sealed.to_vec();
         self.ring().iter().any(|key| key.open(nonce, associated, &mut plain, tag)).then_some(plain)
     }
@@ -226,7 +222,7 @@ impl Keyring {
         Arc::clone(&self.0.ring.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Makes one change: on a copy, then in the file, then for everybody.
+    /// Applies a change to a copy, writes it to the file, then makes it effective.
     fn change(
         &self,
         change: impl FnOnce(&mut Vec<Key>) -> Result<(), KeyringError>,
@@ -235,30 +231,31 @@ impl Keyring {
         let mut ring = Vec::clone(&self.ring());
         change(&mut ring)?;
         if let Some(path) = &*file {
-            let list = serde_json::to_vec_pretty(&texts(&ring)).expect("a list of texts is JSON");
-            replace(path, &list).map_err(failed("write", path))?;
+            let list =
+                serde_json::to_vec_pretty(&encode_keys(&ring)).expect("a list of texts is JSON");
+            write_atomically(path, &list).map_err(failed("write", path))?;
         }
         *self.0.ring.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(ring);
         Ok(())
     }
 }
 
-/// A change of keys that is to be made; it waits for the disk.
+/// A keyring change to run, which may block on the disk.
 #[derive(Debug)]
-pub struct Change {
+pub struct KeyChange {
     pub(crate) keyring: Keyring,
     pub(crate) operation: KeyOperation,
 }
 
-/// What became of a change of keys.
+/// The result of a [`KeyChange`].
 #[derive(Debug)]
-pub struct Changed(pub(crate) Result<(), KeyringError>);
+pub struct KeyChangeResult(pub(crate) Result<(), KeyringError>);
 
-impl Change {
-    /// Makes it.
-    pub fn run(self) -> Changed {
+impl KeyChange {
+    /// Runs the change.
+    pub fn run(self) -> KeyChangeResult {
         let keyring = &self.keyring;
-        Changed(match &self.operation {
+        KeyChangeResult(match &self.operation {
             KeyOperation::List => Ok(()),
             KeyOperation::Install(key) => parse_key(key).and_then(|key| keyring.install(&key)),
             KeyOperation::Use(key) => parse_key(key).and_then(|key| keyring.use_key(&key)),
@@ -268,13 +265,13 @@ impl Change {
 }
 
 impl std::fmt::Debug for Keyring {
-    /// Says how many keys there are, and never which.
+    /// Shows the number of keys, never the keys.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Keyring").field("keys", &self.ring().len()).finish_non_exhaustive()
     }
 }
 
-/// One key and its expanded form; it has no `Debug` on purpose.
+/// A key and its expanded form. It has no `Debug` on purpose.
 #[derive(Clone)]
 struct Key {
     bytes: Vec<u8>,
@@ -313,7 +310,7 @@ impl Key {
         .expect("gossip is shorter than the 64 GiB that one nonce can seal")
     }
 
-    /// Decrypts in place and says whether that was right; where it was not, nothing has changed.
+    /// Decrypts in place and returns whether the key was right. If not, the text is unchanged.
     fn open(
         &self,
         nonce: &[u8; NONCE_BYTES],
@@ -333,27 +330,27 @@ impl Key {
     }
 }
 
-/// A new key.
-pub fn generate_key(chance: &mut (impl Rng + ?Sized)) -> Vec<u8> {
+/// Generates a random key.
+pub fn generate_key(rng: &mut (impl Rng + ?Sized)) -> Vec<u8> {
     let mut key = vec![0; KEY_BYTES];
-    chance.fill_bytes(&mut key);
+    rng.fill_bytes(&mut key);
     key
 }
 
-/// Reads a key from base64 and checks its size.
+/// Decodes a key from base64 and checks its size.
 pub fn parse_key(text: &str) -> Result<Vec<u8>, KeyringError> {
     let key = decode_base64(text)?;
     Key::new(&key)?;
     Ok(key)
 }
 
-/// A key in base64.
+/// Encodes a key in base64.
 pub fn encode_key(key: &[u8]) -> String {
     base64_simd::STANDARD.encode_to_string(key)
 }
 
-/// Reads padded base64 as Go does: line ends don't count, the bits that padding leaves over may be anything, and an
-/// error names the same byte, which is what people compare.
+/// Decodes padded base64 as Go does: line ends are ignored, unused bits may have any value, and errors name the
+/// same byte as the original's.
 pub fn decode_base64(text: &str) -> Result<Vec<u8>, KeyringError> {
     let input: Vec<u8> = text.bytes().filter(|byte| !matches!(byte, b'\r' | b'\n')).collect();
     let mut bytes = Vec::with_capacity(input.len() / 4 * 3);
@@ -365,7 +362,7 @@ pub fn decode_base64(text: &str) -> Result<Vec<u8>, KeyringError> {
             (_, []) => return Err(KeyringError::Base64(start)),
             (3, [b'=']) => 1,
             (2, [b'=', b'=']) => 2,
-            // The second half of the padding is looked for where the text ends.
+            // Go reports a missing second padding character at the end of the text.
             (2, [b'=']) => return Err(KeyringError::Base64(input.len())),
             _ => return Err(KeyringError::Base64(start + digits)),
         };
@@ -390,9 +387,9 @@ fn digit(byte: u8) -> Option<u32> {
     Some(u32::from(digit))
 }
 
-/// Reads what is in a keyring file: a JSON list of keys in base64, the primary one first.
+/// Decodes a keyring file: a JSON list of keys in base64, the primary one first.
 pub fn decode_keys(content: &[u8]) -> Result<Vec<Vec<u8>>, KeyringError> {
-    // The error of the JSON reader may quote what it read, so it is told by its place only.
+    // The error of the JSON parser may quote a key, so only its position is reported.
     let texts: Vec<String> = serde_json::from_slice(content).map_err(|error| {
         KeyringError::Json(format!("line {}, column {}", error.line(), error.column()))
     })?;
@@ -402,11 +399,11 @@ pub fn decode_keys(content: &[u8]) -> Result<Vec<Vec<u8>>, KeyringError> {
     texts.iter().map(|text| parse_key(text)).collect()
 }
 
-fn texts(ring: &[Key]) -> Vec<String> {
+fn encode_keys(ring: &[Key]) -> Vec<String> {
     ring.iter().map(|key| encode_key(&key.bytes)).collect()
 }
 
-/// The content of a file; `None` if there is none.
+/// Reads a file. Returns `None` if it doesn't exist.
 fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     let file = match fs::File::open(path) {
         Ok(file) => file,
@@ -418,7 +415,7 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     if content.len() as u64 > FILE_BYTES_MAX {
         return Err(io::Error::new(
             io::ErrorKind::FileTooLarge,
-            format!("it has more than {FILE_BYTES_MAX} bytes"),
+            format!("the file is larger than {FILE_BYTES_MAX} bytes"),
         ));
     }
     Ok(Some(content))

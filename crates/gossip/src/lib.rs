@@ -1,19 +1,22 @@
-//! Who is alive: membership, failure detection, user events, network coordinates, encryption keys.
+//! Group membership by gossip: failure detection, user events, network coordinates, encryption
+//! keys.
 //!
-//! Members of a pool tell each other in small datagrams who is there, and find out within seconds who is not.
-//! What a member says of itself (its tags) and what user events carry is opaque here: this crate knows no catalog,
-//! no services and no datacenters, only members with a name, an address and a status.
+//! Members of a pool exchange small datagrams. They detect within seconds that a member has failed.
+//! A member's tags and the payloads of user events are opaque here: this crate knows no catalog,
+//! services or datacenters, only members with a name, an address and a status.
 //!
-//! Start reading at [`Gossip`], the handle that callers hold. Behind it one task (`driver.rs`) owns the state of the
-//! pool (`pool/`), which is a pure state machine: time is an argument, chance is seeded, and what it wants comes back
-//! as a list of things to send and to tell. `foca` is its SWIM core: it decides whom to probe and when, which of two
-//! statements about a member is the newer one, and when this member has to renew its identity. Around it, here, is
-//! what it doesn't know: names and tags, broadcasts, suspicion by several witnesses, the health of this process
-//! itself, good-byes, user events, comparison of all state between two members, reaping, and keys.
+//! Start reading at [`Gossip`], the handle that callers hold. Behind it, one task (`driver.rs`)
+//! owns the state of the pool (`pool/`). That state is a pure state machine: time is an argument,
+//! the random generator is seeded, and its outputs are a list of packets to send and events to
+//! publish. `foca` is the SWIM core: it decides which member to probe and when, which of two
+//! updates about a member is newer, and when this member must renew its identity. This crate adds
+//! what the core lacks: names and tags, broadcasts, suspicion with confirmations and local health
+//! awareness (the Lifeguard extensions), graceful leave, user events, full state sync between two
+//! members, reaping, and keys.
 //!
-//! To add something that is gossiped: a variant of `Item` in `item.rs`, and its arm in `pool/mod.rs`.
+//! To add a gossiped message: a variant of `Item` in `item.rs`, and its arm in `pool/mod.rs`.
 //!
-//! `docs/gossip.md` tells what lies on the wire, byte by byte.
+//! `docs/gossip.md` specifies the wire format.
 
 mod config;
 mod connections;
@@ -21,20 +24,20 @@ mod driver;
 mod event;
 mod exchange;
 mod fields;
-mod figures;
 mod handle;
 mod identity;
 mod item;
 mod member;
+mod metrics;
 mod network;
 mod packet;
 mod pool;
 mod sockets;
 
+mod atomic_write;
 pub mod coordinate;
 pub mod keyring;
-pub mod known;
-mod replace;
+pub mod member_file;
 #[cfg(feature = "sim")]
 pub mod sim;
 
@@ -43,10 +46,12 @@ pub use config::{
 };
 pub use coordinate::Coordinate;
 pub use event::{EVENTS_QUEUED_MAX, Event, EventError, Events, USER_EVENT_SIZE_MAX, UserEvent};
-pub use fields::Malformed;
-pub use handle::{Gossip, Joined, KeyOperation, KeyReport, Stats};
+pub use fields::DecodeError;
+pub use handle::{Gossip, JoinReport, KeyOperation, KeyReport, Stats};
 pub use keyring::Keyring;
 pub use member::{Member, Status, Versions};
-pub use network::{Arrival, DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX, Network, NetworkFuture, Screen};
+pub use network::{
+    DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX, Incoming, Network, NetworkFuture, RequestFilter,
+};
 pub use packet::{decode_content, decode_packet, decode_stream};
 pub use sockets::Sockets;

@@ -1,4 +1,4 @@
-//! A participant, as the others see it.
+//! A member as the others see it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,35 +6,35 @@ use std::net::SocketAddr;
 
 use tokio::time::Instant;
 
-/// A participant of a pool.
+/// A member of a pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its name.
+    /// The name, unique in the pool.
     pub name: String,
-    /// Where it is reached.
+    /// The gossip address.
     pub address: SocketAddr,
-    /// What it tells of itself.
+    /// The tags that the member advertises.
     pub tags: BTreeMap<String, String>,
-    /// Whether it is there.
+    /// The current status.
     pub status: Status,
-    /// Since when, on this member's own clock.
+    /// Time of the last change of status, on the observer's clock.
     pub since: Instant,
-    /// The versions of the gossip protocol that it understands.
+    /// The gossip protocol versions that it supports.
     pub protocol: Versions,
-    /// The versions of what rides on gossip that it understands.
+    /// The delegate (Serf) protocol versions that it supports.
     pub delegate: Versions,
 }
 
-/// Whether a member is there.
+/// Status of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Status {
-    /// It answers.
+    /// The member responds to probes.
     Alive,
-    /// It is saying good-bye.
+    /// The member has announced that it will leave.
     Leaving,
-    /// It has said good-bye.
+    /// The member left gracefully or was forced to leave.
     Left,
-    /// It does not answer any more.
+    /// The failure detector declared the member down.
     Failed,
 }
 
@@ -49,13 +49,20 @@ impl fmt::Display for Status {
     }
 }
 
-/// The versions of a protocol that a member understands, and the one it speaks.
+/// The versions of a protocol that a member supports, and the one it speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Versions {
-    /// The oldest.
+    /// The oldest supported version.
     pub min: u8,
-    /// The newest.
+    /// The newest supported version.
     pub max: u8,
-    /// The one in use.
+    /// The version in use.
     pub current: u8,
+}
+
+impl Versions {
+    /// The memberlist protocol versions that a member advertises.
+    pub const PROTOCOL: Self = Self { min: 1, max: 5, current: 2 };
+    /// The Serf protocol versions that a member advertises.
+    pub const DELEGATE: Self = Self { min: 2, max: 4, current: 4 };
 }

@@ -1,4 +1,4 @@
-//! The seam to the network: datagrams that may get lost, and exchanges over connections.
+//! The network interface of a member: datagrams that may get lost, and requests over connections.
 
 use std::fmt;
 use std::future::Future;
@@ -10,30 +10,32 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::keyring::{Change, Changed};
-use crate::known::{Write, Written};
-use crate::packet::{self, FRONT_SIZE_MAX};
+use crate::keyring::{KeyChange, KeyChangeResult};
+use crate::member_file::{PendingWrite, WriteResult};
+use crate::packet::{self, HEADER_SIZE_MAX};
 
-/// The largest datagram that is sent or believed.
+/// The maximum size of a datagram that is sent or accepted, in bytes.
 pub const DATAGRAM_SIZE_MAX: usize = 1400;
 
-/// The largest request or answer over a connection: what 30,000 members with much to tell take.
+/// The maximum size of a request or response over a connection, in bytes: enough for 30,000 members with full
+/// tags.
 pub const EXCHANGE_SIZE_MAX: usize = 16 << 20;
 
-/// What a network's method promises.
+/// The future returned by the methods of [`Network`].
 pub type NetworkFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// How a member reaches the others: sockets, or a simulation.
+/// The transport of a member: sockets, or a simulation.
 pub trait Network: fmt::Debug + Send + Sync + 'static {
-    /// Where this end listens.
+    /// Returns the address that this member listens on.
     fn local(&self) -> SocketAddr;
 
-    /// Sends a datagram, or loses it; never waits.
+    /// Sends a datagram without waiting. It may get lost.
     fn send(&self, to: SocketAddr, datagram: Bytes);
 
-    /// Connects, sends a request, and waits for its answer.
+    /// Connects, sends a request, and waits for the response.
     ///
-    /// The answer has at most [`EXCHANGE_SIZE_MAX`] bytes, and no memory is taken by a length that was merely told.
+    /// The response has at most [`EXCHANGE_SIZE_MAX`] bytes. Memory grows with the bytes received, not with the
+    /// announced length.
     fn exchange(
         &self,
         to: SocketAddr,
@@ -41,78 +43,84 @@ pub trait Network: fmt::Debug + Send + Sync + 'static {
         timeout: Duration,
     ) -> NetworkFuture<'static, io::Result<Bytes>>;
 
-    /// The next thing that arrives. It may be dropped and called again without losing anything.
-    fn arrival(&self) -> NetworkFuture<'_, Arrival>;
+    /// Waits for the next datagram or request. Cancel safe.
+    fn receive(&self) -> NetworkFuture<'_, Incoming>;
 
-    /// The next thing if it is already there, so that what waits is read before overdue timers fire.
-    fn arrived(&self) -> Option<Arrival>;
+    /// Returns the next datagram or request if one has already arrived, so that it is handled before overdue
+    /// timers fire.
+    fn try_receive(&self) -> Option<Incoming>;
 
-    /// Tells how requests begin that are worth reading. Of others it is enough to hand over the beginning.
-    fn screen(&self, screen: Screen) {
-        let _ = screen;
+    /// Sets the filter for requests. Of a request that it rejects, only the first bytes need to be delivered.
+    fn set_request_filter(&self, filter: RequestFilter) {
+        let _ = filter;
     }
 
-    /// Stops listening; nothing arrives after this.
+    /// Stops listening. Nothing is received after this.
     fn close(&self) -> NetworkFuture<'_, ()>;
 
-    /// Writes to the file of known members; `None` if nobody knows how that went.
+    /// Writes to the member file. Returns `None` if the result is unknown.
     ///
-    /// Sockets give it to a thread, so that a slow disk doesn't make a member look dead; a simulation does it here.
-    fn write(&self, write: Write) -> NetworkFuture<'static, Option<Written>> {
+    /// Sockets run the write on a thread, so that a slow disk doesn't make a member look dead. A simulation
+    /// runs it inline.
+    fn write_member_file(
+        &self,
+        write: PendingWrite,
+    ) -> NetworkFuture<'static, Option<WriteResult>> {
         let written = write.run();
         Box::pin(async move { Some(written) })
     }
 
-    /// Changes the keys and their file; `None` if nobody knows how that went.
+    /// Changes the keyring and its file. Returns `None` if the result is unknown.
     ///
-    /// It waits for the disk, so the same holds as for [`write`](Self::write): all members change their keys at the
-    /// same moment, and none of them may look dead meanwhile.
-    fn change_keys(&self, change: Change) -> NetworkFuture<'static, Option<Changed>> {
+    /// This waits for the disk, so the same holds as for [`write_member_file`](Self::write_member_file): all
+    /// members change their keys at the same moment, and none of them may look dead meanwhile.
+    fn change_keys(&self, change: KeyChange) -> NetworkFuture<'static, Option<KeyChangeResult>> {
         let changed = change.run();
         Box::pin(async move { Some(changed) })
     }
 
-    /// Wraps the member's one task. The simulation holds it up here, as a machine without time to spare would.
+    /// Wraps the member's task. A simulation stalls the task here, as an overloaded machine would.
     fn run(&self, task: NetworkFuture<'static, ()>) -> NetworkFuture<'static, ()> {
         task
     }
 }
 
-/// How the requests of a pool begin.
+/// A filter that recognizes the pool of a request by its first bytes.
 #[derive(Debug, Clone)]
-pub struct Screen {
+pub struct RequestFilter {
     pub(crate) label: String,
     pub(crate) is_sealed: bool,
 }
 
-impl Screen {
-    /// After so many bytes it is clear whether a request belongs to the pool.
-    pub const SIZE: usize = FRONT_SIZE_MAX;
+impl RequestFilter {
+    /// Number of bytes after which it is certain whether a request belongs to the pool.
+    pub const PREFIX_SIZE: usize = HEADER_SIZE_MAX;
 
-    /// Whether a request that begins so, with [`SIZE`](Self::SIZE) bytes or all that it has, can't be one of the pool.
-    pub fn is_hopeless(&self, beginning: &[u8]) -> bool {
-        packet::front_of(beginning)
+    /// Whether a request can't belong to the pool. `beginning` is its first [`PREFIX_SIZE`](Self::PREFIX_SIZE)
+    /// bytes, or all of a shorter one.
+    pub fn rejects(&self, beginning: &[u8]) -> bool {
+        packet::parse_header(beginning)
             .is_none_or(|front| front.label != self.label || front.is_sealed != self.is_sealed)
     }
 }
 
-/// Something that arrived.
+/// A received datagram or request.
 #[derive(Debug)]
-pub enum Arrival {
+pub enum Incoming {
     /// A datagram.
     Datagram {
-        /// Who seems to have sent it.
+        /// The source address, which may be forged.
         from: SocketAddr,
-        /// The bytes.
+        /// The content.
         bytes: Bytes,
     },
     /// A request over a connection.
     Request {
-        /// The other end.
+        /// The address of the client.
         from: SocketAddr,
-        /// The bytes, at most [`EXCHANGE_SIZE_MAX`].
+        /// The content, at most [`EXCHANGE_SIZE_MAX`] bytes.
         bytes: Bytes,
-        /// Takes the answer; dropped, the connection is closed without one.
-        answer: oneshot::Sender<Bytes>,
+        /// Sends the response. If it is dropped, the connection is closed without a response.
+        reply: oneshot::Sender<Bytes>,
     },
 }

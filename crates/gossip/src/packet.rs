@@ -1,39 +1,39 @@
-//! The frame around everything that is sent: which pool it belongs to, and its encryption or checksum.
+//! Frames of datagrams and connection messages: the pool's label, and encryption or a checksum.
 
 use bytes::Bytes;
 use foca::Header;
 use rand_chacha::ChaCha8Rng;
 
 use crate::config::LABEL_LENGTH_MAX;
-use crate::exchange::{Answer, Request};
-use crate::fields::{Fields, Malformed, Reader};
+use crate::exchange::{Request, Response};
+use crate::fields::{DecodeError, Reader, Writer};
 use crate::identity::{self, Identity};
-use crate::item::{AliveFront, Item};
+use crate::item::{AliveVersion, Item};
 use crate::keyring::{Keyring, SEAL_BYTES};
-use crate::network::{DATAGRAM_SIZE_MAX, Screen};
+use crate::network::{DATAGRAM_SIZE_MAX, RequestFilter};
 
-/// The first byte, so that strays from other protocols are noticed at once.
+/// The first byte of a frame, so that packets of other protocols are recognized.
 const MAGIC: u8 = b'g';
 
 /// The version of the format.
 const VERSION: u8 = 1;
 
-/// The third byte: a checksum and plain content follow the label.
+/// Third byte of a frame with a checksum and plain content.
 const PLAIN: u8 = 0;
 
-/// The third byte: sealed content follows the label.
+/// Third byte of a frame with encrypted content.
 const SEALED: u8 = 1;
 
-/// The longest front: magic, version, protection, and a label with its length.
-pub(crate) const FRONT_SIZE_MAX: usize = 4 + LABEL_LENGTH_MAX;
+/// The maximum size of a frame header: magic, version, protection, and the label with its length.
+pub(crate) const HEADER_SIZE_MAX: usize = 4 + LABEL_LENGTH_MAX;
 
-/// What a checksum takes.
+/// Size of the checksum, in bytes.
 const CHECKSUM_SIZE: usize = 4;
 
-/// The section that holds a message of the SWIM core.
+/// Kind of the section that holds a message of the SWIM core.
 pub(crate) const CORE: u8 = 1;
 
-/// Puts frames on and takes them off.
+/// Encodes and decodes the frames of a pool.
 #[derive(Debug)]
 pub(crate) struct Envelope {
     label: String,
@@ -45,33 +45,33 @@ impl Envelope {
         Self { label, keyring }
     }
 
-    /// How many bytes of sections fit into a datagram.
-    pub(crate) fn room(&self) -> usize {
+    /// Returns the number of bytes that the sections of a datagram may have.
+    pub(crate) fn payload_max(&self) -> usize {
         let around = if self.keyring.is_some() { SEAL_BYTES } else { CHECKSUM_SIZE };
         DATAGRAM_SIZE_MAX - 4 - self.label.len() - around
     }
 
-    /// How what belongs to this pool begins.
-    pub(crate) fn screen(&self) -> Screen {
-        Screen { label: self.label.clone(), is_sealed: self.keyring.is_some() }
+    /// Returns the filter that recognizes requests of this pool.
+    pub(crate) fn request_filter(&self) -> RequestFilter {
+        RequestFilter { label: self.label.clone(), is_sealed: self.keyring.is_some() }
     }
 
-    /// What stands before the content. It is sealed along with it.
-    fn front(&self, protection: u8) -> Vec<u8> {
+    /// Encodes the frame header. An encrypted frame authenticates it as associated data.
+    fn header(&self, protection: u8) -> Vec<u8> {
         let mut front = Vec::with_capacity(64);
         front.put(&[MAGIC, VERSION, protection]);
         front.put_short_bytes(self.label.as_bytes());
         front
     }
 
-    pub(crate) fn wrap(&self, content: &[u8], chance: &mut ChaCha8Rng) -> Bytes {
+    pub(crate) fn wrap(&self, content: &[u8], rng: &mut ChaCha8Rng) -> Bytes {
         if let Some(keyring) = &self.keyring {
-            let mut bytes = self.front(SEALED);
-            let sealed = keyring.seal(chance, &bytes, content);
+            let mut bytes = self.header(SEALED);
+            let sealed = keyring.seal(rng, &bytes, content);
             bytes.put(&sealed);
             Bytes::from(bytes)
         } else {
-            let mut bytes = self.front(PLAIN);
+            let mut bytes = self.header(PLAIN);
             bytes.reserve_exact(CHECKSUM_SIZE + content.len());
             bytes.put_u32(crc32fast::hash(content));
             bytes.put(content);
@@ -79,56 +79,57 @@ impl Envelope {
         }
     }
 
-    /// Only the front: what a stranger on a connection gets, so that it can tell which pool this is.
-    pub(crate) fn front_only(&self) -> Bytes {
+    /// Encodes a frame header without content. It is the response to requests of other pools, and tells them
+    /// which pool this is.
+    pub(crate) fn header_only(&self) -> Bytes {
         let is_sealed = self.keyring.is_some();
-        Bytes::from(self.front(if is_sealed { SEALED } else { PLAIN }))
+        Bytes::from(self.header(if is_sealed { SEALED } else { PLAIN }))
     }
 
-    pub(crate) fn unwrap(&self, bytes: &Bytes) -> Result<Bytes, Malformed> {
+    pub(crate) fn unwrap(&self, bytes: &Bytes) -> Result<Bytes, DecodeError> {
         let mut reader = Reader::new(bytes);
         if reader.u8()? != MAGIC || reader.u8()? != VERSION {
-            return Err(Malformed::Format);
+            return Err(DecodeError::Format);
         }
         let protection = reader.u8()?;
         if reader.short_bytes()? != self.label.as_bytes() {
-            return Err(Malformed::Label);
+            return Err(DecodeError::Label);
         }
         let front_size = bytes.len() - reader.rest().len();
         match (protection, &self.keyring) {
             (PLAIN, None) => {
                 if reader.u32()? != crc32fast::hash(reader.rest()) {
-                    return Err(Malformed::Checksum);
+                    return Err(DecodeError::Checksum);
                 }
                 Ok(bytes.slice(front_size + CHECKSUM_SIZE..))
             }
             (SEALED, Some(keyring)) => {
                 let (front, sealed) = bytes.split_at(front_size);
-                let content = keyring.open(front, sealed).ok_or(Malformed::Key)?;
+                let content = keyring.open(front, sealed).ok_or(DecodeError::Key)?;
                 Ok(Bytes::from(content))
             }
-            (PLAIN, Some(_)) | (SEALED, None) => Err(Malformed::Key),
-            _ => Err(Malformed::Format),
+            (PLAIN, Some(_)) | (SEALED, None) => Err(DecodeError::Key),
+            _ => Err(DecodeError::Format),
         }
     }
 }
 
-/// What a frame says of itself, which nobody vouches for.
+/// The header of a frame. It is not authenticated.
 #[derive(Debug)]
-pub(crate) struct Front<'a> {
+pub(crate) struct FrameHeader<'a> {
     pub(crate) label: &'a str,
     pub(crate) is_sealed: bool,
-    /// Whether nothing follows.
-    pub(crate) is_all: bool,
+    /// Whether the frame has no content.
+    pub(crate) is_header_only: bool,
 }
 
-/// The front of a frame.
-pub(crate) fn front_of(bytes: &[u8]) -> Option<Front<'_>> {
+/// Decodes the header of a frame.
+pub(crate) fn parse_header(bytes: &[u8]) -> Option<FrameHeader<'_>> {
     let mut reader = Reader::new(bytes);
     let is_known = reader.u8().ok()? == MAGIC && reader.u8().ok()? == VERSION;
     let is_sealed = reader.u8().ok()? == SEALED;
     let label = reader.short_text().ok()?;
-    let front = Front { label, is_sealed, is_all: reader.is_empty() };
+    let front = FrameHeader { label, is_sealed, is_header_only: reader.is_empty() };
     is_known.then_some(front)
 }
 
@@ -137,12 +138,12 @@ pub(crate) fn front_of(bytes: &[u8]) -> Option<Front<'_>> {
 pub(crate) enum Section<'a> {
     /// A message of the SWIM core.
     Core(Header<Identity>),
-    /// Anything else, not read yet.
+    /// Any other section, not decoded yet.
     Item { kind: u8, content: &'a [u8] },
 }
 
-/// The sections of a datagram, as far as they can be read.
-pub(crate) fn sections(content: &[u8]) -> Result<Vec<Section<'_>>, Malformed> {
+/// Splits the content of a datagram into sections.
+pub(crate) fn sections(content: &[u8]) -> Result<Vec<Section<'_>>, DecodeError> {
     let mut reader = Reader::new(content);
     let mut sections = Vec::with_capacity(8);
     while !reader.is_empty() {
@@ -160,40 +161,40 @@ pub(crate) fn sections(content: &[u8]) -> Result<Vec<Section<'_>>, Malformed> {
     Ok(sections)
 }
 
-/// Adds a message of the SWIM core.
+/// Appends a section with a message of the SWIM core.
 pub(crate) fn put_core(header: &[u8], to: &mut Vec<u8>) {
     to.put_u8(CORE);
     to.put_bytes(header);
 }
 
-/// Reads a datagram of an unencrypted pool, as a member would that gets it from anybody; says how many sections it has.
+/// Decodes a datagram of an unencrypted pool and returns the number of its sections.
 ///
-/// For the fuzzer and for the page of the protocol.
-pub fn decode_packet(label: &str, bytes: &[u8]) -> Result<usize, Malformed> {
+/// For the fuzzer and for the test of `docs/gossip.md`.
+pub fn decode_packet(label: &str, bytes: &[u8]) -> Result<usize, DecodeError> {
     let envelope = Envelope::new(label.to_owned(), None);
     let content = envelope.unwrap(&Bytes::copy_from_slice(bytes))?;
     decode_content(&content)
 }
 
-/// Reads what is inside of a datagram's frame; says how many sections it has.
-pub fn decode_content(content: &[u8]) -> Result<usize, Malformed> {
+/// Decodes the content of a datagram's frame and returns the number of its sections.
+pub fn decode_content(content: &[u8]) -> Result<usize, DecodeError> {
     let sections = sections(content)?;
     for section in &sections {
         if let Section::Item { kind, content } = section {
-            let _ = AliveFront::peek(*kind, content);
+            let _ = AliveVersion::peek(*kind, content);
             Item::decode(*kind, content)?;
         }
     }
     Ok(sections.len())
 }
 
-/// Reads what goes over a connection, request or answer, without its frame.
+/// Decodes a request or response of a connection, without its frame.
 ///
-/// For the fuzzer and for the page of the protocol.
-pub fn decode_stream(content: &[u8]) -> Result<(), Malformed> {
+/// For the fuzzer and for the test of `docs/gossip.md`.
+pub fn decode_stream(content: &[u8]) -> Result<(), DecodeError> {
     let request = Request::decode(content);
-    let answer = Answer::decode(content);
-    request.map(|_| ()).or(answer.map(|_| ()))
+    let response = Response::decode(content);
+    request.map(|_| ()).or(response.map(|_| ()))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! A network that fails and processes that starve, from a seed, on tokio's paused clock.
+//! A seeded simulation of unreliable networks and stalled processes, on tokio's paused clock.
 //!
-//! All members of a simulated pool run in one thread. A [`Net`] carries their datagrams and exchanges with loss, delay,
-//! repetition and cuts in one direction or both, and [`Net::starve`] holds a member up as a machine without time to
-//! spare would: nothing of it runs until then, while the others go on and its packets pile up.
+//! All members of a simulated pool run in one thread. A [`Net`] carries their datagrams and requests with loss,
+//! delay, duplication, and partitions in one or both directions. [`Net::starve`] stalls a member as an
+//! overloaded machine would: its task doesn't run, while the others continue and its packets queue up.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::{Future, poll_fn};
@@ -20,48 +20,48 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
-use crate::network::{Arrival, Network, NetworkFuture};
+use crate::network::{Incoming, Network, NetworkFuture};
 
-/// How many packets wait for a member that doesn't read them; more are lost, as in a socket's buffer.
+/// Maximum number of queued packets per member. Further datagrams are lost, as with a socket's buffer.
 const INBOX_MAX: usize = 512;
 
-/// How packets fare.
+/// Conditions of the simulated links.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Weather {
-    /// Which part of the datagrams is lost.
+pub struct LinkConditions {
+    /// Probability that a datagram is lost.
     pub loss: f64,
-    /// Which part of the datagrams arrives twice.
-    pub repetition: f64,
-    /// The shortest way.
+    /// Probability that a datagram arrives twice.
+    pub duplication: f64,
+    /// Minimum delay.
     pub delay_min: Duration,
-    /// The longest way. What takes different ways arrives in another order.
+    /// Maximum delay. Different delays reorder packets.
     pub delay_max: Duration,
 }
 
-impl Weather {
-    /// As within a datacenter on a good day.
-    pub const FAIR: Self = Self {
+impl LinkConditions {
+    /// Normal conditions within a datacenter.
+    pub const LAN: Self = Self {
         loss: 0.0,
-        repetition: 0.0,
+        duplication: 0.0,
         delay_min: Duration::from_micros(200),
         delay_max: Duration::from_millis(2),
     };
 }
 
-/// Connects the members of a simulated pool.
+/// The network of a simulated pool.
 #[derive(Debug, Clone)]
 pub struct Net {
     state: Arc<Mutex<State>>,
     arrivals: Arc<Notify>,
     #[expect(dead_code, reason = "held so that the task ends with the last handle")]
-    carrier: Arc<Carrier>,
+    delivery: Arc<DeliveryTask>,
 }
 
-/// The task that delivers packets when their time has come.
+/// The task that delivers packets when their delay is over.
 #[derive(Debug)]
-struct Carrier(JoinHandle<()>);
+struct DeliveryTask(JoinHandle<()>);
 
-impl Drop for Carrier {
+impl Drop for DeliveryTask {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -69,44 +69,44 @@ impl Drop for Carrier {
 
 #[derive(Debug)]
 struct State {
-    chance: ChaCha8Rng,
-    weather: Weather,
-    ends: BTreeMap<SocketAddr, End>,
-    lives: u64,
-    /// The lives that were ended without a word.
+    rng: ChaCha8Rng,
+    conditions: LinkConditions,
+    endpoints: BTreeMap<SocketAddr, Endpoint>,
+    processes_started: u64,
+    /// Processes that were killed.
     killed: BTreeSet<u64>,
-    /// Nothing passes in these directions.
+    /// Partitioned links, as source and destination.
     cut: BTreeSet<(SocketAddr, SocketAddr)>,
-    under_way: BTreeMap<(Instant, u64), (SocketAddr, Arrival)>,
+    in_flight: BTreeMap<(Instant, u64), (SocketAddr, Incoming)>,
     sequence: u64,
-    begun: Instant,
+    started: Instant,
     hash: u64,
     delivered: u64,
 }
 
 #[derive(Debug, Default)]
-struct End {
-    /// Which of the processes that ever listened here does.
-    life: u64,
-    inbox: VecDeque<Arrival>,
+struct Endpoint {
+    /// The process that listens on this address.
+    process: u64,
+    inbox: VecDeque<Incoming>,
     waker: Option<Waker>,
-    /// Until when its process doesn't run.
+    /// End of the current stall of its process.
     starved_until: Option<Instant>,
 }
 
 impl Net {
-    /// A network in fair weather. Needs a runtime with a paused clock.
+    /// Creates a network with normal conditions. It needs a runtime with a paused clock.
     pub fn new(seed: u64) -> Self {
         let state = Arc::new(Mutex::new(State {
-            chance: ChaCha8Rng::seed_from_u64(seed),
-            weather: Weather::FAIR,
-            ends: BTreeMap::new(),
-            lives: 0,
+            rng: ChaCha8Rng::seed_from_u64(seed),
+            conditions: LinkConditions::LAN,
+            endpoints: BTreeMap::new(),
+            processes_started: 0,
             killed: BTreeSet::new(),
             cut: BTreeSet::new(),
-            under_way: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             sequence: 0,
-            begun: Instant::now(),
+            started: Instant::now(),
             hash: 0xcbf2_9ce4_8422_2325,
             delivered: 0,
         }));
@@ -115,63 +115,64 @@ impl Net {
             clippy::disallowed_methods,
             reason = "the network owns this task and aborts it when it goes"
         )]
-        let carrier = tokio::spawn(carry(Arc::clone(&state), Arc::clone(&arrivals)));
-        Self { state, arrivals, carrier: Arc::new(Carrier(carrier)) }
+        let task = tokio::spawn(deliver_packets(Arc::clone(&state), Arc::clone(&arrivals)));
+        Self { state, arrivals, delivery: Arc::new(DeliveryTask(task)) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A member's end. Who was there before, if anybody, is killed.
-    pub fn end(&self, address: SocketAddr) -> Arc<dyn Network> {
+    /// Creates a member's endpoint. A process that used the address before is killed.
+    pub fn endpoint(&self, address: SocketAddr) -> Arc<dyn Network> {
         self.kill(address);
         let mut state = self.state();
-        state.lives += 1;
-        let life = state.lives;
-        let end = End { life, ..End::default() };
-        state.ends.insert(address, end);
-        Arc::new(SimNetwork { address, life, net: self.clone() })
+        state.processes_started += 1;
+        let process = state.processes_started;
+        let end = Endpoint { process, ..Endpoint::default() };
+        state.endpoints.insert(address, end);
+        Arc::new(SimNetwork { address, process, net: self.clone() })
     }
 
-    /// Ends a member without a word: its task never runs again.
+    /// Kills a member: its task never runs again.
     pub fn kill(&self, address: SocketAddr) {
         let mut state = self.state();
-        if let Some(end) = state.ends.remove(&address) {
-            state.killed.insert(end.life);
+        if let Some(end) = state.endpoints.remove(&address) {
+            state.killed.insert(end.process);
         }
     }
 
-    /// Sends a request; `None` if it never arrives.
+    /// Sends a request. Returns `None` if it is lost.
     fn request(
         &self,
         from: SocketAddr,
-        life: u64,
+        process: u64,
         to: SocketAddr,
         bytes: Bytes,
     ) -> io::Result<Option<oneshot::Receiver<Bytes>>> {
-        let (answer, answered) = oneshot::channel();
+        let (response, answered) = oneshot::channel();
         {
             let mut state = self.state();
-            if !state.lives_at(from, life) || state.is_cut(from, to) || state.is_cut(to, from) {
+            if !state.is_running(from, process) || state.is_cut(from, to) || state.is_cut(to, from)
+            {
                 return Ok(None);
             }
-            if !state.ends.contains_key(&to) {
+            if !state.endpoints.contains_key(&to) {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
-            let arrival = Arrival::Request { from, bytes, answer };
+            let arrival = Incoming::Request { from, bytes, reply: response };
             state.dispatch(to, arrival);
         }
         self.arrivals.notify_one();
         Ok(Some(answered))
     }
 
-    /// From now on packets fare like this.
-    pub fn weather(&self, weather: Weather) {
-        self.state().weather = weather;
+    /// Sets the conditions of all links.
+    pub fn set_conditions(&self, conditions: LinkConditions) {
+        self.state().conditions = conditions;
     }
 
-    /// Nothing passes from these to those any more.
+    /// Drops all packets from one group of addresses to the other.
     pub fn cut(&self, from: &[SocketAddr], to: &[SocketAddr]) {
         let mut state = self.state();
         for from in from {
@@ -179,68 +180,68 @@ impl Net {
         }
     }
 
-    /// Everything passes again.
+    /// Removes all partitions.
     pub fn heal(&self) {
         self.state().cut.clear();
     }
 
-    /// A member's process doesn't run for this long.
+    /// Stalls a member's process for this long.
     pub fn starve(&self, address: SocketAddr, pause: Duration) {
         let until = Instant::now() + pause;
-        if let Some(end) = self.state().ends.get_mut(&address) {
+        if let Some(end) = self.state().endpoints.get_mut(&address) {
             end.starved_until = Some(until);
         }
     }
 
-    /// A hash of all that was delivered, when, and to whom: the same for the same seeds.
+    /// Returns a hash of all deliveries with their times and destinations. It is the same for the same seeds.
     pub fn hash(&self) -> u64 {
         self.state().hash
     }
 
-    /// How many packets were delivered.
+    /// Returns the number of delivered packets.
     pub fn delivered(&self) -> u64 {
         self.state().delivered
     }
 }
 
 impl State {
-    fn lives_at(&self, address: SocketAddr, life: u64) -> bool {
-        self.ends.get(&address).is_some_and(|end| end.life == life)
+    fn is_running(&self, address: SocketAddr, process: u64) -> bool {
+        self.endpoints.get(&address).is_some_and(|end| end.process == process)
     }
 
-    fn dispatch(&mut self, to: SocketAddr, arrival: Arrival) {
+    fn dispatch(&mut self, to: SocketAddr, arrival: Incoming) {
         let delay = self.delay();
         self.sequence += 1;
         let key = (Instant::now() + delay, self.sequence);
-        self.under_way.insert(key, (to, arrival));
+        self.in_flight.insert(key, (to, arrival));
     }
 
     fn delay(&mut self) -> Duration {
-        let Weather { delay_min, delay_max, .. } = self.weather;
+        let LinkConditions { delay_min, delay_max, .. } = self.conditions;
         if delay_min >= delay_max {
             return delay_min;
         }
-        self.chance.random_range(delay_min..delay_max)
+        self.rng.random_range(delay_min..delay_max)
     }
 
     fn happens(&mut self, probability: f64) -> bool {
-        probability > 0.0 && self.chance.random_bool(probability.min(1.0))
+        probability > 0.0 && self.rng.random_bool(probability.min(1.0))
     }
 
     fn is_cut(&self, from: SocketAddr, to: SocketAddr) -> bool {
         self.cut.contains(&(from, to))
     }
 
-    fn deliver(&mut self, at: Instant, to: SocketAddr, arrival: Arrival) {
+    fn deliver(&mut self, at: Instant, to: SocketAddr, arrival: Incoming) {
         let (from, bytes) = match &arrival {
-            Arrival::Datagram { from, bytes } | Arrival::Request { from, bytes, .. } => {
+            Incoming::Datagram { from, bytes } | Incoming::Request { from, bytes, .. } => {
                 (*from, bytes)
             }
         };
         if self.is_cut(from, to) {
             return;
         }
-        let time = at.saturating_duration_since(self.begun).as_nanos();
+        let time = at.saturating_duration_since(self.started).as_nanos();
         let mut hash = crc32fast::Hasher::new();
         hash.update(&time.to_le_bytes());
         hash.update(from.to_string().as_bytes());
@@ -248,10 +249,10 @@ impl State {
         hash.update(bytes);
         self.hash = (self.hash ^ u64::from(hash.finalize())).wrapping_mul(0x0100_0000_01b3);
         self.delivered += 1;
-        let Some(end) = self.ends.get_mut(&to) else {
+        let Some(end) = self.endpoints.get_mut(&to) else {
             return;
         };
-        if end.inbox.len() >= INBOX_MAX && matches!(arrival, Arrival::Datagram { .. }) {
+        if end.inbox.len() >= INBOX_MAX && matches!(arrival, Incoming::Datagram { .. }) {
             return;
         }
         end.inbox.push_back(arrival);
@@ -261,22 +262,22 @@ impl State {
     }
 }
 
-/// Delivers what is under way.
-async fn carry(state: Arc<Mutex<State>>, arrivals: Arc<Notify>) {
+/// Delivers packets in flight.
+async fn deliver_packets(state: Arc<Mutex<State>>, arrivals: Arc<Notify>) {
     loop {
         let mut changed = pin!(arrivals.notified());
         changed.as_mut().enable();
         let next = {
             let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
             let now = Instant::now();
-            while let Some(first) = state.under_way.first_entry() {
+            while let Some(first) = state.in_flight.first_entry() {
                 if first.key().0 > now {
                     break;
                 }
                 let ((at, _), (to, arrival)) = first.remove_entry();
                 state.deliver(at, to, arrival);
             }
-            state.under_way.keys().next().map(|(at, _)| *at)
+            state.in_flight.keys().next().map(|(at, _)| *at)
         };
         match next {
             Some(at) => {
@@ -291,11 +292,11 @@ async fn carry(state: Arc<Mutex<State>>, arrivals: Arc<Notify>) {
     }
 }
 
-/// One end of a simulated network.
+/// A member's endpoint in a simulated network.
 #[derive(Debug)]
 struct SimNetwork {
     address: SocketAddr,
-    life: u64,
+    process: u64,
     net: Net,
 }
 
@@ -307,17 +308,17 @@ impl Network for SimNetwork {
     fn send(&self, to: SocketAddr, datagram: Bytes) {
         let mut state = self.net.state();
         let state = &mut *state;
-        // Who was killed sends nothing, however long its task goes on.
-        if !state.lives_at(self.address, self.life) || state.is_cut(self.address, to) {
+        // A killed process sends nothing, even if its task still runs.
+        if !state.is_running(self.address, self.process) || state.is_cut(self.address, to) {
             return;
         }
-        let (loss, repetition) = (state.weather.loss, state.weather.repetition);
+        let (loss, repetition) = (state.conditions.loss, state.conditions.duplication);
         if state.happens(loss) {
             return;
         }
         let copies = 1 + usize::from(state.happens(repetition));
         for _ in 0..copies {
-            let arrival = Arrival::Datagram { from: self.address, bytes: datagram.clone() };
+            let arrival = Incoming::Datagram { from: self.address, bytes: datagram.clone() };
             state.dispatch(to, arrival);
         }
         self.net.arrivals.notify_one();
@@ -329,13 +330,13 @@ impl Network for SimNetwork {
         request: Bytes,
         limit: Duration,
     ) -> NetworkFuture<'static, io::Result<Bytes>> {
-        let (net, from, life) = (self.net.clone(), self.address, self.life);
+        let (net, from, process) = (self.net.clone(), self.address, self.process);
         Box::pin(async move {
             let exchange = async {
-                let Some(answered) = net.request(from, life, to, request)? else {
+                let Some(answered) = net.request(from, process, to, request)? else {
                     return std::future::pending().await;
                 };
-                let Ok(answer) = answered.await else {
+                let Ok(response) = answered.await else {
                     return Err(io::ErrorKind::ConnectionReset.into());
                 };
                 let delay = net.state().delay();
@@ -343,7 +344,7 @@ impl Network for SimNetwork {
                 if net.state().is_cut(to, from) {
                     return std::future::pending().await;
                 }
-                Ok(answer)
+                Ok(response)
             };
             tokio::time::timeout(limit, exchange)
                 .await
@@ -351,11 +352,11 @@ impl Network for SimNetwork {
         })
     }
 
-    fn arrival(&self) -> NetworkFuture<'_, Arrival> {
+    fn receive(&self) -> NetworkFuture<'_, Incoming> {
         Box::pin(poll_fn(|context| {
             let mut state = self.net.state();
-            let end = state.ends.get_mut(&self.address);
-            let Some(end) = end.filter(|end| end.life == self.life) else {
+            let end = state.endpoints.get_mut(&self.address);
+            let Some(end) = end.filter(|end| end.process == self.process) else {
                 return Poll::Pending;
             };
             match end.inbox.pop_front() {
@@ -368,16 +369,16 @@ impl Network for SimNetwork {
         }))
     }
 
-    fn arrived(&self) -> Option<Arrival> {
+    fn try_receive(&self) -> Option<Incoming> {
         let mut state = self.net.state();
-        let end = state.ends.get_mut(&self.address)?;
-        (end.life == self.life).then(|| end.inbox.pop_front())?
+        let end = state.endpoints.get_mut(&self.address)?;
+        (end.process == self.process).then(|| end.inbox.pop_front())?
     }
 
     fn close(&self) -> NetworkFuture<'_, ()> {
         let mut state = self.net.state();
-        if state.lives_at(self.address, self.life) {
-            state.ends.remove(&self.address);
+        if state.is_running(self.address, self.process) {
+            state.endpoints.remove(&self.address);
         }
         drop(state);
         Box::pin(std::future::ready(()))
@@ -388,18 +389,18 @@ impl Network for SimNetwork {
             task,
             net: self.net.clone(),
             address: self.address,
-            life: self.life,
+            process: self.process,
             pause: None,
         })
     }
 }
 
-/// A member's task, which runs only when its machine lets it.
+/// A member's task, which doesn't run while it is stalled.
 struct Process {
     task: NetworkFuture<'static, ()>,
     net: Net,
     address: SocketAddr,
-    life: u64,
+    process: u64,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
@@ -409,9 +410,9 @@ impl Future for Process {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let (is_killed, until) = {
             let state = self.net.state();
-            let end = state.ends.get(&self.address);
-            let end = end.filter(|end| end.life == self.life);
-            let is_killed = state.killed.contains(&self.life);
+            let end = state.endpoints.get(&self.address);
+            let end = end.filter(|end| end.process == self.process);
+            let is_killed = state.killed.contains(&self.process);
             (is_killed, end.and_then(|end| end.starved_until))
         };
         if is_killed {

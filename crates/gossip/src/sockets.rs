@@ -1,6 +1,6 @@
-//! The real network: one UDP and one TCP socket on the same port.
+//! The network of real members: a UDP and a TCP socket on the same port.
 //!
-//! Over a connection go one request and one answer, each behind its length in four bytes.
+//! A connection carries one request and one response, each with a length prefix of four bytes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,27 +14,27 @@ use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::connections::{Connections, Place};
-use crate::figures;
-use crate::keyring::{Change, Changed};
-use crate::known::{Write, Written};
+use crate::connections::{Connections, Slot};
+use crate::keyring::{KeyChange, KeyChangeResult};
+use crate::member_file::{PendingWrite, WriteResult};
+use crate::metrics;
 use crate::network::{
-    Arrival, DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX, Network, NetworkFuture, Screen,
+    DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX, Incoming, Network, NetworkFuture, RequestFilter,
 };
 
-/// How many requests may wait for the member's task; a connection whose request finds no room waits.
+/// Maximum number of requests queued for the member's task. Further connections wait.
 const REQUESTS_WAITING_MAX: usize = 16;
 
-/// How long a connection may be silent before it has said which pool it is for.
+/// Timeout for the first bytes of a request, which name its pool.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a connection from another member may take in all.
+/// Timeout of an incoming connection as a whole.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How much memory is taken at a time for what arrives.
+/// Size by which read buffers grow.
 const READ_SIZE: usize = 64 << 10;
 
-/// How often to try for a port that is free for UDP as well as for TCP, if any will do.
+/// Maximum number of attempts to find a port that is free for both UDP and TCP.
 const BIND_ATTEMPTS: usize = 16;
 
 /// The UDP and TCP sockets of a member.
@@ -42,13 +42,13 @@ const BIND_ATTEMPTS: usize = 16;
 pub struct Sockets {
     local: SocketAddr,
     udp: UdpSocket,
-    requests: AsyncMutex<mpsc::Receiver<Arrival>>,
+    requests: AsyncMutex<mpsc::Receiver<Incoming>>,
     tasks: Mutex<JoinSet<()>>,
-    screen: Arc<OnceLock<Screen>>,
+    request_filter: Arc<OnceLock<RequestFilter>>,
 }
 
 impl Sockets {
-    /// Listens on an address; with port 0 on one that is free for both.
+    /// Binds both sockets to an address. Port 0 picks a port that is free for both.
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
         let mut attempts = if address.port() == 0 { BIND_ATTEMPTS } else { 1 };
         let (tcp, udp) = loop {
@@ -63,25 +63,25 @@ impl Sockets {
         let (sender, requests) = mpsc::channel(REQUESTS_WAITING_MAX);
         let mut tasks = JoinSet::new();
         let local = tcp.local_addr()?;
-        let screen = Arc::new(OnceLock::new());
-        tasks.spawn(accept(tcp, sender, Arc::clone(&screen)));
+        let request_filter = Arc::new(OnceLock::new());
+        tasks.spawn(accept(tcp, sender, Arc::clone(&request_filter)));
         Ok(Self {
             local,
             udp,
             requests: AsyncMutex::new(requests),
             tasks: Mutex::new(tasks),
-            screen,
+            request_filter,
         })
     }
 
-    /// Where they listen.
+    /// Returns the bound address.
     pub fn local_addr(&self) -> SocketAddr {
         self.local
     }
 
-    fn datagram(buffer: &[u8], (length, from): (usize, SocketAddr)) -> Arrival {
-        figures::UDP_RECEIVED.increment(length as u64);
-        Arrival::Datagram { from, bytes: Bytes::copy_from_slice(&buffer[..length]) }
+    fn datagram(buffer: &[u8], (length, from): (usize, SocketAddr)) -> Incoming {
+        metrics::UDP_RECEIVED.increment(length as u64);
+        Incoming::Datagram { from, bytes: Bytes::copy_from_slice(&buffer[..length]) }
     }
 }
 
@@ -91,10 +91,10 @@ impl Network for Sockets {
     }
 
     fn send(&self, to: SocketAddr, datagram: Bytes) {
-        // A full buffer or a missing route loses it, as any network may.
+        // A full buffer or a missing route loses the datagram, as any network may.
         match self.udp.try_send_to(&datagram, to) {
-            Ok(length) => figures::UDP_SENT.increment(length as u64),
-            Err(error) => tracing::trace!(%to, %error, "a datagram was not sent"),
+            Ok(length) => metrics::UDP_SENT.increment(length as u64),
+            Err(error) => tracing::trace!(%to, %error, "failed to send a datagram"),
         }
     }
 
@@ -107,7 +107,7 @@ impl Network for Sockets {
         Box::pin(async move {
             let exchange = async {
                 let mut stream = TcpStream::connect(to).await?;
-                figures::TCP_CONNECT.increment(1);
+                metrics::TCP_CONNECT.increment(1);
                 write_frame(&mut stream, &request).await?;
                 read_frame(&mut stream).await
             };
@@ -115,9 +115,9 @@ impl Network for Sockets {
         })
     }
 
-    fn arrival(&self) -> NetworkFuture<'_, Arrival> {
+    fn receive(&self) -> NetworkFuture<'_, Incoming> {
         Box::pin(async move {
-            // One more than we believe, so that a longer one isn't taken for its beginning.
+            // One byte more than the limit, so that a longer datagram is recognized instead of truncated.
             let mut buffer = [0; DATAGRAM_SIZE_MAX + 1];
             let mut requests = self.requests.lock().await;
             loop {
@@ -125,8 +125,8 @@ impl Network for Sockets {
                     biased;
                     received = self.udp.recv_from(&mut buffer) => match received {
                         Ok(received) => return Self::datagram(&buffer, received),
-                        // Linux reports here that a datagram sent before met a closed port.
-                        Err(error) => tracing::trace!(%error, "no datagram was received"),
+                        // Linux reports ICMP errors of earlier datagrams here, such as closed ports.
+                        Err(error) => tracing::trace!(%error, "failed to receive a datagram"),
                     },
                     Some(request) = requests.recv() => return request,
                 }
@@ -134,7 +134,7 @@ impl Network for Sockets {
         })
     }
 
-    fn arrived(&self) -> Option<Arrival> {
+    fn try_receive(&self) -> Option<Incoming> {
         let mut buffer = [0; DATAGRAM_SIZE_MAX + 1];
         if let Ok(received) = self.udp.try_recv_from(&mut buffer) {
             return Some(Self::datagram(&buffer, received));
@@ -142,9 +142,9 @@ impl Network for Sockets {
         self.requests.try_lock().ok()?.try_recv().ok()
     }
 
-    fn screen(&self, screen: Screen) {
-        // Sockets belong to one member.
-        let _ = self.screen.set(screen);
+    fn set_request_filter(&self, request_filter: RequestFilter) {
+        // The filter is set once, since sockets belong to one member.
+        let _ = self.request_filter.set(request_filter);
     }
 
     fn close(&self) -> NetworkFuture<'_, ()> {
@@ -155,23 +155,26 @@ impl Network for Sockets {
         })
     }
 
-    fn write(&self, write: Write) -> NetworkFuture<'static, Option<Written>> {
-        Box::pin(in_a_thread("known members", move || write.run()))
+    fn write_member_file(
+        &self,
+        write: PendingWrite,
+    ) -> NetworkFuture<'static, Option<WriteResult>> {
+        Box::pin(run_blocking("known members", move || write.run()))
     }
 
-    fn change_keys(&self, change: Change) -> NetworkFuture<'static, Option<Changed>> {
-        Box::pin(in_a_thread("keyring", move || change.run()))
+    fn change_keys(&self, change: KeyChange) -> NetworkFuture<'static, Option<KeyChangeResult>> {
+        Box::pin(run_blocking("keyring", move || change.run()))
     }
 }
 
-/// Does what waits for the disk elsewhere.
-async fn in_a_thread<T: Send + 'static>(
+/// Runs blocking disk access on a thread of its own.
+async fn run_blocking<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
     let (done, result) = oneshot::channel();
     let run = move || {
-        // Nobody may be waiting any more.
+        // The receiver may have been dropped.
         let _ = done.send(work());
     };
     let name = name.to_owned();
@@ -182,8 +185,8 @@ async fn in_a_thread<T: Send + 'static>(
 /// Accepts connections until it is aborted.
 async fn accept(
     listener: TcpListener,
-    requests: mpsc::Sender<Arrival>,
-    screen: Arc<OnceLock<Screen>>,
+    requests: mpsc::Sender<Incoming>,
+    request_filter: Arc<OnceLock<RequestFilter>>,
 ) {
     let open = Arc::new(Connections::default());
     let mut tasks = JoinSet::new();
@@ -192,68 +195,70 @@ async fn accept(
         let (stream, from) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "no gossip connection could be accepted");
-                // Out of files: they come back as connections end.
+                tracing::warn!(%error, "failed to accept a gossip connection");
+                // Likely out of file descriptors, which are released as connections end.
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
         };
-        figures::TCP_ACCEPT.increment(1);
-        let place = loop {
-            match open.place(from.ip()) {
-                Some(place) => break place,
+        metrics::TCP_ACCEPT.increment(1);
+        let slot = loop {
+            match open.acquire(from.ip()) {
+                Some(slot) => break slot,
                 None => open.ended.notified().await,
             }
         };
-        let id = place.id();
-        let (requests, screen) = (requests.clone(), Arc::clone(&screen));
+        let id = slot.id();
+        let (requests, request_filter) = (requests.clone(), Arc::clone(&request_filter));
         let task = tasks.spawn(async move {
-            let served = serve(stream, from, &requests, &screen, &place);
+            let served = serve(stream, from, &requests, &request_filter, &slot);
             if let Ok(Err(error)) = timeout(SERVE_TIMEOUT, served).await {
-                tracing::debug!(%from, %error, "a gossip connection ended early");
+                tracing::debug!(%from, %error, "gossip connection failed");
             }
         });
-        open.served_by(id, task);
+        open.set_task(id, task);
     }
 }
 
 async fn serve(
     mut stream: TcpStream,
     from: SocketAddr,
-    requests: &mpsc::Sender<Arrival>,
-    screen: &OnceLock<Screen>,
-    place: &Place,
+    requests: &mpsc::Sender<Incoming>,
+    request_filter: &OnceLock<RequestFilter>,
+    slot: &Slot,
 ) -> io::Result<()> {
     let mut bytes = BytesMut::new();
     let begun = async {
         let length = read_length(&mut stream).await?;
-        let beginning = length.min(Screen::SIZE);
-        place.take(beginning)?;
+        let beginning = length.min(RequestFilter::PREFIX_SIZE);
+        slot.reserve(beginning)?;
         read_up_to(&mut stream, &mut bytes, beginning).await?;
         Ok::<usize, io::Error>(length)
     };
     let length = timeout(BEGIN_TIMEOUT, begun)
         .await
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
-    let is_hopeless = screen.get().is_some_and(|screen| screen.is_hopeless(&bytes));
-    if !is_hopeless {
+    let is_rejected =
+        request_filter.get().is_some_and(|request_filter| request_filter.rejects(&bytes));
+    if !is_rejected {
         while bytes.len() < length {
             let next = (length - bytes.len()).min(READ_SIZE);
-            place.take(next)?;
+            slot.reserve(next)?;
             let wanted = bytes.len() + next;
             read_up_to(&mut stream, &mut bytes, wanted).await?;
         }
-        place.whole();
+        slot.mark_complete();
     }
     let missing = length - bytes.len();
-    let (answer, answered) = oneshot::channel();
-    let request = Arrival::Request { from, bytes: bytes.freeze(), answer };
+    let (response, answered) = oneshot::channel();
+    let request = Incoming::Request { from, bytes: bytes.freeze(), reply: response };
     if requests.send(request).await.is_ok()
-        && let Ok(answer) = answered.await
+        && let Ok(response) = answered.await
     {
-        place.answered();
-        write_frame(&mut stream, &answer).await?;
-        // Were the connection closed before the other side has said everything, it would never read this.
+        slot.release_memory();
+        write_frame(&mut stream, &response).await?;
+        // The rest of the request is read and dropped: if the connection were closed before, the client would
+        // never read the response.
         let rest = &mut stream.take(missing as u64);
         tokio::io::copy_buf(
             &mut tokio::io::BufReader::with_capacity(4096, rest),
@@ -266,16 +271,19 @@ async fn serve(
 
 async fn write_frame(stream: &mut TcpStream, bytes: &[u8]) -> io::Result<()> {
     if bytes.len() > EXCHANGE_SIZE_MAX {
-        return Err(io::Error::other("too much to say"));
+        return Err(io::Error::other(format!(
+            "message of {} bytes exceeds the limit of {EXCHANGE_SIZE_MAX}",
+            bytes.len()
+        )));
     }
     let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
     stream.write_all(&length.to_be_bytes()).await?;
     stream.write_all(bytes).await?;
-    figures::TCP_SENT.increment(bytes.len() as u64 + 4);
+    metrics::TCP_SENT.increment(bytes.len() as u64 + 4);
     stream.shutdown().await
 }
 
-/// Reads as much as was announced, taking memory only for what has arrived.
+/// Reads a message with its length prefix. Memory grows with the bytes received, not with the announced length.
 async fn read_frame(stream: &mut TcpStream) -> io::Result<Bytes> {
     let length = read_length(stream).await?;
     let mut bytes = BytesMut::new();
@@ -287,7 +295,7 @@ async fn read_length(stream: &mut TcpStream) -> io::Result<usize> {
     let length = usize::try_from(stream.read_u32().await?).map_err(io::Error::other)?;
     if length > EXCHANGE_SIZE_MAX {
         return Err(io::Error::other(format!(
-            "a message of {length} bytes is longer than any of ours"
+            "message of {length} bytes exceeds the limit of {EXCHANGE_SIZE_MAX}"
         )));
     }
     Ok(length)

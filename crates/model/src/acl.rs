@@ -1,39 +1,39 @@
-//! Tokens, and what an operation asks of whoever brings one.
+//! ACL tokens, and how requests are checked against them.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Access, Authority, Error, Index, Policy, Text};
+use crate::{Access, Error, Index, Permissions, Policy, Text};
 
-/// The id of the token that stands for "no token".
+/// The id of the token that applies to requests without one.
 pub const ANONYMOUS: &str = "anonymous";
 
-/// The kind of token that may do everything.
+/// The type of tokens that allow everything.
 pub const MANAGEMENT: &str = "management";
 
-/// The kind of token that may do what its rules say.
+/// The type of tokens that allow what their rules grant.
 pub const CLIENT: &str = "client";
 
-/// A token and its rules.
+/// An ACL token and its rules.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct AclToken {
-    /// The secret itself, any string. Empty in a command: the leader draws it.
+    /// The id, which is the secret; any string. If it is empty in a command, the leader generates it.
     pub id: Text,
-    /// For people.
+    /// A human-readable name.
     pub name: Text,
     /// `client` or `management`.
     pub kind: Text,
-    /// Rules in HCL or JSON.
+    /// The rules, in HCL or JSON.
     pub rules: Text,
-    /// When it came to be.
+    /// The index at which it was created.
     pub create_index: Index,
-    /// When it was last written.
+    /// The index at which it was last modified.
     pub modify_index: Index,
 }
 
 impl std::fmt::Debug for AclToken {
-    /// Without the secret: what is printed for debugging ends in logs.
+    /// Omits the secret, since debug output ends up in logs.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("AclToken")
             .field("name", &self.name)
@@ -43,7 +43,7 @@ impl std::fmt::Debug for AclToken {
     }
 }
 
-/// The id of a token, and so a secret. It is written like the text that it is, and shown to nobody.
+/// The id of a token, which is a secret. It is serialized as plain text, but hidden from debug output.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TokenId(pub Text);
@@ -54,36 +54,36 @@ impl std::fmt::Debug for TokenId {
     }
 }
 
-/// One token.
+/// Reads one token.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclInfo {
-    /// Its id.
+    /// The token's id.
     pub id: Text,
 }
 
 impl std::fmt::Debug for AclInfo {
-    /// Without the id, which is the secret.
+    /// Omits the id, which is the secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("AclInfo").finish_non_exhaustive()
     }
 }
 
-/// All tokens, by id.
+/// Lists all tokens, sorted by id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclList;
 
-/// What holds where a token's rules say nothing.
+/// The access that applies where no rule of a token matches (`acl_default_policy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum DefaultPolicy {
-    /// Everything but what needs a management token.
+    /// Allows everything except what needs a management token.
     #[default]
     Allow,
-    /// Nothing.
+    /// Denies everything.
     Deny,
 }
 
 impl DefaultPolicy {
-    /// From what a configuration spells.
+    /// Parses the configuration value.
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "allow" => Some(Self::Allow),
@@ -92,7 +92,7 @@ impl DefaultPolicy {
         }
     }
 
-    /// As a configuration spells it.
+    /// Returns the configuration value.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Allow => "allow",
@@ -100,7 +100,7 @@ impl DefaultPolicy {
         }
     }
 
-    /// How far it goes.
+    /// Returns the access that it grants.
     pub fn access(self) -> Access {
         match self {
             Self::Allow => Access::Write,
@@ -109,20 +109,20 @@ impl DefaultPolicy {
     }
 }
 
-/// What holds for a token while nobody can be asked who knows it.
+/// The policy for tokens while the ACL datacenter can't be reached (`acl_down_policy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum DownPolicy {
-    /// Everything but what needs a management token.
+    /// Allows everything except what needs a management token.
     Allow,
-    /// Nothing.
+    /// Denies everything.
     Deny,
-    /// What held when it was last known, or else nothing.
+    /// Uses the cached policy even if it has expired, and denies everything without one.
     #[default]
     ExtendCache,
 }
 
 impl DownPolicy {
-    /// From what a configuration spells.
+    /// Parses the configuration value.
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "allow" => Some(Self::Allow),
@@ -132,7 +132,7 @@ impl DownPolicy {
         }
     }
 
-    /// As a configuration spells it.
+    /// Returns the configuration value.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Allow => "allow",
@@ -142,51 +142,51 @@ impl DownPolicy {
     }
 }
 
-/// What a server says about a token, for an agent that judges by itself what the token's bearer may do there.
+/// A server's response about a token, for an agent that authorizes requests itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Resolved {
-    /// What its bearer may.
+pub struct ResolvedToken {
+    /// The permissions that the token grants.
     pub grant: Grant,
-    /// For how long that may be believed without asking again.
+    /// How long the response may be cached.
     pub ttl: Duration,
 }
 
-/// What the bearer of a token may, as it travels.
+/// The permissions that a token grants, in serializable form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Grant {
-    /// Tokens are not in use: everything.
+    /// ACLs are disabled, so everything is allowed.
     Disabled,
-    /// There is no such token.
+    /// The token doesn't exist.
     Unknown,
-    /// Everything: it is a management token.
+    /// The token is a management token, which allows everything.
     Everything,
-    /// What its rules say.
+    /// The token's rules apply.
     Rules(Policy),
 }
 
 impl Grant {
-    /// What to ask before doing something for the token's bearer.
+    /// Converts it to the [`Permissions`] that requests are authorized with.
     ///
     /// # Errors
     /// [`Error::AclNotFound`] if there is no such token.
-    pub fn authority(self, version_8: bool) -> Result<Authority, Error> {
+    pub fn permissions(self, version_8: bool) -> Result<Permissions, Error> {
         match self {
-            Self::Disabled | Self::Everything => Ok(Authority::unlimited()),
+            Self::Disabled | Self::Everything => Ok(Permissions::unlimited()),
             Self::Unknown => Err(Error::AclNotFound),
-            Self::Rules(policy) => Ok(Authority::limited(policy, version_8)),
+            Self::Rules(policy) => Ok(Permissions::limited(policy, version_8)),
         }
     }
 }
 
-/// What an operation needs before it is carried out.
+/// How the caller's token is checked before a request is authorized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Need {
-    /// Nothing: whoever asks may, and the token isn't even looked at.
-    Nothing,
-    /// No particular right, and whether the token exists only matters where version 8 of access control is enforced.
-    Version8,
-    /// No particular right, but a token that was brought must exist, as the original demands wherever rules apply.
-    Token,
-    /// A token of the kind `management`, if tokens are in use at all.
+pub enum TokenCheck {
+    /// The token is ignored.
+    Skip,
+    /// The token must exist, but only if version 8 rules are enforced.
+    ExistsIfVersion8,
+    /// The token must exist, as in the original for all requests that rules apply to.
+    Exists,
+    /// The token must be a management token, unless ACLs are disabled.
     Management,
 }

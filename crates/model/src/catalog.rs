@@ -1,4 +1,4 @@
-//! Nodes and services: who offers what, and where.
+//! The catalog: nodes and the services on them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -7,73 +7,73 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Check, Index, Text};
 
-/// The service that every server is an instance of.
+/// The name of the service that all servers are instances of.
 pub const CONSUL: &str = "consul";
 
-/// Pairs of names and values, in the order of the names.
-pub type Pairs = BTreeMap<Text, Text>;
+/// A map of names to values, sorted by name.
+pub type TextMap = BTreeMap<Text, Text>;
 
-/// A machine, or anything else that services run on.
+/// A node: a machine, or anything else that services run on.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Node {
-    /// Its name as last written; looked up without regard to case.
+    /// The name as last written; lookups ignore case.
     pub name: Text,
-    /// Where it is reached.
+    /// The address at which it is reached.
     pub address: Text,
-    /// Further addresses by kind (`lan`, `wan`); `None` shows as `null`.
-    pub tagged_addresses: Option<Pairs>,
-    /// Id of the node; empty where none was given (0.7.1 knows none).
+    /// Further addresses by kind (`lan`, `wan`); `None` is `null` in JSON.
+    pub tagged_addresses: Option<TextMap>,
+    /// The node's id; empty if not set (0.7.1 has no node ids).
     pub id: Text,
-    /// Metadata (since 0.7.3); empty where none was given.
-    pub meta: Pairs,
-    /// When it came to be.
+    /// Metadata (since 0.7.3); empty if not set.
+    pub meta: TextMap,
+    /// The index at which it was created.
     pub create_index: Index,
-    /// When it was last written.
+    /// The index at which it was last modified.
     pub modify_index: Index,
 }
 
-/// One instance of a service on one node.
+/// An instance of a service on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Service {
-    /// Unique on its node, without regard to case.
+    /// The id, unique on its node ignoring case.
     pub id: Text,
-    /// What it offers; shared by all its instances.
+    /// The service's name, which all its instances share.
     pub name: Text,
-    /// Labels; `None` shows as `null` in some answers.
+    /// Tags; `None` is `null` in some JSON responses.
     pub tags: Option<Vec<Text>>,
-    /// Where it listens if not at the node's address.
+    /// The address on which it listens; empty for the node's address.
     pub address: Text,
-    /// Where it listens; 0 for none.
+    /// The port on which it listens; 0 for none.
     pub port: i64,
-    /// Whether tags changed in the catalog win over the agent's.
+    /// Whether tags that were changed in the catalog take precedence over the agent's.
     pub enable_tag_override: bool,
-    /// Metadata (later than 0.7.1); empty where none was given.
-    pub meta: Pairs,
-    /// When it came to be.
+    /// Metadata (later than 0.7.1); empty if not set.
+    pub meta: TextMap,
+    /// The index at which it was created.
     pub create_index: Index,
-    /// When it was last written.
+    /// The index at which it was last modified.
     pub modify_index: Index,
 }
 
-/// A service instance with its node and all checks that speak for it.
+/// A service instance with its node and all checks that determine its health.
 ///
-/// The store keeps one per instance and replaces it when any part changes.
+/// The store keeps one per instance and replaces it when any of the three changes.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Instance {
     /// The node it runs on.
     pub node: Arc<Node>,
     /// The service itself.
     pub service: Arc<Service>,
-    /// The node's own checks and those of this service, by check id.
+    /// The checks of the node and of this service, by check id.
     pub checks: Vec<Arc<Check>>,
-    /// A place where a face may keep its rendering of this value, since it never changes.
+    /// The JSON of this value, cached by the HTTP API. The value never changes, so the cache stays valid.
     #[serde(skip)]
     pub rendered: OnceLock<Box<[u8]>>,
 }
 
 impl Instance {
-    /// The same on another version of its node.
-    pub fn on(&self, node: &Arc<Node>) -> Arc<Self> {
+    /// Returns a copy with an updated node.
+    pub fn with_node(&self, node: &Arc<Node>) -> Arc<Self> {
         Arc::new(Self {
             node: Arc::clone(node),
             service: Arc::clone(&self.service),
@@ -83,69 +83,69 @@ impl Instance {
     }
 }
 
-/// Writes a node, and with it a service and checks, in one step.
+/// A request to register a node, and with it a service and checks, atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Registration {
-    /// The node; its indexes are ignored.
+    /// The node. Its indexes are ignored.
     pub node: Node,
-    /// A service on it; its indexes are ignored.
+    /// A service on the node. Its indexes are ignored.
     pub service: Option<Service>,
-    /// Checks on it; indexes and service names are filled in.
+    /// Checks on the node. The store sets their indexes and service names.
     pub checks: Vec<Check>,
 }
 
-/// Removes a service, or a check, or the whole node with all that hangs on it.
+/// A request to deregister a service, a check, or a node with everything registered on it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deregistration {
-    /// The node, without regard to case.
+    /// The node's name, ignoring case.
     pub node: Text,
-    /// What to remove.
-    pub what: Deregister,
+    /// What to deregister.
+    pub target: DeregisterTarget,
 }
 
-/// What a [`Deregistration`] removes.
+/// The object that a [`Deregistration`] removes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Deregister {
-    /// The node, its services, checks, coordinate and sessions.
+pub enum DeregisterTarget {
+    /// The node with its services, checks, coordinate and sessions.
     Node,
-    /// The service of this id, and its checks.
+    /// The service with this id, and its checks.
     Service(Text),
-    /// The check of this id.
+    /// The check with this id.
     Check(Text),
 }
 
-/// All nodes, by lower-cased name.
+/// Lists all nodes, sorted by lower-case name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogNodes;
 
-/// The names of all services, each with the union of its tags.
+/// Lists the names of all services, each with the tags of all its instances.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogServices;
 
-/// The instances of a service, for `/v1/catalog/service`.
+/// Lists the instances of a service, for `/v1/catalog/service`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogService {
-    /// The service's name, without regard to case.
+    /// The service's name, ignoring case.
     pub service: Text,
-    /// Only instances with this tag, without regard to case.
+    /// Returns only instances with this tag, ignoring case.
     pub tag: Option<Text>,
 }
 
-/// One node and its services.
+/// Reads one node and its services.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogNode {
-    /// The node's name, without regard to case.
+    /// The node's name, ignoring case.
     pub node: Text,
 }
 
-/// What [`CatalogNode`] answers.
+/// The response to [`CatalogNode`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeServices {
     /// The node.
     pub node: Arc<Node>,
-    /// Its services, by id.
+    /// Its services, sorted by id.
     pub services: Vec<Arc<Service>>,
 }
 
-/// What [`CatalogServices`] answers: names with their tags, by name.
+/// The response to [`CatalogServices`]: service names with their tags, sorted by name.
 pub type ServiceTags = Vec<(Text, Vec<Text>)>;

@@ -1,117 +1,118 @@
-//! Everything that changes the replicated state.
+//! Commands: the changes of the replicated state.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    AclToken, CONSUL, Deregistration, Error, Index, KvOp, Need, NodeCoordinate, QuerySet,
-    Registration, RestoreBegin, RestoreChunk, RestoreCommit, Session, Text, TokenId, TxnOutcome,
+    AclToken, CONSUL, Deregistration, Error, Index, KvOp, NodeCoordinate, QuerySet, Registration,
+    RestoreBegin, RestoreChunk, RestoreCommit, Session, Text, TokenCheck, TokenId, TxnOutcome,
 };
 
-/// A change of the state. The variant's name is its tag in the log and must never change.
+/// A change of the replicated state. The variant's name is its tag in the log and must never change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Write a node, a service, checks. Replies [`Reply::Nothing`].
+    /// Registers a node, a service and checks. Returns [`CommandResponse::Nothing`].
     Register(Box<Registration>),
-    /// Remove a node, a service or a check. Replies [`Reply::Nothing`].
+    /// Deregisters a node, a service or a check. Returns [`CommandResponse::Nothing`].
     Deregister(Deregistration),
-    /// One operation on a key. Replies [`Reply::Applied`].
+    /// Executes one operation on a key. Returns [`CommandResponse::Applied`].
     Kv(KvOp),
-    /// Several operations on keys, all or none. Replies [`Reply::Txn`].
+    /// Executes several operations on keys atomically. Returns [`CommandResponse::Txn`].
     Txn(Vec<KvOp>),
-    /// Create a session. Replies [`Reply::Id`].
+    /// Creates a session. Returns [`CommandResponse::Id`].
     SessionCreate(Box<Session>),
-    /// End a session. Replies [`Reply::Nothing`], also if there is none.
+    /// Destroys a session. Returns [`CommandResponse::Nothing`], even if there is no such session.
     SessionDestroy(Uuid),
-    /// Write a token. Replies [`Reply::Id`].
+    /// Creates or replaces an ACL token. Returns [`CommandResponse::Id`].
     AclSet(Box<AclToken>),
-    /// Remove a token. Replies [`Reply::Nothing`], also if there is none.
+    /// Deletes an ACL token. Returns [`CommandResponse::Nothing`], even if there is no such token.
     AclDelete(TokenId),
-    /// Create or replace a prepared query. Replies [`Reply::Id`].
+    /// Creates or replaces a prepared query. Returns [`CommandResponse::Id`].
     QuerySet(Box<QuerySet>),
-    /// Remove a prepared query. Replies [`Reply::Nothing`].
+    /// Deletes a prepared query. Returns [`CommandResponse::Nothing`].
     QueryDelete(Uuid),
-    /// Write coordinates of nodes. Replies [`Reply::Nothing`].
+    /// Updates the network coordinates of nodes. Returns [`CommandResponse::Nothing`].
     Coordinates(Vec<NodeCoordinate>),
-    /// End a session whose time is up, in this term of the log and in no other. Replies [`Reply::Nothing`], also if there is none.
+    /// Destroys a session whose TTL has expired. Has no effect in another term of the log. Returns
+    /// [`CommandResponse::Nothing`], even if there is no such session.
     SessionExpire {
-        /// Which.
+        /// The session's id.
         id: Uuid,
-        /// The term of the leader that says so: once there is another, it has its own timers.
+        /// The term of the leader whose timer has expired. The leader of a later term has timers of its own.
         term: u64,
     },
-    /// Let those keys that a session lost up to this index of the log be locked again after their lock-delay from now on.
-    /// Replies [`Reply::Nothing`].
+    /// Starts the lock-delay of the keys that sessions have lost up to this log index. Returns
+    /// [`CommandResponse::Nothing`].
     LockDelaysBegin(u64),
-    /// Forget deletions up to this index. Replies [`Reply::Nothing`].
+    /// Removes the tombstones of deletions up to this index. Returns [`CommandResponse::Nothing`].
     TombstoneReap(Index),
-    /// Open a restore. Replies [`Reply::Nothing`].
+    /// Starts a restore. Returns [`CommandResponse::Nothing`].
     RestoreBegin(RestoreBegin),
-    /// A piece of a restore. Replies [`Reply::Nothing`].
+    /// Adds a chunk of records to a restore. Returns [`CommandResponse::Nothing`].
     RestoreChunk(RestoreChunk),
-    /// Swap in a restore. Replies [`Reply::Nothing`].
+    /// Makes the restored state the current one. Returns [`CommandResponse::Nothing`].
     RestoreCommit(RestoreCommit),
 }
 
 impl Command {
-    /// What its sender must bring.
-    pub fn need(&self) -> Need {
+    /// Returns how the sender's token is checked before the command is proposed.
+    pub fn token_check(&self) -> TokenCheck {
         match self {
             Self::AclSet(_)
             | Self::AclDelete(_)
             | Self::RestoreBegin(_)
             | Self::RestoreChunk(_)
-            | Self::RestoreCommit(_) => Need::Management,
-            // Nodes and checks are anybody's before version 8, whatever token comes along.
+            | Self::RestoreCommit(_) => TokenCheck::Management,
+            // Before version 8 of the ACL rules, everyone may register nodes and checks, even with an unknown token.
             Self::Register(registration)
                 if (registration.service.as_ref()).is_none_or(|service| service.name == CONSUL) =>
             {
-                Need::Version8
+                TokenCheck::ExistsIfVersion8
             }
             Self::Register(_)
             | Self::Kv(_)
             | Self::Txn(_)
             | Self::QuerySet(_)
-            | Self::QueryDelete(_) => Need::Token,
+            | Self::QueryDelete(_) => TokenCheck::Exists,
             Self::Deregister(_) | Self::SessionCreate(_) | Self::SessionDestroy(_) => {
-                Need::Version8
+                TokenCheck::ExistsIfVersion8
             }
             Self::SessionExpire { .. }
             | Self::LockDelaysBegin(_)
             | Self::Coordinates(_)
-            | Self::TombstoneReap(_) => Need::Nothing,
+            | Self::TombstoneReap(_) => TokenCheck::Skip,
         }
     }
 }
 
-/// A command as it stands in the log.
+/// An entry of the replicated log: a command and its time.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Entry {
+pub struct LogEntry {
     /// The log's clock when the leader accepted the command, in milliseconds.
     ///
-    /// It began with a wall clock, and goes on by the monotonic clock of each leader from where the last one left it: two
-    /// entries are never further apart than the time between them really was, whatever the clocks on the walls do.
-    /// The store takes the highest seen so far, so time never goes back in the log.
+    /// The clock started from a wall clock. Each leader continues it with its monotonic clock from the last entry's time,
+    /// so a jump of a wall clock never widens the time between two entries.
+    /// The store uses the highest time seen so far, so time never goes backwards in the log.
     pub at_ms: u64,
-    /// What to do.
+    /// The command to apply.
     pub command: Command,
 }
 
-/// What a command answers.
+/// The response to a [`Command`].
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub enum Reply {
-    /// It is done.
+pub enum CommandResponse {
+    /// The command was applied; there is no result.
     Nothing,
-    /// Whether its condition held and it was done.
+    /// Whether the operation's condition held, so that it was applied.
     Applied(bool),
-    /// The id of what was written.
+    /// The id of the object that was written.
     Id(Text),
-    /// What the transaction did.
+    /// The outcome of the transaction.
     Txn(TxnOutcome),
 }
 
-impl std::fmt::Debug for Reply {
-    /// Without the id, which may be that of a token.
+impl std::fmt::Debug for CommandResponse {
+    /// Omits the id, which may be that of a token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Nothing => f.write_str("Nothing"),
@@ -122,28 +123,28 @@ impl std::fmt::Debug for Reply {
     }
 }
 
-/// What applying a command gives.
-pub type ApplyResult = Result<Reply, Error>;
+/// The result of applying a command.
+pub type ApplyResult = Result<CommandResponse, Error>;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{AclInfo, PreparedQuery, Question};
+    use crate::{AclInfo, PreparedQuery, ReadRequest};
 
     #[test]
-    fn secrets_are_not_shown() {
+    fn debug_output_hides_secrets() {
         let secret = Text::from("s3cret");
         let token = AclToken { id: secret.clone(), ..AclToken::default() };
         let query = PreparedQuery { token: secret.clone(), ..PreparedQuery::default() };
         let info = AclInfo { id: secret.clone() };
-        for shown in [
+        for output in [
             format!("{:?}", Command::AclSet(Box::new(token))),
             format!("{:?}", Command::AclDelete(TokenId(secret.clone()))),
-            format!("{:?}", Question::from(info)),
-            format!("{:?}", Reply::Id(secret)),
+            format!("{:?}", ReadRequest::from(info)),
+            format!("{:?}", CommandResponse::Id(secret)),
             format!("{query:?}"),
         ] {
-            assert!(!shown.contains("s3cret"), "{shown}");
+            assert!(!output.contains("s3cret"), "{output}");
         }
     }
 }

@@ -1,26 +1,26 @@
-//! Network coordinates: how far nodes are from each other.
+//! Network coordinates (Vivaldi), which estimate the round-trip time between nodes.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Text;
 
-/// A point in the space of round-trip times, in seconds.
+/// A network coordinate: a point in the space of round-trip times, in seconds.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Coordinate {
     /// The Euclidean part; eight dimensions in practice.
     pub vec: Vec<f64>,
-    /// How unsure the estimate is.
+    /// The estimated error of the coordinate.
     pub error: f64,
-    /// A correction that may be negative.
+    /// A correction of the distance, which may be negative.
     pub adjustment: f64,
-    /// The part that every path from here has.
+    /// The delay of the node's access link, which is part of every path.
     pub height: f64,
 }
 
 impl Coordinate {
-    /// The estimated round trip to another point, in seconds; infinite if the two don't belong to the same space.
+    /// Returns the estimated round-trip time to another coordinate, in seconds; infinite if the dimensions differ.
     ///
-    /// Never negative and never not a number, so distances have an order.
+    /// The result is never negative or NaN, so distances can be sorted.
     pub fn distance_to(&self, other: &Self) -> f64 {
         if self.vec.len() != other.vec.len() {
             return f64::INFINITY;
@@ -28,29 +28,29 @@ impl Coordinate {
         let squares = self.vec.iter().zip(&other.vec).map(|(a, b)| (a - b) * (a - b));
         let raw = squares.sum::<f64>().sqrt() + self.height + other.height;
         let corrected = raw + self.adjustment + other.adjustment;
-        // A correction that would turn time back is none.
+        // A correction that would make the distance negative is ignored.
         let distance = if corrected > 0.0 { corrected } else { raw };
         if distance >= 0.0 { distance } else { f64::INFINITY }
     }
 }
 
-/// The coordinate of one node.
+/// The coordinate of a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeCoordinate {
     /// The node's name.
     pub node: Text,
-    /// Where it is.
+    /// The node's coordinate.
     pub coord: Coordinate,
 }
 
-/// The coordinates of all nodes, by lower-cased name.
+/// Lists the coordinates of all nodes, sorted by lower-case name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CoordinateNodes;
 
-/// The coordinates of these nodes, in the same order; those that have none are left out.
+/// Reads the coordinates of these nodes, in the same order and without nodes that have none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CoordinateLookup {
-    /// The nodes' names, without regard to case.
+    /// The nodes' names, ignoring case.
     pub nodes: Vec<Text>,
 }
 
@@ -72,9 +72,9 @@ mod tests {
             (at(0.01, 0.002, 0.0), 13_000.0),
             (at(-0.01, 0.002, 0.0), 13_000.0),
             (at(0.01, 0.002, -0.001), 12_000.0),
-            // a sum that is not positive is not believed
+            // an adjustment that makes the sum negative is ignored
             (at(0.01, 0.002, -0.02), 13_000.0),
-            // nor is what can't be: it is farther away than all others
+            // invalid values give an infinite distance
             (at(f64::NAN, 0.0, 0.0), f64::INFINITY),
             (at(0.01, -5.0, 0.0), f64::INFINITY),
             (Coordinate::default(), f64::INFINITY),

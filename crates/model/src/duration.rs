@@ -1,24 +1,24 @@
-//! Durations as Go spells them: `1h30m`, `1.5s`, `300ms`.
+//! Durations in Go's notation: `1h30m`, `1.5s`, `300ms`.
 
 use std::fmt;
 
-/// A signed span in nanoseconds, as the original keeps and prints it.
+/// A signed duration in nanoseconds, which is parsed and printed like Go's `time.Duration`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Hash)]
 pub struct GoDuration(pub i64);
 
-/// Why a duration could not be read.
+/// The error of parsing a duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
-    /// It is not of the form `[+-]<number><unit>…`.
+    /// The text doesn't have the form `[+-]<number><unit>…`.
     #[error("time: invalid duration {0}")]
     Invalid(String),
     /// A number without a unit.
     #[error("time: missing unit in duration {0}")]
     MissingUnit(String),
-    /// A unit that does not exist; there are no days.
+    /// A unit that doesn't exist. There is none for days.
     #[error("time: unknown unit {unit} in duration {text}")]
     UnknownUnit {
-        /// What stood where a unit is due.
+        /// The unknown unit.
         unit: String,
         /// The whole text.
         text: String,
@@ -37,10 +37,10 @@ const UNITS: [(&str, i64); 8] = [
 ];
 
 impl GoDuration {
-    /// Reads `[+-]` and numbers with units `ns us µs ms s m h`, or a bare `0`.
+    /// Parses an optional sign and numbers with the units `ns us µs ms s m h`, or a bare `0`.
     ///
     /// # Errors
-    /// [`DurationError`] names what is wrong; numbers that do not fit 63 bits of nanoseconds are invalid.
+    /// [`DurationError`] if the text is malformed, or if the duration doesn't fit into 63 bits of nanoseconds.
     pub fn parse(text: &str) -> Result<Self, DurationError> {
         let invalid = || DurationError::Invalid(text.to_owned());
         let (negative, mut rest) = match text.as_bytes().first() {
@@ -83,7 +83,7 @@ impl GoDuration {
             let mut value =
                 if whole.is_empty() { 0 } else { whole.parse::<i64>().map_err(|_| invalid())? };
             value = value.checked_mul(*scale).ok_or_else(invalid)?;
-            // Digits past the nanosecond are dropped, as the original does.
+            // Digits below a nanosecond are dropped, as in the original.
             let mut digit_scale = *scale;
             for digit in fraction.bytes() {
                 digit_scale /= 10;
@@ -96,7 +96,7 @@ impl GoDuration {
         Ok(Self(if negative { -total } else { total }))
     }
 
-    /// As a span that runs forward; negative ones become zero.
+    /// Converts it to a standard duration. A negative one becomes zero.
     pub fn to_std(self) -> std::time::Duration {
         std::time::Duration::from_nanos(u64::try_from(self.0).unwrap_or(0))
     }
@@ -109,7 +109,7 @@ impl From<std::time::Duration> for GoDuration {
 }
 
 impl fmt::Display for GoDuration {
-    /// `1h2m0s`, `1.5s`, `300ms`, `0s`, as the original prints.
+    /// Formats it like Go: `1h2m0s`, `1.5s`, `300ms`, `0s`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nanos = self.0.unsigned_abs();
         if self.0 < 0 {
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_and_prints() {
+    fn parses_and_formats() {
         for (text, nanos, printed) in [
             ("0", 0, "0s"),
             ("5ns", 5, "5ns"),
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses() {
+    fn rejects_malformed_durations() {
         for text in ["", "-", ".", "s", "3", "1d", "3.s5", "1h 2m", "99999999999h", "1..5s"] {
             assert!(GoDuration::parse(text).is_err(), "{text}");
         }

@@ -1,53 +1,54 @@
-//! What can go wrong, by what a caller can do about it.
+//! The error type of all requests, whose variants tell how a caller can react.
 
-/// Why a command or a question was not carried out.
+/// The error of a command, a read request or an operation.
 ///
-/// `Display` carries the text that clients of the original match on; kind becomes HTTP status in one place above.
+/// `Display` returns the text that clients of the original match on. The HTTP API maps the variants to status codes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 pub enum Error {
-    /// No server leads; nothing was changed. Try again.
+    /// There is no leader. Nothing was changed, and the request can be retried.
     #[error("No cluster leader")]
     NoLeader,
-    /// This agent knows no server at all.
+    /// The agent knows no server.
     #[error("No known Consul servers")]
     NoServers,
-    /// No server of that datacenter is known.
+    /// No server of the datacenter is known.
     #[error("No path to datacenter")]
     NoPath,
-    /// The token does not allow it.
+    /// The token doesn't allow the request.
     #[error("Permission denied")]
     PermissionDenied,
-    /// The token does not allow it, and there is more to say.
+    /// The token doesn't allow the request, with the reason.
     #[error("Permission denied: {0}")]
     PermissionDeniedBecause(String),
-    /// There is no such token.
+    /// The token doesn't exist.
     #[error("ACL not found")]
     AclNotFound,
-    /// Nothing of that name; the text says of what.
+    /// The requested object doesn't exist; the text names it.
     #[error("{0}")]
     NotFound(String),
-    /// The request can never succeed as it is.
+    /// The request is invalid, so that a retry can't succeed.
     #[error("{0}")]
     Invalid(String),
-    /// A restore replaced the state while the write was under way; it may be repeated.
+    /// A restore replaced the state during the write, which can be retried.
     #[error("snapshot restored while committing log")]
     Restored,
-    /// The write may or may not have happened; it must not be repeated blindly.
+    /// The write may or may not have been applied, so a blind retry could apply it twice.
     #[error("leadership lost while committing log; the outcome of this write is unknown")]
     OutcomeUnknown,
-    /// Not possible at the moment: too much at once, or a server that is missing or too old. Nothing was changed.
+    /// The request can't be served at the moment: too many requests, or a server that is missing or too old. Nothing was
+    /// changed.
     #[error("{0}")]
     Unavailable(String),
-    /// This server is broken or stopping.
+    /// The server has failed or is shutting down.
     #[error("{0}")]
     Internal(String),
-    /// Another server said so; each one that passed it on adds its words in front, as the original does.
+    /// The error of another server. Each server that forwards it adds a prefix, as in the original.
     #[error("rpc error: {0}")]
     Remote(Box<Self>),
 }
 
 impl Error {
-    /// What went wrong, wherever that was.
+    /// Returns the underlying error without the [`Error::Remote`] wrappers.
     pub fn kind(&self) -> &Self {
         let mut error = self;
         while let Self::Remote(inner) = error {
@@ -56,13 +57,13 @@ impl Error {
         error
     }
 
-    /// The same error as it looks after one hop from server to server.
+    /// Wraps the error as one that another server returned.
     #[must_use]
-    pub fn from_afar(self) -> Self {
+    pub fn into_remote(self) -> Self {
         Self::Remote(Box::new(self))
     }
 
-    /// An [`Error::Invalid`] with this text.
+    /// Creates an [`Error::Invalid`] with this text.
     pub fn invalid(text: impl Into<String>) -> Self {
         Self::Invalid(text.into())
     }

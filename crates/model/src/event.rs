@@ -1,57 +1,57 @@
-//! User events: short messages to all agents of a datacenter, or to those that filters choose.
+//! User events: short messages to all agents of a datacenter, or to those that match filters.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{Error, Text, re2};
 
-/// The version of the form in which events travel; later ones are for later programs.
+/// The version of the message format for user events.
 pub const EVENT_VERSION: u64 = 1;
 
-/// An event that somebody wants to fire.
+/// A user event to send.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NewEvent {
-    /// What it is called.
+    /// The event's name.
     pub name: Text,
-    /// What goes with it.
+    /// The payload; any bytes.
     pub payload: Text,
-    /// Whom it is for.
+    /// The filters that select the receiving agents.
     pub filters: EventFilters,
 }
 
-/// An event that was fired.
+/// A user event that was sent.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct UserEvent {
-    /// Unique.
+    /// The unique id.
     pub id: Uuid,
-    /// What it is called.
+    /// The event's name.
     pub name: Text,
-    /// What goes with it.
+    /// The payload; any bytes.
     pub payload: Text,
-    /// Whom it is for.
+    /// The filters that select the receiving agents.
     pub filters: EventFilters,
-    /// The version of its form.
+    /// The version of its message format.
     pub version: u64,
-    /// When it was fired, by the clock of gossip; 0 for who has only fired it.
+    /// The Lamport time at which it was sent; 0 if it was not received through gossip.
     pub ltime: u64,
 }
 
-/// Whom an event is for, as regular expressions that need not match the whole; empty ones let everybody pass.
+/// The filters that select the agents an event is for: unanchored regular expressions. An empty one matches all agents.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct EventFilters {
-    /// The node's name.
+    /// Matches the node's name.
     pub node: Text,
-    /// The id of one of the node's services.
+    /// Matches the id of a service on the node.
     pub service: Text,
-    /// One of the tags of that service.
+    /// Matches a tag of that service.
     pub tag: Text,
 }
 
 impl NewEvent {
-    /// Refuses what nobody could receive; the texts are the original's.
+    /// Checks the name and the filters.
     ///
     /// # Errors
-    /// [`Error::Invalid`].
+    /// [`Error::Invalid`] with the original's text.
     pub fn validate(&self) -> Result<(), Error> {
         let EventFilters { node, service, tag } = &self.filters;
         if self.name.is_empty() {
@@ -62,16 +62,16 @@ impl NewEvent {
         }
         for (kind, filter) in [("node", node), ("service", service), ("tag", tag)] {
             if !filter.is_empty()
-                && let Err(why) = re2::compile(filter)
+                && let Err(error) = re2::compile(filter)
             {
-                return Err(Error::invalid(format!("Invalid {kind} filter: {why}")));
+                return Err(Error::invalid(format!("Invalid {kind} filter: {error}")));
             }
         }
         Ok(())
     }
 
-    /// The event once it has an id.
-    pub fn fired(&self, id: Uuid) -> UserEvent {
+    /// Returns the event to send, with this id.
+    pub fn with_id(&self, id: Uuid) -> UserEvent {
         UserEvent {
             id,
             name: self.name.clone(),
@@ -84,9 +84,9 @@ impl NewEvent {
 }
 
 impl UserEvent {
-    /// The index to wait from for what comes after this event: the two halves of its id, one laid over the other.
+    /// Returns the index for blocking queries that wait for later events: the XOR of the two halves of the event's id.
     ///
-    /// It has no order; any other one means that there is something new.
+    /// These indexes are not ordered. Any different index means that there is a new event.
     pub fn index(&self) -> u64 {
         let (upper, lower) = self.id.as_u64_pair();
         upper ^ lower
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_nobody_could_receive_is_refused() {
+    fn validate_rejects_invalid_events() {
         let event = |name: &str, node: &str, service: &str, tag: &str| NewEvent {
             name: name.into(),
             payload: Text::default(),
@@ -122,8 +122,9 @@ mod tests {
                 "Invalid tag filter: error parsing regexp: missing closing ]: `[`",
             ),
         ] {
-            let said = event.validate().map_or_else(|why| why.to_string(), |()| String::new());
-            assert_eq!(said, expected, "{event:?}");
+            let message =
+                event.validate().map_or_else(|error| error.to_string(), |()| String::new());
+            assert_eq!(message, expected, "{event:?}");
         }
     }
 
@@ -135,7 +136,7 @@ mod tests {
             ("b54fe110-7af5-cafc-d1fb-afc8ba432b1c", 0xb54f_e110_7af5_cafc ^ 0xd1fb_afc8_ba43_2b1c),
         ] {
             let id = crate::parse_uuid(id.as_bytes()).unwrap();
-            assert_eq!(NewEvent::default().fired(id).index(), index);
+            assert_eq!(NewEvent::default().with_id(id).index(), index);
         }
     }
 }

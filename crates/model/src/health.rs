@@ -1,83 +1,83 @@
-//! Checks: is it well?
+//! Health checks of nodes and services.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Index, Text};
 
-/// The id of the check that the leader keeps for every member of the gossip pool.
+/// The id of the check that the leader maintains for every member of the gossip pool.
 pub const SERF_HEALTH: &str = "serfHealth";
 
-/// The status of a check that stops what depends on it.
+/// The status of a failing check.
 pub const CRITICAL: &str = "critical";
 
-/// The status of a check that is well.
+/// The status of a passing check.
 pub const PASSING: &str = "passing";
 
-/// The result of a health check, of a node or of a service on it.
+/// A health check of a node or of a service on it, with its latest result.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Check {
-    /// The node that it is about.
+    /// The node's name.
     pub node: Text,
-    /// Unique on its node, without regard to case.
+    /// The id, unique on its node ignoring case.
     pub check_id: Text,
-    /// For people.
+    /// A human-readable name.
     pub name: Text,
-    /// `passing`, `warning` or `critical`; others are kept as they are, as the original does.
+    /// `passing`, `warning` or `critical`. Like the original, the store accepts any other text, too.
     pub status: Text,
-    /// For people.
+    /// A human-readable description.
     pub notes: Text,
-    /// What the check last said; any bytes.
+    /// The output of the last run; any bytes.
     pub output: Text,
-    /// The service that it is about, or empty for the node.
+    /// The id of the checked service; empty for a check of the node.
     pub service_id: Text,
-    /// That service's name, filled in by the store.
+    /// The name of the checked service, set by the store.
     pub service_name: Text,
-    /// When it came to be.
+    /// The index at which it was created.
     pub create_index: Index,
-    /// When it was last written.
+    /// The index at which it was last modified.
     pub modify_index: Index,
 }
 
 impl Check {
-    /// Whether it stops what depends on it.
+    /// Returns whether the status is `critical`.
     pub fn is_critical(&self) -> bool {
         self.status == CRITICAL
     }
 
-    /// Whether all is well.
+    /// Returns whether the status is `passing`.
     pub fn is_passing(&self) -> bool {
         self.status == PASSING
     }
 }
 
-/// All checks of a node.
+/// Lists all checks of a node and its services.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthNode {
-    /// The node's name, without regard to case.
+    /// The node's name, ignoring case.
     pub node: Text,
 }
 
-/// The checks of a service, without those of its nodes.
+/// Lists the checks of a service, without those of its nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthChecks {
     /// The service's name.
     pub service: Text,
 }
 
-/// The checks in one state.
+/// Lists the checks with one status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthState {
-    /// A status, exactly; `any` for all.
+    /// The exact status; `any` for all.
     pub state: Text,
 }
 
-/// The instances of a service with their checks, for `/v1/health/service`.
+/// Lists the instances of a service with their checks, for `/v1/health/service`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthService {
-    /// The service's name, without regard to case.
+    /// The service's name, ignoring case.
     pub service: Text,
-    /// Only instances with this tag, without regard to case.
+    /// Returns only instances with this tag, ignoring case.
     pub tag: Option<Text>,
-    /// Only instances all of whose checks pass.
+    /// Returns only instances whose checks are all passing.
     pub passing_only: bool,
 }

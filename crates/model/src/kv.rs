@@ -1,4 +1,4 @@
-//! Keys and values.
+//! The key/value store: entries and the operations on them.
 
 use std::fmt;
 
@@ -8,55 +8,56 @@ use uuid::Uuid;
 
 use crate::{Index, Text};
 
-/// The largest value over HTTP, and the largest sum of values in a transaction, in bytes.
+/// The maximum size of a value over HTTP, and of all values of a transaction together, in bytes.
 pub const VALUE_MAX: usize = 512 * 1024;
 
-/// A key with its value and all that is known of it: one allocation, shared by whoever holds it.
+/// A key with its value and metadata, in one reference-counted allocation.
 ///
-/// A million of them must fit into 400 MB, so what is mostly absent (flags, lock index, session) takes no room while it is absent.
+/// A million entries must fit into 400 MB. So the fields that are rarely set (flags, lock index, session) take no space
+/// unless they are.
 #[derive(Clone)]
-pub struct KvEntry(ThinArc<Head, u8>);
+pub struct KvEntry(ThinArc<Header, u8>);
 
-/// The part that every entry has.
+/// The fixed-size header of an entry.
 ///
-/// The bytes behind it are, in order: [`EXTRA`] bytes of flags, lock index and session if `extra`; the key; the value.
+/// It is followed by [`EXTRA_LEN`] bytes of flags, lock index and session if `has_extra`, then the key, then the value.
 #[derive(Clone, Copy)]
-struct Head {
+struct Header {
     create_index: Index,
     modify_index: Index,
     key_len: u32,
-    extra: bool,
+    has_extra: bool,
 }
 
-const EXTRA: usize = 8 + 8 + 16;
+const EXTRA_LEN: usize = 8 + 8 + 16;
 
-/// A [`KvEntry`] taken apart, to build one from.
+/// The fields of a [`KvEntry`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct KvParts<'a> {
-    /// Any bytes, not empty.
+    /// The key; any bytes, but not empty.
     pub key: &'a [u8],
-    /// Any bytes; empty shows as `null`.
+    /// The value; any bytes. An empty one is `null` in JSON.
     pub value: &'a [u8],
-    /// The application's own number.
+    /// A number for the application's own use.
     pub flags: u64,
-    /// How often the key was locked anew.
+    /// The number of times that the key was locked.
     pub lock_index: u64,
-    /// Who holds its lock.
+    /// The session that holds the lock.
     pub session: Option<Uuid>,
-    /// When it came to be.
+    /// The index at which it was created.
     pub create_index: Index,
-    /// When it was last written.
+    /// The index at which it was last modified.
     pub modify_index: Index,
 }
 
 impl KvEntry {
-    /// Packs the parts into one allocation.
+    /// Creates an entry.
     ///
     /// # Panics
-    /// If the key is longer than 4 GiB, which no decoder lets through.
+    /// If the key is longer than 4 GiB, which all decoders reject.
     pub fn new(parts: &KvParts<'_>) -> Self {
         let extra = parts.flags != 0 || parts.lock_index != 0 || parts.session.is_some();
-        let mut tail = Vec::with_capacity(EXTRA + parts.key.len() + parts.value.len());
+        let mut tail = Vec::with_capacity(EXTRA_LEN + parts.key.len() + parts.value.len());
         if extra {
             tail.extend_from_slice(&parts.flags.to_le_bytes());
             tail.extend_from_slice(&parts.lock_index.to_le_bytes());
@@ -64,76 +65,76 @@ impl KvEntry {
         }
         tail.extend_from_slice(parts.key);
         tail.extend_from_slice(parts.value);
-        let head = Head {
+        let head = Header {
             create_index: parts.create_index,
             modify_index: parts.modify_index,
             key_len: u32::try_from(parts.key.len()).expect("keys are bounded by the decoders"),
-            extra,
+            has_extra: extra,
         };
         Self(ThinArc::from_header_and_slice(head, &tail))
     }
 
-    fn head(&self) -> &Head {
+    fn header(&self) -> &Header {
         &self.0.header.header
     }
 
     fn key_start(&self) -> usize {
-        if self.head().extra { EXTRA } else { 0 }
+        if self.header().has_extra { EXTRA_LEN } else { 0 }
     }
 
     fn key_end(&self) -> usize {
-        self.key_start() + self.head().key_len as usize
+        self.key_start() + self.header().key_len as usize
     }
 
-    fn number(&self, at: usize) -> u64 {
-        if !self.head().extra {
+    fn read_u64(&self, offset: usize) -> u64 {
+        if !self.header().has_extra {
             return 0;
         }
-        let bytes = self.0.slice[at..at + 8].try_into().expect("eight bytes were cut out");
+        let bytes = self.0.slice[offset..offset + 8].try_into().expect("eight bytes were cut out");
         u64::from_le_bytes(bytes)
     }
 
-    /// The key.
+    /// Returns the key.
     pub fn key(&self) -> &[u8] {
         &self.0.slice[self.key_start()..self.key_end()]
     }
 
-    /// The value; empty shows as `null`.
+    /// Returns the value. An empty one is `null` in JSON.
     pub fn value(&self) -> &[u8] {
         &self.0.slice[self.key_end()..]
     }
 
-    /// The application's own number.
+    /// Returns the number for the application's own use.
     pub fn flags(&self) -> u64 {
-        self.number(0)
+        self.read_u64(0)
     }
 
-    /// How often the key was locked anew.
+    /// Returns the number of times that the key was locked.
     pub fn lock_index(&self) -> u64 {
-        self.number(8)
+        self.read_u64(8)
     }
 
-    /// Who holds its lock.
+    /// Returns the session that holds the lock.
     pub fn session(&self) -> Option<Uuid> {
-        if !self.head().extra {
+        if !self.header().has_extra {
             return None;
         }
-        let bytes = self.0.slice[16..EXTRA].try_into().expect("sixteen bytes were cut out");
+        let bytes = self.0.slice[16..EXTRA_LEN].try_into().expect("sixteen bytes were cut out");
         let id = Uuid::from_bytes(bytes);
         (!id.is_nil()).then_some(id)
     }
 
-    /// When it came to be.
+    /// Returns the index at which it was created.
     pub fn create_index(&self) -> Index {
-        self.head().create_index
+        self.header().create_index
     }
 
-    /// When it was last written.
+    /// Returns the index at which it was last modified.
     pub fn modify_index(&self) -> Index {
-        self.head().modify_index
+        self.header().modify_index
     }
 
-    /// All of it, borrowed.
+    /// Returns all fields, borrowed.
     pub fn parts(&self) -> KvParts<'_> {
         KvParts {
             key: self.key(),
@@ -169,9 +170,9 @@ impl fmt::Debug for KvEntry {
     }
 }
 
-/// The shape of an entry in the log and the checkpoint.
+/// The serialized form of an entry.
 #[derive(Serialize, Deserialize)]
-struct Packed<'a>(
+struct SerializedEntry<'a>(
     #[serde(with = "serde_bytes")] &'a [u8],
     #[serde(with = "serde_bytes")] &'a [u8],
     u64,
@@ -184,14 +185,22 @@ struct Packed<'a>(
 impl Serialize for KvEntry {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let p = self.parts();
-        Packed(p.key, p.value, p.flags, p.lock_index, p.session, p.create_index, p.modify_index)
-            .serialize(serializer)
+        SerializedEntry(
+            p.key,
+            p.value,
+            p.flags,
+            p.lock_index,
+            p.session,
+            p.create_index,
+            p.modify_index,
+        )
+        .serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for KvEntry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let p = Packed::deserialize(deserializer)?;
+        let p = SerializedEntry::deserialize(deserializer)?;
         Ok(Self::new(&KvParts {
             key: p.0,
             value: p.1,
@@ -204,37 +213,37 @@ impl<'de> Deserialize<'de> for KvEntry {
     }
 }
 
-/// What may be done to a key, alone or in a transaction.
+/// An operation on a key, alone or in a transaction.
 ///
-/// Session ids are kept as they were typed: what is wrong with one is part of the answer.
+/// Session ids are unparsed, since errors about them are reported in the response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KvVerb {
-    /// Write whatever was there.
+    /// Sets the value unconditionally.
     Set,
-    /// Write if the key's modify index is this one; 0: if there is no such key.
+    /// Sets the value if the key's modify index is this one; with 0, if the key doesn't exist.
     Cas(Index),
-    /// Write and lock for this session.
+    /// Sets the value and locks the key for this session.
     Lock(Text),
-    /// Write and unlock, if this session holds the lock.
+    /// Sets the value and releases the lock if this session holds it.
     Unlock(Text),
-    /// Remove the key.
+    /// Deletes the key.
     Delete,
-    /// Remove all keys that begin so.
+    /// Deletes all keys with the prefix.
     DeleteTree,
-    /// Remove the key if its modify index is this one.
+    /// Deletes the key if its modify index is this one.
     DeleteCas(Index),
-    /// Read the key; transactions only.
+    /// Reads the key; transactions only.
     Get,
-    /// Read all keys that begin so; transactions only.
+    /// Reads all keys with the prefix; transactions only.
     GetTree,
-    /// Fail unless the key's modify index is this one; transactions only.
+    /// Fails unless the key's modify index is this one; transactions only.
     CheckIndex(Index),
-    /// Fail unless this session holds the key; transactions only.
+    /// Fails unless this session holds the key's lock; transactions only.
     CheckSession(Text),
 }
 
 impl KvVerb {
-    /// Whether it changes anything.
+    /// Returns whether it can change the state.
     pub fn is_write(&self) -> bool {
         match self {
             Self::Set
@@ -249,39 +258,39 @@ impl KvVerb {
     }
 }
 
-/// One operation on a key.
+/// An operation with its key and value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvOp {
-    /// What to do.
+    /// The operation.
     pub verb: KvVerb,
-    /// To which key, or to all that begin so.
+    /// The key, or the prefix for operations on a tree.
     pub key: Text,
-    /// The value to write, if the verb writes one.
+    /// The value to write, if the operation writes one.
     pub value: Text,
-    /// The flags to write, if the verb writes a value.
+    /// The flags to write, if the operation writes a value.
     pub flags: u64,
 }
 
-/// One key.
+/// Reads one entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvGet {
-    /// The key, exactly.
+    /// The exact key.
     pub key: Text,
 }
 
-/// All entries under a prefix, by key.
+/// Lists the entries with a prefix, sorted by key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvList {
-    /// How the keys begin; empty for all.
+    /// The prefix; empty for all keys.
     pub prefix: Text,
 }
 
-/// All keys under a prefix, folded at a separator.
+/// Lists the keys with a prefix, grouped up to a separator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvKeys {
-    /// How the keys begin; empty for all.
+    /// The prefix; empty for all keys.
     pub prefix: Text,
-    /// Cut each key behind the first of these after the prefix; empty: do not cut.
+    /// Truncates each key after the first separator that follows the prefix; empty for no truncation.
     pub separator: Text,
 }
 
@@ -290,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packs_and_unpacks() {
+    fn entries_round_trip() {
         let id = Uuid::from_u128(7);
         for parts in [
             KvParts { key: b"k", ..Default::default() },

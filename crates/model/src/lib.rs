@@ -1,36 +1,37 @@
-//! What Consul talks about: the nouns, the commands that change them, the questions one may ask.
+//! The data model: nodes, services, checks, keys, sessions and tokens, the commands that change them and the requests that read them.
 //!
 //! This crate does no I/O, reads no clock and knows neither HTTP nor a file format.
-//! Its types derive `serde` for the replicated log and the checkpoint, and for nothing else: JSON and archive shapes live at their edges.
+//! Its types derive `serde` only for the replicated log, the checkpoint and calls between members; the crates that read and write JSON or archives have types of their own for that.
 //!
-//! Start with [`Command`] (everything that changes state) and [`Question`] (everything that may be read); both are closed lists.
-//! A new noun is one file here, its variants in those lists, and a file of the same name on the floors above.
+//! Start with [`Command`] (all changes of the state) and [`ReadRequest`] (all reads); both are closed lists.
+//! A new resource is one file here, its variants in those lists, and a file of the same name in the crates above.
 //!
 //! ```
-//! use model::{KvGet, Question, Text};
-//! let question: Question = KvGet { key: Text::from("config/db") }.into();
-//! assert!(matches!(question, Question::KvGet(_)));
+//! use model::{KvGet, ReadRequest, Text};
+//! let request: ReadRequest = KvGet { key: Text::from("config/db") }.into();
+//! assert!(matches!(request, ReadRequest::KvGet(_)));
 //! ```
 
 mod acl;
-mod authority;
+mod authorize;
 mod catalog;
 mod command;
 mod coordinate;
 mod duration;
 mod error;
 mod event;
-mod guard;
+mod feature_level;
 mod health;
 mod kv;
-mod level;
 mod lookup;
+pub mod node_meta;
 mod operator;
 mod part;
+mod permissions;
 mod query;
-mod question;
 mod quote;
 pub mod re2;
+mod read;
 mod restore;
 mod session;
 pub mod strconv;
@@ -38,37 +39,37 @@ mod text;
 mod txn;
 
 pub use acl::*;
-pub use authority::*;
+pub use authorize::*;
 pub use catalog::*;
 pub use command::*;
 pub use coordinate::*;
 pub use duration::*;
 pub use error::*;
 pub use event::*;
-pub use guard::*;
+pub use feature_level::FeatureLevel;
 pub use health::*;
 pub use kv::*;
-pub use level::Level;
 pub use lookup::*;
 pub use operator::*;
 pub use part::*;
+pub use permissions::*;
 pub use query::*;
-pub use question::*;
 pub use quote::go_quoted;
+pub use read::*;
 pub use restore::*;
 pub use session::*;
 pub use text::*;
 pub use txn::*;
 pub use uuid::Uuid;
 
-/// The position of a change, as users see it: the log's index plus the offset that restores have added.
+/// The index of a change as the API shows it: the log index plus the offset that restores have added.
 ///
-/// 0 stands for "never".
+/// 0 means "never".
 pub type Index = u64;
 
-/// Reads a UUID in its 36-character form and in no other.
+/// Parses a UUID in the hyphenated form of 36 characters.
 ///
-/// The original does the same for session and query ids, so braces, missing hyphens and other spellings are refused.
+/// Like the original for the ids of sessions and queries, it rejects braces, missing hyphens and other spellings.
 pub fn parse_uuid(text: &[u8]) -> Option<Uuid> {
     if text.len() != 36 {
         return None;
@@ -76,10 +77,11 @@ pub fn parse_uuid(text: &[u8]) -> Option<Uuid> {
     Uuid::try_parse_ascii(text).ok()
 }
 
-/// The id that a client means: 36 characters of hexadecimal digits and up to four hyphens, wherever they stand.
+/// Parses a UUID from a request as leniently as the original's tables do: 36 characters, which are hexadecimal digits
+/// and up to four hyphens in any position.
 ///
-/// That is what the original's tables take. With fewer hyphens it has more digits than any id, and stands for
-/// [`Uuid::max`], which is nobody's: there is no such object, but the question makes sense.
+/// With fewer than four hyphens there are too many digits for an id. Such a text is valid but matches no object, so the
+/// result is [`Uuid::max`], an id that is never assigned.
 pub fn parse_typed_uuid(text: &[u8]) -> Option<Uuid> {
     if text.len() != 36 {
         return None;

@@ -1,6 +1,7 @@
-//! Lookups of names: what the DNS face asks.
+//! Read requests of the DNS server.
 //!
-//! A name server shows a few of many, so these questions carry what it takes to pick them where they lie.
+//! A DNS response contains only a few of many instances, so these requests carry the criteria for selecting them in the
+//! store.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
@@ -9,73 +10,80 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Node, Service, Text};
 
-/// The kind of tagged address that stands for a node as seen from other datacenters.
+/// The tag of the address at which other datacenters reach a node.
 pub const WAN: &str = "wan";
 
-/// A node by its name, without its services.
+/// Reads a node, without its services.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeLookup {
-    /// The node's name, without regard to case.
+    /// The node's name, ignoring case.
     pub node: Text,
 }
 
-/// The first node, by name, that has this address.
+/// Reads the node with this address; the first one by name if there are several.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressLookup {
-    /// The address; one of the node alone, not of a service on it.
+    /// The address of a node. Addresses of services are not searched.
     pub address: IpAddr,
 }
 
-/// Instances of a service that are well enough to be shown, in an order of chance.
+/// Reads the endpoints of healthy instances of a service, in random order.
 ///
-/// Left out is whatever has a critical check, its own or its node's.
+/// Instances with a critical check, their own or their node's, are left out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceLookup {
-    /// The service's name, without regard to case.
+    /// The service's name, ignoring case.
     pub service: Text,
-    /// Only instances with this tag, without regard to case.
+    /// Returns only instances with this tag, ignoring case.
     pub tag: Option<Text>,
-    /// Only instances all of whose checks pass.
+    /// Returns only instances whose checks are all passing.
     pub only_passing: bool,
-    /// What of an instance will be shown; only one of those that look the same is answered.
-    pub shown: Shown,
-    /// Whether nodes are shown at their address for other datacenters, where they have one.
+    /// The type of the records that are built from the endpoints. Endpoints that would give the same record are returned
+    /// once.
+    pub record_type: RecordType,
+    /// Whether nodes are returned with their WAN address if they have one.
     pub prefer_wan: bool,
-    /// How many to answer at most.
+    /// The maximum number of endpoints to return.
     pub limit: usize,
-    /// Decides which, and in what order: another seed, another choice.
+    /// The seed of the random selection and order.
     pub seed: u64,
 }
 
-/// What of an instance a [`ServiceLookup`] is about.
+/// The type of the DNS records that are built from endpoints, which decides the endpoints that are suitable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Shown {
-    /// Node, address and port, whatever the address is.
-    Ports,
-    /// Addresses of any kind.
-    Addresses,
-    /// IPv4 addresses, and names of hosts, which may have one.
-    Ipv4,
-    /// IPv6 addresses, and names of hosts.
-    Ipv6,
-    /// Names of hosts alone.
-    Hosts,
-    /// Nothing; the question is only whether there is any.
-    Nothing,
+pub enum RecordType {
+    /// SRV: node, address and port, with any kind of address.
+    #[serde(rename = "Ports")]
+    Srv,
+    /// ANY: any kind of address.
+    #[serde(rename = "Addresses")]
+    Any,
+    /// A: IPv4 addresses, and host names, which may resolve to one.
+    #[serde(rename = "Ipv4")]
+    A,
+    /// AAAA: IPv6 addresses, and host names.
+    #[serde(rename = "Ipv6")]
+    Aaaa,
+    /// CNAME: host names only.
+    #[serde(rename = "Hosts")]
+    Cname,
+    /// Any other type: no endpoints, only whether there is a healthy instance.
+    #[serde(rename = "Nothing")]
+    Other,
 }
 
-/// What [`ServiceLookup`] answers.
+/// The response to [`ServiceLookup`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Placements {
-    /// Whether any instance is well enough, though perhaps none that could be shown.
-    pub is_any: bool,
-    /// Those that were picked.
-    pub picked: Vec<Placement>,
+pub struct ServiceEndpoints {
+    /// Whether there is a healthy instance, even if none has a suitable address.
+    pub has_healthy: bool,
+    /// The selected endpoints.
+    pub endpoints: Vec<Endpoint>,
 }
 
-/// Where an instance of a service is.
+/// The endpoint of a service instance: its node and service, which hold address and port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Placement {
+pub struct Endpoint {
     /// The node that it runs on.
     pub node: Arc<Node>,
     /// The service itself.
@@ -83,7 +91,7 @@ pub struct Placement {
 }
 
 impl Node {
-    /// Where it is reached, perhaps as seen from another datacenter.
+    /// Returns the node's address; with `prefer_wan`, its WAN address if it has one.
     pub fn address(&self, prefer_wan: bool) -> &Text {
         let wan = self.tagged_addresses.as_ref().filter(|_| prefer_wan);
         wan.and_then(|tagged| tagged.get(WAN.as_bytes()))
@@ -93,21 +101,21 @@ impl Node {
 }
 
 impl Service {
-    /// Where it is reached on this node: at its own address, or else at the node's.
+    /// Returns the service's own address, or else the address of its node.
     pub fn address_on<'a>(&'a self, node: &'a Node, prefer_wan: bool) -> &'a Text {
         if self.address.is_empty() { node.address(prefer_wan) } else { &self.address }
     }
 }
 
-/// Reads an address; `None` is the name of a host. An IPv4 address in the clothes of an IPv6 one comes out as what it is.
+/// Parses an IP address; `None` if the text is a host name. IPv4-mapped IPv6 addresses become IPv4 addresses.
 pub fn parse_address(text: &[u8]) -> Option<IpAddr> {
     match std::str::from_utf8(text).ok()?.parse().ok()? {
         IpAddr::V4(address) => Some(IpAddr::V4(address)),
-        IpAddr::V6(address) => Some(unmapped(address)),
+        IpAddr::V6(address) => Some(canonical(address)),
     }
 }
 
-fn unmapped(address: Ipv6Addr) -> IpAddr {
+fn canonical(address: Ipv6Addr) -> IpAddr {
     match address.to_ipv4_mapped() {
         Some(address) => IpAddr::V4(address),
         None => IpAddr::V6(address),
@@ -117,10 +125,10 @@ fn unmapped(address: Ipv6Addr) -> IpAddr {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Pairs;
+    use crate::TextMap;
 
     #[test]
-    fn addresses_and_names() {
+    fn parses_addresses() {
         for (text, expected) in [
             ("10.0.0.1", Some("10.0.0.1")),
             ("::1", Some("::1")),
@@ -137,13 +145,13 @@ mod tests {
     }
 
     #[test]
-    fn whose_address() {
+    fn address_of_service_or_node() {
         let mut node = Node { address: "10.0.0.1".into(), ..Node::default() };
         let mut service = Service::default();
         assert_eq!(*service.address_on(&node, true), "10.0.0.1");
-        node.tagged_addresses = Some(Pairs::from([("wan".into(), "".into())]));
+        node.tagged_addresses = Some(TextMap::from([("wan".into(), "".into())]));
         assert_eq!(*service.address_on(&node, true), "10.0.0.1");
-        node.tagged_addresses = Some(Pairs::from([("wan".into(), "198.51.100.1".into())]));
+        node.tagged_addresses = Some(TextMap::from([("wan".into(), "198.51.100.1".into())]));
         assert_eq!(*service.address_on(&node, true), "198.51.100.1");
         assert_eq!(*service.address_on(&node, false), "10.0.0.1");
         service.address = "10.0.0.9".into();

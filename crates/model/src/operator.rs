@@ -1,4 +1,4 @@
-//! What an operator asks of the servers besides the state: who takes part, and with which keys they gossip.
+//! Operations that don't go through the replicated state: Raft membership, gossip keys, tokens, events.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,74 +6,76 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{Index, Need, NewEvent, NodeCoordinate, Resolved, Session};
+use crate::{Index, NewEvent, NodeCoordinate, ResolvedToken, Session, TokenCheck};
 
-/// Something that a server does or tells without the log's part in it being the caller's business.
+/// A request to a server that is neither a read of the state nor a [`Command`](crate::Command) of the caller's own.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Operation {
-    /// Who leads and who votes, as the server that is asked knows it. Answers [`Operated::Peers`].
+    /// Returns the leader and the voters that the receiving server knows, as [`OperationResponse::Peers`].
     Peers,
-    /// Who takes part in consensus. Answers [`Operated::RaftConfiguration`].
+    /// Returns the Raft configuration, as [`OperationResponse::RaftConfiguration`].
     RaftConfiguration,
-    /// Takes the server with this `ip:port` out of consensus. Answers [`Operated::Nothing`].
+    /// Removes the server with this `ip:port` from the Raft configuration. Returns [`OperationResponse::Nothing`].
     RaftRemovePeer(String),
-    /// Looks at or changes the keys of gossip. Answers [`Operated::Keyring`].
+    /// Lists or changes the gossip encryption keys. Returns [`OperationResponse::Keyring`].
     Keyring(KeyringVerb),
-    /// What the bearer of the token that comes along may do; it stands in the options, like everybody's. Answers
-    /// [`Operated::Policy`].
+    /// Returns the permissions of the token in the request's options, as [`OperationResponse::Policy`].
     ResolveToken,
-    /// Says that whoever holds this session is still there. Answers [`Operated::Session`].
+    /// Renews the TTL of a session. Returns [`OperationResponse::Session`].
     SessionRenew(Uuid),
-    /// Sends an event to all agents of the datacenter. Answers [`Operated::Fired`].
+    /// Sends a user event to all agents of the datacenter. Returns [`OperationResponse::Fired`].
     FireEvent(Box<NewEvent>),
-    /// Where a node is now; written with others' in batches. Answers [`Operated::Nothing`].
+    /// Updates the network coordinate of a node. Servers write coordinates in batches. Returns
+    /// [`OperationResponse::Nothing`].
     UpdateCoordinate(Box<NodeCoordinate>),
-    /// Promises not to take part in a cluster that another server founds, for a while. Answers [`Operated::Nothing`].
-    Promise {
-        /// Who it is promised to: the id of its data directory.
-        founder: u64,
-        /// Who is asked, for an address may have changed hands.
-        promiser: u64,
+    /// Asks a server to promise that, for a while, it will join no cluster that another server bootstraps. Returns
+    /// [`OperationResponse::Nothing`].
+    #[serde(rename = "Promise")]
+    BootstrapPromise {
+        /// The id of the server that bootstraps the cluster, from its data directory.
+        bootstrapper: u64,
+        /// The id of the server that the request is for, since another server may use its address by now.
+        server: u64,
     },
-    /// Hands the lead over to the server with this `ip:port`, or to the one that is best suited. Answers
-    /// [`Operated::Nothing`].
+    /// Transfers leadership to the server with this `ip:port`, or to the most suitable one. Returns
+    /// [`OperationResponse::Nothing`].
     TransferLeader(Option<String>),
 }
 
-/// What an [`Operation`] answers.
+/// The response to an [`Operation`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Operated {
-    /// It is done.
+pub enum OperationResponse {
+    /// The operation succeeded; there is no result.
     Nothing,
-    /// Who leads and who votes.
+    /// The leader and the voters.
     Peers(Peers),
-    /// Who takes part in consensus.
+    /// The Raft configuration.
     RaftConfiguration(RaftConfiguration),
-    /// What the members of each pool said.
+    /// The responses of the members, by gossip pool.
     Keyring(Vec<KeyringPool>),
-    /// What a token's bearer may do.
-    Policy(Box<Resolved>),
-    /// The event is on its way, with this id.
+    /// The permissions of a token.
+    Policy(Box<ResolvedToken>),
+    /// The id of the event that was sent.
     Fired(Uuid),
-    /// The session, if there is one.
+    /// The renewed session; `None` if it doesn't exist.
     Session(Option<Arc<Session>>),
 }
 
 impl Operation {
-    /// What its asker must bring.
-    pub fn need(&self) -> Need {
+    /// Returns how the caller's token is checked before the operation.
+    pub fn token_check(&self) -> TokenCheck {
         match self {
-            Self::Peers | Self::ResolveToken | Self::Promise { .. } => Need::Nothing,
-            Self::SessionRenew(_) | Self::UpdateCoordinate(_) => Need::Version8,
+            Self::Peers | Self::ResolveToken | Self::BootstrapPromise { .. } => TokenCheck::Skip,
+            Self::SessionRenew(_) | Self::UpdateCoordinate(_) => TokenCheck::ExistsIfVersion8,
             Self::RaftConfiguration
             | Self::RaftRemovePeer(_)
             | Self::TransferLeader(_)
             | Self::Keyring(_)
-            | Self::FireEvent(_) => Need::Token,
+            | Self::FireEvent(_) => TokenCheck::Exists,
         }
     }
 
-    /// Whether only the leader can do it; any server does the rest.
+    /// Returns whether only the leader can execute it.
     pub fn needs_leader(&self) -> bool {
         match self {
             Self::RaftConfiguration
@@ -85,59 +87,59 @@ impl Operation {
             | Self::ResolveToken
             | Self::FireEvent(_)
             | Self::UpdateCoordinate(_)
-            | Self::Promise { .. } => false,
+            | Self::BootstrapPromise { .. } => false,
         }
     }
 }
 
-/// Who takes part in consensus, as a server sees it.
+/// The members of the Raft cluster that a server knows.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Peers {
-    /// The leader's `ip:port`, or empty.
+    /// The leader's `ip:port`; empty if there is no leader.
     pub leader: String,
-    /// Every voter's `ip:port`.
+    /// The `ip:port` of each voter.
     pub servers: Vec<String>,
-    /// The ids of all that take part, voters or not: two lists that have none in common are two clusters.
+    /// The ids of all voters and learners. Servers whose lists have no id in common belong to different clusters.
     pub ids: Vec<u64>,
 }
 
-/// The members of consensus and how old that list is.
+/// The Raft configuration and its index.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RaftConfiguration {
-    /// The members.
+    /// The voters and learners.
     pub servers: Vec<RaftServer>,
-    /// The log's index at which this became so.
+    /// The log index of the configuration's last change.
     pub index: Index,
 }
 
-/// A member of consensus.
+/// A server in the Raft configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RaftServer {
-    /// The name of its node, or `(unknown)` if gossip does not know it.
+    /// The name of its node; `(unknown)` if it is not a gossip member.
     pub node: String,
-    /// Its `ip:port`, which is also what the original shows as its id.
+    /// Its `ip:port`, which the original also shows as its id.
     pub address: String,
-    /// Whether it leads.
+    /// Whether it is the leader.
     pub leader: bool,
-    /// Whether it votes.
+    /// Whether it is a voter.
     pub voter: bool,
 }
 
-/// What to do with the keys of gossip. Keys are written in base64.
+/// An operation on the gossip encryption keys. Keys are in base64.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyringVerb {
-    /// Tell which there are.
+    /// Lists the keys.
     List,
-    /// Let all members decrypt with this one as well.
+    /// Adds a key that all members can decrypt with.
     Install(String),
-    /// Encrypt with this one from now on.
+    /// Makes an installed key the primary one, with which members encrypt.
     Use(String),
-    /// Forget this one.
+    /// Removes a key.
     Remove(String),
 }
 
 impl std::fmt::Debug for KeyringVerb {
-    /// Without the key.
+    /// Omits the key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::List => "List",
@@ -148,25 +150,25 @@ impl std::fmt::Debug for KeyringVerb {
     }
 }
 
-/// What the members of one pool said about their keys.
+/// The responses of the members of one gossip pool to a [`KeyringVerb`].
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct KeyringPool {
-    /// Whether it is the pool of servers of all datacenters.
+    /// Whether it is the WAN pool, which the servers of all datacenters form.
     pub wan: bool,
-    /// The datacenter of the server that asked.
+    /// The datacenter of the server that sent the request.
     pub datacenter: String,
-    /// What went wrong, by member.
+    /// Error messages by member.
     pub messages: BTreeMap<String, String>,
-    /// The keys in base64, and how many members have each.
+    /// The keys in base64, with the number of members that have each.
     pub keys: BTreeMap<String, u64>,
-    /// How many members there are.
+    /// The number of members.
     pub members: u64,
-    /// What went wrong as a whole; empty if nothing did.
+    /// The error of the operation as a whole; empty on success.
     pub error: String,
 }
 
 impl std::fmt::Debug for KeyringPool {
-    /// Without the keys.
+    /// Omits the keys.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("KeyringPool")
             .field("wan", &self.wan)

@@ -1,4 +1,4 @@
-//! A part of a snapshot that is restored by itself: which sections, which keys, and how they meet what is there.
+//! Partial restores: the sections and keys of a snapshot to restore, and how they are combined with the current state.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,26 +7,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Text, go_quoted};
 
-/// What of a snapshot can be restored without the rest. The variant's name stands in the log and must never change.
+/// A section of a snapshot that can be restored separately. The variant's name is in the log and must never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Section {
-    /// Nodes, services, checks, and where nodes are in the network.
+    /// Nodes, services, checks and network coordinates.
     Catalog,
     /// Sessions.
     Sessions,
-    /// Tokens.
+    /// ACL tokens.
     Acl,
-    /// Keys.
+    /// Keys and values.
     Kv,
     /// Prepared queries.
     Queries,
 }
 
 impl Section {
-    /// All of them, in the order in which they are written.
+    /// All sections, in the order in which they are restored.
     pub const ALL: [Self; 5] = [Self::Catalog, Self::Sessions, Self::Acl, Self::Kv, Self::Queries];
 
-    /// What it is called in parameters and flags.
+    /// Returns the name in query parameters and flags.
     pub fn name(self) -> &'static str {
         match self {
             Self::Catalog => "catalog",
@@ -44,18 +44,18 @@ impl fmt::Display for Section {
     }
 }
 
-/// How what is restored meets what is there.
+/// How restored data is combined with the current state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum RestoreMode {
-    /// Of the part, what the snapshot lacks goes.
+    /// Deletes data of the restored part that the snapshot doesn't contain.
     #[default]
     Replace,
-    /// What the snapshot has is added or written over; nothing goes.
+    /// Adds and overwrites data, and deletes nothing.
     Merge,
 }
 
 impl RestoreMode {
-    /// What it is called in parameters.
+    /// Returns the name in query parameters.
     pub fn name(self) -> &'static str {
         match self {
             Self::Replace => "replace",
@@ -64,104 +64,105 @@ impl RestoreMode {
     }
 }
 
-/// The most prefixes that a part may name.
+/// The maximum number of key prefixes of a part.
 pub const PART_PREFIXES_MAX: usize = 64;
 
-/// The longest prefix that a part may name, in bytes.
+/// The maximum length of a key prefix of a part, in bytes.
 pub const PART_PREFIX_LEN_MAX: usize = 4096;
 
-/// A part of a snapshot, and how it is restored. It makes sense: whoever builds one is told what doesn't.
+/// The part of a snapshot that a partial restore covers, and how it is restored. It is always valid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Plain", into = "Plain")]
+#[serde(try_from = "SerializedPart", into = "SerializedPart")]
 pub struct RestorePart {
-    /// At least one.
+    /// At least one section.
     sections: BTreeSet<Section>,
-    /// Of keys, those that begin so; none of which begins as another does. Empty for all, and without [`Section::Kv`].
+    /// The prefixes of the keys to restore, none of which is a prefix of another. Empty for all keys, and without
+    /// [`Section::Kv`].
     prefixes: Vec<Text>,
-    /// What takes the place of the prefix, of which there is exactly one then.
+    /// The prefix that replaces the original one in restored keys; requires exactly one prefix.
     into: Option<Text>,
     mode: RestoreMode,
 }
 
-/// How a part stands in the log and in calls.
+/// The serialized form of a [`RestorePart`].
 #[derive(Serialize, Deserialize)]
-struct Plain {
+struct SerializedPart {
     sections: BTreeSet<Section>,
     prefixes: Vec<Text>,
     into: Option<Text>,
     mode: RestoreMode,
 }
 
-impl From<RestorePart> for Plain {
+impl From<RestorePart> for SerializedPart {
     fn from(part: RestorePart) -> Self {
         let RestorePart { sections, prefixes, into, mode } = part;
         Self { sections, prefixes, into, mode }
     }
 }
 
-impl TryFrom<Plain> for RestorePart {
+impl TryFrom<SerializedPart> for RestorePart {
     type Error = PartError;
 
-    fn try_from(plain: Plain) -> Result<Self, PartError> {
-        Self::new(plain.sections, plain.prefixes, plain.into, plain.mode)
+    fn try_from(serialized: SerializedPart) -> Result<Self, PartError> {
+        Self::new(serialized.sections, serialized.prefixes, serialized.into, serialized.mode)
     }
 }
 
-/// What is asked for, in the words of parameters and flags; what isn't given is `None`, or empty.
+/// The unparsed query parameters or flags that select a part; `None` or empty if not given.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct PartWish<'a> {
-    /// The sections that are restored, between commas.
+pub struct PartParams<'a> {
+    /// The sections to restore, separated by commas.
     pub only: Option<&'a [u8]>,
-    /// The sections that are not restored, between commas.
+    /// The sections not to restore, separated by commas.
     pub skip: Option<&'a [u8]>,
-    /// The beginnings of the keys that are restored.
+    /// The prefixes of the keys to restore.
     pub kv_prefixes: &'a [&'a [u8]],
-    /// What takes the place of that beginning.
+    /// The prefix that replaces the original one in restored keys.
     pub into_prefix: Option<&'a [u8]>,
     /// `replace` or `merge`.
     pub mode: Option<&'a [u8]>,
 }
 
-/// Why no part is meant by what somebody said.
+/// The error of an invalid [`RestorePart`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PartError {
-    /// Nobody said which part.
-    #[error("no part is named: give only, skip or kv-prefix")]
-    Nothing,
-    /// Both ways of naming sections at once.
-    #[error("only and skip can't both be given")]
+    /// No part is selected.
+    #[error("no part selected: specify only, skip or kv-prefix")]
+    NotSpecified,
+    /// Both `only` and `skip` are given.
+    #[error("only and skip can't be combined")]
     OnlyAndSkip,
-    /// There is no such section.
-    #[error("unknown part {}: there are catalog, sessions, acl, kv and queries", go_quoted(.0))]
-    Unknown(Text),
-    /// Nothing is left to restore.
-    #[error("nothing is left to restore when all parts are skipped")]
+    /// The section doesn't exist.
+    #[error("unknown part {}: must be catalog, sessions, acl, kv or queries", go_quoted(.0))]
+    UnknownSection(Text),
+    /// All sections are skipped.
+    #[error("nothing to restore: all parts are skipped")]
     AllSkipped,
-    /// A prefix of keys, where no keys are restored.
-    #[error("kv-prefix is given, but kv is not among the parts that are restored")]
+    /// A key prefix is given, but no keys are restored.
+    #[error("kv-prefix requires kv to be among the restored parts")]
     PrefixWithoutKeys,
-    /// Another prefix in place of none, or of several.
-    #[error("into-prefix takes the place of a kv-prefix, so exactly one must be given")]
+    /// A replacement prefix is given without exactly one key prefix.
+    #[error("into-prefix requires exactly one kv-prefix")]
     IntoWithoutPrefix,
-    /// Everything beside what is restored would go.
-    #[error("into-prefix is empty, so that replacing would remove all other keys: give mode=merge")]
-    IntoEverything,
-    /// There is no such mode.
-    #[error("unknown mode {}: it is replace or merge", go_quoted(.0))]
-    Mode(Text),
-    /// More prefixes than are taken.
-    #[error("too many prefixes of keys: {PART_PREFIXES_MAX} can be given")]
+    /// The replacement prefix is empty, so that all other keys would be deleted.
+    #[error("an empty into-prefix would delete all other keys: specify mode=merge")]
+    EmptyIntoPrefix,
+    /// The mode doesn't exist.
+    #[error("unknown mode {}: must be replace or merge", go_quoted(.0))]
+    UnknownMode(Text),
+    /// More than [`PART_PREFIXES_MAX`] prefixes are given.
+    #[error("too many kv-prefix parameters: at most {PART_PREFIXES_MAX} are allowed")]
     TooManyPrefixes,
-    /// A prefix that is longer than is taken.
-    #[error("a prefix of keys is longer than {PART_PREFIX_LEN_MAX} bytes")]
+    /// A prefix is longer than [`PART_PREFIX_LEN_MAX`].
+    #[error("key prefix is longer than {PART_PREFIX_LEN_MAX} bytes")]
     PrefixTooLong,
 }
 
 impl RestorePart {
-    /// A part of these sections, of keys only those with one of the prefixes unless there are none.
+    /// Creates a part of these sections. If there are prefixes, it includes only keys with one of them.
     ///
     /// # Errors
-    /// [`PartError`] says what makes no sense.
+    /// [`PartError`] if the arguments contradict each other.
     pub fn new(
         sections: BTreeSet<Section>,
         prefixes: Vec<Text>,
@@ -169,7 +170,7 @@ impl RestorePart {
         mode: RestoreMode,
     ) -> Result<Self, PartError> {
         if sections.is_empty() {
-            return Err(PartError::Nothing);
+            return Err(PartError::NotSpecified);
         }
         if !prefixes.is_empty() && !sections.contains(&Section::Kv) {
             return Err(PartError::PrefixWithoutKeys);
@@ -186,22 +187,22 @@ impl RestorePart {
                 return Err(PartError::IntoWithoutPrefix);
             }
             if into.is_empty() && mode == RestoreMode::Replace {
-                return Err(PartError::IntoEverything);
+                return Err(PartError::EmptyIntoPrefix);
             }
         }
-        Ok(Self { sections, prefixes: outermost(prefixes), into, mode })
+        Ok(Self { sections, prefixes: remove_nested(prefixes), into, mode })
     }
 
-    /// The part that is meant by what somebody said. Who names a prefix of keys and no section means those keys alone.
+    /// Parses query parameters or flags. A key prefix without sections selects only keys with that prefix.
     ///
     /// # Errors
-    /// [`PartError`] says what makes no sense.
-    pub fn parse(wish: PartWish<'_>) -> Result<Self, PartError> {
-        let sections = match (wish.only, wish.skip) {
+    /// [`PartError`] if a parameter is invalid, or if parameters contradict each other.
+    pub fn parse(params: PartParams<'_>) -> Result<Self, PartError> {
+        let sections = match (params.only, params.skip) {
             (Some(_), Some(_)) => return Err(PartError::OnlyAndSkip),
-            (Some(only), None) => named(only)?,
+            (Some(only), None) => parse_sections(only)?,
             (None, Some(skip)) => {
-                let skipped = named(skip)?;
+                let skipped = parse_sections(skip)?;
                 let all = Section::ALL.into_iter();
                 let left: BTreeSet<_> = all.filter(|it| !skipped.contains(it)).collect();
                 if left.is_empty() {
@@ -209,60 +210,60 @@ impl RestorePart {
                 }
                 left
             }
-            (None, None) if wish.kv_prefixes.is_empty() => {
-                return Err(match wish.into_prefix {
+            (None, None) if params.kv_prefixes.is_empty() => {
+                return Err(match params.into_prefix {
                     Some(_) => PartError::IntoWithoutPrefix,
-                    None => PartError::Nothing,
+                    None => PartError::NotSpecified,
                 });
             }
             (None, None) => BTreeSet::from([Section::Kv]),
         };
-        let mode = match wish.mode {
+        let mode = match params.mode {
             None | Some(b"replace") => RestoreMode::Replace,
             Some(b"merge") => RestoreMode::Merge,
-            Some(other) => return Err(PartError::Mode(Text::from(other))),
+            Some(other) => return Err(PartError::UnknownMode(Text::from(other))),
         };
-        let prefixes = wish.kv_prefixes.iter().copied().map(Text::from);
-        let into = wish.into_prefix.map(Text::from);
+        let prefixes = params.kv_prefixes.iter().copied().map(Text::from);
+        let into = params.into_prefix.map(Text::from);
         Self::new(sections, prefixes.collect(), into, mode)
     }
 
-    /// The sections that are restored, at least one.
+    /// Returns the sections to restore, at least one.
     pub fn sections(&self) -> &BTreeSet<Section> {
         &self.sections
     }
 
-    /// Whether a section is restored.
-    pub fn has(&self, section: Section) -> bool {
+    /// Returns whether a section is restored.
+    pub fn includes(&self, section: Section) -> bool {
         self.sections.contains(&section)
     }
 
-    /// The beginnings of the keys that are restored; empty if they may begin in any way.
+    /// Returns the prefixes of the keys to restore; empty for all keys.
     pub fn prefixes(&self) -> &[Text] {
         &self.prefixes
     }
 
-    /// What takes the place of the only prefix, if anything.
+    /// Returns the prefix that replaces the original one in restored keys.
     pub fn into_prefix(&self) -> Option<&Text> {
         self.into.as_ref()
     }
 
-    /// How what is restored meets what is there.
+    /// How restored data is combined with the current state.
     pub fn mode(&self) -> RestoreMode {
         self.mode
     }
 
-    /// Whether a key of the snapshot is restored.
-    pub fn takes_key(&self, key: &[u8]) -> bool {
-        self.has(Section::Kv)
+    /// Returns whether a key of the snapshot is restored.
+    pub fn includes_key(&self, key: &[u8]) -> bool {
+        self.includes(Section::Kv)
             && (self.prefixes.is_empty()
                 || self.prefixes.iter().any(|prefix| key.starts_with(prefix)))
     }
 
-    /// The beginnings of those keys that what is restored takes the place of.
-    pub fn places(&self) -> Vec<Text> {
+    /// Returns the prefixes of the current keys that the restored ones replace.
+    pub fn target_prefixes(&self) -> Vec<Text> {
         match &self.into {
-            _ if !self.has(Section::Kv) => Vec::new(),
+            _ if !self.includes(Section::Kv) => Vec::new(),
             Some(into) => vec![into.clone()],
             None if self.prefixes.is_empty() => vec![Text::default()],
             None => self.prefixes.clone(),
@@ -270,23 +271,23 @@ impl RestorePart {
     }
 }
 
-/// Sections by their names.
-fn named(list: &[u8]) -> Result<BTreeSet<Section>, PartError> {
+/// Parses a comma-separated list of section names.
+fn parse_sections(list: &[u8]) -> Result<BTreeSet<Section>, PartError> {
     list.split(|byte| *byte == b',')
         .map(|name| {
             let name = name.trim_ascii();
             let found = Section::ALL.into_iter().find(|section| section.name().as_bytes() == name);
-            found.ok_or_else(|| PartError::Unknown(Text::from(name)))
+            found.ok_or_else(|| PartError::UnknownSection(Text::from(name)))
         })
         .collect()
 }
 
-/// Without those that begin as another one does.
-fn outermost(mut prefixes: Vec<Text>) -> Vec<Text> {
+/// Removes the prefixes that start with another one.
+fn remove_nested(mut prefixes: Vec<Text>) -> Vec<Text> {
     prefixes.sort_unstable();
     let mut kept: Vec<Text> = Vec::new();
     for prefix in prefixes {
-        // Sorted, whatever begins as another does comes behind it.
+        // In sorted order, a prefix comes before all texts that start with it.
         if kept.last().is_none_or(|last| !prefix.starts_with(last)) {
             kept.push(prefix);
         }

@@ -1,4 +1,4 @@
-//! Prepared queries: named questions about services.
+//! Prepared queries: stored queries for the healthy instances of a service.
 
 use std::sync::Arc;
 
@@ -6,40 +6,41 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    Access, Authority, Error, Filter, Index, Instance, Pairs, Placements, Resource, Shown, Text,
+    Access, Error, Filter, Index, Instance, Permissions, RecordType, Resource, ServiceEndpoints,
+    Text, TextMap,
 };
 
-/// Where a name of a node is expected: the node of the agent that was asked.
+/// Stands for the node of the agent that received the request, where a node's name is expected.
 pub const THIS_AGENT: &str = "_agent";
 
-/// What stands where a reader may not see a query's token.
+/// Replaces a query's token if the caller may not read it.
 pub const REDACTED_TOKEN: &str = "<hidden>";
 
-/// A prepared query's definition.
+/// The definition of a prepared query.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PreparedQuery {
-    /// Nil in a command that creates: the leader draws it.
+    /// The id; nil in a command that creates the query, since the leader generates it.
     pub id: Uuid,
-    /// Unique without regard to case; may be empty.
+    /// The name, unique ignoring case; may be empty.
     pub name: Text,
-    /// It ends with this session.
+    /// The session with which the query is deleted.
     pub session: Option<Uuid>,
-    /// The token it is executed with.
+    /// The token with which it is executed.
     pub token: Text,
-    /// What makes it a template.
+    /// The template settings.
     pub template: QueryTemplate,
-    /// What it asks.
+    /// The service to look up.
     pub service: QueryService,
-    /// The TTL of DNS answers, as the user typed it.
+    /// The TTL of DNS responses, as the user entered it.
     pub dns_ttl: Text,
-    /// When it came to be.
+    /// The index at which it was created.
     pub create_index: Index,
-    /// When it was last written.
+    /// The index at which it was last modified.
     pub modify_index: Index,
 }
 
 impl std::fmt::Debug for PreparedQuery {
-    /// Without the token.
+    /// Omits the token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("PreparedQuery")
             .field("id", &self.id)
@@ -49,225 +50,232 @@ impl std::fmt::Debug for PreparedQuery {
     }
 }
 
-/// What makes a query a template.
+/// The settings that make a query a template.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct QueryTemplate {
-    /// Empty: no template. Else `name_prefix_match`.
+    /// `name_prefix_match`; empty if the query is not a template.
     pub kind: Text,
-    /// A regular expression in RE2's syntax over the whole name.
+    /// A regular expression in RE2 syntax that is matched against the name.
     pub regexp: Text,
 }
 
-/// The service part of a query.
+/// The service that a query looks up, and its selection criteria.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct QueryService {
     /// The service's name.
     pub service: Text,
-    /// How many of the nearest other datacenters to try.
+    /// The number of nearest other datacenters to fail over to.
     pub nearest_n: i64,
-    /// Which datacenters to try then; `None` shows as `null`.
+    /// The datacenters to fail over to after those; `None` is `null` in JSON.
     pub datacenters: Option<Vec<Text>>,
-    /// Only instances all of whose checks pass.
+    /// Returns only instances whose checks are all passing.
     pub only_passing: bool,
-    /// Sort by distance from this node.
+    /// The node from which to sort by distance; empty for no sorting.
     pub near: Text,
-    /// Required tags, forbidden ones with `!`; `None` shows as `null`.
+    /// Required tags, and excluded ones with a leading `!`; `None` is `null` in JSON.
     pub tags: Option<Vec<Text>>,
     /// Required node metadata (since 0.7.3).
-    pub node_meta: Pairs,
+    pub node_meta: TextMap,
 }
 
-/// Creates a query, or replaces one that exists.
+/// A request to create or update a prepared query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuerySet {
     /// The definition.
     pub query: PreparedQuery,
-    /// Create: the id must be nil and is drawn by the leader. Update: the query must exist.
+    /// Whether to create the query: its id must be nil, and the leader generates one. To update a query, it must exist.
     pub create: bool,
 }
 
-/// One query's definition.
+/// Reads the definition of one query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryGet {
-    /// Its id.
+    /// The query's id.
     pub id: Uuid,
 }
 
-/// All queries, by id.
+/// Lists all queries, sorted by id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryList;
 
-/// What a prepared query finds.
+/// Executes a prepared query.
 ///
-/// It is answered by what the query's own token may see, if it has one.
+/// If the query has a token, that token's permissions apply instead of the caller's.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryExecute {
-    /// Its id, its name, or a name that a template is for; without regard to case.
+    /// The query's id or name, or a name that a template matches; ignores case.
     pub query: Text,
-    /// Who asks, and for how much.
-    pub execution: Execution,
+    /// The options of the execution.
+    pub options: ExecuteOptions,
 }
 
-/// What a query would find that another datacenter has read already: an [execution](QueryExecute) that found nothing goes on elsewhere.
+/// Executes a query that another datacenter has already resolved: the failover of a [`QueryExecute`] that found nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct QueryElsewhere {
-    /// What it asks, with everything filled in.
+pub struct QueryExecuteRemote {
+    /// The service to look up, with template expressions evaluated.
     pub service: QueryService,
-    /// The TTL of DNS answers, as it stands in the definition.
+    /// The TTL of DNS responses, as in the query's definition.
     pub dns_ttl: Text,
-    /// Who asks, and for how much. Nothing is near or far from there.
-    pub execution: Execution,
+    /// The options of the execution. Results are not sorted by distance, which is unknown across datacenters.
+    pub options: ExecuteOptions,
 }
 
-/// What a name stands for: the definition, with what a template leaves open filled in.
+/// Resolves a name to a query's definition, with template expressions evaluated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryExplain {
-    /// Its id, its name, or a name that a template is for; without regard to case.
+    /// The query's id or name, or a name that a template matches; ignores case.
     pub query: Text,
 }
 
-/// How a query is executed.
+/// The options of a query's execution.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Execution {
-    /// The datacenter whose instances are wanted.
+pub struct ExecuteOptions {
+    /// The datacenter in which to look up instances.
     pub datacenter: Text,
-    /// Who asks.
+    /// The origin of the request.
     pub source: QuerySource,
-    /// How many instances to answer at most; 0 for all.
+    /// The maximum number of instances to return; 0 for all.
     pub limit: usize,
-    /// What of them.
-    pub portion: Portion,
-    /// Decides which, and in what order, where distance doesn't.
+    /// The level of detail of the returned instances.
+    pub detail: ResultDetail,
+    /// The seed of the random selection and order of instances that are not sorted by distance.
     pub seed: u64,
 }
 
-/// Who asks.
+/// The origin of a query's execution.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct QuerySource {
-    /// The datacenter of the agent that was asked.
+    /// The datacenter of the agent that received the request.
     pub datacenter: Text,
-    /// That agent's node.
+    /// The node of that agent.
     pub node: Text,
-    /// The node from which to measure, in place of what the query says; [`THIS_AGENT`] for that agent's, empty for what the query says.
+    /// The node from which to sort by distance, which overrides the query's own setting unless empty; [`THIS_AGENT`] for
+    /// the agent's node.
     pub near: Text,
 }
 
-/// How much of the instances that a query finds is answered.
+/// The level of detail of the instances that a query returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Portion {
-    /// Each with its checks.
-    Whole,
-    /// Only those that look different once they are shown, and of them only where they are.
-    Places {
-        /// What of an instance will be shown.
-        shown: Shown,
-        /// Whether nodes of other datacenters than the asker's are shown at their address for those, where they have one.
-        translates_wan: bool,
+pub enum ResultDetail {
+    /// All instances with their nodes and checks.
+    #[serde(rename = "Whole")]
+    Full,
+    /// Only the instances' endpoints, without duplicates, for DNS responses.
+    #[serde(rename = "Places")]
+    Endpoints {
+        /// The type of the DNS records that are built from the endpoints.
+        record_type: RecordType,
+        /// Whether nodes outside of the caller's datacenter are returned with their WAN address if they have one.
+        translate_wan: bool,
     },
 }
 
-/// What a query found.
+/// The response to [`QueryExecute`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Executed {
-    /// The service that was looked for, with everything filled in.
+pub struct QueryResult {
+    /// The name of the service, with template expressions evaluated.
     pub service: Text,
-    /// The TTL of DNS answers, as it stands in the definition.
+    /// The TTL of DNS responses, as in the query's definition.
     pub dns_ttl: Text,
-    /// The datacenter that answered last.
+    /// The datacenter that responded last.
     pub datacenter: Text,
-    /// How many other datacenters were asked.
+    /// The number of other datacenters that were queried.
     pub failovers: u64,
-    /// What was found there.
-    pub found: FoundInstances,
+    /// The instances in that datacenter.
+    pub instances: QueryInstances,
 }
 
-/// Instances, as much of them as was asked for.
+/// The instances that a query found, with the requested [`ResultDetail`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum FoundInstances {
-    /// For [`Portion::Whole`].
-    Whole(Vec<Arc<Instance>>),
-    /// For [`Portion::Places`].
-    Places(Placements),
+pub enum QueryInstances {
+    /// For [`ResultDetail::Full`].
+    #[serde(rename = "Whole")]
+    Full(Vec<Arc<Instance>>),
+    /// For [`ResultDetail::Endpoints`].
+    #[serde(rename = "Places")]
+    Endpoints(ServiceEndpoints),
 }
 
-/// A definition with everything filled in.
+/// The response to [`QueryExplain`]: a definition with template expressions evaluated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Explained(pub Arc<PreparedQuery>);
+pub struct ExplainedQuery(pub Arc<PreparedQuery>);
 
 impl PreparedQuery {
-    /// Whether rules about queries say who may see and change it. Others belong to whoever knows their id.
-    pub fn is_ruled(&self) -> bool {
+    /// Returns whether ACL rules control access to it. Any caller that knows the id may use the other queries.
+    pub fn is_acl_protected(&self) -> bool {
         !self.name.is_empty() || !self.template.kind.is_empty()
     }
 
-    /// Hides what only management may see.
-    pub(crate) fn redact(query: &mut Arc<Self>, authority: &Authority) {
-        if !authority.is_unlimited() && !query.token.is_empty() {
+    /// Hides the token unless the caller has a management token.
+    pub(crate) fn redact(query: &mut Arc<Self>, permissions: &Permissions) {
+        if !permissions.is_unlimited() && !query.token.is_empty() {
             Arc::make_mut(query).token = Text::from(REDACTED_TOKEN);
         }
     }
 }
 
-impl Execution {
-    /// Whether the instances that are wanted are in the asker's own datacenter.
-    pub fn is_here(&self) -> bool {
+impl ExecuteOptions {
+    /// Returns whether the instances are looked up in the caller's own datacenter.
+    pub fn is_local(&self) -> bool {
         self.datacenter == self.source.datacenter
     }
 }
 
-impl FoundInstances {
-    /// Whether there are none, not even some that could not be shown.
+impl QueryInstances {
+    /// Returns whether no healthy instance was found, not even one without a suitable address.
     pub fn is_empty(&self) -> bool {
         match self {
-            Self::Whole(instances) => instances.is_empty(),
-            Self::Places(placements) => !placements.is_any,
+            Self::Full(instances) => instances.is_empty(),
+            Self::Endpoints(placements) => !placements.has_healthy,
         }
     }
 }
 
 impl Filter for Result<Arc<PreparedQuery>, Error> {
-    /// Who knows the id of a query without a name may see it; it isn't hidden from others that there is one.
-    fn filter(&mut self, authority: &Authority) {
+    /// Returns an error instead of the query if the caller may not read it. Queries without a name are readable by anyone
+    /// that knows the id.
+    fn filter(&mut self, permissions: &Permissions) {
         let Ok(query) = self else {
             return;
         };
-        if query.is_ruled()
-            && let Err(denied) = authority.demand(Resource::Query, &query.name, Access::Read)
+        if query.is_acl_protected()
+            && let Err(denied) = permissions.require(Resource::Query, &query.name, Access::Read)
         {
             *self = Err(denied);
             return;
         }
-        PreparedQuery::redact(query, authority);
+        PreparedQuery::redact(query, permissions);
     }
 }
 
-impl Filter for Result<Explained, Error> {
-    /// As in the list, where queries without a name are for management alone.
-    fn filter(&mut self, authority: &Authority) {
-        let Ok(Explained(query)) = self else {
+impl Filter for Result<ExplainedQuery, Error> {
+    /// Returns an error instead of the query if the caller may not read it. As in the list, queries without a name need a
+    /// management token.
+    fn filter(&mut self, permissions: &Permissions) {
+        let Ok(ExplainedQuery(query)) = self else {
             return;
         };
-        let allowed = if query.is_ruled() {
-            authority.demand(Resource::Query, &query.name, Access::Read)
+        let allowed = if query.is_acl_protected() {
+            permissions.require(Resource::Query, &query.name, Access::Read)
         } else {
-            authority.demand_management()
+            permissions.require_management()
         };
         match allowed {
-            Ok(()) => PreparedQuery::redact(query, authority),
+            Ok(()) => PreparedQuery::redact(query, permissions),
             Err(denied) => *self = Err(denied),
         }
     }
 }
 
-impl Filter for Result<Executed, Error> {
-    /// What may not be seen was not drawn in the first place; this makes sure of it.
-    fn filter(&mut self, authority: &Authority) {
+impl Filter for Result<QueryResult, Error> {
+    /// Removes instances that the caller may not read. The store has already left them out; this is a second safeguard.
+    fn filter(&mut self, permissions: &Permissions) {
         match self {
-            Ok(Executed { found: FoundInstances::Whole(instances), .. }) => {
-                instances.filter(authority)
+            Ok(QueryResult { instances: QueryInstances::Full(instances), .. }) => {
+                instances.filter(permissions)
             }
-            Ok(Executed { found: FoundInstances::Places(placements), .. }) => {
-                placements.filter(authority)
+            Ok(QueryResult { instances: QueryInstances::Endpoints(placements), .. }) => {
+                placements.filter(permissions)
             }
             Err(_) => {}
         }

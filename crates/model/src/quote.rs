@@ -1,8 +1,8 @@
-//! How Go quotes strings in messages: clients match on them.
+//! Go's quoted strings, which error messages contain that clients match on.
 
 use std::fmt::Write as _;
 
-/// In double quotes, with everything escaped that does not print.
+/// Quotes a string as Go's `%q` does: in double quotes, with non-printable characters escaped.
 pub fn go_quoted(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() + 2);
     out.push('"');
@@ -46,7 +46,7 @@ fn push_char(out: &mut String, c: char) {
 }
 
 fn push_hex(out: &mut String, kind: char, code: u32, width: usize) {
-    write!(out, "\\{kind}{code:0width$x}").expect("a string takes all that is written to it");
+    write!(out, "\\{kind}{code:0width$x}").expect("writing to a string never fails");
 }
 
 #[cfg(test)]
@@ -54,7 +54,7 @@ mod tests {
     use super::go_quoted;
 
     #[test]
-    fn as_go_does() {
+    fn quotes_like_go() {
         for (given, expected) in [
             (&b""[..], r#""""#),
             (b"a/b", r#""a/b""#),

@@ -1,37 +1,37 @@
-//! Regular expressions as the original reads them: RE2's syntax, translated for the `regex` crate.
+//! Regular expressions in RE2 syntax, which the original uses, translated for the `regex` crate.
 //!
-//! The two dialects agree on most things and differ quietly on the rest: the crate reads `[a&&b]` as an intersection, `[[]` as an open nested class and `x{,5}` as an error, and its `\d`, `\s` and `\b` know all of Unicode.
-//! So nothing is passed through as it stands: every piece is read by RE2's rules and written anew, in a form that means the same in whichever mode it stands.
+//! The two dialects differ in details without reporting an error: the crate parses `[a&&b]` as an intersection, `[[]` as an unclosed nested class and `x{,5}` as an error, and its `\d`, `\s` and `\b` match all of Unicode.
+//! So no part of an expression is copied as it is. Each part is parsed by RE2's rules and written in a form that has the same meaning with any flags.
 //!
-//! Names are matched as bytes. Where they are no UTF-8, `.` does not match them, while the original would see U+FFFD.
+//! Names are matched as bytes. `.` doesn't match invalid UTF-8, while the original would see U+FFFD.
 
 use std::fmt::Write as _;
 
 use regex::bytes::{Regex, RegexBuilder};
 
-/// The longest expression that is read.
+/// The maximum length of an expression, in bytes.
 const EXPRESSION_MAX: usize = 64 << 10;
 
-/// How deeply groups may be nested.
+/// The maximum nesting depth of groups.
 const NESTING_MAX: usize = 200;
 
-/// The most repetitions, multiplied along the nesting.
+/// The maximum repetition count. The counts of nested repetitions are multiplied.
 const REPEAT_MAX: u32 = 1000;
 
-/// The most memory for a compiled expression.
+/// The maximum size of a compiled expression, in bytes.
 const PROGRAM_SIZE_MAX: usize = 4 << 20;
 
-/// Why an expression can't be used.
+/// The error of an invalid expression.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("error parsing regexp: {problem}: `{part}`")]
-pub struct BadRegexp {
+pub struct RegexpError {
     problem: &'static str,
     part: String,
 }
 
-impl BadRegexp {
-    /// Whether it may be sound, only larger than what is read here. The original has fewer bounds.
-    pub fn is_too_much(&self) -> bool {
+impl RegexpError {
+    /// Returns whether the expression exceeds a limit. It may still be valid in the original, which has fewer limits.
+    pub fn is_too_large(&self) -> bool {
         self.problem == LARGE || self.problem == NESTING
     }
 }
@@ -51,30 +51,30 @@ const TRAILING_BACKSLASH: &str = "trailing backslash at end of expression";
 const UNEXPECTED_PAREN: &str = "unexpected )";
 const UTF8: &str = "invalid UTF-8";
 
-fn bad(problem: &'static str, part: impl Into<String>) -> BadRegexp {
-    BadRegexp { problem, part: part.into() }
+fn regexp_error(problem: &'static str, part: impl Into<String>) -> RegexpError {
+    RegexpError { problem, part: part.into() }
 }
 
-/// Compiles an expression in RE2's syntax; its groups are numbered as there.
+/// Compiles an expression in RE2 syntax. Groups keep their numbers.
 ///
 /// # Errors
-/// [`BadRegexp`] in the words of the original, or that the expression needs too much memory.
-pub fn compile(expression: &[u8]) -> Result<Regex, BadRegexp> {
+/// [`RegexpError`] with the original's text if the expression is invalid or too large.
+pub fn compile(expression: &[u8]) -> Result<Regex, RegexpError> {
     let expression = std::str::from_utf8(expression)
-        .map_err(|_| bad(UTF8, String::from_utf8_lossy(expression)))?;
+        .map_err(|_| regexp_error(UTF8, String::from_utf8_lossy(expression)))?;
     let translated = translate(expression)?;
     RegexBuilder::new(&translated)
         .size_limit(PROGRAM_SIZE_MAX)
         .dfa_size_limit(PROGRAM_SIZE_MAX)
         .build()
-        .map_err(|_| bad(LARGE, expression))
+        .map_err(|_| regexp_error(LARGE, expression))
 }
 
-/// Writes an expression in RE2's syntax as one in the syntax of the `regex` crate.
-fn translate(expression: &str) -> Result<String, BadRegexp> {
+/// Translates an expression from RE2 syntax to that of the `regex` crate.
+fn translate(expression: &str) -> Result<String, RegexpError> {
     if expression.len() > EXPRESSION_MAX {
         let start: String = expression.chars().take(40).collect();
-        return Err(bad(LARGE, format!("{start}…")));
+        return Err(regexp_error(LARGE, format!("{start}…")));
     }
     let mut parser = Parser {
         whole: expression,
@@ -89,30 +89,30 @@ fn translate(expression: &str) -> Result<String, BadRegexp> {
 #[derive(Debug, Clone, Copy, Default)]
 struct Flags {
     fold_case: bool,
-    many_lines: bool,
+    multi_line: bool,
     dot_all: bool,
-    lazy: bool,
+    non_greedy: bool,
 }
 
-/// Something that a repetition may follow, written in the other syntax.
+/// An operand of a repetition, already translated.
 #[derive(Debug)]
-struct Item {
+struct Atom {
     text: String,
-    /// The largest product of repetitions inside of it.
+    /// The largest product of nested repetition counts.
     repeats: u32,
 }
 
-/// What stands between two parentheses, as far as it was read.
+/// A group that is being parsed.
 #[derive(Debug, Default)]
 struct Group {
-    /// What opened it.
+    /// The translated opening parenthesis.
     open: &'static str,
-    /// The flags to go back to when it ends.
+    /// The flags to restore after the group.
     flags_outside: Flags,
-    /// The alternatives that are complete, each with a `|` behind it.
+    /// The complete alternatives, each followed by `|`.
     alternatives: String,
-    /// The one that is being read.
-    items: Vec<Item>,
+    /// The current alternative.
+    items: Vec<Atom>,
     repeats: u32,
 }
 
@@ -134,8 +134,8 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    fn run(&mut self) -> Result<String, BadRegexp> {
-        // The repetition that was read last, if nothing came since: two in a row are an error.
+    fn run(&mut self) -> Result<String, RegexpError> {
+        // The preceding repetition operator, since two in a row are an error.
         let mut last_repeat: Option<&'a str> = None;
         while let Some(next) = self.rest.chars().next() {
             let before = self.rest;
@@ -165,7 +165,7 @@ impl<'a> Parser<'a> {
                     }
                     Some((bounds, after)) => {
                         self.rest = after;
-                        self.counted(before, last_repeat, bounds)?;
+                        self.repeat_counted(before, last_repeat, bounds)?;
                         repeat = Some(before);
                     }
                 },
@@ -178,11 +178,11 @@ impl<'a> Parser<'a> {
                 }
                 '^' => {
                     self.take(1);
-                    self.push(if self.flags.many_lines { "(?m:^)" } else { r"\A" });
+                    self.push(if self.flags.multi_line { "(?m:^)" } else { r"\A" });
                 }
                 '$' => {
                     self.take(1);
-                    self.push(if self.flags.many_lines { "(?m:$)" } else { r"\z" });
+                    self.push(if self.flags.multi_line { "(?m:$)" } else { r"\z" });
                 }
                 _ => {
                     self.take(next.len_utf8());
@@ -192,7 +192,7 @@ impl<'a> Parser<'a> {
             last_repeat = repeat;
         }
         if !self.outer.is_empty() {
-            return Err(bad(MISSING_PAREN, self.whole));
+            return Err(regexp_error(MISSING_PAREN, self.whole));
         }
         self.group.end_alternative();
         Ok(std::mem::take(&mut self.group.alternatives))
@@ -205,19 +205,19 @@ impl<'a> Parser<'a> {
     }
 
     fn push(&mut self, text: impl Into<String>) {
-        self.group.items.push(Item { text: text.into(), repeats: 1 });
+        self.group.items.push(Atom { text: text.into(), repeats: 1 });
     }
 
     fn literal(&mut self, c: char) {
         self.literal_code(u32::from(c));
     }
 
-    /// A character by its number, which need not exist as a character.
+    /// Adds the character with this code point, which may be a surrogate.
     fn literal_code(&mut self, code: u32) {
         let mut text = String::new();
         match char::from_u32(code) {
-            // Half a surrogate pair: the original takes it, and it matches nothing.
-            None => text.push_str(NOTHING),
+            // The original accepts surrogates, which match nothing.
+            None => text.push_str(EMPTY_CLASS),
             Some(c) => {
                 if self.flags.fold_case {
                     text.push_str("(?i:");
@@ -235,28 +235,28 @@ impl<'a> Parser<'a> {
         self.push(text);
     }
 
-    fn open_group(&mut self) -> Result<(), BadRegexp> {
+    fn open_group(&mut self) -> Result<(), RegexpError> {
         let text = self.rest;
         if !text.starts_with("(?") {
             self.take(1);
-            return self.enter("(");
+            return self.push_group("(");
         }
-        // The other spelling, without the P, is younger than the original.
+        // `(?<name>` is newer than the original.
         if let Some(name_on) = text.strip_prefix("(?P<")
             && !name_on.is_empty()
         {
             let Some(end) = name_on.find('>') else {
-                return Err(bad(NAMED_CAPTURE, text));
+                return Err(regexp_error(NAMED_CAPTURE, text));
             };
             let capture_len = "(?P<".len() + end + 1;
             let name = &name_on[..end];
             let word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
             if name.is_empty() || !name.bytes().all(word) {
-                return Err(bad(NAMED_CAPTURE, &text[..capture_len]));
+                return Err(regexp_error(NAMED_CAPTURE, &text[..capture_len]));
             }
             self.take(capture_len);
-            // Groups are asked for by number alone.
-            return self.enter("(");
+            // Group names are not used, only numbers.
+            return self.push_group("(");
         }
 
         let mut flags = self.flags;
@@ -266,53 +266,56 @@ impl<'a> Parser<'a> {
             let end = at + c.len_utf8();
             match c {
                 'i' => flags.fold_case = set,
-                'm' => flags.many_lines = set,
+                'm' => flags.multi_line = set,
                 's' => flags.dot_all = set,
-                'U' => flags.lazy = set,
+                'U' => flags.non_greedy = set,
                 '-' if set => set = false,
                 ':' | ')' if set || any => {
                     self.take(end);
                     if c == ':' {
-                        self.enter("(?:")?;
+                        self.push_group("(?:")?;
                     }
                     self.flags = flags;
                     return Ok(());
                 }
-                _ => return Err(bad(PERL_OP, &text[..end])),
+                _ => return Err(regexp_error(PERL_OP, &text[..end])),
             }
             // A minus must be followed by a flag.
             any = c != '-';
         }
-        Err(bad(PERL_OP, text))
+        Err(regexp_error(PERL_OP, text))
     }
 
-    fn enter(&mut self, open: &'static str) -> Result<(), BadRegexp> {
+    fn push_group(&mut self, open: &'static str) -> Result<(), RegexpError> {
         if self.outer.len() >= NESTING_MAX {
-            return Err(bad(NESTING, self.whole));
+            return Err(regexp_error(NESTING, self.whole));
         }
         let group = Group { open, flags_outside: self.flags, repeats: 1, ..Group::default() };
         self.outer.push(std::mem::replace(&mut self.group, group));
         Ok(())
     }
 
-    fn close_group(&mut self) -> Result<(), BadRegexp> {
+    fn close_group(&mut self) -> Result<(), RegexpError> {
         let Some(outside) = self.outer.pop() else {
-            return Err(bad(UNEXPECTED_PAREN, self.whole));
+            return Err(regexp_error(UNEXPECTED_PAREN, self.whole));
         };
         self.take(1);
         let mut group = std::mem::replace(&mut self.group, outside);
         group.end_alternative();
         self.flags = group.flags_outside;
-        self.group.items.push(Item {
+        self.group.items.push(Atom {
             text: format!("{}{})", group.open, group.alternatives),
             repeats: group.repeats.max(1),
         });
         Ok(())
     }
 
-    /// The bounds in braces, and what comes after; `None` if these braces are but characters.
-    #[expect(clippy::type_complexity, reason = "a name for it would say less")]
-    fn bounds(&self, before: &'a str) -> Result<Option<((u32, Option<u32>), &'a str)>, BadRegexp> {
+    /// Parses the bounds of `{n,m}` and returns them with the remaining text; `None` if the braces are literal characters.
+    #[expect(clippy::type_complexity, reason = "a type alias would be less clear")]
+    fn bounds(
+        &self,
+        before: &'a str,
+    ) -> Result<Option<((u32, Option<u32>), &'a str)>, RegexpError> {
         let Some((least, rest)) = number(&before[1..]) else {
             return Ok(None);
         };
@@ -329,29 +332,29 @@ impl<'a> Parser<'a> {
         };
         if least > REPEAT_MAX || most.is_some_and(|most| most > REPEAT_MAX || most < least) {
             let part = &before[..before.len() - after.len()];
-            return Err(bad(REPEAT_SIZE, part));
+            return Err(regexp_error(REPEAT_SIZE, part));
         }
         Ok(Some(((least, most), after)))
     }
 
-    fn counted(
+    fn repeat_counted(
         &mut self,
         before: &'a str,
         last_repeat: Option<&'a str>,
         (least, most): (u32, Option<u32>),
-    ) -> Result<(), BadRegexp> {
+    ) -> Result<(), RegexpError> {
         self.repeat(before, last_repeat, (least, most))?;
         let Some(item) = self.group.items.last_mut() else {
             return Ok(());
         };
-        // Nested counts multiply, and with them the size of what is compiled.
+        // The size of the compiled expression grows with the product of nested counts.
         item.repeats = match most.unwrap_or(least) {
             0 if most == Some(0) => 1,
             times => item.repeats.saturating_mul(times.max(1)),
         };
         if item.repeats > REPEAT_MAX {
             let part = &before[..before.len() - self.rest.len()];
-            return Err(bad(REPEAT_SIZE, part));
+            return Err(regexp_error(REPEAT_SIZE, part));
         }
         Ok(())
     }
@@ -361,19 +364,19 @@ impl<'a> Parser<'a> {
         before: &'a str,
         last_repeat: Option<&'a str>,
         (least, most): (u32, Option<u32>),
-    ) -> Result<(), BadRegexp> {
-        let mut lazy = self.flags.lazy;
+    ) -> Result<(), RegexpError> {
+        let mut lazy = self.flags.non_greedy;
         if self.rest.starts_with('?') {
             self.take(1);
             lazy = !lazy;
         }
         if let Some(last) = last_repeat {
             let part = &last[..last.len() - self.rest.len()];
-            return Err(bad(NESTED_REPEAT, part));
+            return Err(regexp_error(NESTED_REPEAT, part));
         }
         let part_len = before.len() - self.rest.len();
         let Some(item) = self.group.items.last_mut() else {
-            return Err(bad(MISSING_ARGUMENT, &before[..part_len]));
+            return Err(regexp_error(MISSING_ARGUMENT, &before[..part_len]));
         };
         let mut text = format!("(?:{})", item.text);
         match (least, most) {
@@ -394,7 +397,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    fn escape(&mut self) -> Result<(), BadRegexp> {
+    fn escape(&mut self) -> Result<(), RegexpError> {
         let text = self.rest;
         if let Some(quoted) = text.strip_prefix(r"\Q") {
             let (quoted, rest) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
@@ -413,9 +416,9 @@ impl<'a> Parser<'a> {
                 return Ok(());
             }
         }
-        // One byte, whatever it belongs to: the original's documents refuse it too.
+        // `\C` matches a single byte, which the original's syntax excludes, too.
         if text.starts_with(r"\C") {
-            return Err(bad(ESCAPE, r"\C"));
+            return Err(regexp_error(ESCAPE, r"\C"));
         }
         let mut set = String::new();
         if self.unicode_class(&mut set)? || self.perl_class(&mut set) {
@@ -428,7 +431,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Reads `\d` and its like, if it comes next. They know ASCII alone.
+    /// Parses a Perl class like `\d` if one follows. These classes are ASCII-only.
     fn perl_class(&mut self, set: &mut String) -> bool {
         const DIGIT: &str = "0-9";
         const SPACE: &str = r"\t\n\x0c\r\x20";
@@ -447,8 +450,8 @@ impl<'a> Parser<'a> {
         true
     }
 
-    /// Reads `\pL` or `\p{Greek}`, if it comes next.
-    fn unicode_class(&mut self, set: &mut String) -> Result<bool, BadRegexp> {
+    /// Parses a Unicode class like `\pL` or `\p{Greek}` if one follows.
+    fn unicode_class(&mut self, set: &mut String) -> Result<bool, RegexpError> {
         let text = self.rest;
         let mut inside = match text.as_bytes() {
             [b'\\', b'p', ..] => true,
@@ -456,9 +459,9 @@ impl<'a> Parser<'a> {
             _ => return Ok(false),
         };
         let (len, mut name) = match text[2..].chars().next() {
-            None => return Err(bad(CHAR_RANGE, text)),
+            None => return Err(regexp_error(CHAR_RANGE, text)),
             Some('{') => match text.find('}') {
-                None => return Err(bad(CHAR_RANGE, text)),
+                None => return Err(regexp_error(CHAR_RANGE, text)),
                 Some(end) => (end + 1, &text[3..end]),
             },
             Some(c) => (2 + c.len_utf8(), &text[2..2 + c.len_utf8()]),
@@ -468,25 +471,25 @@ impl<'a> Parser<'a> {
             name = negated;
             inside = !inside;
         }
-        let class = unicode_class(name).ok_or_else(|| bad(CHAR_RANGE, part))?;
+        let class = unicode_class(name).ok_or_else(|| regexp_error(CHAR_RANGE, part))?;
         put_set(set, &class, inside);
         Ok(true)
     }
 
-    /// Reads an escape that stands for one character, and gives its number.
-    fn character_escape(&mut self) -> Result<u32, BadRegexp> {
+    /// Parses the escape sequence of a character and returns its code point.
+    fn character_escape(&mut self) -> Result<u32, RegexpError> {
         let text = self.rest;
         let mut chars = text.chars();
         chars.next();
         let Some(c) = chars.next() else {
-            return Err(bad(TRAILING_BACKSLASH, ""));
+            return Err(regexp_error(TRAILING_BACKSLASH, ""));
         };
-        let invalid = |rest: &str| bad(ESCAPE, &text[..text.len() - rest.len()]);
+        let invalid = |rest: &str| regexp_error(ESCAPE, &text[..text.len() - rest.len()]);
         let code = match c {
             '0'..='7' => {
                 let digits = text[1..].bytes().take(3);
                 let octal: Vec<u8> = digits.take_while(|b| (b'0'..=b'7').contains(b)).collect();
-                // A single digit other than 0 would be a reference back, which there is none of.
+                // A single digit other than 0 would be a backreference, which RE2 doesn't support.
                 if c != '0' && octal.len() < 2 {
                     return Err(invalid(chars.as_str()));
                 }
@@ -532,7 +535,7 @@ impl<'a> Parser<'a> {
             'r' => 0x0d,
             't' => 0x09,
             'v' => 0x0b,
-            // Whatever is no letter or digit stands for itself.
+            // Escaped punctuation is literal.
             c if c.is_ascii() && !c.is_ascii_alphanumeric() => u32::from(c),
             _ => return Err(invalid(chars.as_str())),
         };
@@ -540,7 +543,7 @@ impl<'a> Parser<'a> {
         Ok(code)
     }
 
-    fn class(&mut self) -> Result<(), BadRegexp> {
+    fn class(&mut self) -> Result<(), RegexpError> {
         let whole = self.rest;
         self.take(1);
         let mut set = String::new();
@@ -569,14 +572,14 @@ impl<'a> Parser<'a> {
                 high = self.class_character(whole)?;
                 if high < low {
                     let part = &range[..range.len() - self.rest.len()];
-                    return Err(bad(CHAR_RANGE, part));
+                    return Err(regexp_error(CHAR_RANGE, part));
                 }
             }
             put_range(&mut set, low, high);
         }
         let not = if outside { "^" } else { "" };
-        // A set of surrogates alone is empty.
-        let set = if set.is_empty() { NOTHING } else { &set };
+        // A class of only surrogates is empty.
+        let set = if set.is_empty() { EMPTY_CLASS } else { &set };
         self.push(if self.flags.fold_case {
             format!("(?i:[{not}{set}])")
         } else {
@@ -585,9 +588,9 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    fn class_character(&mut self, whole: &str) -> Result<u32, BadRegexp> {
+    fn class_character(&mut self, whole: &str) -> Result<u32, RegexpError> {
         match self.rest.chars().next() {
-            None => Err(bad(MISSING_BRACKET, whole)),
+            None => Err(regexp_error(MISSING_BRACKET, whole)),
             Some('\\') => self.character_escape(),
             Some(c) => {
                 self.take(c.len_utf8());
@@ -596,8 +599,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Reads `[:alnum:]` and its like, if it comes next.
-    fn named_class(&mut self, set: &mut String) -> Result<bool, BadRegexp> {
+    /// Parses a named class like `[:alnum:]` if one follows.
+    fn named_class(&mut self, set: &mut String) -> Result<bool, RegexpError> {
         let Some(end) = self.rest.strip_prefix("[:").and_then(|name_on| name_on.find(":]")) else {
             return Ok(false);
         };
@@ -622,17 +625,17 @@ impl<'a> Parser<'a> {
             "upper" => "A-Z",
             "word" => "0-9A-Za-z_",
             "xdigit" => "0-9A-Fa-f",
-            _ => return Err(bad(CHAR_RANGE, part)),
+            _ => return Err(regexp_error(CHAR_RANGE, part)),
         };
         put_set(set, class, inside);
         Ok(true)
     }
 }
 
-/// A class that has no member.
-const NOTHING: &str = "[^\\x{0}-\\x{10FFFF}]";
+/// A class that matches no character.
+const EMPTY_CLASS: &str = "[^\\x{0}-\\x{10FFFF}]";
 
-/// Digits without a leading zero; numbers too large to count come out as the largest.
+/// Parses a number without a leading zero and returns it with the remaining text. Too large numbers become `u32::MAX`.
 fn number(text: &str) -> Option<(u32, &str)> {
     let len = text.bytes().take_while(u8::is_ascii_digit).count();
     let (digits, rest) = text.split_at(len);
@@ -646,7 +649,7 @@ fn put_code(out: &mut String, code: u32) {
     let _ = write!(out, "\\x{{{code:X}}}");
 }
 
-/// A range of numbers, without the surrogates, which are no characters.
+/// Appends a range of code points without the surrogates, which the `regex` crate rejects.
 fn put_range(set: &mut String, low: u32, high: u32) {
     for (low, high) in [(low, high.min(0xd7ff)), (low.max(0xe000), high)] {
         if low <= high {
@@ -662,14 +665,14 @@ fn put_set(set: &mut String, class: &str, inside: bool) {
     let _ = write!(set, "[{not}{class}]");
 }
 
-/// The general categories that the original knows. There is none of what stands for nothing yet.
+/// The general categories that the original supports, which has none for unassigned code points.
 const CATEGORIES: &[&str] = &[
     "C", "Cc", "Cf", "Co", "Cs", "L", "Ll", "Lm", "Lo", "Lt", "Lu", "M", "Mc", "Me", "Mn", "N",
     "Nd", "Nl", "No", "P", "Pc", "Pd", "Pe", "Pf", "Pi", "Po", "Ps", "S", "Sc", "Sk", "Sm", "So",
     "Z", "Zl", "Zp", "Zs",
 ];
 
-/// The scripts that the original knows, which are those of Unicode 8.
+/// The scripts that the original supports: those of Unicode 8.
 const SCRIPTS: &[&str] = &[
     "Ahom",
     "Anatolian_Hieroglyphs",
@@ -804,15 +807,16 @@ const SCRIPTS: &[&str] = &[
     "Yi",
 ];
 
-/// What is in a class of this name, if the original knows it: no other names for the same, and no other case.
+/// Returns the contents of the Unicode class with this name; `None` if the original doesn't support it. Like the original,
+/// it accepts no aliases and no other case.
 ///
-/// Characters that are younger than the original's Unicode belong where they belong today.
+/// Characters that are newer than the original's Unicode version have today's categories and scripts.
 fn unicode_class(name: &str) -> Option<String> {
     match name {
         "Any" => Some(r"\x{0}-\x{10FFFF}".to_owned()),
-        // Halves of surrogate pairs are no characters here.
-        "Cs" => Some(NOTHING.to_owned()),
-        // The crate counts in what stands for nothing yet.
+        // The `regex` crate has no surrogates.
+        "Cs" => Some(EMPTY_CLASS.to_owned()),
+        // The `regex` crate includes unassigned code points.
         "C" => Some(r"\p{gc=Cc}\p{gc=Cf}\p{gc=Co}".to_owned()),
         _ if CATEGORIES.binary_search(&name).is_ok() => Some(format!("\\p{{gc={name}}}")),
         _ if SCRIPTS.binary_search(&name).is_ok() => Some(format!("\\p{{sc={name}}}")),

@@ -1,4 +1,4 @@
-//! Sessions: who holds locks, and what ends that.
+//! Sessions, which hold the locks on keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,21 +8,21 @@ use uuid::Uuid;
 
 use crate::{GoDuration, Index, Text};
 
-/// The longest lock-delay that is applied; longer ones are cut to it.
+/// The maximum lock-delay; longer ones are reduced to it.
 pub const LOCK_DELAY_MAX: GoDuration = GoDuration(60_000_000_000);
 
-/// What happens to the keys that a session holds when it ends.
+/// What happens to the keys that a session holds when it is destroyed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Behavior {
-    /// They are unlocked.
+    /// The keys are released.
     #[default]
     Release,
-    /// They are removed.
+    /// The keys are deleted.
     Delete,
 }
 
 impl Behavior {
-    /// As users write it.
+    /// Returns the value in JSON.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Release => "release",
@@ -30,7 +30,7 @@ impl Behavior {
         }
     }
 
-    /// From what users write; empty stands for the default.
+    /// Parses the value in JSON; an empty one is the default.
     pub fn parse(text: &[u8]) -> Option<Self> {
         match text {
             b"" | b"release" => Some(Self::Release),
@@ -40,65 +40,66 @@ impl Behavior {
     }
 }
 
-/// A session, bound to a node and to checks on it.
+/// A session, which is bound to a node and to checks on it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Session {
-    /// Nil in a command: the leader draws it.
+    /// The id; nil in a command, since the leader generates it.
     pub id: Uuid,
-    /// For people.
+    /// A human-readable name.
     pub name: Text,
-    /// The node it lives on.
+    /// The node that it belongs to.
     pub node: Text,
-    /// The checks on that node that end it when they turn critical.
+    /// The checks on that node whose failure destroys the session.
     pub checks: Vec<Text>,
-    /// How long a key stays unlockable after the session was ended, in nanoseconds.
+    /// How long its keys can't be locked after the session was destroyed, in nanoseconds.
     pub lock_delay: i64,
-    /// What happens to its keys.
+    /// What happens to its keys when it is destroyed.
     pub behavior: Behavior,
-    /// How long it lives without renewal, as the user typed it; empty for ever.
+    /// The time after which it expires unless renewed, as the user entered it; empty for no expiry.
     pub ttl: Text,
-    /// When it came to be.
+    /// The index at which it was created.
     pub create_index: Index,
-    /// When it was last written.
+    /// The index at which it was last modified.
     pub modify_index: Index,
 }
 
-/// A session as it stands.
+/// A session and the time until it expires.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SessionStanding {
+pub struct SessionStatus {
     /// The session.
     pub session: Arc<Session>,
-    /// How long until it ends if nobody renews it: only where the leader answers, which alone knows, and if it has a TTL.
-    pub left: Option<Duration>,
+    /// The time until it expires unless renewed. `None` if it has no TTL, or if the response is not from the leader, which
+    /// alone runs the timers.
+    pub expires_in: Option<Duration>,
 }
 
 impl Session {
-    /// How long it lives at least after each renewal; `None` if for ever.
+    /// Returns the minimum time until it expires after a renewal; `None` if it never expires.
     ///
-    /// Restored sessions may say anything here; what makes no sense is no TTL.
+    /// A restored session may have any text as its TTL. An invalid one counts as none.
     pub fn lifetime(&self) -> Option<Duration> {
         if self.ttl.is_empty() {
             return None;
         }
-        let ttl = GoDuration::parse(&self.ttl.to_lossy()).ok()?.to_std();
+        let ttl = GoDuration::parse(&self.ttl.to_str_lossy()).ok()?.to_std();
         (ttl > Duration::ZERO).then_some(ttl)
     }
 }
 
-/// One session.
+/// Reads one session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionInfo {
-    /// Its id.
+    /// The session's id.
     pub id: Uuid,
 }
 
-/// All sessions, by id.
+/// Lists all sessions, sorted by id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionList;
 
-/// The sessions of a node, by id.
+/// Lists the sessions of a node, sorted by id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionNode {
-    /// The node's name, without regard to case.
+    /// The node's name, ignoring case.
     pub node: Text,
 }

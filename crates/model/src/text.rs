@@ -1,4 +1,4 @@
-//! Text that need not be UTF-8.
+//! Strings that may contain invalid UTF-8.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -8,32 +8,32 @@ use std::sync::Arc;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// An immutable string of any bytes, cheap to clone.
+/// An immutable, reference-counted string of any bytes.
 ///
-/// Keys and names that come out of snapshots may be any bytes, and check output is cut in the middle of characters; they are kept unchanged.
-/// Order and equality are those of the bytes.
+/// Keys and names in snapshots may be any bytes, and check output is truncated in the middle of characters. Both are kept
+/// unchanged. Order and equality are those of the bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Text(Arc<[u8]>);
 
 impl Text {
-    /// The bytes.
+    /// Returns the bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// For people: bytes that are no UTF-8 become U+FFFD.
-    pub fn to_lossy(&self) -> std::borrow::Cow<'_, str> {
+    /// Converts it to a string, with U+FFFD in place of invalid UTF-8.
+    pub fn to_str_lossy(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(&self.0)
     }
 
-    /// The lower-cased form under which names are looked up; bytes that are no UTF-8 stay as they are.
-    pub fn lower(&self) -> Self {
-        lower(&self.0)
+    /// Converts it to lower case, as for lookups that ignore case. Invalid UTF-8 stays unchanged.
+    pub fn to_lowercase(&self) -> Self {
+        to_lowercase(&self.0)
     }
 }
 
-/// [`Text::lower`] for bytes that are not a `Text` yet.
-pub fn lower(bytes: &[u8]) -> Text {
+/// Converts bytes to lower case; see [`Text::to_lowercase`].
+pub fn to_lowercase(bytes: &[u8]) -> Text {
     if bytes.is_ascii() {
         return Text::from(bytes.to_ascii_lowercase());
     }
@@ -110,13 +110,13 @@ impl PartialEq<&str> for Text {
 
 impl fmt::Display for Text {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.to_lossy())
+        f.write_str(&self.to_str_lossy())
     }
 }
 
 impl fmt::Debug for Text {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.to_lossy(), f)
+        fmt::Debug::fmt(&self.to_str_lossy(), f)
     }
 }
 
@@ -153,19 +153,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lower_case() {
+    fn to_lowercase_keeps_invalid_utf8() {
         for (given, expected) in [
             (&b""[..], &b""[..]),
             (b"Web-01", b"web-01"),
             ("ÄÖ".as_bytes(), "äö".as_bytes()),
             (b"A\xffB", b"a\xffb"),
         ] {
-            assert_eq!(&*lower(given), expected);
+            assert_eq!(&*to_lowercase(given), expected);
         }
     }
 
     #[test]
-    fn survives_the_log() {
+    fn serialization_round_trips() {
         for bytes in [&b""[..], b"plain", b"\xff\x00\xfe"] {
             let text = Text::from(bytes);
             let encoded = rmp_serde::to_vec(&text).unwrap();

@@ -1,44 +1,44 @@
-//! Transactions: several operations on keys, all or none.
+//! Transactions: several operations on keys that are applied atomically.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{KvEntry, KvOp};
 
-/// The most operations in one transaction.
+/// The maximum number of operations in a transaction.
 pub const TXN_OPS_MAX: usize = 64;
 
-/// Operations that only read; answered without the log.
+/// A read-only transaction, which needs no log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnRead {
-    /// In this order.
+    /// The operations, in order.
     pub ops: Vec<KvOp>,
 }
 
-/// What a transaction did.
+/// The outcome of a transaction.
 ///
 /// If there are errors, nothing was changed and there are no results.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TxnOutcome {
-    /// In the order of the operations; deletions have none, a tree has many.
+    /// The results in the order of the operations. A deletion has none, an operation on a tree may have many.
     pub results: Vec<TxnResult>,
-    /// All that failed.
+    /// The errors of the failed operations.
     pub errors: Vec<TxnError>,
 }
 
-/// One entry that a transaction wrote or read.
+/// An entry that a transaction wrote or read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnResult {
     /// The entry after the operation.
     pub entry: KvEntry,
-    /// Whether to show its value: reads do, writes do not.
+    /// Whether the response includes the value: true for reads, false for writes.
     pub with_value: bool,
 }
 
-/// Why one operation of a transaction failed.
+/// The error of one operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnError {
-    /// Which one, from 0.
+    /// The operation's index, counted from 0.
     pub op_index: usize,
-    /// What clients match on.
+    /// The error text, which clients match on.
     pub what: String,
 }

@@ -1,8 +1,8 @@
-//! What a call costs: `cargo run --release -p rpc --example echo`.
+//! Measures the cost of a call: `cargo run --release -p rpc --example echo`.
 //!
-//! Prints wall time and processor time per call, both ends together, between two threads on loopback: reads of a key with a small value and writes of one, with 1 and with 64 callers, and messages of the log.
-#![allow(clippy::print_stdout, reason = "printing is what it is for")]
-#![allow(clippy::unwrap_used, reason = "a measurement that cannot go on says where")]
+//! Prints wall time and CPU time per call, for both ends together, between two threads on loopback. It measures reads and writes of a small value, with 1 and with 64 callers, and Raft messages.
+#![allow(clippy::print_stdout, reason = "the example prints its results")]
+#![allow(clippy::unwrap_used, reason = "a panic reports where the benchmark failed")]
 
 use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
@@ -10,21 +10,25 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use model::{Answer, Command, KvEntry, KvGet, KvOp, KvParts, KvVerb, Reply};
+use model::{Command, CommandResponse, KvEntry, KvGet, KvOp, KvParts, KvVerb, ReadResponse};
 use rpc::{
-    Answered, ByteStream, Calls as _, Hop, Listener, ListenerConfig, Meta, Pool, PoolConfig,
-    ReadOptions, Refusal, Request, Response, RestoreOptions, Restored, Save, SaveOptions, Serve,
-    ServerAddress, WriteOptions,
+    ByteStream, Hop, Listener, ListenerConfig, Meta, Pool, PoolConfig, ReadOptions, Request,
+    Response, RestoreOptions, RestoreSummary, RpcClient as _, RpcHandler, SaveOptions,
+    ServerAddress, ServerError, SnapshotStream, WithMeta, WriteOptions,
 };
 use tokio::time::Instant;
 
 struct Echo;
 
-impl Serve for Echo {
-    fn serve(&self, _: Hop, request: Request) -> BoxFuture<'static, Result<Response, Refusal>> {
+impl RpcHandler for Echo {
+    fn handle(
+        &self,
+        _: Hop,
+        request: Request,
+    ) -> BoxFuture<'static, Result<Response, ServerError>> {
         Box::pin(async move {
             Ok(match request {
-                Request::Write(..) => Response::Write(Reply::Applied(true)),
+                Request::Write(..) => Response::Write(CommandResponse::Applied(true)),
                 Request::Read(..) | Request::Operate(..) | Request::Ping => {
                     let entry = KvEntry::new(&KvParts {
                         key: b"bench/key",
@@ -33,8 +37,8 @@ impl Serve for Echo {
                         modify_index: 8,
                         ..KvParts::default()
                     });
-                    Response::Read(Answered {
-                        answer: Answer::KvGet(Some(entry)),
+                    Response::Read(WithMeta {
+                        response: ReadResponse::KvGet(Some(entry)),
                         meta: Meta::default(),
                     })
                 }
@@ -42,8 +46,12 @@ impl Serve for Echo {
         })
     }
 
-    fn save(&self, _: Hop, _: SaveOptions) -> BoxFuture<'static, Result<Save, Refusal>> {
-        Box::pin(std::future::ready(Err(Refusal::NotLeader)))
+    fn save(
+        &self,
+        _: Hop,
+        _: SaveOptions,
+    ) -> BoxFuture<'static, Result<SnapshotStream, ServerError>> {
+        Box::pin(std::future::ready(Err(ServerError::NotLeader)))
     }
 
     fn restore(
@@ -51,11 +59,11 @@ impl Serve for Echo {
         _: Hop,
         _: RestoreOptions,
         _: ByteStream,
-    ) -> BoxFuture<'static, Result<Restored, Refusal>> {
-        Box::pin(std::future::ready(Err(Refusal::NotLeader)))
+    ) -> BoxFuture<'static, Result<RestoreSummary, ServerError>> {
+        Box::pin(std::future::ready(Err(ServerError::NotLeader)))
     }
 
-    fn log_message(&self, _: Bytes) -> BoxFuture<'static, Bytes> {
+    fn raft_message(&self, _: Bytes) -> BoxFuture<'static, Bytes> {
         Box::pin(std::future::ready(Bytes::from_static(&[7; 16])))
     }
 }
@@ -135,7 +143,7 @@ fn main() {
             let message = Bytes::from(vec![7; size]);
             let what = format!("log message of {size} bytes");
             measure(&what, 4, 400, async || {
-                pool.log_message(server.address, "s1", message.clone()).await.unwrap();
+                pool.send_raft_message(server.address, "s1", message.clone()).await.unwrap();
             })
             .await;
         }

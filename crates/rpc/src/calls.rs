@@ -1,66 +1,69 @@
-//! The seam between members: how one asks a certain other, and how that one answers.
+//! Calls between members: the client side, the server side, and the messages.
 //!
-//! [`Calls`] is the asking side, [`Serve`] the answering one.
-//! In the program the first is a pool of connections and the second stands behind a listener; in the simulator both are joined in memory by a network that fails from a seed.
+//! [`RpcClient`] is the client side, [`RpcHandler`] the server side.
+//! In production the client is a pool of connections and the handler stands behind a listener; the simulator joins both in memory by a network whose faults come from a seed.
 
 use std::net::SocketAddr;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use model::{Answer, Command, Error, Level, Operated, Operation, Question, Reply};
+use model::{
+    Command, CommandResponse, Error, FeatureLevel, Operation, OperationResponse, ReadRequest,
+    ReadResponse,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Answered, ByteStream, OperateOptions, ReadOptions, RestoreOptions, Restored, Save, SaveOptions,
-    WriteOptions,
+    ByteStream, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions,
+    SnapshotStream, WithMeta, WriteOptions,
 };
 
-/// A server as others reach it.
+/// The address and identity of a server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ServerAddress {
-    /// Where it takes calls.
+    /// The address of its RPC port.
     pub address: SocketAddr,
-    /// The name of its node.
+    /// Its node name.
     pub node: String,
-    /// The datacenter that it serves.
+    /// Its datacenter.
     pub datacenter: String,
 }
 
-/// Whether the server that is asked may ask another.
+/// Whether the receiving server may forward the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Hop {
-    /// It may pass the request on to the leader.
+    /// The request comes from a client; the server may forward it to the leader.
     First,
-    /// A server has passed it on; who doesn't lead says so, and the request goes no further.
+    /// Another server has forwarded it; a server that doesn't lead answers [`ServerError::NotLeader`].
     Forwarded,
 }
 
-/// What one member asks of another.
+/// A request from one member to another.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Request {
-    /// Answer a question. Answered by [`Response::Read`].
-    Read(Question, ReadOptions),
-    /// Carry out a command. Answered by [`Response::Write`].
+    /// Reads state. Answered by [`Response::Read`].
+    Read(ReadRequest, ReadOptions),
+    /// Applies a command. Answered by [`Response::Write`].
     Write(Command, WriteOptions),
-    /// Do or tell something beside the state. Answered by [`Response::Operate`].
+    /// An operation outside of the replicated state. Answered by [`Response::Operate`].
     Operate(Operation, OperateOptions),
-    /// Say that you are there. Answered by [`Response::Ping`].
+    /// Checks that the server responds. Answered by [`Response::Ping`].
     Ping,
 }
 
 impl Request {
-    /// What a server must understand before it may be asked this.
-    pub fn level(&self) -> Level {
+    /// The protocol level that a server must support to understand this request.
+    pub fn level(&self) -> FeatureLevel {
         match self {
             Self::Read(question, _) => question.level(),
             Self::Write(command, _) => command.level(),
             Self::Operate(operation, _) => operation.level(),
-            Self::Ping => Level::One,
+            Self::Ping => FeatureLevel::One,
         }
     }
 
-    /// Whether it may be asked twice without doing anything twice.
-    pub fn is_repeatable(&self) -> bool {
+    /// Whether sending it twice has the same effect as sending it once.
+    pub fn is_idempotent(&self) -> bool {
         match self {
             Self::Read(..) | Self::Ping => true,
             Self::Operate(operation, _) => match operation {
@@ -70,7 +73,7 @@ impl Request {
                 | Operation::ResolveToken
                 | Operation::SessionRenew(_)
                 | Operation::UpdateCoordinate(_)
-                | Operation::Promise { .. } => true,
+                | Operation::BootstrapPromise { .. } => true,
                 Operation::RaftRemovePeer(_)
                 | Operation::TransferLeader(_)
                 | Operation::FireEvent(_) => false,
@@ -80,50 +83,50 @@ impl Request {
     }
 }
 
-/// The answer to a [`Request`].
+/// The response to a [`Request`].
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Response {
-    /// The answer to a question.
-    Read(Answered<Answer>),
-    /// What a command gave.
-    Write(Reply),
-    /// What an operation gave.
-    Operate(Operated),
-    /// It is there.
+    /// The result of a read.
+    Read(WithMeta<ReadResponse>),
+    /// The result of a command.
+    Write(CommandResponse),
+    /// The result of an operation.
+    Operate(OperationResponse),
+    /// The server responds.
     Ping,
 }
 
-/// Why a server did not do what it was asked.
+/// An error that a server returned.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum Refusal {
-    /// It was passed on to a server that does not lead; nothing was done.
+pub enum ServerError {
+    /// The request was forwarded to a server that does not lead; nothing was done.
     #[error("not the leader")]
     NotLeader,
-    /// It was tried.
+    /// The request failed.
     #[error(transparent)]
     Failed(Error),
 }
 
-/// Why a call has no answer.
+/// Why a call has no result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// The request provably did not reach the server: nothing was sent.
+    /// The request did not reach the server: nothing was sent.
     #[error("{0}")]
     NotSent(String),
-    /// It may have reached the server, and may have been carried out.
+    /// The request may have reached the server, and may have been carried out.
     #[error("{0}")]
-    Broken(String),
-    /// The server answered.
+    OutcomeUnknown(String),
+    /// The server returned an error.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Server(#[from] ServerError),
 }
 
-/// Asks members that are reached by their address.
+/// The client side: calls other servers by their address.
 ///
-/// A call ends when its future is dropped, when the connection breaks, or at a deadline of the implementation's for everything but waiting: a blocking question may wait as long as its options say.
-/// Nothing is retried.
-pub trait Calls: Send + Sync + 'static {
-    /// Asks this server.
+/// A call ends when its future is dropped, when the connection breaks, or at the implementation's timeout. A blocking query may in addition take as long as its options allow.
+/// Calls are never retried.
+pub trait RpcClient: Send + Sync + 'static {
+    /// Sends a request to this server.
     fn call(
         &self,
         server: &ServerAddress,
@@ -131,60 +134,68 @@ pub trait Calls: Send + Sync + 'static {
         request: Request,
     ) -> BoxFuture<'static, Result<Response, CallError>>;
 
-    /// Asks this server for a snapshot.
+    /// Requests a snapshot from this server.
     fn save(
         &self,
         server: &ServerAddress,
         hop: Hop,
         options: SaveOptions,
-    ) -> BoxFuture<'static, Result<Save, CallError>>;
+    ) -> BoxFuture<'static, Result<SnapshotStream, CallError>>;
 
-    /// Sends a snapshot to this server to replace everything by.
+    /// Sends a snapshot to this server, which replaces its state by it.
     fn restore(
         &self,
         server: &ServerAddress,
         hop: Hop,
         options: RestoreOptions,
         archive: ByteStream,
-    ) -> BoxFuture<'static, Result<Restored, CallError>>;
+    ) -> BoxFuture<'static, Result<RestoreSummary, CallError>>;
 }
 
-/// Answers what members ask.
-pub trait Serve: Send + Sync + 'static {
-    /// Answers a request.
-    fn serve(&self, hop: Hop, request: Request) -> BoxFuture<'static, Result<Response, Refusal>>;
+/// The server side: handles requests of other members.
+pub trait RpcHandler: Send + Sync + 'static {
+    /// Handles a request.
+    fn handle(
+        &self,
+        hop: Hop,
+        request: Request,
+    ) -> BoxFuture<'static, Result<Response, ServerError>>;
 
     /// Takes a snapshot.
-    fn save(&self, hop: Hop, options: SaveOptions) -> BoxFuture<'static, Result<Save, Refusal>>;
+    fn save(
+        &self,
+        hop: Hop,
+        options: SaveOptions,
+    ) -> BoxFuture<'static, Result<SnapshotStream, ServerError>>;
 
-    /// Replaces everything by a snapshot.
+    /// Replaces the state by a snapshot.
     fn restore(
         &self,
         hop: Hop,
         options: RestoreOptions,
         archive: ByteStream,
-    ) -> BoxFuture<'static, Result<Restored, Refusal>>;
+    ) -> BoxFuture<'static, Result<RestoreSummary, ServerError>>;
 
-    /// Takes a message of the log's and answers it.
-    fn log_message(&self, message: Bytes) -> BoxFuture<'static, Bytes>;
+    /// Handles a Raft message and returns the response.
+    fn raft_message(&self, message: Bytes) -> BoxFuture<'static, Bytes>;
 }
 
-/// For a member that has nobody to ask: every call is not sent.
+/// A client without a network: every call fails with [`CallError::NotSent`].
 #[derive(Debug, Clone, Copy, Default)]
-pub struct NoCalls;
+pub struct DisconnectedClient;
 
-fn nobody<T: Send + 'static>() -> BoxFuture<'static, Result<T, CallError>> {
-    Box::pin(std::future::ready(Err(CallError::NotSent("this server runs alone".to_owned()))))
+fn not_sent<T: Send + 'static>() -> BoxFuture<'static, Result<T, CallError>> {
+    Box::pin(std::future::ready(Err(CallError::NotSent("this server has no peers".to_owned()))))
 }
 
-impl Calls for NoCalls {
+impl RpcClient for DisconnectedClient {
     fn call(
         &self,
         _: &ServerAddress,
         _: Hop,
         _: Request,
     ) -> BoxFuture<'static, Result<Response, CallError>> {
-        nobody()
+        not_sent()
     }
 
     fn save(
@@ -192,8 +203,8 @@ impl Calls for NoCalls {
         _: &ServerAddress,
         _: Hop,
         _: SaveOptions,
-    ) -> BoxFuture<'static, Result<Save, CallError>> {
-        nobody()
+    ) -> BoxFuture<'static, Result<SnapshotStream, CallError>> {
+        not_sent()
     }
 
     fn restore(
@@ -202,7 +213,7 @@ impl Calls for NoCalls {
         _: Hop,
         _: RestoreOptions,
         _: ByteStream,
-    ) -> BoxFuture<'static, Result<Restored, CallError>> {
-        nobody()
+    ) -> BoxFuture<'static, Result<RestoreSummary, CallError>> {
+        not_sent()
     }
 }

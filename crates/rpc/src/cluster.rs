@@ -1,4 +1,4 @@
-//! The waist of the house: reads, writes and snapshots, wherever the servers are.
+//! The interface to the servers: reads, writes, snapshots and operations, wherever the servers are.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,122 +6,122 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use model::{
-    Answer, Ask, Command, Error, Index, Operated, Operation, Peers, Question, Reply, RestorePart,
-    Text,
+    Command, CommandResponse, Error, Index, Operation, OperationResponse, Peers, ReadRequest,
+    ReadResponse, RestorePart, Text, TypedRead,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::ByteStream;
 
-/// How fresh an answer must be.
+/// The consistency mode of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Consistency {
-    /// The leader answers, trusting its lease.
+    /// The leader answers within its lease.
     #[default]
     Default,
-    /// The leader makes sure that it still leads before it answers.
+    /// The leader confirms with a quorum that it still leads before it answers.
     Consistent,
-    /// Whichever server is asked answers from what it has.
+    /// Any server answers from its own state, which may be stale.
     Stale,
 }
 
-/// What goes with a question.
+/// Options of a read.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ReadOptions {
-    /// Whose question it is; empty for nobody's.
+    /// The ACL token; empty for the anonymous token.
     pub token: Text,
-    /// Where to ask; empty for this agent's datacenter.
+    /// The datacenter to query; empty for the local one.
     pub datacenter: Text,
-    /// How fresh the answer must be.
+    /// The consistency mode.
     pub consistency: Consistency,
-    /// Wait until the answer has changed since this index; 0 answers at once.
+    /// Makes this a blocking query: wait until the result has changed since this index; 0 returns immediately.
     pub index: Index,
-    /// How long to wait for that, jitter included by whoever fills this in; unused if `index` is 0.
+    /// The longest wait of a blocking query. The caller adds the jitter. Unused if `index` is 0.
     pub wait: Duration,
 }
 
-/// What goes with a command.
+/// Options of a write.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct WriteOptions {
-    /// Whose command it is; empty for nobody's.
+    /// The ACL token; empty for the anonymous token.
     pub token: Text,
-    /// Where to; empty for this agent's datacenter.
+    /// The target datacenter; empty for the local one.
     pub datacenter: Text,
 }
 
-/// What goes with the saving of a snapshot.
+/// Options of saving a snapshot.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SaveOptions {
-    /// Whose wish it is.
+    /// The ACL token.
     pub token: Text,
-    /// Of which datacenter; empty for this agent's.
+    /// The datacenter; empty for the local one.
     pub datacenter: Text,
-    /// Whether any server may answer from what it has.
+    /// Whether any server may answer from its own, possibly stale, state.
     pub stale: bool,
 }
 
-/// What goes with a restore.
+/// Options of restoring a snapshot.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RestoreOptions {
-    /// Whose wish it is.
+    /// The ACL token.
     pub token: Text,
-    /// Of which datacenter; empty for this agent's.
+    /// The datacenter; empty for the local one.
     pub datacenter: Text,
-    /// Leave out records of kinds that this program has no table for, instead of refusing.
+    /// Skip records of types that this program has no table for, instead of failing.
     pub skip_unknown: bool,
-    /// What is restored and how, if not everything. A server that knows no parts can't read the call then.
+    /// The part to restore, and how; `None` restores everything. Servers that don't support partial restores fail to decode a request that has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub part: Option<RestorePart>,
 }
 
-/// How an answer stands in time.
+/// Metadata of a response, as in the `X-Consul-*` headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Meta {
-    /// The index to wait from.
+    /// The index to pass to the next blocking query.
     pub index: Index,
-    /// How long ago the answering server heard of its leader; zero from the leader.
+    /// Time since the answering server last heard from the leader; zero on the leader.
     pub last_contact: Duration,
     /// Whether the answering server knows a leader.
     pub known_leader: bool,
 }
 
-/// What goes with an operation.
+/// Options of an operation.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct OperateOptions {
-    /// Whose wish it is; empty for nobody's.
+    /// The ACL token; empty for the anonymous token.
     pub token: Text,
-    /// Where; empty for this agent's datacenter.
+    /// The datacenter; empty for the local one.
     pub datacenter: Text,
-    /// Whether any server may answer from what it has.
+    /// Whether any server may answer from its own, possibly stale, state.
     pub stale: bool,
 }
 
-/// An answer and how it stands in time.
+/// A response with its metadata.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Answered<A> {
-    /// The answer.
-    pub answer: A,
-    /// How it stands in time.
+pub struct WithMeta<A> {
+    /// The response.
+    pub response: A,
+    /// Its metadata.
     pub meta: Meta,
 }
 
-/// What a restore left out, on request.
+/// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Restored {
-    /// Kinds of records that there is no table for, and how many of each were skipped.
+pub struct RestoreSummary {
+    /// The types of skipped records, each with its count.
     pub skipped: Vec<(String, u64)>,
 }
 
-/// A snapshot on its way.
+/// A snapshot that is being sent.
 #[derive(Debug)]
-pub struct Save {
-    /// How it stands in time; the index is that of the snapshot.
+pub struct SnapshotStream {
+    /// Its metadata; the index is that of the snapshot.
     pub meta: Meta,
-    /// The archive.
+    /// The archive, as a stream.
     pub archive: ByteStream,
 }
 
-/// Shows options without their token: what is printed for debugging ends in logs.
+/// Implements `Debug` without the token, because debug output ends up in logs.
 macro_rules! shown_without_token {
     ($($name:ident { $($field:ident),* })*) => {
         $(impl fmt::Debug for $name {
@@ -143,41 +143,41 @@ shown_without_token! {
     OperateOptions { datacenter, stale }
 }
 
-/// Where the servers are: in this process, over there, or made up for a test.
+/// The implementation behind a [`Cluster`]: servers in this process, remote servers, or a fake in a test.
 pub trait Backend: Send + Sync + 'static {
-    /// Answers a question, waiting as the options say.
+    /// Reads state; blocks as the options say.
     fn read(
         &self,
-        question: Question,
+        question: ReadRequest,
         options: ReadOptions,
-    ) -> BoxFuture<'static, Result<Answered<Answer>, Error>>;
+    ) -> BoxFuture<'static, Result<WithMeta<ReadResponse>, Error>>;
 
-    /// Carries out a command; when it returns, the effect is durable.
+    /// Applies a command; when it returns, the effect is durable.
     fn write(
         &self,
         command: Command,
         options: WriteOptions,
-    ) -> BoxFuture<'static, Result<Reply, Error>>;
+    ) -> BoxFuture<'static, Result<CommandResponse, Error>>;
 
-    /// Takes a snapshot of everything.
-    fn save(&self, options: SaveOptions) -> BoxFuture<'static, Result<Save, Error>>;
+    /// Takes a snapshot of the whole state.
+    fn save(&self, options: SaveOptions) -> BoxFuture<'static, Result<SnapshotStream, Error>>;
 
-    /// Replaces everything by a snapshot.
+    /// Replaces the state, or a part of it, by a snapshot.
     fn restore(
         &self,
         options: RestoreOptions,
         archive: ByteStream,
-    ) -> BoxFuture<'static, Result<Restored, Error>>;
+    ) -> BoxFuture<'static, Result<RestoreSummary, Error>>;
 
-    /// Does or tells something beside the state.
+    /// Runs an operation outside of the replicated state.
     fn operate(
         &self,
         operation: Operation,
         options: OperateOptions,
-    ) -> BoxFuture<'static, Result<Operated, Error>>;
+    ) -> BoxFuture<'static, Result<OperationResponse, Error>>;
 }
 
-/// The handle through which everything above asks the servers.
+/// A handle to the servers; all layers above use it.
 #[derive(Clone)]
 pub struct Cluster(Arc<dyn Backend>);
 
@@ -188,81 +188,85 @@ impl fmt::Debug for Cluster {
 }
 
 impl Cluster {
-    /// A handle on these servers.
+    /// Creates a handle to this backend.
     pub fn new(backend: impl Backend) -> Self {
         Self(Arc::new(backend))
     }
 
-    /// Answers a question.
+    /// Reads state.
     ///
     /// # Errors
-    /// What the servers say; see [`Error`].
-    pub async fn read<Q: Ask>(
+    /// The servers' errors; see [`Error`].
+    pub async fn read<Q: TypedRead>(
         &self,
         question: Q,
         options: ReadOptions,
-    ) -> Result<Answered<Q::Answer>, Error> {
-        let Answered { answer, meta } = self.0.read(question.into(), options).await?;
-        match Q::unwrap(answer) {
-            Some(answer) => Ok(Answered { answer, meta }),
-            None => Err(Error::Internal("a server answered another question".to_owned())),
+    ) -> Result<WithMeta<Q::Response>, Error> {
+        let WithMeta { response: answer, meta } = self.0.read(question.into(), options).await?;
+        match Q::from_response(answer) {
+            Some(answer) => Ok(WithMeta { response: answer, meta }),
+            None => Err(Error::Internal("a server sent a response of the wrong type".to_owned())),
         }
     }
 
-    /// Carries out a command; when it returns, the effect is durable.
+    /// Applies a command; when it returns, the effect is durable.
     ///
     /// # Errors
-    /// What the servers say; after [`Error::OutcomeUnknown`] it may have happened all the same.
-    pub async fn write(&self, command: Command, options: WriteOptions) -> Result<Reply, Error> {
+    /// The servers' errors. After [`Error::OutcomeUnknown`] the command may have been applied.
+    pub async fn write(
+        &self,
+        command: Command,
+        options: WriteOptions,
+    ) -> Result<CommandResponse, Error> {
         self.0.write(command, options).await
     }
 
-    /// Takes a snapshot of everything.
+    /// Takes a snapshot of the whole state.
     ///
     /// # Errors
-    /// What the servers say; a failure after the first bytes ends the stream with an error.
-    pub async fn save(&self, options: SaveOptions) -> Result<Save, Error> {
+    /// The servers' errors. A failure after the first bytes ends the stream with an error.
+    pub async fn save(&self, options: SaveOptions) -> Result<SnapshotStream, Error> {
         self.0.save(options).await
     }
 
-    /// Replaces everything by a snapshot.
+    /// Replaces the state, or a part of it, by a snapshot.
     ///
     /// # Errors
-    /// What is wrong with the archive, in which case nothing was changed, or what the servers say.
+    /// An invalid archive, in which case nothing was changed, or the servers' errors.
     pub async fn restore(
         &self,
         options: RestoreOptions,
         archive: ByteStream,
-    ) -> Result<Restored, Error> {
+    ) -> Result<RestoreSummary, Error> {
         self.0.restore(options, archive).await
     }
 
-    /// Does or tells something beside the state.
+    /// Runs an operation outside of the replicated state.
     ///
     /// # Errors
-    /// What the servers say.
+    /// The servers' errors.
     pub async fn operate(
         &self,
         operation: Operation,
         options: OperateOptions,
-    ) -> Result<Operated, Error> {
+    ) -> Result<OperationResponse, Error> {
         self.0.operate(operation, options).await
     }
 
-    /// Who leads and who votes, without asking the leader.
+    /// Returns the leader and the voters, without a request to the leader.
     ///
     /// # Errors
-    /// If no server can be asked.
+    /// If no server can be reached.
     pub async fn peers(&self) -> Result<Peers, Error> {
         match self.operate(Operation::Peers, OperateOptions::default()).await? {
-            Operated::Peers(peers) => Ok(peers),
-            Operated::Nothing
-            | Operated::RaftConfiguration(_)
-            | Operated::Keyring(_)
-            | Operated::Policy(_)
-            | Operated::Fired(_)
-            | Operated::Session(_) => {
-                Err(Error::Internal("a server answered another question".to_owned()))
+            OperationResponse::Peers(peers) => Ok(peers),
+            OperationResponse::Nothing
+            | OperationResponse::RaftConfiguration(_)
+            | OperationResponse::Keyring(_)
+            | OperationResponse::Policy(_)
+            | OperationResponse::Fired(_)
+            | OperationResponse::Session(_) => {
+                Err(Error::Internal("a server sent a response of the wrong type".to_owned()))
             }
         }
     }
@@ -275,9 +279,9 @@ mod tests {
 
     use super::*;
 
-    /// Servers that know no parts go on taking whole restores, and can't take a part for one.
+    /// Servers without partial restores still accept whole ones, and never decode a partial restore as a whole one.
     #[test]
-    fn a_whole_restore_is_asked_for_as_it_was_before_there_were_parts() {
+    fn a_full_restore_keeps_its_wire_format() {
         let whole = RestoreOptions {
             token: Text::from("t"),
             skip_unknown: true,

@@ -1,45 +1,47 @@
-//! User events as they travel: a name and an envelope that gossip carries and doesn't look into.
+//! The encoding of user events: a name and an envelope, both opaque to gossip.
 //!
-//! `docs/events.md` has the form. It stands here because servers write it and all agents read it.
+//! `docs/events.md` specifies it. It is part of this crate because servers encode events and all
+//! agents decode them.
 
 use model::{EVENT_VERSION, EventFilters, Text, UserEvent, parse_uuid};
 use wire::msgpack::{Decoder, Encoder};
 
-/// How long name and envelope may be together, in bytes.
+/// The maximum size of name and envelope together, in bytes.
 pub const SIZE_MAX: usize = 512;
 
-/// What the names of user events begin with in gossip, so that nobody can fire what servers say to each other.
+/// The prefix of user events' names in gossip. It keeps users from firing the servers' internal
+/// events.
 const PREFIX: &str = "consul:event:";
 
 /// The fields of an envelope.
 const FIELDS: [&str; 7] = ["id", "n", "p", "nf", "sf", "tf", "v"];
 
-/// Why something is no event, or can't be sent as one.
+/// Why an event can't be encoded or decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum BadEvent {
-    /// Gossip has a place only for text.
+pub enum InvalidEvent {
+    /// The name is not UTF-8, which gossip requires.
     #[error("user event name is not valid UTF-8")]
     Name,
-    /// Nobody sends as much.
-    #[error("it has more than {SIZE_MAX} bytes")]
+    /// It exceeds [`SIZE_MAX`].
+    #[error("larger than {SIZE_MAX} bytes")]
     TooLarge,
-    /// The envelope is damaged.
+    /// The envelope is not valid MessagePack.
     #[error("{0}")]
     Envelope(#[from] wire::msgpack::DecodeError),
-    /// What is in it can't be.
-    #[error("it has no {0} that makes sense")]
+    /// A field is missing or invalid.
+    #[error("missing or invalid {0}")]
     Field(&'static str),
-    /// It is for later programs.
-    #[error("it is of version {0}")]
+    /// The version is newer than this program supports.
+    #[error("unsupported version {0}")]
     Version(u64),
 }
 
-/// The name and the envelope for gossip.
+/// Encodes an event as a name and an envelope. Gossip checks the size.
 ///
 /// # Errors
-/// [`BadEvent::Name`]. Whether it is too long is for gossip to say.
-pub fn encode(event: &UserEvent) -> Result<(String, Vec<u8>), BadEvent> {
-    let name = std::str::from_utf8(&event.name).map_err(|_| BadEvent::Name)?;
+/// [`InvalidEvent::Name`].
+pub fn encode(event: &UserEvent) -> Result<(String, Vec<u8>), InvalidEvent> {
+    let name = std::str::from_utf8(&event.name).map_err(|_| InvalidEvent::Name)?;
     let EventFilters { node, service, tag } = &event.filters;
     let texts = [(2, &event.payload), (3, node), (4, service), (5, tag)];
     let texts = texts.iter().filter(|(_, text)| !text.is_empty());
@@ -57,15 +59,15 @@ pub fn encode(event: &UserEvent) -> Result<(String, Vec<u8>), BadEvent> {
     Ok((format!("{PREFIX}{name}"), envelope))
 }
 
-/// What gossip carried, if it is a user event at all; its Lamport time is for the caller to fill in.
-pub fn decode(name: &str, envelope: &[u8]) -> Option<Result<UserEvent, BadEvent>> {
+/// Decodes an event of gossip; `None` if it is not a user event. The caller sets the Lamport time.
+pub fn decode(name: &str, envelope: &[u8]) -> Option<Result<UserEvent, InvalidEvent>> {
     let name = name.strip_prefix(PREFIX)?;
     Some(decode_envelope(name, envelope))
 }
 
-fn decode_envelope(name: &str, envelope: &[u8]) -> Result<UserEvent, BadEvent> {
+fn decode_envelope(name: &str, envelope: &[u8]) -> Result<UserEvent, InvalidEvent> {
     if PREFIX.len() + name.len() + envelope.len() > SIZE_MAX {
-        return Err(BadEvent::TooLarge);
+        return Err(InvalidEvent::TooLarge);
     }
     let mut event = UserEvent::default();
     let mut id = None;
@@ -80,16 +82,16 @@ fn decode_envelope(name: &str, envelope: &[u8]) -> Result<UserEvent, BadEvent> {
             5 => event.filters.tag = Text::from(decoder.raw()?),
             _ => event.version = decoder.uint()?,
         }
-        Ok::<_, BadEvent>(())
+        Ok::<_, InvalidEvent>(())
     })?;
     decoder.finish()?;
-    // First, for whatever else is strange may be what a later version is about.
+    // Checked first, because a later version may change the other fields.
     if event.version > EVENT_VERSION {
-        return Err(BadEvent::Version(event.version));
+        return Err(InvalidEvent::Version(event.version));
     }
-    event.id = id.ok_or(BadEvent::Field("id"))?;
+    event.id = id.ok_or(InvalidEvent::Field("id"))?;
     if event.name.is_empty() || *event.name != *name.as_bytes() {
-        return Err(BadEvent::Field("name"));
+        return Err(InvalidEvent::Field("name"));
     }
     Ok(event)
 }
@@ -108,11 +110,11 @@ mod tests {
             payload: payload.into(),
             filters: EventFilters::default(),
         };
-        event.fired(id)
+        event.with_id(id)
     }
 
     #[test]
-    fn as_much_fits_as_with_the_original() {
+    fn the_size_limit_matches_the_original() {
         for (name, payload, fits) in [
             ("deploy", 430, true),
             ("deploy", 433, true),
@@ -126,13 +128,13 @@ mod tests {
             let size = sent.len() + envelope.len();
             assert_eq!(size <= SIZE_MAX, fits, "{name} {payload}: {size}");
             let decoded = decode(&sent, &envelope).unwrap();
-            let expected = if fits { Ok(event) } else { Err(BadEvent::TooLarge) };
+            let expected = if fits { Ok(event) } else { Err(InvalidEvent::TooLarge) };
             assert_eq!(decoded, expected);
         }
     }
 
     #[test]
-    fn what_others_say_is_no_event() {
+    fn foreign_payloads_are_not_events() {
         assert_eq!(decode("consul:new-leader", b"n1"), None);
         assert_eq!(decode("deploy", b""), None);
     }
@@ -146,18 +148,18 @@ mod tests {
         let longer = [&envelope[..], b"\xc0"].concat();
         assert!(decode(&name, &longer).unwrap().is_err());
         let other = decode("consul:event:other", &envelope).unwrap();
-        assert_eq!(other, Err(BadEvent::Field("name")));
+        assert_eq!(other, Err(InvalidEvent::Field("name")));
         let nil = decode("consul:event:", b"\xc0").unwrap();
-        assert_eq!(nil, Err(BadEvent::Field("id")));
+        assert_eq!(nil, Err(InvalidEvent::Field("id")));
         let later = UserEvent { version: 2, ..event("deploy", b"") };
         let (name, envelope) = encode(&later).unwrap();
-        assert_eq!(decode(&name, &envelope), Some(Err(BadEvent::Version(2))));
+        assert_eq!(decode(&name, &envelope), Some(Err(InvalidEvent::Version(2))));
         let unreadable = UserEvent { name: Text::from(&b"\xff"[..]), ..later };
-        assert_eq!(encode(&unreadable), Err(BadEvent::Name));
+        assert_eq!(encode(&unreadable), Err(InvalidEvent::Name));
     }
 
     #[test]
-    fn fields_of_later_programs_are_passed_over() {
+    fn unknown_fields_are_skipped() {
         let (name, mut envelope) = encode(&event("deploy", b"v2")).unwrap();
         envelope[0] += 1;
         envelope.extend_from_slice(b"\xa3new\x91\x01");
@@ -167,7 +169,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_goes_in_comes_out(
+        fn encoding_round_trips(
             name in "[^\\p{Cc}]{1,20}",
             payload: Vec<u8>,
             node: Vec<u8>,
@@ -184,7 +186,7 @@ mod tests {
                     tag: tag.into(),
                 },
             };
-            let event = event.fired(model::Uuid::from_u128(id));
+            let event = event.with_id(model::Uuid::from_u128(id));
             let (name, envelope) = encode(&event).unwrap();
             if name.len() + envelope.len() <= SIZE_MAX {
                 prop_assert_eq!(decode(&name, &envelope), Some(Ok(event)));

@@ -1,11 +1,11 @@
-//! How members call each other: the [`Cluster`] that everyone above asks.
+//! Calls between members, and the [`Cluster`] interface that all layers above use.
 //!
-//! A [`Cluster`] is a small handle around one object-safe trait, [`Backend`], that carries a closed pair of question and answer; the typed calls wrap and unwrap.
+//! A [`Cluster`] is a handle around one object-safe trait, [`Backend`], that takes a closed set of requests; its typed methods wrap and unwrap them.
 //! A backend in the same process never serializes.
-//! This crate decides neither who may nor who leads; [`Distant`] alone asks again, and only what can do no harm twice.
+//! This crate neither checks permissions nor elects leaders. [`RemoteBackend`] alone retries, and only requests that are safe to repeat.
 //!
-//! Below it lie [`Calls`] and [`Serve`], the two ends of a call to a certain member.
-//! [`Pool`] and [`Listener`] join them over TCP in the words of [`frame`] and `docs/rpc.md`; the simulator joins them in memory.
+//! Below it are [`RpcClient`] and [`RpcHandler`], the two ends of a call to a certain member.
+//! [`Pool`] and [`Listener`] connect them over TCP, in the format of [`frame`] and `docs/rpc.md`; the simulator connects them in memory.
 //!
 //! Start with [`Cluster`]; a further way to reach servers is one more [`Backend`], a further request a variant of [`Request`].
 
@@ -15,23 +15,23 @@ mod calls;
 
 mod stream;
 
-mod distant;
+mod remote;
 
-mod servers;
+mod server_list;
 
 mod pool;
 
-mod connection;
+mod outbound;
 
 mod listener;
 
-mod sources;
+mod limits;
 
-mod answering;
+mod inbound;
 
 mod snapshots;
 
-mod link;
+mod frame_io;
 
 pub mod event;
 
@@ -44,13 +44,16 @@ mod recorded;
 
 pub mod tls;
 
-pub use calls::{CallError, Calls, Hop, NoCalls, Refusal, Request, Response, Serve, ServerAddress};
-pub use cluster::{
-    Answered, Backend, Cluster, Consistency, Meta, OperateOptions, ReadOptions, RestoreOptions,
-    Restored, Save, SaveOptions, WriteOptions,
+pub use calls::{
+    CallError, DisconnectedClient, Hop, Request, Response, RpcClient, RpcHandler, ServerAddress,
+    ServerError,
 };
-pub use distant::{Distant, HOLD_MAX};
+pub use cluster::{
+    Backend, Cluster, Consistency, Meta, OperateOptions, ReadOptions, RestoreOptions,
+    RestoreSummary, SaveOptions, SnapshotStream, WithMeta, WriteOptions,
+};
 pub use listener::{Listener, ListenerConfig};
 pub use pool::{Pool, PoolConfig};
-pub use servers::Servers;
-pub use stream::{Bodies, ByteSender, ByteStream, StreamError, WholeSender, byte_stream};
+pub use remote::{RPC_HOLD_TIMEOUT, RemoteBackend};
+pub use server_list::ServerList;
+pub use stream::{Bodies, ByteSender, ByteStream, CheckedSender, StreamError, byte_stream};

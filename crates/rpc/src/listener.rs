@@ -1,4 +1,4 @@
-//! The answering side over TCP: one port for everything that members ask of a server.
+//! The server side over TCP: one port for all protocols between members.
 
 use std::fmt;
 use std::io;
@@ -13,26 +13,26 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
 
-use crate::answering::{self, Shared};
-use crate::frame::Room;
+use crate::frame::ByteBudget;
+use crate::inbound::{self, Shared};
+use crate::limits::{Budgets, ConnectionPermit, LimitReached, SourceLimits};
 use crate::protocol::{Protocol, TLS, VERSION};
-use crate::sources::{Full, Rooms, Seat, Sources};
 use crate::tls::{PeerIdentity, Tls};
-use crate::{Serve, snapshots};
+use crate::{RpcHandler, snapshots};
 
-/// The bounds of a [`Listener`].
+/// The limits of a [`Listener`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenerConfig {
-    /// How many connections may be open; a further one is closed at once, and so is one beyond a quarter of them from the same address.
-    /// Default 16,384. Each holds a descriptor, so it has to stay below what the process may open.
+    /// The number of open connections. Further ones are closed at once, and so are those beyond a quarter of the limit from one address.
+    /// Default 16,384. Each uses a file descriptor, so the limit has to stay below that of the process.
     pub connections_max: usize,
-    /// How many requests may be answered at the same time, those that wait included; a further one is refused. Default 262,144.
+    /// The number of concurrent requests, blocking queries included; further ones are refused. Default 262,144.
     pub requests_max: usize,
-    /// How many bytes the requests have together that are being answered, those that wait included, and of those from one address a quarter; a further one is refused. Default 512 MiB.
+    /// The total size of concurrent requests in bytes, blocking queries included; those from one address may use a quarter of it. Further ones are refused. Default 512 MiB.
     pub request_bytes_max: usize,
-    /// How many bytes of requests that are not whole all connections may hold, and those from one address half of it; the connection that brings more is closed. Default 256 MiB.
-    pub unfinished_bytes_max: usize,
-    /// How long a connection may take to say what it is for; default 5 s, and again within TLS.
+    /// The total size of incomplete requests in bytes; those from one address may use half of it. A connection that exceeds it is closed. Default 256 MiB.
+    pub partial_bytes_max: usize,
+    /// How long a connection may take to send its preface; default 5 s, and again within TLS.
     pub preface_timeout: Duration,
 }
 
@@ -42,16 +42,16 @@ impl Default for ListenerConfig {
             connections_max: 16_384,
             requests_max: 262_144,
             request_bytes_max: 512 << 20,
-            unfinished_bytes_max: 256 << 20,
+            partial_bytes_max: 256 << 20,
             preface_timeout: Duration::from_secs(5),
         }
     }
 }
 
-/// How long nothing is accepted after the system had no room for another connection.
-const PAUSE: Duration = Duration::from_millis(100);
+/// How long to wait after `accept` failed, as when the process has no free file descriptor.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A port on which members ask.
+/// Listens for connections of other members.
 #[derive(Debug)]
 pub struct Listener {
     socket: TcpListener,
@@ -59,45 +59,45 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Listens on an address; port 0 takes any free one.
+    /// Binds to an address; port 0 selects a free one.
     ///
     /// # Errors
-    /// What the system says.
+    /// The operating system's error.
     pub async fn bind(address: SocketAddr, config: ListenerConfig) -> io::Result<Self> {
         let socket = TcpListener::bind(address).await?;
         Ok(Self { socket, config })
     }
 
-    /// Where it listens, with the port that was taken.
+    /// Returns the address, with the selected port.
     ///
     /// # Errors
-    /// What the system says.
+    /// The operating system's error.
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }
 
-    /// Lets `serve` answer all that comes, until `stop` is ready; then closes every connection and returns when no task is left.
+    /// Serves connections with this handler until `stop` is ready. Then closes every connection, and returns when no task is left.
     pub async fn serve(
         self,
-        serve: Arc<dyn Serve>,
+        rpc_handler: Arc<dyn RpcHandler>,
         tls: Option<Tls>,
         stop: impl Future<Output = ()>,
     ) {
         let Self { socket, config } = self;
-        let gate = Arc::new(Gate {
+        let handler = Arc::new(ConnectionHandler {
             shared: Arc::new(Shared {
                 requests: AtomicUsize::new(0),
                 requests_max: config.requests_max,
             }),
             preface_timeout: config.preface_timeout,
-            serve,
+            rpc_handler,
             tls,
         });
-        let rooms = Rooms {
-            unfinished: Room::new(config.unfinished_bytes_max),
-            running: Room::new(config.request_bytes_max),
+        let budgets = Budgets {
+            partial: ByteBudget::new(config.partial_bytes_max),
+            running: ByteBudget::new(config.request_bytes_max),
         };
-        let sources = Sources::new(config.connections_max, rooms);
+        let limits = SourceLimits::new(config.connections_max, budgets);
         let mut connections = JoinSet::new();
         let mut is_full = false;
         let mut stop = pin!(stop);
@@ -106,7 +106,7 @@ impl Listener {
                 biased;
                 () = &mut stop => break,
                 Some(ended) = connections.join_next() => {
-                    report(ended);
+                    log_panic(ended);
                     continue;
                 }
                 accepted = socket.accept() => accepted,
@@ -114,17 +114,17 @@ impl Listener {
             match accepted {
                 Ok((stream, peer)) if connections.len() < config.connections_max => {
                     is_full = false;
-                    match sources.seat(peer.ip()) {
-                        Ok(seat) => {
+                    match limits.acquire(peer.ip()) {
+                        Ok(permit) => {
                             metrics::counter!("consul.rpc.accept_conn").increment(1);
                             let _ = stream.set_nodelay(true);
-                            connections.spawn(Arc::clone(&gate).take(stream, peer, seat));
+                            connections.spawn(Arc::clone(&handler).handle(stream, peer, permit));
                         }
-                        Err(Full { limit, is_new }) => {
+                        Err(LimitReached { limit, is_first: is_new }) => {
                             if is_new {
                                 let from = peer.ip();
                                 tracing::warn!(
-                                    "{limit} connections from {from} are open, more of its are closed"
+                                    "{from} has {limit} open connections, closing further ones"
                                 );
                             }
                         }
@@ -134,29 +134,29 @@ impl Listener {
                     if !std::mem::replace(&mut is_full, true) {
                         let limit = config.connections_max;
                         tracing::warn!(
-                            "{limit} connections from members are open, more are closed"
+                            "members have {limit} open connections, closing further ones"
                         );
                     }
                 }
-                Err(error) if is_of_one_connection(&error) => {}
+                Err(error) if is_connection_error(&error) => {}
                 Err(error) => {
                     if !std::mem::replace(&mut is_full, true) {
-                        tracing::error!("cannot accept connections from members: {error}");
+                        tracing::error!("cannot accept connections from other members: {error}");
                     }
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
         drop(socket);
         connections.abort_all();
         while let Some(ended) = connections.join_next().await {
-            report(ended);
+            log_panic(ended);
         }
     }
 }
 
-/// Whether an error of `accept` is about one connection that has gone already.
-fn is_of_one_connection(error: &io::Error) -> bool {
+/// Whether an error of `accept` concerns a single connection that is gone already.
+fn is_connection_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted
@@ -165,109 +165,121 @@ fn is_of_one_connection(error: &io::Error) -> bool {
     )
 }
 
-fn report(ended: Result<(), JoinError>) {
+fn log_panic(ended: Result<(), JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {
-        tracing::error!("a connection from a member ended by a panic: {error}");
+        tracing::error!("the task of a connection from another member panicked: {error}");
     }
 }
 
-/// What every connection passes.
-struct Gate {
-    serve: Arc<dyn Serve>,
+/// Accepts connections and serves their protocols.
+struct ConnectionHandler {
+    rpc_handler: Arc<dyn RpcHandler>,
     tls: Option<Tls>,
     shared: Arc<Shared>,
     preface_timeout: Duration,
 }
 
-/// Why a connection was not let in; each is told to the log once.
-struct Turned(String);
+/// Why a connection was rejected. Logged once for each.
+struct Rejected(String);
 
-impl<E: fmt::Display> From<E> for Turned {
+impl<E: fmt::Display> From<E> for Rejected {
     fn from(error: E) -> Self {
         Self(error.to_string())
     }
 }
 
-impl Gate {
-    /// Serves a connection to its end.
-    async fn take(self: Arc<Self>, stream: TcpStream, peer: SocketAddr, seat: Seat) {
-        match self.admit(stream, &seat).await {
-            Ok(why) => tracing::debug!("the connection from {peer} ended: {why}"),
-            Err(Turned(why)) => {
+impl ConnectionHandler {
+    /// Serves a connection until it ends.
+    async fn handle(
+        self: Arc<Self>,
+        stream: TcpStream,
+        peer: SocketAddr,
+        permit: ConnectionPermit,
+    ) {
+        match self.admit(stream, &permit).await {
+            Ok(why) => tracing::debug!("connection from {peer} closed: {why}"),
+            Err(Rejected(why)) => {
                 metrics::counter!("consul.rpc.request_error").increment(1);
-                tracing::warn!("closed a connection from {peer}: {why}");
+                tracing::warn!("rejected a connection from {peer}: {why}");
             }
         }
     }
 
-    async fn admit(&self, mut stream: TcpStream, seat: &Seat) -> Result<String, Turned> {
-        // Whoever hangs up without a word, as load balancers do to see if the port is open, is not worth one.
-        let Some(first) = self.byte(&mut stream).await? else {
-            return Ok("it said nothing".to_owned());
+    async fn admit(
+        &self,
+        mut stream: TcpStream,
+        permit: &ConnectionPermit,
+    ) -> Result<String, Rejected> {
+        // Load balancers open and close connections without sending anything to check the port. That is not worth a log line.
+        let Some(first) = self.read_byte(&mut stream).await? else {
+            return Ok("no data received".to_owned());
         };
         if first == TLS {
-            let incoming = self.tls.as_ref().and_then(Tls::incoming);
+            let incoming = self.tls.as_ref().and_then(Tls::acceptor);
             let incoming =
-                incoming.ok_or("it speaks TLS, for which there is no certificate here")?;
+                incoming.ok_or("TLS is not available: this server has no certificate")?;
             let (mut stream, identity) = incoming.accept(stream).await?;
-            let Some(first) = self.byte(&mut stream).await? else {
-                return Ok("it said nothing".to_owned());
+            let Some(first) = self.read_byte(&mut stream).await? else {
+                return Ok("no data received".to_owned());
             };
-            return self.open(stream, first, Some(&identity), seat).await;
+            return self.run(stream, first, Some(&identity), permit).await;
         }
-        if self.tls.as_ref().is_some_and(|tls| !tls.takes_plain()) {
-            return Err("it does not speak TLS, which verify_incoming asks for".into());
+        if self.tls.as_ref().is_some_and(|tls| !tls.accepts_plaintext()) {
+            return Err("TLS is required by verify_incoming".into());
         }
-        self.open(stream, first, None, seat).await
+        self.run(stream, first, None, permit).await
     }
 
-    async fn byte(&self, stream: &mut (impl AsyncRead + Unpin)) -> Result<Option<u8>, Turned> {
+    async fn read_byte(
+        &self,
+        stream: &mut (impl AsyncRead + Unpin),
+    ) -> Result<Option<u8>, Rejected> {
         let mut byte = [0];
         let count = timeout(self.preface_timeout, stream.read(&mut byte))
             .await
-            .map_err(|_| "it did not say in time what it is for")??;
+            .map_err(|_| "timed out waiting for the protocol bytes")??;
         Ok((count > 0).then_some(byte[0]))
     }
 
-    async fn open<T>(
+    async fn run<T>(
         &self,
         mut stream: T,
         first: u8,
         identity: Option<&PeerIdentity>,
-        seat: &Seat,
-    ) -> Result<String, Turned>
+        permit: &ConnectionPermit,
+    ) -> Result<String, Rejected>
     where
         T: AsyncRead + AsyncWrite + Unpin,
     {
-        let protocol = Protocol::of(first)
-            .ok_or_else(|| format!("its first byte {first} is no protocol of ours"))?;
-        let version = self.byte(&mut stream).await?;
+        let protocol =
+            Protocol::from_byte(first).ok_or_else(|| format!("unknown protocol byte {first}"))?;
+        let version = self.read_byte(&mut stream).await?;
         if version != Some(VERSION) {
             return Err(
-                "it does not speak our version of the protocol; the original's agents can't take part".into(),
+                "unsupported protocol version; agents of the original Consul can't join".into()
             );
         }
-        if protocol == Protocol::Log && !self.may_speak_raft(identity) {
+        if protocol == Protocol::Raft && !self.may_use_raft(identity) {
             return Err(
-                "it wants to speak Raft without a server's certificate, which verify_server_hostname asks for".into(),
+                "Raft requires a server certificate, because verify_server_hostname is set".into(),
             );
         }
-        if protocol == Protocol::Log {
+        if protocol == Protocol::Raft {
             metrics::counter!("consul.rpc.raft_handoff").increment(1);
         }
-        let serve = Arc::clone(&self.serve);
+        let rpc_handler = Arc::clone(&self.rpc_handler);
         Ok(match protocol {
-            Protocol::Snapshot => snapshots::answer(stream, serve).await,
-            Protocol::Log | Protocol::Requests => {
+            Protocol::Snapshot => snapshots::serve(stream, rpc_handler).await,
+            Protocol::Raft | Protocol::Requests => {
                 let shared = Arc::clone(&self.shared);
-                answering::run(stream, protocol, serve, shared, seat.rooms.clone()).await
+                inbound::run(stream, protocol, rpc_handler, shared, permit.budgets.clone()).await
             }
         })
     }
 
-    fn may_speak_raft(&self, identity: Option<&PeerIdentity>) -> bool {
+    fn may_use_raft(&self, identity: Option<&PeerIdentity>) -> bool {
         let Some(tls) = self.tls.as_ref().filter(|tls| tls.raft_needs_server_certificate()) else {
             return true;
         };

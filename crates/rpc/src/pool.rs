@@ -1,4 +1,4 @@
-//! The asking side over TCP: connections to servers, made when they are needed and kept while they are.
+//! The client side over TCP: a pool of connections to servers, opened on demand.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,26 +18,26 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use wire::compact;
 
-use crate::connection::{self, AskError, Asked, Connection, OnDrop};
+use crate::outbound::{self, Connection, OnDrop, ResponseFuture, SendError};
 use crate::protocol::{Protocol, TLS};
 use crate::tls::{Stream, Tls};
 use crate::{
-    ByteStream, CallError, Calls, Hop, Refusal, Request, Response, RestoreOptions, Restored, Save,
-    SaveOptions, ServerAddress, snapshots,
+    ByteStream, CallError, Hop, Request, Response, RestoreOptions, RestoreSummary, RpcClient,
+    SaveOptions, ServerAddress, ServerError, SnapshotStream, snapshots,
 };
 
-/// How a [`Pool`] makes and keeps connections.
+/// The timeouts of a [`Pool`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolConfig {
-    /// How long connecting may take, TLS included; default 3 s.
+    /// The timeout of connecting, TLS handshake included; default 3 s.
     pub connect_timeout: Duration,
-    /// How long a server may take to answer anything but a waiting question, beyond what that asked to wait; default 60 s.
+    /// How long a server may take to respond, in addition to the wait of a blocking query; default 60 s.
     ///
-    /// A server holds a request for 7 s before it says that nobody leads; the rest is for slow disks.
-    pub answer_timeout: Duration,
-    /// How long a connection is kept that nobody uses; default 120 s, less than the ten minutes of a listener.
-    pub idle_max: Duration,
-    /// After a failed connect, how long calls fail without another attempt; doubles up to [`Self::retry_delay_max`]; default 50 ms.
+    /// Servers hold requests for 7 s while there is no leader; the rest is for slow disks.
+    pub response_timeout: Duration,
+    /// How long an unused connection is kept; default 120 s, less than the ten minutes of a listener.
+    pub idle_timeout: Duration,
+    /// After a failed connection attempt, how long calls fail without another attempt. Doubles up to [`Self::retry_delay_max`]; default 50 ms.
     pub retry_delay_min: Duration,
     /// See [`Self::retry_delay_min`]; default 500 ms.
     pub retry_delay_max: Duration,
@@ -47,26 +47,26 @@ impl Default for PoolConfig {
     fn default() -> Self {
         Self {
             connect_timeout: Duration::from_secs(3),
-            answer_timeout: Duration::from_secs(60),
-            idle_max: Duration::from_secs(120),
+            response_timeout: Duration::from_secs(60),
+            idle_timeout: Duration::from_secs(120),
             retry_delay_min: Duration::from_millis(50),
             retry_delay_max: Duration::from_millis(500),
         }
     }
 }
 
-/// How long a message of the log may take to be answered; its sender gives up by itself long before.
-const LOG_TIMEOUT: Duration = Duration::from_secs(900);
+/// How long a Raft message may take to be answered. Its sender gives up long before.
+const RAFT_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// How long a shutdown waits for snapshots on their way.
+/// How long a shutdown waits for snapshots that are being sent.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How many addresses are remembered before those without a connection are forgotten.
+/// The number of slots above which those without an open connection are removed.
 const SLOTS_MAX: usize = 4096;
 
-/// Connections to servers. Clones share them.
+/// A pool of connections to servers. Clones share it.
 ///
-/// For each server there is one connection for requests and one for messages of the log, so that a long answer delays no heartbeat; each snapshot has a connection of its own.
+/// Each server has one connection for requests and one for Raft messages, so that a long response doesn't delay heartbeats. Each snapshot has a connection of its own.
 #[derive(Debug, Clone)]
 pub struct Pool(Arc<Inner>);
 
@@ -80,20 +80,20 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct Slots {
-    open: BTreeMap<(SocketAddr, Protocol), Slot>,
+    by_server: BTreeMap<(SocketAddr, Protocol), Slot>,
     tasks: JoinSet<()>,
     is_closed: bool,
 }
 
-/// What is known of the way to one server.
+/// The latest connection to a server for one protocol.
 #[derive(Debug)]
 struct Slot {
     connection: Arc<Connection>,
-    /// How many attempts in a row have failed before this one.
+    /// The number of consecutive failed attempts before this one.
     failures: u32,
 }
 
-/// Makes streams to servers.
+/// Opens streams to servers.
 #[derive(Debug, Clone)]
 pub(crate) struct Dialer {
     tls: Option<Tls>,
@@ -101,13 +101,13 @@ pub(crate) struct Dialer {
     timeout: Duration,
 }
 
-/// A stream to a server.
-pub(crate) enum Dialled {
+/// A stream to a server, with or without TLS.
+pub(crate) enum MaybeTlsStream {
     Plain(TcpStream),
     Tls(Box<Stream<TcpStream>>),
 }
 
-impl AsyncRead for Dialled {
+impl AsyncRead for MaybeTlsStream {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -120,7 +120,7 @@ impl AsyncRead for Dialled {
     }
 }
 
-impl AsyncWrite for Dialled {
+impl AsyncWrite for MaybeTlsStream {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -148,37 +148,37 @@ impl AsyncWrite for Dialled {
 }
 
 impl Dialer {
-    /// A stream to the server at this address.
+    /// Connects to the server at this address.
     ///
     /// # Errors
-    /// Nothing was sent then; the text begins as the original's.
+    /// Nothing was sent. The text begins like the original's.
     pub(crate) async fn dial(
         &self,
         address: SocketAddr,
         datacenter: &str,
-    ) -> Result<Dialled, String> {
+    ) -> Result<MaybeTlsStream, String> {
         let failed =
             |why: &dyn std::fmt::Display| format!("failed to get conn: dial tcp {address}: {why}");
-        let dialled = timeout(self.timeout, async {
+        let connected = timeout(self.timeout, async {
             let mut stream =
-                TcpStream::connect(address).await.map_err(|error| failed(&plain(&error)))?;
-            // Writes are gathered already.
+                TcpStream::connect(address).await.map_err(|error| failed(&describe(&error)))?;
+            // Writes are batched already.
             let _ = stream.set_nodelay(true);
-            let Some(outgoing) = self.tls.as_ref().and_then(Tls::outgoing) else {
-                return Ok(Dialled::Plain(stream));
+            let Some(outgoing) = self.tls.as_ref().and_then(Tls::connector) else {
+                return Ok(MaybeTlsStream::Plain(stream));
             };
             stream.write_u8(TLS).await.map_err(|error| failed(&error))?;
             let datacenter = if datacenter.is_empty() { &self.datacenter } else { datacenter };
             let (stream, _) =
                 outgoing.connect(stream, datacenter).await.map_err(|error| failed(&error))?;
-            Ok(Dialled::Tls(Box::new(stream)))
+            Ok(MaybeTlsStream::Tls(Box::new(stream)))
         });
-        dialled.await.unwrap_or_else(|_| Err(failed(&"i/o timeout")))
+        connected.await.unwrap_or_else(|_| Err(failed(&"i/o timeout")))
     }
 }
 
-/// What went wrong, without the number of the system's error.
-fn plain(error: &io::Error) -> String {
+/// The error's text, without the error number of the operating system.
+fn describe(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         _ => error.to_string(),
@@ -186,9 +186,9 @@ fn plain(error: &io::Error) -> String {
 }
 
 impl Pool {
-    /// A pool without connections. They will live on the runtime that this is called on.
+    /// Creates a pool. Its tasks run on the current runtime.
     ///
-    /// `datacenter` is this agent's own.
+    /// `datacenter` is the local datacenter.
     pub fn new(config: PoolConfig, tls: Option<Tls>, datacenter: &str) -> Self {
         Self(Arc::new(Inner {
             dialer: Dialer {
@@ -202,37 +202,36 @@ impl Pool {
         }))
     }
 
-    /// Sends a message of the log to the server at this address, and gives its answer.
+    /// Sends a Raft message to the server at this address, and returns its response.
     ///
-    /// The caller gives up by dropping the future.
+    /// Drop the future to cancel the call.
     ///
     /// # Errors
-    /// When there is no answer; a message is never refused.
-    pub fn log_message(
+    /// If there is no response. Servers never reject Raft messages.
+    pub fn send_raft_message(
         &self,
         address: SocketAddr,
         node: &str,
         message: Bytes,
     ) -> impl Future<Output = Result<Bytes, CallError>> + Send + 'static {
-        let deadline = Instant::now() + LOG_TIMEOUT;
-        let (protocol, on_drop) = (Protocol::Log, OnDrop::Ignore);
-        let asked =
-            self.ask(protocol, address, "", message, deadline, on_drop).map_err(
-                |error| match error {
-                    CallError::NotSent(why) => CallError::NotSent(format!("{node}: {why}")),
-                    CallError::Broken(_) | CallError::Refused(_) => error,
-                },
-            );
+        let deadline = Instant::now() + RAFT_TIMEOUT;
+        let (protocol, on_drop) = (Protocol::Raft, OnDrop::Ignore);
+        let response = self.send(protocol, address, "", message, deadline, on_drop).map_err(
+            |error| match error {
+                CallError::NotSent(why) => CallError::NotSent(format!("{node}: {why}")),
+                CallError::OutcomeUnknown(_) | CallError::Server(_) => error,
+            },
+        );
         let pool = self.clone();
         async move {
-            let answer = asked?.await;
-            // A pool without owners ends its connections, so a call is one of them.
+            let response = response?.await;
+            // Dropping the last handle closes all connections, so the call keeps one.
             drop(pool);
-            answer
+            response
         }
     }
 
-    /// Runs a task that ends at the latest with this pool.
+    /// Spawns a task that is aborted when the pool shuts down.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut slots = self.slots();
         if !slots.is_closed {
@@ -245,17 +244,17 @@ impl Pool {
         &self.0.dialer
     }
 
-    /// Ends all connections; calls fail from now on. Returns when no task is left.
+    /// Closes all connections and waits for their tasks. Later calls fail.
     pub async fn shutdown(&self) {
         let mut tasks = {
             let mut slots = self.slots();
             slots.is_closed = true;
-            for slot in slots.open.values() {
+            for slot in slots.by_server.values() {
                 slot.connection.stop();
             }
             std::mem::take(&mut slots.tasks)
         };
-        // Snapshots on their way hang on their readers, who may never come back.
+        // A snapshot task waits for its reader, which may never continue.
         let quiet = timeout(SHUTDOWN_TIMEOUT, async { while tasks.join_next().await.is_some() {} });
         if quiet.await.is_err() {
             tasks.shutdown().await;
@@ -266,8 +265,8 @@ impl Pool {
         self.0.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts a call on the connection to this server, which is made if there is none.
-    fn ask(
+    /// Sends a request on the connection to this server, which is opened if necessary.
+    fn send(
         &self,
         protocol: Protocol,
         address: SocketAddr,
@@ -275,23 +274,23 @@ impl Pool {
         message: Bytes,
         deadline: Instant,
         on_drop: OnDrop,
-    ) -> Result<Asked, CallError> {
-        let ask_max = protocol.ask_max();
-        if message.len() > ask_max {
-            // No server would take it.
-            let text = format!("a request of more than {ask_max} bytes is too large");
-            return Err(Refusal::Failed(Error::Invalid(text)).into());
+    ) -> Result<ResponseFuture, CallError> {
+        let request_max = protocol.request_max();
+        if message.len() > request_max {
+            // Servers refuse larger requests.
+            let text = format!("request exceeds the maximum of {request_max} bytes");
+            return Err(ServerError::Failed(Error::Invalid(text)).into());
         }
-        // A connection may end just now because it was idle; the one after it is new.
+        // The connection may just have been closed because it was idle. The next one is new.
         for _ in 0..3 {
             let connection = self.connection(protocol, address, datacenter)?;
-            match connection.ask(message.clone(), deadline, on_drop) {
-                Ok(asked) => return Ok(asked),
-                Err(AskError::Full(text)) => return Err(CallError::NotSent(text)),
-                Err(AskError::Closed) => self.discard(protocol, address, &connection),
+            match connection.send(message.clone(), deadline, on_drop) {
+                Ok(response) => return Ok(response),
+                Err(SendError::Full(text)) => return Err(CallError::NotSent(text)),
+                Err(SendError::Closed) => self.remove_closed(protocol, address, &connection),
             }
         }
-        Err(CallError::NotSent(format!("the connection to {address} ends as soon as it is made")))
+        Err(CallError::NotSent(format!("connections to {address} close immediately")))
     }
 
     fn connection(
@@ -305,7 +304,7 @@ impl Pool {
             return Err(CallError::NotSent("this agent is stopping".to_owned()));
         }
         let mut failures = 0;
-        if let Some(slot) = slots.open.get(&(address, protocol)) {
+        if let Some(slot) = slots.by_server.get(&(address, protocol)) {
             match slot.connection.closed() {
                 None => return Ok(Arc::clone(&slot.connection)),
                 Some(closed) if closed.was_connected => {}
@@ -316,34 +315,34 @@ impl Pool {
                         .saturating_mul(1 << slot.failures.min(16))
                         .min(config.retry_delay_max);
                     if closed.at.elapsed() < delay {
-                        return Err(CallError::NotSent(closed.why));
+                        return Err(CallError::NotSent(closed.reason));
                     }
                     failures = slot.failures + 1;
                 }
             }
-        } else if slots.open.len() >= SLOTS_MAX {
-            slots.open.retain(|_, slot| slot.connection.closed().is_none());
+        } else if slots.by_server.len() >= SLOTS_MAX {
+            slots.by_server.retain(|_, slot| slot.connection.closed().is_none());
         }
         let connection = Connection::new(protocol);
         let task = self.drive(Arc::clone(&connection), address, datacenter.to_owned());
-        // Those that have ended leave nothing behind.
+        // Removes finished tasks.
         while slots.tasks.try_join_next().is_some() {}
         slots.tasks.spawn_on(task, &self.0.runtime);
         let slot = Slot { connection: Arc::clone(&connection), failures };
-        slots.open.insert((address, protocol), slot);
+        slots.by_server.insert((address, protocol), slot);
         Ok(connection)
     }
 
-    /// Makes room for another connection in place of this one, which takes no more calls.
-    fn discard(&self, protocol: Protocol, address: SocketAddr, connection: &Arc<Connection>) {
+    /// Removes a connection that accepts no more calls, so that the next call opens another.
+    fn remove_closed(&self, protocol: Protocol, address: SocketAddr, connection: &Arc<Connection>) {
         let mut slots = self.slots();
         let key = (address, protocol);
-        if let Some(slot) = slots.open.get(&key)
+        if let Some(slot) = slots.by_server.get(&key)
             && Arc::ptr_eq(&slot.connection, connection)
-            // One that could not connect is kept for its delay.
+            // A failed attempt stays in its slot for the retry delay.
             && connection.closed().is_none_or(|closed| closed.was_connected)
         {
-            slots.open.remove(&key);
+            slots.by_server.remove(&key);
         }
     }
 
@@ -354,10 +353,10 @@ impl Pool {
         datacenter: String,
     ) -> impl Future<Output = ()> + Send + 'static {
         let dialer = self.0.dialer.clone();
-        let idle_max = self.0.config.idle_max;
+        let idle_max = self.0.config.idle_timeout;
         async move {
             let dial = async { dialer.dial(address, &datacenter).await };
-            connection::run(connection, dial, idle_max).await;
+            outbound::run(connection, dial, idle_max).await;
         }
     }
 
@@ -367,15 +366,15 @@ impl Pool {
         hop: Hop,
         request: Request,
     ) -> Result<Response, CallError> {
-        let deadline = Instant::now() + self.answer_time(&request);
+        let deadline = Instant::now() + self.response_timeout(&request);
         let on_drop = if matches!(&request, Request::Read(_, options) if options.index > 0) {
             OnDrop::Cancel
         } else {
             OnDrop::Ignore
         };
         let message =
-            compact::to_vec(&(hop, request)).map_err(|error| failed(error.to_string()))?;
-        let asked = self.ask(
+            compact::to_vec(&(hop, request)).map_err(|error| outcome_unknown(error.to_string()))?;
+        let response = self.send(
             Protocol::Requests,
             server.address,
             &server.datacenter,
@@ -383,30 +382,30 @@ impl Pool {
             deadline,
             on_drop,
         )?;
-        let answer = asked.await?;
-        let answer: Result<Response, Refusal> =
-            compact::from_slice(&answer).map_err(|error| failed(error.to_string()))?;
+        let response = response.await?;
+        let answer: Result<Response, ServerError> =
+            compact::from_slice(&response).map_err(|error| outcome_unknown(error.to_string()))?;
         Ok(answer?)
     }
 
-    /// How long the server may take.
-    fn answer_time(&self, request: &Request) -> Duration {
-        let waits = match request {
+    /// How long the server may take to respond.
+    fn response_timeout(&self, request: &Request) -> Duration {
+        let wait = match request {
             Request::Read(_, options) if options.index > 0 => options.wait,
             Request::Read(..) | Request::Write(..) | Request::Operate(..) | Request::Ping => {
                 Duration::ZERO
             }
         };
-        // Bounded, so that a sum of times can't overflow.
-        waits.min(Duration::from_secs(24 * 60 * 60)) + self.0.config.answer_timeout
+        // Bounded, so that the sum can't overflow.
+        wait.min(Duration::from_secs(24 * 60 * 60)) + self.0.config.response_timeout
     }
 }
 
-fn failed(text: String) -> CallError {
-    CallError::Broken(text)
+fn outcome_unknown(text: String) -> CallError {
+    CallError::OutcomeUnknown(text)
 }
 
-impl Calls for Pool {
+impl RpcClient for Pool {
     fn call(
         &self,
         server: &ServerAddress,
@@ -421,7 +420,7 @@ impl Calls for Pool {
         server: &ServerAddress,
         hop: Hop,
         options: SaveOptions,
-    ) -> BoxFuture<'static, Result<Save, CallError>> {
+    ) -> BoxFuture<'static, Result<SnapshotStream, CallError>> {
         Box::pin(snapshots::save(self.clone(), server.clone(), hop, options))
     }
 
@@ -431,7 +430,7 @@ impl Calls for Pool {
         hop: Hop,
         options: RestoreOptions,
         archive: ByteStream,
-    ) -> BoxFuture<'static, Result<Restored, CallError>> {
+    ) -> BoxFuture<'static, Result<RestoreSummary, CallError>> {
         let (pool, server) = (self.clone(), server.clone());
         Box::pin(snapshots::restore(pool, server, hop, options, archive))
     }

@@ -1,21 +1,21 @@
-//! What a connection is for, as its first bytes say, and what holds on each kind.
+//! The protocols of a connection, its first bytes, and the limits of each protocol.
 
 use std::time::Duration;
 
 use crate::frame::Kind;
 
-/// The version of what follows; a member of another version is told nothing but good-bye.
+/// The version of the protocols. A connection of another version is closed.
 pub(crate) const VERSION: u8 = 1;
 
-/// The first byte of a connection that speaks TLS; the bytes inside begin anew.
+/// The first byte of a TLS connection; inside, the connection begins again with its protocol byte.
 pub(crate) const TLS: u8 = 3;
 
-/// What a connection carries. The numbers are the original's, the content is our own.
+/// What a connection carries. The numbers are the original's, the formats are our own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Protocol {
-    /// Messages of the log.
-    Log,
-    /// Requests, many at a time.
+    /// Raft messages.
+    Raft,
+    /// Requests, multiplexed.
     Requests,
     /// One snapshot.
     Snapshot,
@@ -24,75 +24,75 @@ pub(crate) enum Protocol {
 impl Protocol {
     pub(crate) fn byte(self) -> u8 {
         match self {
-            Self::Log => 1,
+            Self::Raft => 1,
             Self::Requests => 4,
             Self::Snapshot => 5,
         }
     }
 
-    pub(crate) fn of(byte: u8) -> Option<Self> {
-        [Self::Log, Self::Requests, Self::Snapshot]
+    pub(crate) fn from_byte(byte: u8) -> Option<Self> {
+        [Self::Raft, Self::Requests, Self::Snapshot]
             .into_iter()
             .find(|protocol| protocol.byte() == byte)
     }
 
-    /// The bytes before the first frame.
+    /// The bytes before the first frame: protocol and version.
     pub(crate) fn preface(self) -> [u8; 2] {
         [self.byte(), VERSION]
     }
 
-    /// The longest message that asks for something.
+    /// The largest request message, in bytes.
     ///
-    /// A command has to fit into an entry of the log, and the log sends at least one entry whole; what is longer than this is no request of ours.
-    pub(crate) fn ask_max(self) -> usize {
+    /// A command must fit into a log entry, and Raft sends at least one whole entry. Larger requests are never sent.
+    pub(crate) fn request_max(self) -> usize {
         match self {
-            Self::Log => 64 << 20,
+            Self::Raft => 64 << 20,
             Self::Requests => 8 << 20,
             Self::Snapshot => 64 << 10,
         }
     }
 
-    /// The longest answer: a list of a few million keys.
-    pub(crate) fn answer_max(self) -> usize {
+    /// The largest response message, in bytes: enough for a list of a few million keys.
+    pub(crate) fn response_max(self) -> usize {
         match self {
-            Self::Log => 1 << 20,
+            Self::Raft => 1 << 20,
             Self::Requests => 1 << 30,
             Self::Snapshot => 64 << 10,
         }
     }
 
-    /// How many calls of one connection may wait for an answer.
+    /// The number of calls that may wait for their response on one connection.
     ///
-    /// The asking side keeps to it: a further call is not sent, and whoever makes it may ask another server.
+    /// The client enforces it: a further call fails as not sent, and its caller may use another server.
     pub(crate) fn calls_max(self) -> usize {
         match self {
-            Self::Log => 256,
+            Self::Raft => 256,
             Self::Requests => 16_384,
             Self::Snapshot => 1,
         }
     }
 
-    /// How many bytes of calls may wait to be written on one connection; a further call is not sent.
+    /// The number of bytes that may wait to be written on one connection; a further call is not sent.
     pub(crate) fn queue_max(self) -> usize {
         match self {
-            Self::Log => 128 << 20,
+            Self::Raft => 128 << 20,
             Self::Requests => 32 << 20,
             Self::Snapshot => 0,
         }
     }
 }
 
-/// The kinds of frames of a message that asks.
-pub(crate) const ASK: (Kind, Kind) = (Kind::AskPart, Kind::Ask);
+/// The frame kinds of a request: a part, and the last part.
+pub(crate) const REQUEST: (Kind, Kind) = (Kind::RequestPart, Kind::Request);
 
-/// The kinds of frames of a message that answers.
-pub(crate) const ANSWER: (Kind, Kind) = (Kind::AnswerPart, Kind::Answer);
+/// The frame kinds of a response: a part, and the last part.
+pub(crate) const RESPONSE: (Kind, Kind) = (Kind::ResponsePart, Kind::Response);
 
-/// A connection on which this end waits for something is asked for a sign of life after this time of silence.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// The silence after which a connection with pending calls is pinged.
+pub(crate) const PING_AFTER: Duration = Duration::from_secs(5);
 
-/// And is given up after this further time.
-pub(crate) const SIGN_WAIT: Duration = Duration::from_secs(10);
+/// How long to wait for any bytes after a ping before the connection is closed.
+pub(crate) const PONG_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A peer that takes nothing of what it is sent for so long is given up.
-pub(crate) const STALL_MAX: Duration = Duration::from_secs(30);
+/// How long a peer may accept no bytes before its connection is closed.
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,4 +1,4 @@
-//! Every message between members, as the first release writes and reads it.
+//! All messages between members, compared with the bytes of the first release.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -11,16 +11,16 @@ use wire::compact;
 
 use crate::frame::{self, Frame, Kind};
 use crate::protocol::{Protocol, TLS};
-use crate::snapshots::Wish;
+use crate::snapshots::SnapshotRequest;
 use crate::{
-    Answered, Consistency, Hop, Meta, OperateOptions, ReadOptions, Refusal, Request, Response,
-    RestoreOptions, Restored, SaveOptions, WriteOptions, event,
+    Consistency, Hop, Meta, OperateOptions, ReadOptions, Request, Response, RestoreOptions,
+    RestoreSummary, SaveOptions, ServerError, WithMeta, WriteOptions, event,
 };
 
-/// Messages by their names.
+/// Encoded messages with their names.
 type Messages = Vec<(String, Vec<u8>)>;
 
-/// Encodes the values, and makes sure that they are understood.
+/// Encodes the values, and checks that they decode to the same.
 fn encoded<T: Serialize + DeserializeOwned>(values: Vec<(String, T)>) -> Messages {
     let encode = |(name, value): (String, T)| {
         let bytes = compact::to_vec(&value).unwrap();
@@ -35,8 +35,8 @@ fn id(number: u128) -> Uuid {
     Uuid::from_u128(number)
 }
 
-fn pairs(key: &str, value: &str) -> Pairs {
-    Pairs::from([(key.into(), value.into())])
+fn pairs(key: &str, value: &str) -> TextMap {
+    TextMap::from([(key.into(), value.into())])
 }
 
 fn node() -> Node {
@@ -180,7 +180,7 @@ fn commands() -> Vec<Command> {
         })),
         Command::Deregister(Deregistration {
             node: "web1".into(),
-            what: Deregister::Service("api-1".into()),
+            target: DeregisterTarget::Service("api-1".into()),
         }),
         Command::Kv(op(KvVerb::Cas(7))),
         Command::Txn(vec![op(KvVerb::Set), op(KvVerb::Get)]),
@@ -201,18 +201,18 @@ fn commands() -> Vec<Command> {
     ]
 }
 
-fn execution(portion: Portion) -> Execution {
-    Execution {
+fn execution(portion: ResultDetail) -> ExecuteOptions {
+    ExecuteOptions {
         datacenter: "dc1".into(),
         source: QuerySource { datacenter: "dc2".into(), node: "web1".into(), near: "web2".into() },
         limit: 3,
-        portion,
+        detail: portion,
         seed: 29,
     }
 }
 
-fn questions() -> Vec<Question> {
-    let places = Portion::Places { shown: Shown::Ports, translates_wan: true };
+fn read_requests() -> Vec<ReadRequest> {
+    let places = ResultDetail::Endpoints { record_type: RecordType::Srv, translate_wan: true };
     vec![
         KvGet { key: "a".into() }.into(),
         KvList { prefix: "a/".into() }.into(),
@@ -234,11 +234,11 @@ fn questions() -> Vec<Question> {
         AclList.into(),
         QueryGet { id: id(21) }.into(),
         QueryList.into(),
-        QueryExecute { query: "near-api".into(), execution: execution(Portion::Whole) }.into(),
-        QueryElsewhere {
+        QueryExecute { query: "near-api".into(), options: execution(ResultDetail::Full) }.into(),
+        QueryExecuteRemote {
             service: query_service(),
             dns_ttl: "10s".into(),
-            execution: execution(places),
+            options: execution(places),
         }
         .into(),
         QueryExplain { query: "near-api".into() }.into(),
@@ -250,7 +250,7 @@ fn questions() -> Vec<Question> {
             service: "api".into(),
             tag: Some("blue".into()),
             only_passing: true,
-            shown: Shown::Addresses,
+            record_type: RecordType::Any,
             prefer_wan: false,
             limit: 3,
             seed: 30,
@@ -259,10 +259,10 @@ fn questions() -> Vec<Question> {
     ]
 }
 
-fn placements() -> Placements {
-    Placements {
-        is_any: true,
-        picked: vec![Placement { node: Arc::new(node()), service: Arc::new(service()) }],
+fn placements() -> ServiceEndpoints {
+    ServiceEndpoints {
+        has_healthy: true,
+        endpoints: vec![Endpoint { node: Arc::new(node()), service: Arc::new(service()) }],
     }
 }
 
@@ -273,53 +273,53 @@ fn outcome() -> TxnOutcome {
     }
 }
 
-fn executed(found: FoundInstances) -> Executed {
-    Executed {
+fn executed(found: QueryInstances) -> QueryResult {
+    QueryResult {
         service: "api".into(),
         dns_ttl: "10s".into(),
         datacenter: "dc1".into(),
         failovers: 1,
-        found,
+        instances: found,
     }
 }
 
-fn answers() -> Vec<Answer> {
+fn answers() -> Vec<ReadResponse> {
     vec![
-        Answer::KvGet(Some(entry())),
-        Answer::KvGet(None),
-        Answer::KvList(vec![entry()]),
-        Answer::KvKeys(vec!["a/b".into()]),
-        Answer::TxnRead(outcome()),
-        Answer::CatalogNodes(vec![Arc::new(node())]),
-        Answer::CatalogServices(vec![("api".into(), vec!["blue".into()])]),
-        Answer::CatalogService(vec![instance()]),
-        Answer::CatalogNode(Some(NodeServices {
+        ReadResponse::KvGet(Some(entry())),
+        ReadResponse::KvGet(None),
+        ReadResponse::KvList(vec![entry()]),
+        ReadResponse::KvKeys(vec!["a/b".into()]),
+        ReadResponse::TxnRead(outcome()),
+        ReadResponse::CatalogNodes(vec![Arc::new(node())]),
+        ReadResponse::CatalogServices(vec![("api".into(), vec!["blue".into()])]),
+        ReadResponse::CatalogService(vec![instance()]),
+        ReadResponse::CatalogNode(Some(NodeServices {
             node: Arc::new(node()),
             services: vec![Arc::new(service())],
         })),
-        Answer::HealthNode(vec![Arc::new(check())]),
-        Answer::HealthChecks(vec![Arc::new(check())]),
-        Answer::HealthState(vec![Arc::new(check())]),
-        Answer::HealthService(vec![instance()]),
-        Answer::SessionInfo(Some(SessionStanding {
+        ReadResponse::HealthNode(vec![Arc::new(check())]),
+        ReadResponse::HealthChecks(vec![Arc::new(check())]),
+        ReadResponse::HealthState(vec![Arc::new(check())]),
+        ReadResponse::HealthService(vec![instance()]),
+        ReadResponse::SessionInfo(Some(SessionStatus {
             session: Arc::new(session()),
-            left: Some(Duration::from_millis(31_032)),
+            expires_in: Some(Duration::from_millis(31_032)),
         })),
-        Answer::SessionList(vec![Arc::new(session())]),
-        Answer::SessionNode(vec![Arc::new(session())]),
-        Answer::AclInfo(Some(Arc::new(token()))),
-        Answer::AclList(vec![Arc::new(token())]),
-        Answer::QueryGet(Ok(Arc::new(query()))),
-        Answer::QueryGet(Err(Error::NotFound("Query not found".to_owned()))),
-        Answer::QueryList(vec![Arc::new(query())]),
-        Answer::QueryExecute(Ok(executed(FoundInstances::Whole(vec![instance()])))),
-        Answer::QueryElsewhere(Ok(executed(FoundInstances::Places(placements())))),
-        Answer::QueryExplain(Ok(Explained(Arc::new(query())))),
-        Answer::CoordinateNodes(vec![coordinate()]),
-        Answer::CoordinateLookup(vec![coordinate()]),
-        Answer::NodeLookup(Some(Arc::new(node()))),
-        Answer::AddressLookup(Some(Arc::new(node()))),
-        Answer::ServiceLookup(placements()),
+        ReadResponse::SessionList(vec![Arc::new(session())]),
+        ReadResponse::SessionNode(vec![Arc::new(session())]),
+        ReadResponse::AclInfo(Some(Arc::new(token()))),
+        ReadResponse::AclList(vec![Arc::new(token())]),
+        ReadResponse::QueryGet(Ok(Arc::new(query()))),
+        ReadResponse::QueryGet(Err(Error::NotFound("Query not found".to_owned()))),
+        ReadResponse::QueryList(vec![Arc::new(query())]),
+        ReadResponse::QueryExecute(Ok(executed(QueryInstances::Full(vec![instance()])))),
+        ReadResponse::QueryExecuteRemote(Ok(executed(QueryInstances::Endpoints(placements())))),
+        ReadResponse::QueryExplain(Ok(ExplainedQuery(Arc::new(query())))),
+        ReadResponse::CoordinateNodes(vec![coordinate()]),
+        ReadResponse::CoordinateLookup(vec![coordinate()]),
+        ReadResponse::NodeLookup(Some(Arc::new(node()))),
+        ReadResponse::AddressLookup(Some(Arc::new(node()))),
+        ReadResponse::ServiceLookup(placements()),
     ]
 }
 
@@ -333,22 +333,22 @@ fn operations() -> Vec<Operation> {
         Operation::SessionRenew(id(3)),
         Operation::FireEvent(Box::new(new_event())),
         Operation::UpdateCoordinate(Box::new(coordinate())),
-        Operation::Promise { founder: 33, promiser: 34 },
+        Operation::BootstrapPromise { bootstrapper: 33, server: 34 },
         Operation::TransferLeader(Some("10.0.0.3:8300".to_owned())),
     ]
 }
 
-fn operated() -> Vec<Operated> {
+fn operated() -> Vec<OperationResponse> {
     let rules =
         [(Resource::Key, "a".into(), Access::Read), (Resource::Service, "".into(), Access::Write)];
     vec![
-        Operated::Nothing,
-        Operated::Peers(Peers {
+        OperationResponse::Nothing,
+        OperationResponse::Peers(Peers {
             leader: "10.0.0.1:8300".to_owned(),
             servers: vec!["10.0.0.1:8300".to_owned(), "10.0.0.2:8300".to_owned()],
             ids: vec![35, u64::MAX],
         }),
-        Operated::RaftConfiguration(RaftConfiguration {
+        OperationResponse::RaftConfiguration(RaftConfiguration {
             servers: vec![RaftServer {
                 node: "s1".to_owned(),
                 address: "10.0.0.1:8300".to_owned(),
@@ -357,7 +357,7 @@ fn operated() -> Vec<Operated> {
             }],
             index: 36,
         }),
-        Operated::Keyring(vec![KeyringPool {
+        OperationResponse::Keyring(vec![KeyringPool {
             wan: true,
             datacenter: "dc1".to_owned(),
             messages: [("web1".to_owned(), "no such key".to_owned())].into(),
@@ -365,12 +365,12 @@ fn operated() -> Vec<Operated> {
             members: 38,
             error: "1/38 nodes reported failure".to_owned(),
         }]),
-        Operated::Policy(Box::new(Resolved {
+        OperationResponse::Policy(Box::new(ResolvedToken {
             grant: Grant::Rules(Policy::new(rules, Access::Deny)),
             ttl: Duration::from_secs(30),
         })),
-        Operated::Fired(id(39)),
-        Operated::Session(Some(Arc::new(session()))),
+        OperationResponse::Fired(id(39)),
+        OperationResponse::Session(Some(Arc::new(session()))),
     ]
 }
 
@@ -389,7 +389,7 @@ fn errors() -> Vec<Error> {
         Error::OutcomeUnknown,
         Error::Unavailable(text()),
         Error::Internal(text()),
-        Error::NoLeader.from_afar(),
+        Error::NoLeader.into_remote(),
     ]
 }
 
@@ -401,7 +401,7 @@ fn new_event() -> NewEvent {
     }
 }
 
-/// What questions, commands and operations are sent in, and what their answers are.
+/// Requests and responses, which carry reads, commands and operations.
 fn envelopes() -> Messages {
     let read = ReadOptions {
         token: "token".into(),
@@ -420,27 +420,27 @@ fn envelopes() -> Messages {
         Request::Operate(Operation::Peers, operate),
         Request::Ping,
     ];
-    let answered = Answered { answer: Answer::KvGet(Some(entry())), meta };
+    let answered = WithMeta { response: ReadResponse::KvGet(Some(entry())), meta };
     let responses = [
         Response::Read(answered),
-        Response::Write(Reply::Applied(true)),
-        Response::Operate(Operated::Nothing),
+        Response::Write(CommandResponse::Applied(true)),
+        Response::Operate(OperationResponse::Nothing),
         Response::Ping,
     ];
-    let refusals = [Refusal::NotLeader, Refusal::Failed(Error::NoLeader)];
+    let refusals = [ServerError::NotLeader, ServerError::Failed(Error::NoLeader)];
     let hops = [Hop::First, Hop::Forwarded];
     let requests = each_variant!(Request { Read, Write, Operate, Ping } of requests);
     let asked = requests.into_iter().zip(hops.iter().cycle());
     let asked = asked.map(|((name, request), hop)| (name, (*hop, request)));
     let responses = each_variant!(Response { Read, Write, Operate, Ping } of responses);
-    let refusals = each_variant!(Refusal { NotLeader, Failed } of refusals);
+    let refusals = each_variant!(ServerError { NotLeader, Failed } of refusals);
     let answers = (responses.into_iter()).map(|(name, response)| (name, Ok(response)));
     let refused = (refusals.into_iter()).map(|(name, refusal)| (name, Err(refusal)));
-    let answers: Vec<(String, Result<Response, Refusal>)> = answers.chain(refused).collect();
+    let answers: Vec<(String, Result<Response, ServerError>)> = answers.chain(refused).collect();
     [encoded(asked.collect()), encoded(answers)].concat()
 }
 
-/// What a connection for a snapshot begins with, and what is answered.
+/// The request and the responses on a snapshot connection.
 fn snapshots() -> Messages {
     let save = SaveOptions { token: "token".into(), datacenter: "dc1".into(), stale: true };
     let restore = RestoreOptions {
@@ -450,33 +450,33 @@ fn snapshots() -> Messages {
         part: None,
     };
     let restore_part = RestoreOptions { part: Some(part()), ..restore.clone() };
-    let wishes = [
-        Wish::Save(Hop::First, save),
-        Wish::Restore(Hop::Forwarded, restore),
-        Wish::Restore(Hop::Forwarded, restore_part),
+    let snapshot_requests = [
+        SnapshotRequest::Save(Hop::First, save),
+        SnapshotRequest::Restore(Hop::Forwarded, restore),
+        SnapshotRequest::Restore(Hop::Forwarded, restore_part),
     ];
-    let saved: Result<Meta, Refusal> = Ok(Meta::default());
-    let restored: Result<Restored, Refusal> =
-        Ok(Restored { skipped: vec![("Area".to_owned(), 45)] });
+    let saved: Result<Meta, ServerError> = Ok(Meta::default());
+    let restored: Result<RestoreSummary, ServerError> =
+        Ok(RestoreSummary { skipped: vec![("Area".to_owned(), 45)] });
     [
-        encoded(each_variant!(Wish { Save, Restore } of wishes)),
+        encoded(each_variant!(SnapshotRequest { Save, Restore } of snapshot_requests)),
         encoded(vec![("Saved".to_owned(), saved)]),
         encoded(vec![("Restored".to_owned(), restored)]),
     ]
     .concat()
 }
 
-/// The first bytes of connections, and a frame of each kind.
+/// The prefaces of connections, and a frame of each kind.
 fn frames() -> Messages {
-    let protocols = [Protocol::Log, Protocol::Requests, Protocol::Snapshot];
-    let protocols = each_variant!(Protocol { Log, Requests, Snapshot } of protocols);
+    let protocols = [Protocol::Raft, Protocol::Requests, Protocol::Snapshot];
+    let protocols = each_variant!(Protocol { Raft, Requests, Snapshot } of protocols);
     let mut messages = vec![("Protocol.TLS".to_owned(), vec![TLS])];
     messages.extend(protocols.into_iter().map(|(name, protocol)| {
-        assert_eq!(Protocol::of(protocol.byte()), Some(protocol));
+        assert_eq!(Protocol::from_byte(protocol.byte()), Some(protocol));
         (name, protocol.preface().to_vec())
     }));
     let kinds = each_variant!(Kind {
-        Ask, AskPart, Answer, AnswerPart, Cancel, Ping, Pong, Piece, End, Broken,
+        Request, RequestPart, Response, ResponsePart, Cancel, Ping, Pong, Chunk, End, Abort,
     } of Kind::ALL);
     messages.extend(kinds.into_iter().map(|(name, kind)| {
         let (id, payload) = (46, &b"payload"[..]);
@@ -489,7 +489,7 @@ fn frames() -> Messages {
     messages
 }
 
-/// The lists that are closed and travel inside of others.
+/// The enums that are fields of other messages.
 fn parts() -> Vec<Messages> {
     let text = || Text::from("x");
     let key = || "key".to_owned();
@@ -506,8 +506,17 @@ fn parts() -> Vec<Messages> {
         KvVerb::CheckIndex(3),
         KvVerb::CheckSession(text()),
     ];
-    let replies = [Reply::Nothing, Reply::Applied(true), Reply::Id(text()), Reply::Txn(outcome())];
-    let ends = [Deregister::Node, Deregister::Service(text()), Deregister::Check(text())];
+    let replies = [
+        CommandResponse::Nothing,
+        CommandResponse::Applied(true),
+        CommandResponse::Id(text()),
+        CommandResponse::Txn(outcome()),
+    ];
+    let ends = [
+        DeregisterTarget::Node,
+        DeregisterTarget::Service(text()),
+        DeregisterTarget::Check(text()),
+    ];
     let keyring = [
         KeyringVerb::List,
         KeyringVerb::Install(key()),
@@ -531,12 +540,21 @@ fn parts() -> Vec<Messages> {
         Resource::Keyring,
         Resource::Operator,
     ];
-    let shown =
-        [Shown::Ports, Shown::Addresses, Shown::Ipv4, Shown::Ipv6, Shown::Hosts, Shown::Nothing];
+    let shown = [
+        RecordType::Srv,
+        RecordType::Any,
+        RecordType::A,
+        RecordType::Aaaa,
+        RecordType::Cname,
+        RecordType::Other,
+    ];
     let levels = [Consistency::Default, Consistency::Consistent, Consistency::Stale];
-    let found = [FoundInstances::Whole(Vec::new()), FoundInstances::Places(Placements::default())];
-    let portions =
-        [Portion::Whole, Portion::Places { shown: Shown::Nothing, translates_wan: false }];
+    let found =
+        [QueryInstances::Full(Vec::new()), QueryInstances::Endpoints(ServiceEndpoints::default())];
+    let portions = [
+        ResultDetail::Full,
+        ResultDetail::Endpoints { record_type: RecordType::Other, translate_wan: false },
+    ];
     let access = [Access::Deny, Access::Read, Access::Write];
     let behaviors = [Behavior::Release, Behavior::Delete];
     let modes = [RestoreMode::Replace, RestoreMode::Merge];
@@ -546,8 +564,8 @@ fn parts() -> Vec<Messages> {
             Set, Cas, Lock, Unlock, Delete, DeleteTree, DeleteCas, Get, GetTree, CheckIndex,
             CheckSession,
         } of verbs)),
-        encoded(each_variant!(Reply { Nothing, Applied, Id, Txn } of replies)),
-        encoded(each_variant!(Deregister { Node, Service, Check } of ends)),
+        encoded(each_variant!(CommandResponse { Nothing, Applied, Id, Txn } of replies)),
+        encoded(each_variant!(DeregisterTarget { Node, Service, Check } of ends)),
         encoded(each_variant!(KeyringVerb { List, Install, Use, Remove } of keyring)),
         encoded(each_variant!(Grant { Disabled, Unknown, Everything, Rules } of grants)),
         encoded(each_variant!(Resource {
@@ -555,9 +573,9 @@ fn parts() -> Vec<Messages> {
         } of resources)),
         encoded(each_variant!(Access { Deny, Read, Write } of access)),
         encoded(each_variant!(Behavior { Release, Delete } of behaviors)),
-        encoded(each_variant!(Shown { Ports, Addresses, Ipv4, Ipv6, Hosts, Nothing } of shown)),
-        encoded(each_variant!(Portion { Whole, Places } of portions)),
-        encoded(each_variant!(FoundInstances { Whole, Places } of found)),
+        encoded(each_variant!(RecordType { Srv, Any, A, Aaaa, Cname, Other } of shown)),
+        encoded(each_variant!(ResultDetail { Full, Endpoints } of portions)),
+        encoded(each_variant!(QueryInstances { Full, Endpoints } of found)),
         encoded(each_variant!(Section { Catalog, Sessions, Acl, Kv, Queries } of Section::ALL)),
         encoded(each_variant!(RestoreMode { Replace, Merge } of modes)),
         encoded(each_variant!(Consistency { Default, Consistent, Stale } of levels)),
@@ -570,9 +588,9 @@ fn parts() -> Vec<Messages> {
 }
 
 #[test]
-fn members_of_the_first_release_are_understood() {
-    let entry = Entry { at_ms: 1_480_000_000_000, command: Command::Kv(op(KvVerb::Set)) };
-    let fired = new_event().fired(id(47));
+fn messages_match_the_first_release() {
+    let entry = LogEntry { at_ms: 1_480_000_000_000, command: Command::Kv(op(KvVerb::Set)) };
+    let fired = new_event().with_id(id(47));
     let (name, envelope) = event::encode(&fired).unwrap();
     assert_eq!(event::decode(&name, &envelope), Some(Ok(fired)));
     let messages = vec![
@@ -585,25 +603,25 @@ fn members_of_the_first_release_are_understood() {
             QuerySet, QueryDelete, Coordinates, SessionExpire, LockDelaysBegin, TombstoneReap,
             RestoreBegin, RestoreChunk, RestoreCommit,
         } of commands())),
-        encoded(each_variant!(Question {
+        encoded(each_variant!(ReadRequest {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
             SessionList, SessionNode, AclInfo, AclList, QueryGet, QueryList, QueryExecute,
-            QueryElsewhere, QueryExplain, CoordinateNodes, CoordinateLookup, NodeLookup,
+            QueryExecuteRemote, QueryExplain, CoordinateNodes, CoordinateLookup, NodeLookup,
             AddressLookup, ServiceLookup,
-        } of questions())),
-        encoded(each_variant!(Answer {
+        } of read_requests())),
+        encoded(each_variant!(ReadResponse {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
             SessionList, SessionNode, AclInfo, AclList, QueryGet, QueryList, QueryExecute,
-            QueryElsewhere, QueryExplain, CoordinateNodes, CoordinateLookup, NodeLookup,
+            QueryExecuteRemote, QueryExplain, CoordinateNodes, CoordinateLookup, NodeLookup,
             AddressLookup, ServiceLookup,
         } of answers())),
         encoded(each_variant!(Operation {
             Peers, RaftConfiguration, RaftRemovePeer, Keyring, ResolveToken, SessionRenew,
-            FireEvent, UpdateCoordinate, Promise, TransferLeader,
+            FireEvent, UpdateCoordinate, BootstrapPromise, TransferLeader,
         } of operations())),
-        encoded(each_variant!(Operated {
+        encoded(each_variant!(OperationResponse {
             Nothing, Peers, RaftConfiguration, Keyring, Policy, Fired, Session,
         } of operated())),
         parts().concat(),

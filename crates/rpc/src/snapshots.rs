@@ -1,8 +1,8 @@
-//! Snapshots on connections of their own, in both directions and from both ends.
+//! Snapshot transfers in both directions, each on a connection of its own.
 //!
-//! A snapshot is sent in pieces and has an explicit end, so that a connection that was cut is never mistaken for one.
-//! Nothing is held beyond a few pieces: who doesn't read holds up who writes, through the socket, to the very source.
-//! Both ends say every few seconds that they are there while they have nothing else to say, because checking and swapping a large snapshot takes its time.
+//! A snapshot is sent in chunks and ends with an explicit frame, so that a broken connection is never mistaken for the end.
+//! Only a few chunks are buffered: a slow reader slows the writer down, through the socket, back to the source.
+//! Both ends send pings while they have nothing else to send, because verifying and restoring a large snapshot takes time.
 
 use std::future::Future;
 use std::pin::pin;
@@ -16,45 +16,45 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf, 
 use tokio::time::timeout;
 use wire::compact;
 
-use crate::frame::{self, Frame, HEAD_SIZE, Kind, PAYLOAD_MAX};
-use crate::link::Link;
-use crate::pool::{Dialled, Pool};
+use crate::frame::{self, Frame, HEADER_SIZE, Kind, PAYLOAD_MAX};
+use crate::frame_io::FrameIo;
+use crate::pool::{MaybeTlsStream, Pool};
 use crate::protocol::Protocol;
 use crate::{
-    ByteStream, CallError, Hop, Meta, Refusal, RestoreOptions, Restored, Save, SaveOptions, Serve,
-    ServerAddress, StreamError, WholeSender, byte_stream,
+    ByteStream, CallError, CheckedSender, Hop, Meta, RestoreOptions, RestoreSummary, RpcHandler,
+    SaveOptions, ServerAddress, ServerError, SnapshotStream, StreamError, byte_stream,
 };
 
-/// How often an end that has nothing to say says that it is there.
-const SIGN_EVERY: Duration = Duration::from_secs(5);
+/// How often a ping is sent while there is nothing else to send.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// An end that says nothing for so long is gone.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// How long the peer may be silent.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a piece may wait to be taken. Whoever reads in the end may be a person with a slow line.
-const STALL_MAX: Duration = Duration::from_secs(600);
+/// How long writing a frame may take. The final reader may be a user on a slow line.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// How long the answering end waits for the other to hang up, so that its last words aren't lost.
-const FAREWELL_MAX: Duration = Duration::from_secs(10);
+/// How long to wait for the peer to close the connection, so that it receives the last frames.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a connection for a snapshot begins with.
+/// The first message on a snapshot connection.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Wish {
+pub(crate) enum SnapshotRequest {
     Save(Hop, SaveOptions),
     Restore(Hop, RestoreOptions),
 }
 
-/// Frames that come in.
-struct Incoming<R>(Link<R>);
+/// Reads frames.
+struct FrameReader<R>(FrameIo<R>);
 
-impl<R: AsyncRead + Unpin> Incoming<R> {
-    /// The next frame that is more than a sign of life.
+impl<R: AsyncRead + Unpin> FrameReader<R> {
+    /// Returns the next frame that is not a ping.
     ///
-    /// May be dropped and called again: what has come is kept.
-    async fn next(&mut self, silence_max: Duration) -> Result<(Kind, Bytes), String> {
+    /// Cancel safe: received bytes are kept.
+    async fn next(&mut self, read_timeout: Duration) -> Result<(Kind, Bytes), String> {
         loop {
             match frame::decode(self.0.unread()) {
-                Err(error) => return Err(format!("the other side sent {error}")),
+                Err(error) => return Err(format!("invalid data from the peer: {error}")),
                 Ok(Some((frame, size))) => {
                     let (kind, payload) = (frame.kind, Bytes::copy_from_slice(frame.payload));
                     self.0.consume(size);
@@ -65,22 +65,22 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
                 }
                 Ok(None) => {}
             }
-            let filled = std::future::poll_fn(|cx| self.0.poll_fill(cx));
-            match timeout(silence_max, filled).await {
-                Err(_) => return Err("the other side gives no sign of life".to_owned()),
-                Ok(Err(error)) => return Err(format!("the connection broke: {error}")),
-                Ok(Ok(0)) => return Err("the connection was cut".to_owned()),
+            let filled = std::future::poll_fn(|cx| self.0.poll_read(cx));
+            match timeout(read_timeout, filled).await {
+                Err(_) => return Err("no data from the peer".to_owned()),
+                Ok(Err(error)) => return Err(format!("connection error: {error}")),
+                Ok(Ok(0)) => return Err("the connection was closed".to_owned()),
                 Ok(Ok(_)) => {}
             }
         }
     }
 
-    /// Reads and forgets until the other side hangs up.
+    /// Discards all input until the peer closes the connection.
     async fn drain(&mut self) {
         while std::future::poll_fn(|cx| {
             let unread = self.0.unread().len();
             self.0.consume(unread);
-            self.0.poll_fill(cx)
+            self.0.poll_read(cx)
         })
         .await
         .is_ok_and(|count| count > 0)
@@ -88,12 +88,12 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
     }
 }
 
-/// Frames that go out.
-struct Outgoing<W>(W);
+/// Writes frames.
+struct FrameWriter<W>(W);
 
-impl<W: AsyncWrite + Unpin> Outgoing<W> {
+impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     async fn send(&mut self, kind: Kind, payload: &[u8]) -> Result<(), String> {
-        let mut bytes = Vec::with_capacity(HEAD_SIZE + payload.len());
+        let mut bytes = Vec::with_capacity(HEADER_SIZE + payload.len());
         let id = 0;
         frame::append(&mut bytes, Frame { kind, id, payload });
         self.write(&bytes).await
@@ -102,47 +102,47 @@ impl<W: AsyncWrite + Unpin> Outgoing<W> {
     async fn send_value<V: Serialize>(&mut self, kind: Kind, value: &V) -> Result<(), String> {
         let payload = compact::to_vec(value).map_err(|error| error.to_string())?;
         if payload.len() > PAYLOAD_MAX {
-            return Err(format!("{} bytes are too many for a frame", payload.len()));
+            return Err(format!("message of {} bytes is too long for a frame", payload.len()));
         }
         self.send(kind, &payload).await
     }
 
     async fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
-        let written = timeout(STALL_MAX, async {
+        let written = timeout(WRITE_TIMEOUT, async {
             self.0.write_all(bytes).await?;
             self.0.flush().await
         });
         match written.await {
-            Err(_) => Err("the other side takes nothing".to_owned()),
-            Ok(written) => written.map_err(|error| format!("the connection broke: {error}")),
+            Err(_) => Err("the peer does not read".to_owned()),
+            Ok(written) => written.map_err(|error| format!("connection error: {error}")),
         }
     }
 
-    /// Sends a stream to its end, whichever end it is; says that it is there while nothing comes.
-    async fn send_all(&mut self, stream: &mut ByteStream) -> Result<(), String> {
+    /// Sends a stream until it ends or fails, with pings while there is no data.
+    async fn send_stream(&mut self, stream: &mut ByteStream) -> Result<(), String> {
         loop {
-            match timeout(SIGN_EVERY, stream.next()).await {
+            match timeout(PING_INTERVAL, stream.next()).await {
                 Err(_) => self.send(Kind::Ping, &[]).await?,
-                Ok(Some(Ok(piece))) => {
-                    for piece in piece.chunks(PAYLOAD_MAX) {
-                        self.send(Kind::Piece, piece).await?;
+                Ok(Some(Ok(chunk))) => {
+                    for piece in chunk.chunks(PAYLOAD_MAX) {
+                        self.send(Kind::Chunk, piece).await?;
                     }
                 }
                 Ok(Some(Err(StreamError(why)))) => {
                     let why = why.as_bytes();
                     let why = why.get(..PAYLOAD_MAX).unwrap_or(why);
-                    return self.send(Kind::Broken, why).await;
+                    return self.send(Kind::Abort, why).await;
                 }
                 Ok(None) => return self.send(Kind::End, &[]).await,
             }
         }
     }
 
-    /// Says that it is there until `work` is done.
-    async fn signs_during<F: Future>(&mut self, work: F) -> Result<F::Output, String> {
+    /// Sends pings until `work` is done.
+    async fn ping_during<F: Future>(&mut self, work: F) -> Result<F::Output, String> {
         let mut work = pin!(work);
         loop {
-            match timeout(SIGN_EVERY, &mut work).await {
+            match timeout(PING_INTERVAL, &mut work).await {
                 Ok(done) => return Ok(done),
                 Err(_) => self.send(Kind::Ping, &[]).await?,
             }
@@ -150,62 +150,68 @@ impl<W: AsyncWrite + Unpin> Outgoing<W> {
     }
 }
 
-/// Hands on what comes until the end of the snapshot or of the connection, which is an error to whoever reads.
-async fn receive<R: AsyncRead + Unpin>(incoming: &mut Incoming<R>, sender: &WholeSender) {
+/// Forwards received chunks until the end of the snapshot. If the connection ends before, the reader gets an error.
+async fn receive<R: AsyncRead + Unpin>(incoming: &mut FrameReader<R>, sender: &CheckedSender) {
     loop {
-        let piece = match incoming.next(SILENCE_MAX).await {
-            Ok((Kind::Piece, piece)) => Ok(piece),
+        let chunk = match incoming.next(READ_TIMEOUT).await {
+            Ok((Kind::Chunk, piece)) => Ok(piece),
             Ok((Kind::End, _)) => return,
-            Ok((Kind::Broken, why)) => Err(StreamError(String::from_utf8_lossy(&why).into_owned())),
-            Ok((kind, _)) => Err(StreamError(format!("a frame of kind {kind:?} in a snapshot"))),
+            Ok((Kind::Abort, why)) => Err(StreamError(String::from_utf8_lossy(&why).into_owned())),
+            Ok((kind, _)) => {
+                Err(StreamError(format!("unexpected frame of kind {kind:?} in a snapshot")))
+            }
             Err(why) => Err(StreamError(format!("{why} before the end of the snapshot"))),
         };
-        let is_last = piece.is_err();
-        if !sender.send(piece).await || is_last {
+        let is_last = chunk.is_err();
+        if !sender.send(chunk).await || is_last {
             return;
         }
     }
 }
 
 fn decode<V: DeserializeOwned>((kind, payload): (Kind, Bytes)) -> Result<V, String> {
-    if kind != Kind::Answer {
-        return Err(format!("the server sent a frame of kind {kind:?} as its answer"));
+    if kind != Kind::Response {
+        return Err(format!("unexpected frame of kind {kind:?} from the server"));
     }
     compact::from_slice(&payload).map_err(|error| error.to_string())
 }
 
-type Ends = (Incoming<ReadHalf<Dialled>>, Outgoing<WriteHalf<Dialled>>);
+type FramedHalves = (FrameReader<ReadHalf<MaybeTlsStream>>, FrameWriter<WriteHalf<MaybeTlsStream>>);
 
-/// Connects and says what is wanted.
-async fn begin(pool: &Pool, server: &ServerAddress, wish: &Wish) -> Result<Ends, CallError> {
-    let dialled = pool.dialer().dial(server.address, &server.datacenter).await;
-    let (read, write) = split(dialled.map_err(CallError::NotSent)?);
-    let (incoming, mut outgoing) = (Incoming(Link::new(read)), Outgoing(write));
-    let said = async {
+/// Connects to a server and sends the request.
+async fn open(
+    pool: &Pool,
+    server: &ServerAddress,
+    request: &SnapshotRequest,
+) -> Result<FramedHalves, CallError> {
+    let connected = pool.dialer().dial(server.address, &server.datacenter).await;
+    let (read, write) = split(connected.map_err(CallError::NotSent)?);
+    let (incoming, mut outgoing) = (FrameReader(FrameIo::new(read)), FrameWriter(write));
+    let sent = async {
         outgoing.write(&Protocol::Snapshot.preface()).await?;
-        outgoing.send_value(Kind::Ask, wish).await
+        outgoing.send_value(Kind::Request, request).await
     };
-    said.await.map_err(CallError::Broken)?;
+    sent.await.map_err(CallError::OutcomeUnknown)?;
     Ok((incoming, outgoing))
 }
 
-/// Asks a server for a snapshot.
+/// Requests a snapshot from a server.
 pub(crate) async fn save(
     pool: Pool,
     server: ServerAddress,
     hop: Hop,
     options: SaveOptions,
-) -> Result<Save, CallError> {
-    let wish = Wish::Save(hop, options);
-    let (mut incoming, outgoing) = begin(&pool, &server, &wish).await?;
-    let answer = incoming.next(SILENCE_MAX).await.and_then(decode);
-    let answer: Result<Meta, Refusal> = answer.map_err(CallError::Broken)?;
+) -> Result<SnapshotStream, CallError> {
+    let request = SnapshotRequest::Save(hop, options);
+    let (mut incoming, outgoing) = open(&pool, &server, &request).await?;
+    let response = incoming.next(READ_TIMEOUT).await.and_then(decode);
+    let answer: Result<Meta, ServerError> = response.map_err(CallError::OutcomeUnknown)?;
     let meta = answer?;
     let (sender, archive) = byte_stream();
-    // The task may end with the pool.
-    let sender = sender.whole();
+    // The task may be aborted with the pool.
+    let sender = sender.require_finish();
     pool.spawn(async move {
-        // Kept, since an end that closes looks as if nobody wanted the rest.
+        // Kept open, because the server takes a closed connection for a cancelled request.
         let _outgoing = outgoing;
         tokio::select! {
             biased;
@@ -214,7 +220,7 @@ pub(crate) async fn save(
         }
         sender.finish();
     });
-    Ok(Save { meta, archive })
+    Ok(SnapshotStream { meta, archive })
 }
 
 /// Sends a snapshot to a server.
@@ -224,64 +230,65 @@ pub(crate) async fn restore(
     hop: Hop,
     options: RestoreOptions,
     mut archive: ByteStream,
-) -> Result<Restored, CallError> {
-    let wish = Wish::Restore(hop, options);
-    let (mut incoming, mut outgoing) = begin(&pool, &server, &wish).await?;
+) -> Result<RestoreSummary, CallError> {
+    let request = SnapshotRequest::Restore(hop, options);
+    let (mut incoming, mut outgoing) = open(&pool, &server, &request).await?;
     let mut is_sent = false;
-    let answer = {
-        let mut answer = pin!(incoming.next(SILENCE_MAX));
+    let response = {
+        let mut response = pin!(incoming.next(READ_TIMEOUT));
         tokio::select! {
             biased;
-            // May come before the end, when something is wrong with the beginning.
-            answer = &mut answer => answer,
-            sent = outgoing.send_all(&mut archive) => {
+            // The response may come before all is sent, as when the beginning is invalid.
+            response = &mut response => response,
+            sent = outgoing.send_stream(&mut archive) => {
                 is_sent = sent.is_ok();
-                // If it broke, the server's last words may have come all the same.
-                match timeout(if is_sent { Duration::MAX } else { FAREWELL_MAX }, answer).await {
+                // If sending failed, the server may have sent an error before.
+                match timeout(if is_sent { Duration::MAX } else { CLOSE_TIMEOUT }, response).await {
                     Ok(answer) => answer,
                     Err(_) => Err(sent.err().unwrap_or_default()),
                 }
             }
         }
     };
-    let answer: Result<Restored, Refusal> = match answer.and_then(decode) {
+    let answer: Result<RestoreSummary, ServerError> = match response.and_then(decode) {
         Ok(answer) => answer,
-        Err(why) if is_sent => return Err(CallError::Broken(why)),
+        Err(why) if is_sent => return Err(CallError::OutcomeUnknown(why)),
         Err(why) => {
             let text = format!("{why} before all of the snapshot was sent; nothing was changed");
-            return Err(CallError::Broken(text));
+            return Err(CallError::OutcomeUnknown(text));
         }
     };
     Ok(answer?)
 }
 
-/// Answers on a connection for a snapshot, and says why it ended.
-pub(crate) async fn answer<T>(io: T, serve: Arc<dyn Serve>) -> String
+/// Serves a snapshot connection, and returns the reason why it ended.
+pub(crate) async fn serve<T>(io: T, handler: Arc<dyn RpcHandler>) -> String
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
     let (read, write) = split(io);
-    let (mut incoming, mut outgoing) = (Incoming(Link::new(read)), Outgoing(write));
-    let answered = async {
-        let (kind, payload) = incoming.next(FAREWELL_MAX).await?;
-        if kind != Kind::Ask {
-            return Err(format!("a frame of kind {kind:?} instead of a wish"));
+    let (mut incoming, mut outgoing) = (FrameReader(FrameIo::new(read)), FrameWriter(write));
+    let result = async {
+        let (kind, payload) = incoming.next(CLOSE_TIMEOUT).await?;
+        if kind != Kind::Request {
+            return Err(format!("unexpected frame of kind {kind:?} instead of a request"));
         }
-        let wish: Wish = compact::from_slice(&payload).map_err(|error| error.to_string())?;
-        match wish {
-            Wish::Save(hop, options) => {
-                let saving = send_snapshot(serve.save(hop, options), &mut outgoing);
+        let request: SnapshotRequest =
+            compact::from_slice(&payload).map_err(|error| error.to_string())?;
+        match request {
+            SnapshotRequest::Save(hop, options) => {
+                let saving = send_snapshot(handler.save(hop, options), &mut outgoing);
                 tokio::select! {
                     biased;
                     sent = saving => sent,
-                    () = incoming.drain() => Err("nobody wants the snapshot any more".to_owned()),
+                    () = incoming.drain() => Err("the client cancelled the snapshot".to_owned()),
                 }
             }
-            Wish::Restore(hop, options) => {
+            SnapshotRequest::Restore(hop, options) => {
                 let (sender, archive) = byte_stream();
-                // Whoever reads may outlive this connection, which may end with the listener.
-                let sender = sender.whole();
-                let restoring = serve.restore(hop, options, archive);
+                // The handler may outlive this task, which is aborted with the listener.
+                let sender = sender.require_finish();
+                let restoring = handler.restore(hop, options, archive);
                 let receiving = async {
                     receive(&mut incoming, &sender).await;
                     sender.finish();
@@ -295,38 +302,38 @@ where
                     }
                     restoring.await
                 };
-                let done = outgoing.signs_during(work).await?;
-                outgoing.send_value(Kind::Answer, &done).await
+                let done = outgoing.ping_during(work).await?;
+                outgoing.send_value(Kind::Response, &done).await
             }
         }
     };
-    match answered.await {
+    match result.await {
         Ok(()) => {
-            // To close with something unread would take the answer back from the wire.
-            let farewell = async {
+            // Closing a socket with unread input resets it, and the peer may lose the response.
+            let graceful_close = async {
                 let _ = outgoing.0.shutdown().await;
                 incoming.drain().await;
             };
-            let _ = timeout(FAREWELL_MAX, farewell).await;
-            "it is done".to_owned()
+            let _ = timeout(CLOSE_TIMEOUT, graceful_close).await;
+            "completed".to_owned()
         }
         Err(why) => why,
     }
 }
 
 async fn send_snapshot<W: AsyncWrite + Unpin>(
-    saving: impl Future<Output = Result<Save, Refusal>>,
-    outgoing: &mut Outgoing<W>,
+    saving: impl Future<Output = Result<SnapshotStream, ServerError>>,
+    outgoing: &mut FrameWriter<W>,
 ) -> Result<(), String> {
-    match outgoing.signs_during(saving).await? {
-        Ok(Save { meta, mut archive }) => {
-            let answer: Result<Meta, Refusal> = Ok(meta);
-            outgoing.send_value(Kind::Answer, &answer).await?;
-            outgoing.send_all(&mut archive).await
+    match outgoing.ping_during(saving).await? {
+        Ok(SnapshotStream { meta, mut archive }) => {
+            let answer: Result<Meta, ServerError> = Ok(meta);
+            outgoing.send_value(Kind::Response, &answer).await?;
+            outgoing.send_stream(&mut archive).await
         }
         Err(refusal) => {
-            let answer: Result<Meta, Refusal> = Err(refusal);
-            outgoing.send_value(Kind::Answer, &answer).await
+            let answer: Result<Meta, ServerError> = Err(refusal);
+            outgoing.send_value(Kind::Response, &answer).await
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Streams of bytes with back-pressure: snapshots on their way in and out.
+//! Byte streams with backpressure, for snapshots in both directions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,116 +6,116 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-/// How many pieces may wait between the two ends; the sender waits when they are full.
-const PIECES_MAX: usize = 4;
+/// The capacity of the channel, in chunks; the sender waits while it is full.
+const CHUNKS_MAX: usize = 4;
 
-/// Why a stream ended before its end.
+/// Why a stream broke off.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct StreamError(pub String);
 
-/// The receiving end of a stream of bytes.
+/// The receiving end of a byte stream.
 #[derive(Debug)]
 pub struct ByteStream {
-    pieces: mpsc::Receiver<Result<Bytes, StreamError>>,
-    is_cut: Arc<AtomicBool>,
+    chunks: mpsc::Receiver<Result<Bytes, StreamError>>,
+    is_truncated: Arc<AtomicBool>,
 }
 
-/// The sending end; dropping it ends the stream.
+/// The sending end; dropping all clones ends the stream.
 #[derive(Debug, Clone)]
 pub struct ByteSender {
-    pieces: mpsc::Sender<Result<Bytes, StreamError>>,
-    is_cut: Arc<AtomicBool>,
+    chunks: mpsc::Sender<Result<Bytes, StreamError>>,
+    is_truncated: Arc<AtomicBool>,
 }
 
-/// A sending end for work that may be ended from outside: the stream has its end only when [`Self::finish`] says so, and dropping it is an error to whoever reads.
+/// A sending end that must be finished: if it is dropped without [`Self::finish`], as when its task is aborted, the receiver gets an error instead of the end of the stream.
 #[derive(Debug)]
-pub struct WholeSender {
+pub struct CheckedSender {
     sender: ByteSender,
     is_finished: bool,
 }
 
-/// Both ends of a new stream.
+/// The sending and the receiving end of a stream.
 pub type Bodies = (ByteSender, ByteStream);
 
-/// A new stream, bounded to a few pieces.
+/// Creates a byte stream that buffers a few chunks.
 pub fn byte_stream() -> Bodies {
-    let (sender, receiver) = mpsc::channel(PIECES_MAX);
+    let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
     let is_cut = Arc::new(AtomicBool::new(false));
-    let stream = ByteStream { pieces: receiver, is_cut: Arc::clone(&is_cut) };
+    let stream = ByteStream { chunks: receiver, is_truncated: Arc::clone(&is_cut) };
     let pieces = sender;
-    (ByteSender { pieces, is_cut }, stream)
+    (ByteSender { chunks: pieces, is_truncated: is_cut }, stream)
 }
 
 impl ByteStream {
-    /// The next piece; `None` at the end.
+    /// Returns the next chunk; `None` at the end.
     pub async fn next(&mut self) -> Option<Result<Bytes, StreamError>> {
-        let piece = self.pieces.recv().await;
-        piece.or_else(|| self.cut())
+        let piece = self.chunks.recv().await;
+        piece.or_else(|| self.truncation_error())
     }
 
-    /// The next piece, for a thread of its own (never on a runtime's thread).
+    /// The blocking form of [`Self::next`]. Must not be called on a thread of the runtime.
     pub fn blocking_next(&mut self) -> Option<Result<Bytes, StreamError>> {
-        let piece = self.pieces.blocking_recv();
-        piece.or_else(|| self.cut())
+        let piece = self.chunks.blocking_recv();
+        piece.or_else(|| self.truncation_error())
     }
 
-    /// Said once: it is an end too.
-    fn cut(&self) -> Option<Result<Bytes, StreamError>> {
-        let was_cut = self.is_cut.swap(false, Ordering::AcqRel);
-        was_cut.then(|| Err(StreamError("it was cut off before its end".to_owned())))
+    /// Returns the error of a truncated stream, once.
+    fn truncation_error(&self) -> Option<Result<Bytes, StreamError>> {
+        let was_cut = self.is_truncated.swap(false, Ordering::AcqRel);
+        was_cut.then(|| Err(StreamError("the stream ended prematurely".to_owned())))
     }
 }
 
 impl ByteSender {
-    /// Sends a piece; waits while too many are on their way. False if nobody listens any more.
+    /// Sends a chunk; waits while the channel is full. Returns false if the receiver is gone.
     pub async fn send(&self, piece: Result<Bytes, StreamError>) -> bool {
-        self.pieces.send(piece).await.is_ok()
+        self.chunks.send(piece).await.is_ok()
     }
 
-    /// Returns when nobody listens any more.
+    /// Waits until the receiver is gone.
     pub async fn closed(&self) {
-        self.pieces.closed().await;
+        self.chunks.closed().await;
     }
 
-    /// The same as [`Self::send`] for a thread of its own (never on a runtime's thread).
+    /// The blocking form of [`Self::send`]. Must not be called on a thread of the runtime.
     pub fn blocking_send(&self, piece: Result<Bytes, StreamError>) -> bool {
-        self.pieces.blocking_send(piece).is_ok()
+        self.chunks.blocking_send(piece).is_ok()
     }
 
-    /// From now on the stream has to be finished.
-    pub fn whole(self) -> WholeSender {
-        WholeSender { sender: self, is_finished: false }
+    /// Turns this into a sender that must be finished.
+    pub fn require_finish(self) -> CheckedSender {
+        CheckedSender { sender: self, is_finished: false }
     }
 }
 
-impl WholeSender {
-    /// The same as [`ByteSender::send`].
+impl CheckedSender {
+    /// Same as [`ByteSender::send`].
     pub async fn send(&self, piece: Result<Bytes, StreamError>) -> bool {
         self.sender.send(piece).await
     }
 
-    /// The same as [`ByteSender::blocking_send`].
+    /// Same as [`ByteSender::blocking_send`].
     pub fn blocking_send(&self, piece: Result<Bytes, StreamError>) -> bool {
         self.sender.blocking_send(piece)
     }
 
-    /// Returns when nobody listens any more.
+    /// Waits until the receiver is gone.
     pub async fn closed(&self) {
         self.sender.closed().await;
     }
 
-    /// Ends the stream.
+    /// Ends the stream successfully.
     pub fn finish(mut self) {
         self.is_finished = true;
     }
 }
 
-impl Drop for WholeSender {
+impl Drop for CheckedSender {
     fn drop(&mut self) {
-        // Before the sender in it is gone, and with it what keeps the stream from its end.
+        // Before the inner sender is dropped, which closes the channel.
         if !self.is_finished {
-            self.sender.is_cut.store(true, Ordering::Release);
+            self.sender.is_truncated.store(true, Ordering::Release);
         }
     }
 }

@@ -1,8 +1,11 @@
-//! TLS between members, and for the HTTPS face: one place that reads the files, judges whether the settings make sense together, and holds what new connections use.
+//! TLS between members and for the HTTPS listener: validates the settings, reads the certificate
+//! files, and provides the configuration of new connections.
 //!
-//! [`Tls::load`] refuses settings that would leave in the clear what they seem to protect; `docs/tls.md` has the whole table.
-//! [`Tls::reload`] and [`Tls::reload_from`] read files anew and swap what new connections use; files that can't be used change nothing.
-//! The cryptography is ring's and is named wherever a configuration is built ([`provider`]), so that the process has no default to be surprised by.
+//! [`Tls::load`] rejects settings that would leave connections unencrypted that they seem to
+//! protect; `docs/tls.md` has the complete table. [`Tls::reload`] and [`Tls::reload_from`] read the
+//! files again and replace the configuration of new connections; invalid files change nothing.
+//! Each configuration names its cryptography provider ([`provider`], which is ring), so that none
+//! depends on a process-wide default.
 
 mod config;
 mod handshake;
@@ -23,7 +26,7 @@ use rustls_pki_types::{ServerName, UnixTime};
 use x509::{ClientVerifier, ExpectedName, ServerVerifier};
 
 pub use config::{Config, MinVersion, UnknownVersion};
-pub use handshake::{HANDSHAKE_TIMEOUT, HandshakeError, Incoming, Outgoing, Stream};
+pub use handshake::{Acceptor, Connector, HANDSHAKE_TIMEOUT, HandshakeError, Stream};
 pub use identity::PeerIdentity;
 pub use material::{FileProblem, TlsError};
 pub use x509::provider;
@@ -31,40 +34,42 @@ pub use x509::provider;
 use handshake::Handshakes;
 use material::Material;
 
-/// What an agent needs to speak TLS. Clones share it.
+/// The TLS configuration of an agent. Clones share it.
 #[derive(Clone)]
 pub struct Tls(Arc<Inner>);
 
 struct Inner {
     config: Config,
-    current: ArcSwap<Loaded>,
-    /// Of other members.
+    current: ArcSwap<TlsConfigs>,
+    /// Handshakes with other members.
     rpc_handshakes: Arc<Handshakes>,
-    /// Of HTTPS clients, so that neither side's can displace the other's.
+    /// Handshakes with HTTPS clients. They are counted separately, so that neither kind evicts the
+    /// other.
     https_handshakes: Arc<Handshakes>,
 }
 
-/// What the files gave, as new connections use it.
-struct Loaded {
-    incoming: Option<Arc<ServerConfig>>,
-    https: Option<Arc<ServerConfig>>,
-    outgoing: Option<Arc<ClientConfig>>,
+/// The configurations of new connections, built from the files.
+struct TlsConfigs {
+    rpc_server: Option<Arc<ServerConfig>>,
+    https_server: Option<Arc<ServerConfig>>,
+    client: Option<Arc<ClientConfig>>,
 }
 
-/// Files that were read and judged, and that nobody uses yet.
-pub struct Prepared(Arc<Loaded>);
+/// Validated configurations that are not in use yet.
+pub struct Prepared(Arc<TlsConfigs>);
 
 impl Tls {
-    /// Judges the settings and reads the files that they name.
-    /// What is doubtful but starts is logged as a warning.
+    /// Validates the settings and reads their files. Logs a warning for settings that are valid but
+    /// probably unintended.
     ///
     /// # Errors
-    /// When TLS is half configured, or a file can't be used; the text names the settings or the file.
+    /// If TLS is only partly configured, or a file is invalid; the text names the settings or the
+    /// file.
     pub fn load(config: Config) -> Result<Self, TlsError> {
-        for warning in config.judge()? {
+        for warning in config.check()? {
             tracing::warn!("{warning}");
         }
-        let loaded = Loaded::new(&config)?;
+        let loaded = TlsConfigs::new(&config)?;
         Ok(Self(Arc::new(Inner {
             config,
             current: ArcSwap::from_pointee(loaded),
@@ -73,28 +78,29 @@ impl Tls {
         })))
     }
 
-    /// Reads the files of the start anew, for the connections that come.
+    /// Reads the files again. New connections use their contents.
     ///
     /// # Errors
-    /// When a file can't be used; what was in use before stays in use.
+    /// If a file is invalid. Nothing has changed in that case.
     pub fn reload(&self) -> Result<(), TlsError> {
         self.reload_from(&self.0.config)
     }
 
-    /// Reads the files that `settings` name, for the connections that come; its other settings don't matter, those of
-    /// the start stay.
+    /// Reads the files named by `settings`. New connections use their contents. The other settings
+    /// are ignored: they can't change while the agent runs.
     ///
     /// # Errors
-    /// When a file can't be used, or TLS would be half configured with these files; what was in use before stays in use.
+    /// If a file is invalid, or TLS would be only partly configured with these files. Nothing has
+    /// changed in that case.
     pub fn reload_from(&self, settings: &Config) -> Result<(), TlsError> {
-        self.adopt(self.prepare(settings)?);
+        self.apply(self.prepare(settings)?);
         Ok(())
     }
 
-    /// The first half of [`Tls::reload_from`]: nothing changes yet.
+    /// The first step of [`Tls::reload_from`]: reads and validates the files, and changes nothing.
     ///
     /// # Errors
-    /// As there.
+    /// As for [`Tls::reload_from`].
     pub fn prepare(&self, settings: &Config) -> Result<Prepared, TlsError> {
         let config = Config {
             ca_file: settings.ca_file.clone(),
@@ -102,52 +108,55 @@ impl Tls {
             key_file: settings.key_file.clone(),
             ..self.0.config.clone()
         };
-        // Its warnings were given at the start.
-        config.judge()?;
-        Ok(Prepared(Arc::new(Loaded::new(&config)?)))
+        // The warnings were logged at the start.
+        config.check()?;
+        Ok(Prepared(Arc::new(TlsConfigs::new(&config)?)))
     }
 
-    /// The second half of [`Tls::reload_from`]: new connections use what was prepared.
-    pub fn adopt(&self, prepared: Prepared) {
+    /// The second step of [`Tls::reload_from`]: new connections use the prepared configurations.
+    pub fn apply(&self, prepared: Prepared) {
         self.0.current.store(prepared.0);
     }
 
-    /// What takes other members' TLS connections; `None` when this agent has no certificate, and on a client.
-    pub fn incoming(&self) -> Option<Incoming> {
-        self.0.current.load().incoming.as_ref()?;
-        Some(Incoming::rpc(self.clone()))
+    /// Returns the acceptor for TLS connections of other members; `None` on a client, and without a
+    /// certificate.
+    pub fn acceptor(&self) -> Option<Acceptor> {
+        self.0.current.load().rpc_server.as_ref()?;
+        Some(Acceptor::rpc(self.clone()))
     }
 
-    /// What takes HTTPS connections; `None` when [`Config::https`] is off.
-    pub fn https(&self) -> Option<Incoming> {
-        self.0.current.load().https.as_ref()?;
-        Some(Incoming::https(self.clone()))
+    /// Returns the acceptor for HTTPS connections; `None` if [`Config::https`] is not set.
+    pub fn https_acceptor(&self) -> Option<Acceptor> {
+        self.0.current.load().https_server.as_ref()?;
+        Some(Acceptor::https(self.clone()))
     }
 
-    /// What makes TLS connections to servers; `None` when calls go out in the clear.
-    pub fn outgoing(&self) -> Option<Outgoing> {
-        self.0.current.load().outgoing.as_ref()?;
-        Some(Outgoing::new(self.clone()))
+    /// Returns the connector for TLS connections to servers; `None` if calls are unencrypted.
+    pub fn connector(&self) -> Option<Connector> {
+        self.0.current.load().client.as_ref()?;
+        Some(Connector::new(self.clone()))
     }
 
-    /// Whether members may call this agent without TLS. If not, a listener closes connections that don't begin with it.
-    pub fn takes_plain(&self) -> bool {
+    /// Whether members may call this agent without TLS. If not, listeners close unencrypted
+    /// connections.
+    pub fn accepts_plaintext(&self) -> bool {
         !self.0.config.verify_incoming
     }
 
-    /// Whether only a peer whose certificate is a server's may speak Raft; see [`PeerIdentity::is_server_of`].
+    /// Whether only peers with a server certificate may send Raft messages; see
+    /// [`PeerIdentity::is_server_of`].
     pub fn raft_needs_server_certificate(&self) -> bool {
         self.0.config.verify_server_hostname
     }
 
-    /// The settings that this was made from.
+    /// The settings from the start.
     pub fn config(&self) -> &Config {
         &self.0.config
     }
 }
 
 impl fmt::Debug for Prepared {
-    /// What the files hold is secret.
+    /// Omits the keys.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Prepared").finish_non_exhaustive()
     }
@@ -159,25 +168,24 @@ impl fmt::Debug for Tls {
     }
 }
 
-impl Loaded {
+impl TlsConfigs {
     fn new(config: &Config) -> Result<Self, TlsError> {
         let provider = provider();
         let material = Material::read(config, &provider)?;
-        // Nobody speaks TLS on a machine whose clock stands before 1970.
-        for warning in material.doubts(config, UnixTime::now()) {
+        for warning in material.warnings(config, UnixTime::now()) {
             tracing::warn!("{warning}");
         }
         let versions = versions(config.min_version);
         Ok(Self {
-            incoming: (config.server)
-                .then(|| server_config(&material, Asks::rpc(config), &provider, versions))
+            rpc_server: (config.server)
+                .then(|| server_config(&material, ClientAuth::rpc(config), &provider, versions))
                 .transpose()?
                 .flatten(),
-            https: (config.https)
-                .then(|| server_config(&material, Asks::https(config), &provider, versions))
+            https_server: (config.https)
+                .then(|| server_config(&material, ClientAuth::https(config), &provider, versions))
                 .transpose()?
                 .flatten(),
-            outgoing: (config.verifies_outgoing())
+            client: (config.verifies_outgoing())
                 .then(|| client_config(&material, config, &provider, versions))
                 .transpose()?
                 .flatten(),
@@ -185,33 +193,33 @@ impl Loaded {
     }
 }
 
-/// Whether a listener asks for the client's certificate.
+/// Whether a listener requests a certificate from clients.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Asks {
-    No,
-    /// A client without one is let in.
-    Maybe,
-    Always,
+enum ClientAuth {
+    None,
+    /// Requested, but clients without one are accepted.
+    Optional,
+    Required,
 }
 
-impl Asks {
+impl ClientAuth {
     fn rpc(config: &Config) -> Self {
         if config.verify_incoming {
-            Self::Always
+            Self::Required
         } else if config.verify_server_hostname {
-            // Who may speak Raft depends on the certificate.
-            Self::Maybe
+            // The certificate decides whether the peer may send Raft messages.
+            Self::Optional
         } else {
-            Self::No
+            Self::None
         }
     }
 
     fn https(config: &Config) -> Self {
         if config.verify_incoming {
-            Self::Always
+            Self::Required
         } else {
-            // A browser would bother its user for a certificate.
-            Self::No
+            // Browsers would ask their users for a certificate.
+            Self::None
         }
     }
 }
@@ -226,28 +234,28 @@ fn versions(min: MinVersion) -> &'static [&'static SupportedProtocolVersion] {
 
 fn server_config(
     material: &Material,
-    asks: Asks,
+    client_auth: ClientAuth,
     provider: &Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<Option<Arc<ServerConfig>>, TlsError> {
-    let Some(own) = &material.own else {
+    let Some(own) = &material.identity else {
         return Ok(None);
     };
     let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(versions)
         .map_err(TlsError::cryptography)?;
-    let builder = match (&material.roots, asks) {
-        (None, _) | (_, Asks::No) => builder.with_no_client_auth(),
+    let builder = match (&material.roots, client_auth) {
+        (None, _) | (_, ClientAuth::None) => builder.with_no_client_auth(),
         (Some(roots), _) => {
-            let is_mandatory = asks != Asks::Maybe;
+            let is_mandatory = client_auth != ClientAuth::Optional;
             let verifier =
                 ClientVerifier::new(roots.clone(), is_mandatory).map_err(TlsError::cryptography)?;
             builder.with_client_cert_verifier(Arc::new(verifier))
         }
     };
     let mut server = builder.with_cert_resolver(Arc::clone(&own.resolver));
-    if asks != Asks::No {
-        // A resumed session would outlive the client's certificate.
+    if client_auth != ClientAuth::None {
+        // A resumed session could outlive the client's certificate.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
     }
@@ -270,7 +278,7 @@ fn client_config(
             Some(name) => ServerName::try_from(name.clone())
                 .map(ExpectedName::Fixed)
                 .map_err(|_| TlsError::ServerName(name.clone()))?,
-            // Members' names are not in their certificates unless somebody put them there.
+            // Certificates of members don't necessarily contain their names.
             None => ExpectedName::Any,
         }
     };
@@ -278,14 +286,15 @@ fn client_config(
     let builder = ClientConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(versions)
         .map_err(TlsError::cryptography)?
-        // Dangerous in general: this one checks the chain always, and the name as configured.
+        // Custom verifiers can be dangerous. This one always verifies the chain, and the name as
+        // configured.
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
-    let mut client = match &material.own {
+    let mut client = match &material.identity {
         Some(own) => builder.with_client_cert_resolver(Arc::clone(&own.client_resolver)),
         None => builder.with_no_client_auth(),
     };
-    // Connections between members are few and live long; each is checked in full.
+    // Connections between members are few and long-lived, so each one has a full handshake.
     client.resumption = Resumption::disabled();
     Ok(Some(Arc::new(client)))
 }

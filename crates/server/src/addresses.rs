@@ -1,8 +1,10 @@
-//! Where the servers are today, by their id in consensus.
+//! The current addresses of servers, by Raft id.
 //!
-//! The log knows the address that each member had when its entry was written, and a new entry needs a leader.
-//! Servers that all come back at new addresses (containers, DHCP) could elect none if they looked for each other in the log only, so gossip decides where a member is, and the log where gossip doesn't know.
-//! Another server at an old address does no harm: messages name the id that they are for, and any other server refuses them.
+//! The Raft configuration holds each member's address as of its log entry, and updating it needs a
+//! leader. Servers that all restart at new addresses (containers, DHCP) could never elect one from
+//! those addresses. Gossip therefore takes precedence, and the log is the fallback. A different
+//! server at an old address is harmless: messages carry the recipient's id, and other servers
+//! reject them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,9 +14,9 @@ use bytes::Bytes;
 use consensus::{NodeId, Peer, Transport, TransportFuture};
 use gossip::{Event, Gossip};
 
-use crate::directory::{self, Known};
+use crate::directory::{self, ServerInfo};
 
-/// The present addresses of the servers of a datacenter. Clones are the same table.
+/// The current addresses of a datacenter's servers. Clones share the table.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Addresses(Arc<Mutex<BTreeMap<NodeId, SocketAddr>>>);
 
@@ -23,13 +25,13 @@ impl Addresses {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where this server is, as far as gossip knows.
+    /// Returns the server's address according to gossip.
     pub(crate) fn get(&self, id: NodeId) -> Option<SocketAddr> {
         self.table().get(&id).copied()
     }
 
-    /// This member at its present address.
-    pub(crate) fn locate(&self, peer: Peer) -> Peer {
+    /// Returns `peer` with its current address.
+    pub(crate) fn resolve(&self, peer: Peer) -> Peer {
         match self.get(peer.id) {
             Some(address) => Peer { address: address.to_string(), ..peer },
             None => peer,
@@ -37,10 +39,10 @@ impl Addresses {
     }
 
     /// Keeps the table up to date for as long as gossip runs, and calls `changed` after each change.
-    pub(crate) async fn follow(&self, gossip: &Gossip, datacenter: &str, changed: impl Fn()) {
+    pub(crate) async fn watch(&self, gossip: &Gossip, datacenter: &str, changed: impl Fn()) {
         let mut events = gossip.subscribe();
         loop {
-            let now = present(&directory::servers(gossip, datacenter));
+            let now = alive_addresses(&directory::servers(gossip, datacenter));
             let is_new = *self.table() != now;
             if is_new {
                 *self.table() = now;
@@ -48,7 +50,7 @@ impl Addresses {
             }
             loop {
                 match events.next().await {
-                    Some(event) if concerns_servers(&event) => break,
+                    Some(event) if affects_servers(&event) => break,
                     Some(_) => {}
                     // Gossip has ended, and so will this server.
                     None => return std::future::pending().await,
@@ -59,24 +61,25 @@ impl Addresses {
     }
 }
 
-/// Whether the addresses of servers may be others after this event.
-fn concerns_servers(event: &Event) -> bool {
+/// Whether this event may have changed a server's address.
+fn affects_servers(event: &Event) -> bool {
     match event {
         Event::Joined(member)
         | Event::Updated(member)
         | Event::Leaving(member)
         | Event::Left(member)
         | Event::Failed(member)
-        | Event::Reaped(member) => Known::of(member).is_some(),
+        | Event::Reaped(member) => ServerInfo::from_member(member).is_some(),
         Event::Missed(_) => true,
         Event::User(_) => false,
     }
 }
 
-/// The addresses of the servers that are alive.
+/// Returns the addresses of the alive servers.
 ///
-/// Of one that is not, the log may know a later address. Two servers with the same id are a copied data directory, and the one that the log knows is the member.
-fn present(servers: &[Known]) -> BTreeMap<NodeId, SocketAddr> {
+/// For other servers, the log may have a newer address. Duplicate ids come from a copied data
+/// directory and are omitted, so that the address in the log decides.
+fn alive_addresses(servers: &[ServerInfo]) -> BTreeMap<NodeId, SocketAddr> {
     let mut found: BTreeMap<NodeId, Option<SocketAddr>> = BTreeMap::new();
     for server in servers.iter().filter(|server| server.is_alive()) {
         if let Some(id) = server.id {
@@ -87,15 +90,15 @@ fn present(servers: &[Known]) -> BTreeMap<NodeId, SocketAddr> {
     found.filter_map(|(id, at)| Some((id, at?))).collect()
 }
 
-/// Carries the log's messages to where their receivers are today.
-pub(crate) struct Located {
+/// A Raft transport that sends to each peer's current address.
+pub(crate) struct ResolvingTransport {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) addresses: Addresses,
 }
 
-impl Transport for Located {
+impl Transport for ResolvingTransport {
     fn call(&self, peer: Peer, message: Bytes) -> TransportFuture {
-        self.transport.call(self.addresses.locate(peer), message)
+        self.transport.call(self.addresses.resolve(peer), message)
     }
 }
 
@@ -104,15 +107,15 @@ mod tests {
     use gossip::Status;
 
     use super::*;
-    use crate::Start;
+    use crate::BootstrapMode;
 
-    fn known(name: &str, id: Option<NodeId>, address: &str, status: Status) -> Known {
-        Known {
+    fn known(name: &str, id: Option<NodeId>, address: &str, status: Status) -> ServerInfo {
+        ServerInfo {
             name: name.to_owned(),
             address: address.parse().unwrap(),
             datacenter: "dc1".to_owned(),
             id,
-            start: Start::Join,
+            bootstrap_mode: BootstrapMode::Join,
             status,
         }
     }
@@ -121,10 +124,10 @@ mod tests {
     fn members_are_found_by_their_ids() {
         let alive = |name, id, address| known(name, Some(id), address, Status::Alive);
         let addresses = Addresses::default();
-        *addresses.table() = present(&[
+        *addresses.table() = alive_addresses(&[
             alive("a", 1, "10.0.0.9:8300"),
             alive("b", 2, "[2001:db8::2]:8400"),
-            // It was given another name since.
+            // A renamed server.
             known("c", Some(3), "10.0.0.3:8300", Status::Left),
             alive("d", 3, "10.0.0.7:8300"),
             known("e", Some(4), "10.0.0.4:8300", Status::Failed),
@@ -136,7 +139,7 @@ mod tests {
         ]);
         let at = |id| {
             let peer = Peer { id, address: "in the log".to_owned(), name: "x".to_owned() };
-            addresses.locate(peer).address
+            addresses.resolve(peer).address
         };
         assert_eq!(at(1), "10.0.0.9:8300");
         assert_eq!(at(2), "[2001:db8::2]:8400");

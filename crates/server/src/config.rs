@@ -1,4 +1,4 @@
-//! What can be set.
+//! Server configuration.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -19,36 +19,37 @@ pub struct Config {
     pub advertise_address_wan: IpAddr,
     /// The port for requests between servers, as registered with the `consul` service.
     pub server_port: u16,
-    /// Tokens, and what holds without one.
+    /// ACL settings.
     pub acl: Acl,
     /// The shortest TTL that a session may have; default 10 s.
     pub session_ttl_min: Duration,
     /// How long a request is held while there is no leader; default 7 s.
-    pub hold_max: Duration,
-    /// Where an uploaded snapshot is kept while it is checked; files there have no name and vanish with the process.
+    pub rpc_hold_timeout: Duration,
+    /// The directory in which uploaded snapshots are verified. Its files are unlinked, so they
+    /// vanish with the process.
     pub scratch_dir: PathBuf,
     /// How many threads compress a snapshot at the same time; 1 to 64, default as many as there are cores, at most 2.
     pub compress_threads: usize,
-    /// Where an uploaded snapshot is checked, and where one is written.
-    pub checking: Checking,
-    /// Seeds the drawing of ids: in production drawn at random, in the simulator chosen.
+    /// How snapshots are verified and written.
+    pub snapshot_execution: SnapshotExecution,
+    /// Seeds id generation: random in production, fixed in the simulator.
     pub seed: u64,
 }
 
-/// Settings of access control. The default is to have none.
+/// ACL settings. ACLs are disabled by default.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Acl {
-    /// The datacenter that decides about tokens, in lower case; empty: tokens are not in use.
+    /// The authoritative datacenter for ACLs, in lower case. Empty disables ACLs.
     pub datacenter: String,
-    /// What holds where a token's rules say nothing; said by the servers of the deciding datacenter. Default: everything.
+    /// The policy when no rule matches. The ACL datacenter's value applies. Default: allow.
     pub default_policy: DefaultPolicy,
-    /// What holds while the deciding datacenter can't be asked. Default: what was last known, or else nothing.
+    /// The policy while the ACL datacenter is unreachable. Default: extend the cache.
     pub down_policy: DownPolicy,
-    /// How long what the deciding datacenter said about a token is believed elsewhere. Default: 30 s.
+    /// How long resolved tokens are cached outside the ACL datacenter. Default: 30 s.
     pub ttl: Duration,
-    /// A management token to make sure of on gaining leadership; empty for none.
+    /// A management token that a new leader creates if it is missing; empty for none.
     pub master_token: String,
-    /// Whether rules about nodes, sessions and agents hold. Default: no.
+    /// Whether node, session and agent rules are enforced. Default: false.
     pub enforce_version_8: bool,
 }
 
@@ -66,7 +67,7 @@ impl Default for Acl {
 }
 
 impl std::fmt::Debug for Acl {
-    /// Without the master token.
+    /// Omits the master token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Acl")
             .field("datacenter", &self.datacenter)
@@ -79,19 +80,19 @@ impl std::fmt::Debug for Acl {
 }
 
 impl Acl {
-    /// Whether tokens are in use.
+    /// Whether ACLs are enabled.
     pub fn is_enabled(&self) -> bool {
         !self.datacenter.is_empty()
     }
 }
 
-/// Where work on whole snapshots is done.
+/// How snapshots are verified and written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Checking {
-    /// On a thread of its own, as the bytes come in.
+pub enum SnapshotExecution {
+    /// Streamed on a blocking thread.
     #[default]
     OnAThread,
-    /// Right there, with all of it in memory: for the simulator, where nothing may depend on threads.
+    /// In memory on the calling task. For the simulator, which must not depend on threads.
     InPlace,
 }
 
@@ -109,14 +110,14 @@ impl std::fmt::Debug for Config {
 
 impl Config {
     /// How long the original holds requests.
-    pub const HOLD_MAX: Duration = Duration::from_secs(7);
+    pub const RPC_HOLD_TIMEOUT: Duration = Duration::from_secs(7);
 
-    /// Whether this server's datacenter is the one that decides about tokens.
-    pub fn decides_about_tokens(&self) -> bool {
+    /// Whether this server is in the ACL datacenter.
+    pub fn is_acl_datacenter(&self) -> bool {
         self.acl.is_enabled() && self.acl.datacenter == self.datacenter
     }
 
-    /// This server's place in the log's membership, `ip:port`.
+    /// This server's address in the Raft configuration, as `ip:port`.
     pub fn raft_address(&self) -> String {
         std::net::SocketAddr::new(self.advertise_address, self.server_port).to_string()
     }

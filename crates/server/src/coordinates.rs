@@ -1,6 +1,7 @@
-//! Network coordinates on their way into the state: the latest of each node, a few at a time.
+//! Batches network coordinate updates, keeping the latest per node.
 //!
-//! Every agent tells a server now and then where it is. A big cluster must not fill the log with that, and a coordinate that gets lost is sent again soon.
+//! Every agent reports its coordinate periodically. Batching keeps a large cluster from flooding
+//! the log. Dropping an update is harmless, because the agent soon sends another.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -13,37 +14,37 @@ use rpc::{Hop, WriteOptions};
 use crate::core::Core;
 use crate::write::write;
 
-/// How often they are written.
+/// The interval between flushes.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// How many go into one entry of the log, and how many entries are written at a time.
-pub(crate) const ENTRY_MAX: usize = 128;
-const ENTRIES_MAX: usize = 5;
+/// Maximum coordinates per log entry, and maximum entries per flush.
+pub(crate) const BATCH_MAX: usize = 128;
+const BATCHES_MAX: usize = 5;
 
-/// The longest name of a node: longer than any member's may be.
+/// Maximum length of a node name. Exceeds gossip's limit for member names.
 const NAME_MAX: usize = 512;
 
 /// The dimensions of the space, besides height.
 const DIMENSIONS: usize = 8;
 
-/// What has come in since the last time.
+/// The updates received since the last flush.
 #[derive(Debug, Default)]
-pub(crate) struct Coordinates(Mutex<Waiting>);
+pub(crate) struct CoordinateBuffer(Mutex<Pending>);
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct Pending {
     /// By the node's name in lower case.
     latest: BTreeMap<Text, NodeCoordinate>,
     dropped: u64,
 }
 
-impl Coordinates {
-    /// Takes the coordinate of a node; it replaces an earlier one.
-    pub(crate) fn take(&self, coordinate: &NodeCoordinate) -> Result<(), Error> {
+impl CoordinateBuffer {
+    /// Buffers a node's coordinate, replacing any earlier one.
+    pub(crate) fn update(&self, coordinate: &NodeCoordinate) -> Result<(), Error> {
         check(coordinate)?;
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let name = coordinate.node.lower();
-        if waiting.latest.len() >= ENTRY_MAX * ENTRIES_MAX && !waiting.latest.contains_key(&name) {
+        let name = coordinate.node.to_lowercase();
+        if waiting.latest.len() >= BATCH_MAX * BATCHES_MAX && !waiting.latest.contains_key(&name) {
             waiting.dropped += 1;
         } else {
             waiting.latest.insert(name, coordinate.clone());
@@ -51,26 +52,24 @@ impl Coordinates {
         Ok(())
     }
 
-    /// What is to be written, entry by entry, and how many were too many.
+    /// Takes the batches to write and the number of dropped updates.
     fn drain(&self) -> (Vec<Vec<NodeCoordinate>>, u64) {
         let waiting = mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         let latest: Vec<NodeCoordinate> = waiting.latest.into_values().collect();
-        let entries = latest.chunks(ENTRY_MAX).map(<[_]>::to_vec).collect();
+        let entries = latest.chunks(BATCH_MAX).map(<[_]>::to_vec).collect();
         (entries, waiting.dropped)
     }
 }
 
-/// Refuses what is no node's, or no point in our space; the original panics over some of it.
+/// Rejects invalid node names and coordinates. The original panics on some of them.
 pub(crate) fn check(coordinate: &NodeCoordinate) -> Result<(), Error> {
     if coordinate.node.is_empty() || coordinate.node.len() > NAME_MAX {
-        return Err(Error::invalid(
-            "rejected a coordinate of a node without a name, or with one that is too long",
-        ));
+        return Err(Error::invalid("invalid coordinate: the node name is empty or too long"));
     }
     let Coordinate { vec, error, adjustment, height } = &coordinate.coord;
     if vec.len() != DIMENSIONS {
         return Err(Error::Invalid(format!(
-            "rejected a coordinate of {} dimensions, there are {DIMENSIONS}",
+            "invalid coordinate: {} dimensions, expected {DIMENSIONS}",
             vec.len()
         )));
     }
@@ -78,23 +77,23 @@ pub(crate) fn check(coordinate: &NodeCoordinate) -> Result<(), Error> {
     if parts.all(|part| part.is_finite()) {
         Ok(())
     } else {
-        Err(Error::invalid("rejected a coordinate that is not made of finite numbers"))
+        Err(Error::invalid("invalid coordinate: all values must be finite"))
     }
 }
 
-/// Writes what comes in, for ever.
+/// Flushes the buffer periodically. Never returns.
 pub(crate) async fn run(core: &Core) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         let (entries, dropped) = core.coordinates.drain();
         if dropped > 0 {
-            tracing::warn!("dropped {dropped} coordinates, more than can be written at a time");
+            tracing::warn!("dropped {dropped} coordinate updates: the buffer is full");
         }
         for entry in entries {
             let command = Command::Coordinates(entry);
             let written = write(core, Hop::First, command, WriteOptions::default());
             if let Err(error) = written.await {
-                // They come again.
+                // Agents resend their coordinates.
                 tracing::warn!("cannot write coordinates: {error}");
                 break;
             }
@@ -115,9 +114,9 @@ mod tests {
 
     #[test]
     fn the_latest_of_each_node_counts() {
-        let coordinates = Coordinates::default();
+        let coordinates = CoordinateBuffer::default();
         for (node, height) in [("a", 1.0), ("b", 2.0), ("A", 3.0)] {
-            coordinates.take(&at(node, height)).unwrap();
+            coordinates.update(&at(node, height)).unwrap();
         }
         let (entries, dropped) = coordinates.drain();
         assert_eq!(entries, [[at("A", 3.0), at("b", 2.0)]]);
@@ -126,21 +125,21 @@ mod tests {
     }
 
     #[test]
-    fn there_are_only_so_many_at_a_time() {
-        let coordinates = Coordinates::default();
+    fn the_buffer_is_bounded() {
+        let coordinates = CoordinateBuffer::default();
         for number in 0..700 {
-            coordinates.take(&at(&format!("n{number}"), 1.0)).unwrap();
+            coordinates.update(&at(&format!("n{number}"), 1.0)).unwrap();
         }
-        coordinates.take(&at("n0", 2.0)).unwrap();
+        coordinates.update(&at("n0", 2.0)).unwrap();
         let (entries, dropped) = coordinates.drain();
-        assert_eq!(entries.len(), ENTRIES_MAX);
-        assert!(entries.iter().all(|entry| entry.len() == ENTRY_MAX));
+        assert_eq!(entries.len(), BATCHES_MAX);
+        assert!(entries.iter().all(|entry| entry.len() == BATCH_MAX));
         assert_eq!(dropped, 60);
     }
 
     #[test]
-    fn what_is_no_point_is_refused() {
-        let coordinates = Coordinates::default();
+    fn invalid_coordinates_are_rejected() {
+        let coordinates = CoordinateBuffer::default();
         let mut flat = at("a", 1.0);
         flat.coord.vec.pop();
         let endless = at("a", f64::INFINITY);
@@ -149,7 +148,7 @@ mod tests {
         let nameless = at("", 1.0);
         let wordy = at(&"n".repeat(1000), 1.0);
         for bad in [flat, endless, nothing, nameless, wordy] {
-            assert!(coordinates.take(&bad).is_err(), "{bad:?}");
+            assert!(coordinates.update(&bad).is_err(), "{bad:?}");
         }
     }
 }

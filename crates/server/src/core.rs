@@ -1,4 +1,4 @@
-//! The server itself: what its pipelines share, and its start and end.
+//! The server: the state that its request pipelines share, startup and shutdown.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,30 +10,30 @@ use gossip::Gossip;
 use model::Error;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use rpc::{Calls, Cluster, Serve};
-use store::{Shared, Store};
+use rpc::{Cluster, RpcClient, RpcHandler};
+use store::{Store, StoreReader};
 use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::access::Resolver;
-use crate::addresses::{Addresses, Located};
-use crate::coordinates::Coordinates;
-use crate::faces::{ForMembers, InProcess};
-use crate::founding::Promise;
-use crate::leader::Timers;
+use crate::addresses::{Addresses, ResolvingTransport};
+use crate::bootstrap::BootstrapPromise;
+use crate::coordinates::CoordinateBuffer;
+use crate::handlers::{LocalBackend, MemberHandler};
+use crate::leader::SessionTimers;
 use crate::machine::Machine;
 use crate::route::Leader;
-use crate::{Config, coordinates, directory, founding, leader, leave};
+use crate::{Config, bootstrap, coordinates, directory, leader, leave};
 
-/// The wall clock, read where the leader settles a command and nowhere else.
+/// A source of wall-clock time. The state machine never reads it.
 pub trait WallClock: Send + Sync + 'static {
     /// Milliseconds since 1970.
     fn now_ms(&self) -> u64;
 }
 
-/// The machine's own clock.
+/// The operating system's clock.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemClock;
 
@@ -47,21 +47,21 @@ impl WallClock for SystemClock {
 /// Why a server could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The log or its state could not be brought up.
+    /// Raft or its state machine failed to start.
     #[error(transparent)]
     Log(#[from] consensus::StartError),
-    /// A new cluster could not be made of this server.
+    /// Bootstrapping a single-server cluster failed.
     #[error("cannot bootstrap: {0}")]
     Bootstrap(consensus::MembershipError),
-    /// What it has to tell of itself does not fit.
-    #[error("cannot tell the other members of this server: {0}")]
+    /// The server's gossip tags exceed the size limit.
+    #[error("cannot set the gossip tags of this server: {0}")]
     Tags(gossip::TagsError),
 }
 
-/// Figures about a server, for `consul info` and the like.
+/// A server's status, as shown by `consul info`.
 #[derive(Debug, Clone, Default)]
 pub struct ServerStatus {
-    /// Of the log.
+    /// The Raft status.
     pub log: consensus::Status,
     /// The index that users see.
     pub index: model::Index,
@@ -69,114 +69,117 @@ pub struct ServerStatus {
     pub is_leader: bool,
 }
 
-/// How a server with an empty log comes to have members. One with a log needs none of it.
+/// How a server with an empty log gets its first Raft configuration. Ignored if it has a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Start {
-    /// It waits until the leader of a cluster takes it in.
+pub enum BootstrapMode {
+    /// Wait until the leader of an existing cluster adds this server.
     #[default]
     Join,
-    /// It is the first and only member.
+    /// Bootstrap a cluster with this server as its only member.
     Bootstrap,
-    /// The same, but for so long it looks for other servers first, and if one of them has a cluster it waits to be taken in.
-    /// For one that was told of others: it may have lost the disk with which it was a member of theirs.
+    /// Like `Bootstrap`, but first look for other servers for this long, and join if one has a
+    /// cluster. Used when join addresses are configured: the server may be a former member that
+    /// lost its disk.
     BootstrapUnlessFound(Duration),
-    /// It waits until so many servers that expect the same are there, and makes a cluster with them.
+    /// Wait for this many servers with the same `-bootstrap-expect`, then bootstrap with them.
     Expect(usize),
 }
 
-/// What a server stands on; each has a second form in the simulator.
-pub struct Parts {
-    /// Where the log lies.
+/// A server's I/O dependencies. The simulator substitutes each of them.
+pub struct Dependencies {
+    /// Storage for the Raft log.
     pub disk: Arc<dyn Disk>,
-    /// Carries the log's messages to the peers.
+    /// Carries Raft messages to the peers.
     pub transport: Arc<dyn Transport>,
     /// Carries requests to other servers.
-    pub calls: Arc<dyn Calls>,
-    /// The clock on the wall.
+    pub calls: Arc<dyn RpcClient>,
+    /// The wall clock.
     pub clock: Arc<dyn WallClock>,
-    /// The pool of the datacenter's members; without it the server knows nobody but the peers that it was given.
+    /// The LAN gossip pool. Without it, the server knows only the peers in its Raft configuration.
     pub gossip: Option<Gossip>,
 }
 
-/// What the pipelines share.
+/// State shared by the request pipelines and the leader duties.
 pub(crate) struct Core {
     pub(crate) config: Config,
-    pub(crate) start: Start,
-    /// The way to the other servers.
-    pub(crate) calls: Arc<dyn Calls>,
+    pub(crate) start: BootstrapMode,
+    /// Sends requests to other servers.
+    pub(crate) rpc: Arc<dyn RpcClient>,
     pub(crate) gossip: Option<Gossip>,
-    /// Where the other servers are today.
+    /// The current addresses of the other servers.
     pub(crate) addresses: Addresses,
     pub(crate) consensus: Consensus,
-    pub(crate) shared: Shared,
+    pub(crate) state: StoreReader,
     pub(crate) clock: Arc<dyn WallClock>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    /// The term in which this server, as the leader, has applied all that was committed before it; else 0.
+    /// The term in which this server, as leader, has applied all earlier entries; otherwise 0.
     ready: AtomicU64,
-    /// Who was not heard from for so long is not known to lead any more.
+    /// How long after the last contact a leader still counts as known.
     pub(crate) leader_known_for: Duration,
-    /// Another server that leads.
+    /// The current leader, if it is another server.
     leader: std::sync::Mutex<Option<Arc<Leader>>>,
-    /// Tells of every change of who leads or is ready to, in the order in which they came (a `watch` would draw lots).
+    /// Notified when the leader or its readiness changes. Wakes waiters in FIFO order; a `watch`
+    /// wakes them in random order, which would make simulations nondeterministic.
     pub(crate) leader_changed: Notify,
     pub(crate) replaced: watch::Receiver<u64>,
-    /// How many uploaded snapshots may be checked at the same time.
+    /// Limits how many uploaded snapshots are verified concurrently.
     pub(crate) uploads: Semaphore,
-    /// How many snapshots may be written at the same time.
+    /// Limits how many snapshots are saved concurrently.
     pub(crate) saves: Arc<Semaphore>,
-    /// One restore at a time: a second would only drop the first.
+    /// Held during a restore, because a second restore would abort the first.
     pub(crate) restoring: Mutex<()>,
-    /// Told when a restore was broken off in the middle.
+    /// Notified when an interrupted restore is left open.
     pub(crate) restore_abandoned: Notify,
-    pub(crate) coordinates: Coordinates,
+    pub(crate) coordinates: CoordinateBuffer,
     pub(crate) resolver: Resolver,
-    /// When sessions end that nobody renews.
-    pub(crate) timers: Arc<Timers>,
-    /// Told when keys were lost whose lock-delay has yet to begin.
-    pub(crate) delayed: Arc<Notify>,
-    promise: std::sync::Mutex<Promise>,
-    chance: std::sync::Mutex<StdRng>,
-    /// What the log's clock showed when this server came to lead, and when that was.
+    /// The session TTL timers.
+    pub(crate) timers: Arc<SessionTimers>,
+    /// Notified when an invalidated session leaves lock-delays that have not started yet.
+    pub(crate) lock_delays_pending: Arc<Notify>,
+    promise: std::sync::Mutex<BootstrapPromise>,
+    rng: std::sync::Mutex<StdRng>,
+    /// The log clock, in milliseconds, and the local time when this server became leader.
     time: std::sync::Mutex<(u64, Instant)>,
 }
 
-/// Each holds a file of the size of its state.
+/// Maximum number of concurrent uploads. Each holds a temporary file as large as its state.
 const UPLOADS_MAX: usize = 4;
 
-/// Each holds a view of the state and a thread for as long as its reader likes; threads are needed for other things as well.
+/// Maximum number of concurrent saves. Each holds a state view and a thread of the blocking pool
+/// for as long as its client takes to read.
 const SAVES_MAX: usize = 8;
 
-/// How long ago a server that never heard of a leader says that was: as long as the original can count.
+/// The last contact reported by a server that never had a leader: Go's maximum duration.
 const NEVER: Duration = Duration::from_nanos(i64::MAX.unsigned_abs());
 
 impl Core {
     /// A new random id.
-    pub(crate) fn draw_id(&self) -> Uuid {
+    pub(crate) fn generate_id(&self) -> Uuid {
         let mut bytes = [0; 16];
-        self.chance.lock().unwrap_or_else(PoisonError::into_inner).fill_bytes(&mut bytes);
+        self.rng.lock().unwrap_or_else(PoisonError::into_inner).fill_bytes(&mut bytes);
         uuid::Builder::from_random_bytes(bytes).into_uuid()
     }
 
-    /// The time to write into the log, in milliseconds.
+    /// Returns the log clock: the timestamp for a new entry, in milliseconds.
     ///
-    /// It is a stopwatch rather than a calendar: what waits in the state for a moment, as a key does whose holder was
-    /// lost, must wait for so long indeed. A wall clock would cut that short when somebody sets it right, or when the
-    /// next leader's is ahead; so each leader goes on from where the log had come when it began, by its monotonic clock.
-    /// While nobody leads the time stands still, and what waits waits for that much longer.
+    /// The log clock measures elapsed time, because a lock-delay must last its full duration. A
+    /// wall clock would shorten it when the clock is adjusted or the next leader's is ahead. Each
+    /// leader therefore continues from the last timestamp in the log, using its monotonic clock.
+    /// Without a leader the log clock stops, which only lengthens delays.
     pub(crate) fn now_ms(&self) -> u64 {
-        let (began_ms, began) = *self.time.lock().unwrap_or_else(PoisonError::into_inner);
-        let elapsed = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        began_ms.saturating_add(elapsed)
+        let (base_ms, started) = *self.time.lock().unwrap_or_else(PoisonError::into_inner);
+        let elapsed = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        base_ms.saturating_add(elapsed)
     }
 
-    /// Goes on with the log's clock from where it has come.
-    pub(crate) fn take_over_time(&self) {
-        let come_to = match self.shared.view().clock_ms() {
-            // The first leader of all begins where the clock on its wall is, for people who look into the log.
+    /// Resumes the log clock from the last applied timestamp.
+    pub(crate) fn resume_log_clock(&self) {
+        let last_ms = match self.state.view().clock_ms() {
+            // The first leader starts at wall-clock time, which helps people who inspect the log.
             0 => self.clock.now_ms(),
             ms => ms,
         };
-        *self.time.lock().unwrap_or_else(PoisonError::into_inner) = (come_to, Instant::now());
+        *self.time.lock().unwrap_or_else(PoisonError::into_inner) = (last_ms, Instant::now());
     }
 
     /// Whether this server leads and has caught up with what was committed before it led.
@@ -189,7 +192,7 @@ impl Core {
         leadership.is_leader && leadership.term == term
     }
 
-    /// Says that this server has caught up in `term`; 0 that it has not.
+    /// Marks this server as caught up in `term`, or as not ready if `term` is 0.
     pub(crate) fn set_ready(&self, term: u64) {
         self.ready.store(term, Ordering::Release);
         self.leader_changed.notify_waiters();
@@ -200,8 +203,8 @@ impl Core {
         self.leadership.borrow().term
     }
 
-    /// Whom this server has promised to wait for.
-    pub(crate) fn promise(&self) -> MutexGuard<'_, Promise> {
+    /// Locks this server's bootstrap promise.
+    pub(crate) fn promise(&self) -> MutexGuard<'_, BootstrapPromise> {
         self.promise.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -219,20 +222,21 @@ impl Core {
         }
     }
 
-    /// Whether some server leads, as far as this one can tell: one that is cut off keeps the name of its last leader, because it stands for no election that it can't win.
+    /// Whether this server has recently heard from a leader. The leader's id alone is not enough:
+    /// with pre-vote, a partitioned server starts no election and keeps its last leader.
     pub(crate) fn knows_leader(&self) -> bool {
         self.leadership.borrow().leader.is_some() && self.last_contact() < self.leader_known_for
     }
 
-    /// Another server that leads, as far as this one knows.
+    /// Returns the current leader, if it is known and is another server.
     pub(crate) fn leader(&self) -> Option<Arc<Leader>> {
         self.leader.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Notes who leads by what the log knows now, and where that server is.
-    pub(crate) fn note_leader(&self, leadership: &Leadership) {
+    /// Records the current leader and its address, and wakes held requests.
+    pub(crate) fn update_leader(&self, leadership: &Leadership) {
         let leadership = Leadership {
-            leader: leadership.leader.clone().map(|peer| self.addresses.locate(peer)),
+            leader: leadership.leader.clone().map(|peer| self.addresses.resolve(peer)),
             ..*leadership
         };
         let leader = Leader::of(&leadership, self.consensus.id(), &self.config.datacenter);
@@ -240,20 +244,20 @@ impl Core {
         self.leader_changed.notify_waiters();
     }
 
-    /// Returns when this one does not lead any more, as far as this server knows, or is not heard of any more.
+    /// Waits until `leader` is replaced or has been silent for too long.
     ///
-    /// Silence counts when there is nobody who could elect another.
+    /// The silence check covers the case where no quorum is left to elect a successor.
     pub(crate) async fn deposed(&self, leader: &Leader) {
         loop {
-            let mut news = pin!(self.leader_changed.notified());
-            news.as_mut().enable();
+            let mut notified = pin!(self.leader_changed.notified());
+            notified.as_mut().enable();
             if self.leader().is_none_or(|now| (now.term, now.id) != (leader.term, leader.id)) {
                 return;
             }
             tokio::select! {
                 biased;
-                () = news => {}
-                () = tokio::time::sleep(self.config.hold_max) => {
+                () = notified => {}
+                () = tokio::time::sleep(self.config.rpc_hold_timeout) => {
                     if !self.knows_leader() {
                         return;
                     }
@@ -262,16 +266,16 @@ impl Core {
         }
     }
 
-    /// Waits until this server leads and is ready to.
-    async fn lead(&self) {
+    /// Waits until this server is the leader and has caught up.
+    async fn wait_until_leader(&self) {
         loop {
-            let mut news = pin!(self.leader_changed.notified());
-            // Enrolled before looking, so that nothing slips in between.
-            news.as_mut().enable();
+            let mut notified = pin!(self.leader_changed.notified());
+            // Register before checking, so that no notification is lost.
+            notified.as_mut().enable();
             if self.leads() {
                 return;
             }
-            news.await;
+            notified.await;
         }
     }
 
@@ -285,42 +289,42 @@ impl Core {
     }
 }
 
-impl std::fmt::Debug for Parts {
+impl std::fmt::Debug for Dependencies {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Parts").finish_non_exhaustive()
+        f.debug_struct("Dependencies").finish_non_exhaustive()
     }
 }
 
-/// All that a server does by itself, until it is told to stop.
-async fn work(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
-    let founding = async {
+/// Runs the server's background work until shutdown.
+async fn run_background(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
+    let bootstrapping = async {
         match (core.start, &core.gossip) {
-            (Start::Expect(expected), Some(gossip)) => {
-                founding::run(&core, gossip, expected).await;
+            (BootstrapMode::Expect(expected), Some(gossip)) => {
+                bootstrap::run(&core, gossip, expected).await;
             }
-            (Start::BootstrapUnlessFound(patience), Some(gossip)) => {
-                founding::run_alone(&core, gossip, patience).await;
+            (BootstrapMode::BootstrapUnlessFound(wait_max), Some(gossip)) => {
+                bootstrap::run_alone(&core, gossip, wait_max).await;
             }
-            (Start::Join | Start::Bootstrap, _) | (_, None) => {}
+            (BootstrapMode::Join | BootstrapMode::Bootstrap, _) | (_, None) => {}
         }
         std::future::pending().await
     };
-    let locating = async {
+    let tracking_addresses = async {
         if let Some(gossip) = &core.gossip {
-            let changed = || core.note_leader(&core.leadership.borrow());
+            let changed = || core.update_leader(&core.leadership.borrow());
             let datacenter = &core.config.datacenter;
-            core.addresses.follow(gossip, datacenter, changed).await;
+            core.addresses.watch(gossip, datacenter, changed).await;
         }
         std::future::pending().await
     };
-    // One task: a `watch` on which several wait draws lots among them.
+    // One task, for determinism: a `watch` wakes several waiting tasks in random order.
     tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
-        () = locating => {}
+        () = tracking_addresses => {}
         () = leader::run(&core) => {}
         () = coordinates::run(&core) => {}
-        () = founding => {}
+        () = bootstrapping => {}
     }
 }
 
@@ -338,36 +342,35 @@ impl std::fmt::Debug for Server {
 }
 
 impl Server {
-    /// Opens the data directory and takes part.
-    ///
-    /// Must be called on the runtime that is to run it.
+    /// Opens the data directory and starts the server on the current Tokio runtime.
     ///
     /// # Errors
     /// [`StartError`] says what is wrong with the data directory and what to do.
     pub async fn start(
         config: Config,
         log: consensus::Config,
-        parts: Parts,
-        start: Start,
+        dependencies: Dependencies,
+        start: BootstrapMode,
     ) -> Result<Self, StartError> {
-        let Parts { disk, transport, calls, clock, gossip } = parts;
+        let Dependencies { disk, transport, calls: rpc, clock, gossip } = dependencies;
         let store = Store::new();
-        let shared = store.shared();
+        let state = store.reader();
         let replaced = Arc::new(watch::Sender::new(0));
         let replacements = replaced.subscribe();
-        let timers = Arc::new(Timers::default());
-        let delayed = Arc::new(Notify::new());
-        let machine = Machine::new(store, replaced, Arc::clone(&timers), Arc::clone(&delayed));
+        let timers = Arc::new(SessionTimers::default());
+        let lock_delays_pending = Arc::new(Notify::new());
+        let machine =
+            Machine::new(store, replaced, Arc::clone(&timers), Arc::clone(&lock_delays_pending));
         let machine = Box::new(machine);
         let peer_config = log.clone();
         let addresses = Addresses::default();
-        let transport = Arc::new(Located { transport, addresses: addresses.clone() });
+        let transport = Arc::new(ResolvingTransport { transport, addresses: addresses.clone() });
         let consensus = Consensus::start(log, disk, machine, transport).await?;
-        // Without gossip there is nowhere to look.
+        // Without gossip, other servers cannot be discovered.
         let is_first = match start {
-            Start::Bootstrap => true,
-            Start::BootstrapUnlessFound(_) => gossip.is_none(),
-            Start::Join | Start::Expect(_) => false,
+            BootstrapMode::Bootstrap => true,
+            BootstrapMode::BootstrapUnlessFound(_) => gossip.is_none(),
+            BootstrapMode::Join | BootstrapMode::Expect(_) => false,
         };
         if is_first && !consensus.initialized().await {
             let me = peer_config.peer(consensus.id());
@@ -377,16 +380,16 @@ impl Server {
             let tags = directory::tags(gossip.local().tags, &config, start, consensus.id());
             gossip.set_tags(tags).map_err(StartError::Tags)?;
         }
-        let chance = StdRng::seed_from_u64(config.seed);
+        let rng = StdRng::seed_from_u64(config.seed);
         let core = Arc::new(Core {
             leadership: consensus.leadership(),
             config,
             start,
             consensus,
-            calls,
+            rpc,
             gossip,
             addresses,
-            shared,
+            state,
             clock,
             ready: AtomicU64::new(0),
             leader_known_for: peer_config.election_timeout_max,
@@ -397,54 +400,59 @@ impl Server {
             saves: Arc::new(Semaphore::new(SAVES_MAX)),
             restoring: Mutex::new(()),
             restore_abandoned: Notify::new(),
-            coordinates: Coordinates::default(),
+            coordinates: CoordinateBuffer::default(),
             resolver: Resolver::default(),
             timers,
-            delayed,
-            promise: std::sync::Mutex::new(Promise::new()),
+            lock_delays_pending,
+            promise: std::sync::Mutex::new(BootstrapPromise::new()),
             time: std::sync::Mutex::new((0, Instant::now())),
-            chance: std::sync::Mutex::new(chance),
+            rng: std::sync::Mutex::new(rng),
         });
         let (shutdown, stop) = watch::channel(false);
-        let duties = tokio::spawn(work(Arc::clone(&core), stop));
+        let duties = tokio::spawn(run_background(Arc::clone(&core), stop));
         Ok(Self { core, shutdown, duties: Mutex::new(Some(duties)) })
     }
 
-    /// The handle through which everything above asks this server.
+    /// Returns the handle for in-process requests to this server.
     pub fn cluster(&self) -> Cluster {
-        Cluster::new(InProcess(Arc::clone(&self.core)))
+        Cluster::new(LocalBackend(Arc::clone(&self.core)))
     }
 
-    /// What answers other members; it shares its pipelines with [`cluster`](Self::cluster).
-    pub fn serve(&self) -> Arc<dyn Serve> {
-        Arc::new(ForMembers(Arc::clone(&self.core)))
+    /// Returns the handler for RPCs from other members. It uses the same pipelines as
+    /// [`cluster`](Self::cluster).
+    pub fn serve(&self) -> Arc<dyn RpcHandler> {
+        Arc::new(MemberHandler(Arc::clone(&self.core)))
     }
 
-    /// Figures.
+    /// Returns the server's current status.
     pub fn status(&self) -> ServerStatus {
         ServerStatus {
             log: self.core.consensus.status(),
-            index: self.core.shared.view().index(),
+            index: self.core.state.view().index(),
             is_leader: self.core.leads(),
         }
     }
 
-    /// Waits until this server leads and answers, at most so long.
+    /// Waits until this server is the leader and serves requests.
     ///
     /// # Errors
-    /// [`Error::NoLeader`] if it did not come to that.
+    /// [`Error::NoLeader`] if `timeout` elapses first.
     pub async fn wait_for_leader(&self, timeout: Duration) -> Result<(), Error> {
-        tokio::time::timeout(timeout, self.core.lead()).await.map_err(|_| Error::NoLeader)
+        tokio::time::timeout(timeout, self.core.wait_until_leader())
+            .await
+            .map_err(|_| Error::NoLeader)
     }
 
-    /// The log of this server, for messages from its peers and for tests.
+    /// Returns this server's Raft node, for peer messages and for tests.
     pub fn consensus(&self) -> &Consensus {
         &self.core.consensus
     }
 
-    /// Leaves the cluster for good: hands over what it leads, says good-bye to all members, and waits at most 5 s to see itself taken out.
+    /// Leaves the cluster gracefully: transfers leadership, leaves the gossip pool, and waits up to
+    /// 5 s to be removed from the Raft configuration.
     ///
-    /// The server goes on running; [`shutdown`](Self::shutdown) comes next. One that is alone has nobody to hand over to.
+    /// The server keeps running until [`shutdown`](Self::shutdown). A single server only leaves the
+    /// gossip pool.
     pub async fn leave(&self) {
         leave::leave(&self.core).await;
     }
@@ -456,7 +464,7 @@ impl Server {
             && let Err(error) = duties.await
             && error.is_panic()
         {
-            tracing::error!("the leader's duties ended by a panic");
+            tracing::error!("the server's background task panicked");
         }
         self.core.consensus.shutdown().await;
     }

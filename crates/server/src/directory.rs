@@ -1,27 +1,29 @@
-//! Which servers there are, as gossip tells it.
+//! Discovers servers from gossip tags.
 //!
-//! What a member says of itself is in its tags, and anybody may say anything there: what can't be true is no server.
+//! Tags are untrusted input: a member with invalid tags is not treated as a server.
 //!
 //! | tag | meaning |
 //! | --- | --- |
-//! | `role` | `consul` for a server, `node` for an agent without one |
+//! | `role` | `consul` for a server, `node` for a client agent |
 //! | `dc` | the datacenter |
-//! | `port` | where a server takes calls, at the member's own address |
-//! | `bootstrap` | `1` if it was told to elect itself |
-//! | `expect` | how many servers it expects before a cluster is made |
-//! | `_raft` | who it is in consensus: 16 hexadecimal digits, drawn with its data directory. Names that begin with `_` are for us and not shown to users |
-//! | `_level` | the newest [`Level`] that it understands; without it, the first |
+//! | `port` | the server's RPC port, at the member's IP address |
+//! | `bootstrap` | `1` in bootstrap mode |
+//! | `expect` | the value of `-bootstrap-expect` |
+//! | `_raft` | the Raft id: 16 hexadecimal digits, generated with the data directory |
+//! | `_level` | the newest supported [`FeatureLevel`]; the first level if absent |
+//!
+//! Tags that start with `_` are internal and hidden from users.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use consensus::{NodeId, Peer};
 use gossip::{Gossip, Member, Status};
-use model::{Error, Level};
+use model::{Error, FeatureLevel};
 use rpc::ServerAddress;
 
 use crate::core::Core;
-use crate::{Config, Start};
+use crate::{BootstrapMode, Config};
 
 const ROLE: &str = "role";
 const DATACENTER: &str = "dc";
@@ -30,31 +32,31 @@ const BOOTSTRAP: &str = "bootstrap";
 const EXPECT: &str = "expect";
 const RAFT: &str = "_raft";
 
-/// What a server's `role` is.
+/// The `role` of a server.
 const SERVER: &str = "consul";
 
-/// What the `role` of an agent without a server is.
+/// The `role` of a client agent.
 const CLIENT: &str = "node";
 
-/// More servers than that are expected by nobody who means it.
+/// The largest plausible `expect` value.
 const EXPECT_MAX: usize = 64;
 
-/// A server, as the others see it.
+/// A server as described by its gossip tags.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct ServerInfo {
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
     pub(crate) datacenter: String,
-    /// Who it is in consensus. A server that has only just started may not say so yet.
+    /// The Raft id. A server that has just started may not advertise it yet.
     pub(crate) id: Option<NodeId>,
-    /// How it would come to have a cluster if it had none.
-    pub(crate) start: Start,
+    /// The advertised bootstrap mode.
+    pub(crate) bootstrap_mode: BootstrapMode,
     pub(crate) status: Status,
 }
 
-impl Known {
-    /// The server that this member is, if it is one.
-    pub(crate) fn of(member: &Member) -> Option<Self> {
+impl ServerInfo {
+    /// Parses a member's tags. Returns `None` unless it is a valid server.
+    pub(crate) fn from_member(member: &Member) -> Option<Self> {
         let tag = |name: &str| member.tags.get(name).map(String::as_str);
         if tag(ROLE) != Some(SERVER) {
             return None;
@@ -62,13 +64,13 @@ impl Known {
         let datacenter = tag(DATACENTER).filter(|name| !name.is_empty())?;
         let port: u16 = tag(PORT)?.parse().ok().filter(|port| *port != 0)?;
         let start = if tag(BOOTSTRAP) == Some("1") {
-            Start::Bootstrap
+            BootstrapMode::Bootstrap
         } else {
             match tag(EXPECT) {
-                None => Start::Join,
+                None => BootstrapMode::Join,
                 Some(count) => {
                     let count = count.parse().ok();
-                    Start::Expect(count.filter(|count| (1..=EXPECT_MAX).contains(count))?)
+                    BootstrapMode::Expect(count.filter(|count| (1..=EXPECT_MAX).contains(count))?)
                 }
             }
         };
@@ -80,18 +82,18 @@ impl Known {
                 None => None,
                 Some(digits) => Some(parse_id(digits)?),
             },
-            start,
+            bootstrap_mode: start,
             status: member.status,
         })
     }
 
-    /// The same as a member of consensus.
+    /// Returns this server as a Raft peer, if its id is known.
     pub(crate) fn peer(&self) -> Option<Peer> {
         Some(Peer { id: self.id?, address: self.address.to_string(), name: self.name.clone() })
     }
 
-    /// The same as somebody to call.
-    pub(crate) fn server(&self) -> ServerAddress {
+    /// Returns this server's RPC address.
+    pub(crate) fn address(&self) -> ServerAddress {
         ServerAddress {
             address: self.address,
             node: self.name.clone(),
@@ -104,35 +106,36 @@ impl Known {
     }
 }
 
-/// Exactly what [`tags`] writes: a sign or a blank in front, which `from_str_radix` lets pass, is nobody.
+/// Parses exactly the format that [`tags`] writes; `from_str_radix` alone would accept a sign.
 fn parse_id(digits: &str) -> Option<NodeId> {
     let is_hex = digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
     is_hex.then(|| NodeId::from_str_radix(digits, 16).ok())?
 }
 
 /// The servers of this datacenter, by name, whatever their state.
-pub(crate) fn servers(gossip: &Gossip, datacenter: &str) -> Vec<Known> {
+pub(crate) fn servers(gossip: &Gossip, datacenter: &str) -> Vec<ServerInfo> {
     let members = gossip.members();
-    let servers = members.iter().filter_map(Known::of);
+    let servers = members.iter().filter_map(ServerInfo::from_member);
     servers.filter(|server| server.datacenter == datacenter).collect()
 }
 
-/// Refuses what belongs to this level unless every server of the datacenter understands it.
+/// Fails unless every server of the datacenter supports `level`.
 ///
-/// The members of the log count even if gossip doesn't know them yet, and so do servers that have failed: they come back
-/// with the program that they had. Servers that have left don't count, unless the log still has them.
-pub(crate) fn demand(core: &Core, level: Level) -> Result<(), Error> {
-    if level == Level::One {
+/// Raft members count even if gossip does not know them yet. Failed servers count because they may
+/// return with the same version. Servers that have left count only while they are in the Raft
+/// configuration.
+pub(crate) fn require_level(core: &Core, level: FeatureLevel) -> Result<(), Error> {
+    if level == FeatureLevel::One {
         return Ok(());
     }
     let members = core.gossip.as_ref().map(Gossip::members);
     let members = members.iter().flatten();
     let known = members.filter_map(|member| {
-        let tag = member.tags.get(Level::TAG).map(String::as_str);
-        let server = Known::of(member)?;
-        (server.datacenter == core.config.datacenter).then(|| (server, Level::of_tag(tag)))
+        let tag = member.tags.get(FeatureLevel::TAG).map(String::as_str);
+        let server = ServerInfo::from_member(member)?;
+        (server.datacenter == core.config.datacenter).then(|| (server, FeatureLevel::from_tag(tag)))
     });
-    let known: Vec<(Known, Level)> = known.collect();
+    let known: Vec<(ServerInfo, FeatureLevel)> = known.collect();
     let status = core.consensus.status();
     let others = status.voters.iter().chain(&status.learners);
     let others = others.filter(|peer| peer.id != core.consensus.id());
@@ -142,20 +145,20 @@ pub(crate) fn demand(core: &Core, level: Level) -> Result<(), Error> {
     });
     let members = known.iter().filter(|(server, _)| server.status != Status::Left);
     let members = members.map(|(server, level)| (server.name.as_str(), Some(*level)));
-    level.demand(members.chain(peers))
+    level.require(members.chain(peers))
 }
 
-/// Whether this member is an agent of the datacenter, with a server or without.
-pub(crate) fn is_of(member: &Member, datacenter: &str) -> bool {
+/// Whether this member is a server or client agent of the datacenter.
+pub(crate) fn is_agent_of(member: &Member, datacenter: &str) -> bool {
     let tag = |name: &str| member.tags.get(name).map(String::as_str);
     matches!(tag(ROLE), Some(SERVER | CLIENT)) && tag(DATACENTER) == Some(datacenter)
 }
 
-/// What this server tells of itself, on top of what it told before.
+/// Adds this server's tags to `tags`.
 pub(crate) fn tags(
     mut tags: BTreeMap<String, String>,
     config: &Config,
-    start: Start,
+    start: BootstrapMode,
     id: NodeId,
 ) -> BTreeMap<String, String> {
     let mut set = |name: &str, value: String| tags.insert(name.to_owned(), value);
@@ -163,11 +166,13 @@ pub(crate) fn tags(
     set(DATACENTER, config.datacenter.clone());
     set(PORT, config.server_port.to_string());
     set(RAFT, format!("{id:016x}"));
-    set(Level::TAG, Level::NEWEST.number().to_string());
+    set(FeatureLevel::TAG, FeatureLevel::NEWEST.number().to_string());
     match start {
-        Start::Join => {}
-        Start::Bootstrap | Start::BootstrapUnlessFound(_) => drop(set(BOOTSTRAP, "1".to_owned())),
-        Start::Expect(count) => drop(set(EXPECT, count.to_string())),
+        BootstrapMode::Join => {}
+        BootstrapMode::Bootstrap | BootstrapMode::BootstrapUnlessFound(_) => {
+            drop(set(BOOTSTRAP, "1".to_owned()))
+        }
+        BootstrapMode::Expect(count) => drop(set(EXPECT, count.to_string())),
     }
     tags
 }
@@ -202,35 +207,35 @@ pub(crate) mod tests {
     const GOOD: &[(&str, &str)] =
         &[("role", "consul"), ("dc", "dc1"), ("port", "8300"), ("_raft", "00000000000000ff")];
 
-    /// The good tags with one of them replaced; `None` takes it away.
-    fn with(name: &'static str, value: Option<&'static str>) -> Option<Known> {
+    /// Parses the valid tags with one replaced, or removed if `value` is `None`.
+    fn with(name: &'static str, value: Option<&'static str>) -> Option<ServerInfo> {
         let mut tags: Vec<(&str, &str)> = GOOD.to_vec();
         tags.retain(|(present, _)| *present != name);
         tags.extend(value.map(|value| (name, value)));
-        Known::of(&member("a", "10.0.0.1:8301", Status::Alive, &tags))
+        ServerInfo::from_member(&member("a", "10.0.0.1:8301", Status::Alive, &tags))
     }
 
     #[test]
     fn a_server_is_read_from_its_tags() {
         let known = with("x", Some("y")).unwrap();
-        let expected = Known {
+        let expected = ServerInfo {
             name: "a".to_owned(),
             address: "10.0.0.1:8300".parse().unwrap(),
             datacenter: "dc1".to_owned(),
             id: Some(255),
-            start: Start::Join,
+            bootstrap_mode: BootstrapMode::Join,
             status: Status::Alive,
         };
         assert_eq!(known, expected);
-        let start = |name, value| with(name, Some(value)).map(|known| known.start);
-        assert_eq!(start("bootstrap", "1"), Some(Start::Bootstrap));
-        assert_eq!(start("bootstrap", "0"), Some(Start::Join));
-        assert_eq!(start("expect", "3"), Some(Start::Expect(3)));
+        let start = |name, value| with(name, Some(value)).map(|known| known.bootstrap_mode);
+        assert_eq!(start("bootstrap", "1"), Some(BootstrapMode::Bootstrap));
+        assert_eq!(start("bootstrap", "0"), Some(BootstrapMode::Join));
+        assert_eq!(start("expect", "3"), Some(BootstrapMode::Expect(3)));
         assert_eq!(with("_raft", None).unwrap().id, None);
     }
 
     #[test]
-    fn what_cannot_be_is_no_server() {
+    fn members_with_invalid_tags_are_not_servers() {
         let bad: &[(&str, Option<&str>)] = &[
             ("role", None),
             ("role", Some("node")),

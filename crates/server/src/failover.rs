@@ -3,70 +3,72 @@
 use std::collections::BTreeSet;
 
 use model::{
-    Answer, Executed, Execution, Explained, QueryElsewhere, QueryExecute, QueryExplain,
-    QueryService, Question, Text,
+    ExecuteOptions, ExplainedQuery, QueryExecute, QueryExecuteRemote, QueryExplain, QueryResult,
+    QueryService, ReadRequest, ReadResponse, Text,
 };
-use rpc::{Answered, Hop, ReadOptions, Refusal};
-use store::{Read, Watch};
+use rpc::{Hop, ReadOptions, ServerError, WithMeta};
+use store::{Read, WatchSet};
 
 use crate::core::Core;
 use crate::read;
 
-/// Looks elsewhere for what a query did not find here, if it says where.
-pub(crate) async fn go_on(
+/// Tries a prepared query's failover datacenters if its local result is empty.
+pub(crate) async fn fail_over(
     core: &Core,
-    question: &Question,
+    request: &ReadRequest,
     options: &ReadOptions,
-    answer: &mut Answer,
+    response: &mut ReadResponse,
 ) {
-    if let (Question::QueryExecute(asked), Answer::QueryExecute(Ok(executed))) = (question, answer)
-        && executed.found.is_empty()
+    if let (ReadRequest::QueryExecute(execute), ReadResponse::QueryExecute(Ok(executed))) =
+        (request, response)
+        && executed.instances.is_empty()
     {
-        // Few questions come here, and the others should not be larger for it.
-        Box::pin(execute_elsewhere(core, asked, options, executed)).await;
+        // Boxed so that this rare path does not enlarge the future of every read.
+        Box::pin(execute_remotely(core, execute, options, executed)).await;
     }
 }
 
-async fn execute_elsewhere(
+async fn execute_remotely(
     core: &Core,
-    asked: &QueryExecute,
+    execute: &QueryExecute,
     options: &ReadOptions,
-    executed: &mut Executed,
+    executed: &mut QueryResult,
 ) {
-    let query = asked.query.clone();
-    let view = core.shared.view();
-    let explained = (QueryExplain { query }).read(&view, &mut Watch::off()).answer;
+    let query = execute.query.clone();
+    let view = core.state.view();
+    let explained = (QueryExplain { query }).read(&view, &mut WatchSet::disabled()).response;
     drop(view);
-    let Ok(Explained(query)) = explained else {
+    let Ok(ExplainedQuery(query)) = explained else {
         return;
     };
-    let datacenters = plan(&nearest(core), &query.service);
+    let datacenters = failover_order(&nearest_datacenters(core), &query.service);
     let token = match &query.token {
         token if token.is_empty() => &options.token,
         token => token,
     };
     try_each(datacenters, executed, |datacenter| {
-        let question = QueryElsewhere {
+        let request = QueryExecuteRemote {
             service: query.service.clone(),
             dns_ttl: query.dns_ttl.clone(),
-            execution: Execution { datacenter: datacenter.clone(), ..asked.execution.clone() },
+            options: ExecuteOptions { datacenter: datacenter.clone(), ..execute.options.clone() },
         };
         let options = ReadOptions { token: token.clone(), datacenter, ..options.clone() };
-        // The pipeline finds the way to that datacenter, as for every question about one.
-        read::read(core, Hop::First, question.into(), options)
+        // The read pipeline routes the request to that datacenter.
+        read::read(core, Hop::First, request.into(), options)
     })
     .await;
 }
 
-/// The other datacenters that this server knows, nearest first; of equally near ones, and of those whose distance nobody knows, by name.
+/// Returns the other known datacenters, nearest first. Ties and unknown distances sort by name.
 ///
-/// Without gossip between datacenters it knows none.
-fn nearest(_core: &Core) -> Vec<Text> {
+/// The list is empty without WAN gossip.
+fn nearest_datacenters(_core: &Core) -> Vec<Text> {
     Vec::new()
 }
 
-/// Where to look, and in which order: first so many of the nearest, then those that are named, each once. Of unknown ones nobody knows the way.
-fn plan(nearest: &[Text], service: &QueryService) -> Vec<Text> {
+/// Returns the datacenters to try: the `NearestN` closest, then the named ones. Duplicates and
+/// unknown datacenters are skipped.
+fn failover_order(nearest: &[Text], service: &QueryService) -> Vec<Text> {
     let near = usize::try_from(service.nearest_n).unwrap_or(0);
     let mut planned: Vec<Text> = nearest.iter().take(near).cloned().collect();
     let mut seen: BTreeSet<Text> = planned.iter().cloned().collect();
@@ -81,27 +83,27 @@ fn plan(nearest: &[Text], service: &QueryService) -> Vec<Text> {
     planned
 }
 
-/// Asks one after the other until something is found, and says how many were asked. Who doesn't answer is passed over.
+/// Queries each datacenter until one has instances, counting failovers and skipping errors.
 async fn try_each<A>(
     datacenters: Vec<Text>,
-    executed: &mut Executed,
+    executed: &mut QueryResult,
     mut ask: impl FnMut(Text) -> A,
 ) where
-    A: Future<Output = Result<Answered<Answer>, Refusal>>,
+    A: Future<Output = Result<WithMeta<ReadResponse>, ServerError>>,
 {
     for datacenter in datacenters {
         executed.failovers += 1;
         let failovers = executed.failovers;
         match ask(datacenter.clone()).await {
-            Ok(Answered { answer: Answer::QueryElsewhere(Ok(found)), .. }) => {
-                *executed = Executed { failovers, ..found }
+            Ok(WithMeta { response: ReadResponse::QueryExecuteRemote(Ok(found)), .. }) => {
+                *executed = QueryResult { failovers, ..found }
             }
             Ok(_) => tracing::warn!("{datacenter} could not execute a prepared query"),
-            Err(refusal) => {
-                tracing::warn!("a prepared query could not be executed in {datacenter}: {refusal}")
+            Err(error) => {
+                tracing::warn!("a prepared query could not be executed in {datacenter}: {error}")
             }
         }
-        if !executed.found.is_empty() {
+        if !executed.instances.is_empty() {
             break;
         }
     }
@@ -109,7 +111,7 @@ async fn try_each<A>(
 
 #[cfg(test)]
 mod tests {
-    use model::{Error, FoundInstances, Placements};
+    use model::{Error, QueryInstances, ServiceEndpoints};
     use rpc::Meta;
 
     use super::*;
@@ -119,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_come_first_and_nobody_twice() {
+    fn nearest_come_first_without_duplicates() {
         for (nearest, nearest_n, named, expected) in [
             ("", 0, "", ""),
             ("", 3, "dc2 dc3", ""),
@@ -137,14 +139,14 @@ mod tests {
                 datacenters: Some(texts(named)),
                 ..QueryService::default()
             };
-            let planned = plan(&texts(nearest), &service);
+            let planned = failover_order(&texts(nearest), &service);
             assert_eq!(planned, texts(expected), "{nearest_n} of {nearest:?}, then {named:?}");
         }
     }
 
     proptest::proptest! {
         #[test]
-        fn plans_hold_what_is_known_and_no_more(
+        fn order_contains_only_known_datacenters(
             nearest in proptest::collection::btree_set("[a-e]", 0..5),
             nearest_n in -2_i64..7,
             named in proptest::collection::vec("[a-g]", 0..8),
@@ -152,7 +154,7 @@ mod tests {
             let nearest: Vec<Text> = nearest.into_iter().map(Text::from).collect();
             let named: Vec<Text> = named.into_iter().map(Text::from).collect();
             let service = QueryService { nearest_n, datacenters: Some(named.clone()), ..QueryService::default() };
-            let planned = plan(&nearest, &service);
+            let planned = failover_order(&nearest, &service);
             let once: BTreeSet<&Text> = planned.iter().collect();
             proptest::prop_assert_eq!(once.len(), planned.len());
             proptest::prop_assert!(planned.iter().all(|it| nearest.contains(it)));
@@ -165,19 +167,22 @@ mod tests {
         }
     }
 
-    fn executed(datacenter: &str, is_any: bool) -> Executed {
-        Executed {
+    fn executed(datacenter: &str, has_healthy: bool) -> QueryResult {
+        QueryResult {
             service: Text::from("web"),
             dns_ttl: Text::default(),
             datacenter: Text::from(datacenter),
             failovers: 0,
-            found: FoundInstances::Places(Placements { is_any, picked: Vec::new() }),
+            instances: QueryInstances::Endpoints(ServiceEndpoints {
+                has_healthy,
+                endpoints: Vec::new(),
+            }),
         }
     }
 
     #[tokio::test]
-    async fn the_first_that_has_any_ends_it() {
-        // In small letters there is none, of `x` no answer, in capitals there is some.
+    async fn failover_stops_at_the_first_result() {
+        // Lower case: no instances. `x`: unreachable. Upper case: has instances.
         for (datacenters, answered, failovers) in [
             ("", "here", 0),
             ("a", "a", 1),
@@ -188,13 +193,13 @@ mod tests {
         ] {
             let mut found = executed("here", false);
             try_each(texts(datacenters), &mut found, async |datacenter| {
-                let name = datacenter.to_lossy();
+                let name = datacenter.to_str_lossy();
                 if name == "x" {
-                    return Err(Refusal::Failed(Error::NoPath));
+                    return Err(ServerError::Failed(Error::NoPath));
                 }
-                let is_any = name.chars().all(char::is_uppercase);
-                Ok(Answered {
-                    answer: Answer::QueryElsewhere(Ok(executed(&name, is_any))),
+                let has_healthy = name.chars().all(char::is_uppercase);
+                Ok(WithMeta {
+                    response: ReadResponse::QueryExecuteRemote(Ok(executed(&name, has_healthy))),
                     meta: Meta::default(),
                 })
             })

@@ -1,62 +1,62 @@
-//! The store as the state machine of the log.
+//! The store as the Raft state machine.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus::{Committed, Frozen, MachineError, Payload, Reply, StateMachine};
-use model::{Command, Entry, Uuid};
+use consensus::{ApplyResponse, Committed, MachineError, Payload, StateMachine, StateView};
+use model::{Command, LogEntry, Uuid};
 use store::{Effect, Store, View};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::figures;
-use crate::leader::Timers;
+use crate::leader::SessionTimers;
+use crate::metrics;
 
-/// Applies committed entries to the store, and tells the leader's duties what came of them.
+/// Applies committed entries to the store and notifies the leader duties of their effects.
 pub(crate) struct Machine {
     store: Store,
-    /// Counts the times the whole state was replaced; leader duties begin anew at each.
+    /// Counts replacements of the whole state. Each one restarts the leader duties.
     replaced: Arc<watch::Sender<u64>>,
-    timers: Arc<Timers>,
-    /// Told when keys were lost whose lock-delay has yet to begin.
-    delayed: Arc<Notify>,
+    timers: Arc<SessionTimers>,
+    /// Notified when an invalidated session leaves lock-delays that have not started yet.
+    lock_delays_pending: Arc<Notify>,
 }
 
 impl Machine {
     pub(crate) fn new(
         store: Store,
         replaced: Arc<watch::Sender<u64>>,
-        timers: Arc<Timers>,
-        delayed: Arc<Notify>,
+        timers: Arc<SessionTimers>,
+        lock_delays_pending: Arc<Notify>,
     ) -> Self {
-        Self { store, replaced, timers, delayed }
+        Self { store, replaced, timers, lock_delays_pending }
     }
 
-    fn tell_replaced(&self) {
-        self.timers.replaced();
-        self.delayed.notify_waiters();
+    fn notify_replaced(&self) {
+        self.timers.state_replaced();
+        self.lock_delays_pending.notify_waiters();
         self.replaced.send_modify(|count| *count += 1);
     }
 }
 
-/// What has to be told once a batch can be seen.
+/// Notifications to send once a batch is visible to readers.
 #[derive(Default)]
-struct After {
+struct BatchEffects {
     ended: Vec<Uuid>,
-    delayed: bool,
+    lock_delays_pending: bool,
     replaced: bool,
 }
 
-/// How long the session lives that this command creates.
+/// Returns the TTL of the session that this command creates, if any.
 fn lifetime(command: &Command) -> Option<Duration> {
     if let Command::SessionCreate(session) = command { session.lifetime() } else { None }
 }
 
 impl StateMachine for Machine {
-    fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<Reply>, MachineError> {
-        let mut replies: Vec<Reply> = Vec::with_capacity(batch.len());
-        let mut after = After::default();
+    fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<ApplyResponse>, MachineError> {
+        let mut replies: Vec<ApplyResponse> = Vec::with_capacity(batch.len());
+        let mut after = BatchEffects::default();
         for Committed { index, term, payload } in batch {
             let bytes = match payload {
                 Payload::Command(bytes) => bytes,
@@ -66,40 +66,41 @@ impl StateMachine for Machine {
                     continue;
                 }
             };
-            let entry: Entry = wire::compact::from_slice(&bytes)
-                .map_err(|error| MachineError::new(format!("entry {index} of the log: {error}")))?;
-            let (timing, began) = (figures::applied(&entry.command), Instant::now());
+            let entry: LogEntry = wire::compact::from_slice(&bytes).map_err(|error| {
+                MachineError::new(format!("cannot decode log entry {index}: {error}"))
+            })?;
+            let (timing, started) = (metrics::apply_timer(&entry.command), Instant::now());
             let lifetime = lifetime(&entry.command);
             let applied = self.store.apply(index, term, entry);
-            figures::note(timing, began);
+            metrics::record(timing, started);
             for effect in applied.effects {
                 match effect {
-                    // Before anybody can see the session, and renew it.
-                    Effect::SessionCreated { id } => self.timers.created(id, lifetime),
-                    Effect::SessionEnded { id } => after.ended.push(id),
-                    Effect::KeysDelayed => after.delayed = true,
+                    // Start the timer before clients can see and renew the session.
+                    Effect::SessionCreated { id } => self.timers.session_created(id, lifetime),
+                    Effect::SessionDestroyed { id } => after.ended.push(id),
+                    Effect::LockDelaysPending => after.lock_delays_pending = true,
                     Effect::StateReplaced => after.replaced = true,
                     _ => {}
                 }
             }
             replies.push(Box::new(applied.result));
         }
-        let before = after.replaced.then(|| self.store.shared().view());
+        let before = after.replaced.then(|| self.store.reader().view());
         self.store.publish();
-        // Now that nobody can find them any more.
-        self.timers.ended(&after.ended);
-        if after.delayed {
-            self.delayed.notify_waiters();
+        // Remove the timers only after the sessions have become invisible.
+        self.timers.sessions_ended(&after.ended);
+        if after.lock_delays_pending {
+            self.lock_delays_pending.notify_waiters();
         }
         if let Some(before) = before {
-            discard(before);
-            self.tell_replaced();
+            drop_in_background(before);
+            self.notify_replaced();
         }
         Ok(replies)
     }
 
-    fn freeze(&mut self) -> Option<Box<dyn Frozen>> {
-        if self.store.restore_is_open() {
+    fn view(&mut self) -> Option<Box<dyn StateView>> {
+        if self.store.has_open_restore() {
             return None;
         }
         Some(Box::new(Checkpoint(self.store.freeze())))
@@ -107,24 +108,24 @@ impl StateMachine for Machine {
 
     fn install(&mut self, source: &mut dyn io::Read) -> Result<(), MachineError> {
         self.store.install(source).map_err(|error| MachineError::new(error.to_string()))?;
-        self.tell_replaced();
+        self.notify_replaced();
         Ok(())
     }
 }
 
-/// Frees a state that nobody reads any more, on a thread of its own: with a million rows it takes a good part of a second.
+/// Drops a replaced state on its own thread: a million rows take a large fraction of a second.
 ///
-/// Nothing waits for that thread, because all that it does is to give back memory.
-fn discard(state: View) {
+/// The thread is detached, because it only frees memory.
+fn drop_in_background(state: View) {
     let freed = std::thread::Builder::new().name("discard".to_owned()).spawn(move || drop(state));
     if let Err(error) = freed {
-        tracing::debug!("the old state was freed in place: {error}");
+        tracing::debug!("cannot spawn a thread to free the old state: {error}");
     }
 }
 
 struct Checkpoint(View);
 
-impl Frozen for Checkpoint {
+impl StateView for Checkpoint {
     fn write_to(self: Box<Self>, out: &mut dyn io::Write) -> io::Result<()> {
         store::checkpoint::write(&self.0, out)
     }

@@ -1,112 +1,113 @@
-//! What an operator asks: who takes part in consensus, and with which keys the members gossip.
+//! Operations outside the state machine: Raft peers, keyring, events, session renewal and others.
 
 use std::time::Duration;
 
 use consensus::{MembershipError, NodeId, Peer};
 use gossip::{EventError, KeyOperation, KeyReport};
 use model::{
-    Error, Index, KeyringPool, KeyringVerb, NewEvent, Operated, Operation, Peers,
+    Error, Index, KeyringPool, KeyringVerb, NewEvent, Operation, OperationResponse, Peers,
     RaftConfiguration, RaftServer, Uuid,
 };
-use rpc::{Hop, OperateOptions, Refusal, Request, Response};
+use rpc::{Hop, OperateOptions, Request, Response, ServerError};
 
-use crate::access::{self, authorise};
+use crate::access::{self, authorize};
+use crate::bootstrap;
 use crate::core::Core;
-use crate::directory::{self, Known};
-use crate::founding;
+use crate::directory::{self, ServerInfo};
 use crate::leader;
-use crate::route::{self, Errand, Forwarded, Turn};
+use crate::route::{self, ForwardOutcome, LeaderRequest, Target};
 
-/// Does or tells something beside the state.
+/// Executes an operation, on the leader if it needs one.
 pub(crate) async fn operate(
     core: &Core,
     hop: Hop,
     operation: Operation,
     options: OperateOptions,
-) -> Result<Operated, Refusal> {
-    core.route(&options.datacenter).map_err(Refusal::Failed)?;
+) -> Result<OperationResponse, ServerError> {
+    core.route(&options.datacenter).map_err(ServerError::Failed)?;
     if options.stale || !operation.needs_leader() {
-        let operated = operate_here(core, hop, &operation, &options).await;
-        return operated.map_err(Refusal::Failed);
+        let outcome = operate_local(core, hop, &operation, &options).await;
+        return outcome.map_err(ServerError::Failed);
     }
-    let mut errand = Errand::new(core, hop);
+    let mut routing = LeaderRequest::new(core, hop);
     loop {
-        let turn = errand.turn().await?;
-        let leader = match &turn {
-            Turn::Here => match operate_here(core, hop, &operation, &options).await {
+        let target = routing.target().await?;
+        let leader = match &target {
+            Target::Local => match operate_local(core, hop, &operation, &options).await {
                 Err(Error::NoLeader) => {
-                    errand.failed(&turn);
+                    routing.failed(&target);
                     continue;
                 }
-                result => return result.map_err(Refusal::Failed),
+                result => return result.map_err(ServerError::Failed),
             },
-            Turn::There(leader) => leader,
+            Target::Remote(leader) => leader,
         };
         let request = Request::Operate(operation.clone(), options.clone());
-        let is_repeatable = request.is_repeatable();
-        match route::instruct(core, leader, request).await? {
-            Forwarded::Answered(Response::Operate(operated)) => return Ok(operated),
-            Forwarded::Answered(_) => return Err(route::absurd()),
-            Forwarded::NotDone => {}
-            Forwarded::Broken if is_repeatable => {}
-            Forwarded::Broken => return Err(Refusal::Failed(Error::OutcomeUnknown)),
+        let is_repeatable = request.is_idempotent();
+        match route::forward_write(core, leader, request).await? {
+            ForwardOutcome::Response(Response::Operate(outcome)) => return Ok(outcome),
+            ForwardOutcome::Response(_) => return Err(route::unexpected_response()),
+            ForwardOutcome::NotDone => {}
+            ForwardOutcome::Unknown if is_repeatable => {}
+            ForwardOutcome::Unknown => return Err(ServerError::Failed(Error::OutcomeUnknown)),
         }
-        errand.failed(&turn);
+        routing.failed(&target);
     }
 }
 
-/// The same at this server; [`Error::NoLeader`] means that it was not done because another leads.
-async fn operate_here(
+/// Executes an operation locally. [`Error::NoLeader`] means that it was not executed because this
+/// server is not the leader.
+async fn operate_local(
     core: &Core,
     hop: Hop,
     operation: &Operation,
     options: &OperateOptions,
-) -> Result<Operated, Error> {
-    let view = core.shared.view();
-    let authority = authorise(core, &view, &options.token, operation.need()).await?;
-    access::told(operation.guard(&authority, &view), operation.name())?;
+) -> Result<OperationResponse, Error> {
+    let view = core.state.view();
+    let permissions = authorize(core, &view, &options.token, operation.token_check()).await?;
+    access::log_denial(operation.authorize(&permissions, &view), operation.name())?;
     drop(view);
     match operation {
-        Operation::Peers => peers(core).await.map(Operated::Peers),
+        Operation::Peers => peers(core).await.map(OperationResponse::Peers),
         Operation::RaftConfiguration => {
             let configuration = configuration(core);
             if !options.stale && !core.leads() {
                 return Err(Error::NoLeader);
             }
-            Ok(Operated::RaftConfiguration(configuration))
+            Ok(OperationResponse::RaftConfiguration(configuration))
         }
         Operation::RaftRemovePeer(address) => {
-            remove_peer(core, address).await.map(|()| Operated::Nothing)
+            remove_peer(core, address).await.map(|()| OperationResponse::Nothing)
         }
         Operation::TransferLeader(address) => {
-            directory::demand(core, operation.level())?;
-            transfer_leader(core, address.as_deref()).await.map(|()| Operated::Nothing)
+            directory::require_level(core, operation.level())?;
+            transfer_leader(core, address.as_deref()).await.map(|()| OperationResponse::Nothing)
         }
         Operation::Keyring(verb) => {
             let pool = keyring(core, verb).await?;
-            Ok(Operated::Keyring(vec![pool]))
+            Ok(OperationResponse::Keyring(vec![pool]))
         }
         Operation::ResolveToken => {
             let resolved = access::grant(core, hop, &options.token).await?;
-            Ok(Operated::Policy(Box::new(resolved)))
+            Ok(OperationResponse::Policy(Box::new(resolved)))
         }
-        Operation::FireEvent(event) => fire(core, event).await.map(Operated::Fired),
+        Operation::FireEvent(event) => fire_event(core, event).await.map(OperationResponse::Fired),
         Operation::SessionRenew(id) => {
-            let session = leader::renew(core, *id, &authority).await?;
-            Ok(Operated::Session(session))
+            let session = leader::renew(core, *id, &permissions).await?;
+            Ok(OperationResponse::Session(session))
         }
         Operation::UpdateCoordinate(coordinate) => {
-            core.coordinates.take(coordinate)?;
-            Ok(Operated::Nothing)
+            core.coordinates.update(coordinate)?;
+            Ok(OperationResponse::Nothing)
         }
-        Operation::Promise { founder, promiser } => {
-            founding::promise(core, *founder, *promiser).await?;
-            Ok(Operated::Nothing)
+        Operation::BootstrapPromise { bootstrapper, server: promiser } => {
+            bootstrap::promise(core, *bootstrapper, *promiser).await?;
+            Ok(OperationResponse::Nothing)
         }
     }
 }
 
-/// Who takes part in consensus, as this server knows it.
+/// Returns this server's view of the Raft configuration.
 fn configuration(core: &Core) -> RaftConfiguration {
     let status = core.consensus.status();
     let index = configuration_index(&status);
@@ -119,12 +120,12 @@ fn configuration(core: &Core) -> RaftConfiguration {
         if core.gossip.is_none() && !peer.name.is_empty() {
             return peer.name.clone();
         }
-        // The address may be another member's by now.
+        // Another member may have taken over the address.
         let is_member = |id: NodeId| {
             let mut members = status.voters.iter().chain(&status.learners);
             members.any(|member| member.id == id)
         };
-        let here = |server: &&Known| {
+        let here = |server: &&ServerInfo| {
             server.address.to_string() == peer.address && !server.id.is_some_and(is_member)
         };
         // One that was renamed is known under both names for a while.
@@ -141,7 +142,7 @@ fn configuration(core: &Core) -> RaftConfiguration {
         address: peer.address,
         voter,
     };
-    let located = |peer| core.addresses.locate(peer);
+    let located = |peer| core.addresses.resolve(peer);
     let voters = status.voters.iter().cloned().map(located);
     let learners = status.learners.iter().cloned().map(located);
     let voters = voters.map(|peer| server(peer, true));
@@ -149,20 +150,20 @@ fn configuration(core: &Core) -> RaftConfiguration {
     RaftConfiguration { servers: voters.chain(learners).collect(), index }
 }
 
-/// The index of the entry that holds the members. The log begins with them at 0, that of the original at 1, and users take
-/// 0 for "never".
+/// Returns the index of the configuration entry. Our first one is at index 0 but is reported as 1,
+/// as in the original, because clients read 0 as "never".
 pub(crate) fn configuration_index(status: &consensus::Status) -> Index {
     let has_members = !status.voters.is_empty();
     status.membership_index.max(u64::from(has_members))
 }
 
-/// How long members may take to answer a question about their keys.
+/// How long members may take to respond to a keyring query.
 const KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Does something with the keys of all members of the datacenter's pool.
+/// Runs a keyring operation on all members of the LAN pool.
 async fn keyring(core: &Core, verb: &KeyringVerb) -> Result<KeyringPool, Error> {
     let Some(gossip) = &core.gossip else {
-        return Err(Error::Unavailable("this server runs alone".to_owned()));
+        return Err(Error::Unavailable("gossip is not enabled on this server".to_owned()));
     };
     let operation = match verb {
         KeyringVerb::List => KeyOperation::List,
@@ -171,22 +172,22 @@ async fn keyring(core: &Core, verb: &KeyringVerb) -> Result<KeyringPool, Error> 
         KeyringVerb::Remove(key) => KeyOperation::Remove(key.clone()),
     };
     let report = gossip.keys(operation, KEYS_TIMEOUT).await;
-    Ok(pool(&core.config.datacenter, report))
+    Ok(keyring_pool(&core.config.datacenter, report))
 }
 
-// Or an event that leaves here would be taken for damaged.
+// Otherwise receivers could reject a valid event as corrupt.
 const _: () = assert!(gossip::USER_EVENT_SIZE_MAX == rpc::event::SIZE_MAX);
 
-/// Sends an event to all agents of the datacenter, this one included. No log and no leader has a part in it.
-async fn fire(core: &Core, event: &NewEvent) -> Result<Uuid, Error> {
+/// Gossips a user event to all agents of the datacenter, including this one. Raft is not involved.
+async fn fire_event(core: &Core, event: &NewEvent) -> Result<Uuid, Error> {
     let Some(gossip) = &core.gossip else {
-        return Err(Error::Unavailable("this server runs alone".to_owned()));
+        return Err(Error::Unavailable("gossip is not enabled on this server".to_owned()));
     };
-    // The agent that asks has looked as well; but it is only asked for by what its own release knows.
+    // The calling agent validated the event too, but it may run a different version.
     event.validate()?;
-    let id = core.draw_id();
+    let id = core.generate_id();
     let (name, envelope) =
-        rpc::event::encode(&event.fired(id)).map_err(|why| Error::invalid(why.to_string()))?;
+        rpc::event::encode(&event.with_id(id)).map_err(|why| Error::invalid(why.to_string()))?;
     let sent = gossip.user_event(&name, envelope.into(), false).await;
     sent.map_err(|why| match why {
         EventError::TooLarge | EventError::Name => Error::invalid(why.to_string()),
@@ -195,13 +196,13 @@ async fn fire(core: &Core, event: &NewEvent) -> Result<Uuid, Error> {
     Ok(id)
 }
 
-/// What the members said, in the original's words.
-fn pool(datacenter: &str, report: KeyReport) -> KeyringPool {
-    let KeyReport { members, answered, errors, keys } = report;
+/// Converts the members' responses, using the original's error texts.
+fn keyring_pool(datacenter: &str, report: KeyReport) -> KeyringPool {
+    let KeyReport { members, responded, errors, keys } = report;
     let error = if !errors.is_empty() {
         format!("{}/{members} nodes reported failure", errors.len())
-    } else if answered < members {
-        format!("{answered}/{members} nodes reported success")
+    } else if responded < members {
+        format!("{responded}/{members} nodes reported success")
     } else {
         String::new()
     };
@@ -215,27 +216,27 @@ fn pool(datacenter: &str, report: KeyReport) -> KeyringPool {
     }
 }
 
-/// Takes the server with this address out of consensus.
+/// Removes the server at `address` from the Raft configuration.
 async fn remove_peer(core: &Core, address: &str) -> Result<(), Error> {
     let status = core.consensus.status();
     let members = || status.voters.iter().chain(&status.learners);
-    // Where members are today comes first: the log may know another one there.
-    let is_there = |peer: &&Peer| core.addresses.locate((*peer).clone()).address == address;
+    // Prefer current addresses: the log may still list another member at this one.
+    let is_there = |peer: &&Peer| core.addresses.resolve((*peer).clone()).address == address;
     let in_log = || members().find(|peer| peer.address == address);
     let Some(peer) = members().find(is_there).or_else(in_log) else {
         return Err(Error::NotFound(format!(
             "address {address:?} was not found in the Raft configuration"
         )));
     };
-    tracing::info!("removing the server at {address} from Raft, as an operator wishes");
-    core.consensus.remove(peer.id).await.map_err(not_changed)
+    tracing::info!("removing the server at {address} from Raft on operator request");
+    core.consensus.remove(peer.id).await.map_err(membership_error)
 }
 
-/// Hands the lead over to the voter with this address, or to the one that holds most of the log.
+/// Transfers leadership to the voter at `address`, or else to the most up-to-date voter.
 async fn transfer_leader(core: &Core, address: Option<&str>) -> Result<(), Error> {
     let Some(address) = address else {
         let transferred = core.consensus.transfer_to_any().await;
-        return transferred.map(drop).map_err(not_transferred);
+        return transferred.map(drop).map_err(transfer_error);
     };
     let status = core.consensus.status();
     let Some(peer) = status.voters.iter().find(|peer| peer.address == address) else {
@@ -244,19 +245,19 @@ async fn transfer_leader(core: &Core, address: Option<&str>) -> Result<(), Error
         )));
     };
     let transferred = core.consensus.transfer_leadership(peer.id).await;
-    transferred.map_err(not_transferred)
+    transferred.map_err(transfer_error)
 }
 
-fn not_transferred(error: MembershipError) -> Error {
+fn transfer_error(error: MembershipError) -> Error {
     match error {
         MembershipError::Refused(why) => {
-            Error::Unavailable(format!("the lead cannot be transferred: {why}"))
+            Error::Unavailable(format!("cannot transfer leadership: {why}"))
         }
-        error => not_changed(error),
+        error => membership_error(error),
     }
 }
 
-fn not_changed(error: MembershipError) -> Error {
+fn membership_error(error: MembershipError) -> Error {
     match error {
         MembershipError::NotLeader { .. } | MembershipError::Stopped => Error::NoLeader,
         MembershipError::OutcomeUnknown => Error::OutcomeUnknown,
@@ -264,11 +265,12 @@ fn not_changed(error: MembershipError) -> Error {
     }
 }
 
-/// Not by the figures: a server that makes a cluster must not say for a moment that it has none.
+/// Returns the Raft peers. Asks Raft for them because its published status lags, and a server that
+/// has just bootstrapped must never report an empty list.
 async fn peers(core: &Core) -> Result<Peers, Error> {
     let (voters, learners) =
         (core.consensus.members().await).map_err(|error| Error::Unavailable(error.to_string()))?;
-    let located = |peer| core.addresses.locate(peer).address;
+    let located = |peer| core.addresses.resolve(peer).address;
     let leader = core.consensus.status().leader;
     // Clients wait for a leader and then expect it to serve.
     let leader = leader.filter(|peer| peer.id != core.consensus.id() || core.leads());

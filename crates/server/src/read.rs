@@ -1,106 +1,108 @@
-//! The read pipeline: route, authorise, then take a view, ask, and wait on just what was asked.
+//! The read pipeline: route, authorize, read from a state view, and block on what was read.
 
-use model::{Answer, Error, Filter, Question};
-use rpc::{Answered, Consistency, Hop, Meta, ReadOptions, Refusal, Request, Response};
-use store::Watch;
+use model::{Error, Filter, ReadRequest, ReadResponse};
+use rpc::{Consistency, Hop, Meta, ReadOptions, Request, Response, ServerError, WithMeta};
+use store::WatchSet;
 use tokio::time::{Duration, Instant};
 
-use crate::access::{self, authorise};
+use crate::access::{self, authorize};
 use crate::core::Core;
 use crate::failover;
-use crate::figures;
+use crate::metrics;
 use crate::registry;
-use crate::route::{self, Errand, Forwarded, Turn};
+use crate::route::{self, ForwardOutcome, LeaderRequest, Target};
 
-/// A question that was attended to for so long was not turned away: if it has to look for a leader after that, its hold begins anew.
-const ATTENDED: Duration = Duration::from_secs(1);
+/// A blocking query that was served for this long before it lost its leader gets a new hold
+/// timeout.
+const HOLD_RESET_AFTER: Duration = Duration::from_secs(1);
 
-/// Answers a question; with an index, as soon as the answer has changed since.
+/// Serves a read. With an index it is a blocking query, which waits for a newer result.
 ///
-/// A question changes nothing, so it is asked again as often as it takes, of whoever leads by then.
+/// Reads are idempotent, so they are retried against the current leader until the hold timeout.
 pub(crate) async fn read(
     core: &Core,
     hop: Hop,
-    question: Question,
+    request: ReadRequest,
     options: ReadOptions,
-) -> Result<Answered<Answer>, Refusal> {
-    core.route(&options.datacenter).map_err(Refusal::Failed)?;
+) -> Result<WithMeta<ReadResponse>, ServerError> {
+    core.route(&options.datacenter).map_err(ServerError::Failed)?;
     let deadline = (options.index > 0).then(|| Instant::now() + options.wait);
     if options.consistency == Consistency::Stale {
-        let answered = answer(core, &question, &options, deadline).await;
-        return answered.map_err(Refusal::Failed);
+        let result = read_local(core, &request, &options, deadline).await;
+        return result.map_err(ServerError::Failed);
     }
-    let mut errand = Errand::new(core, hop);
+    let mut routing = LeaderRequest::new(core, hop);
     loop {
-        let turn = errand.turn().await?;
-        let began = Instant::now();
-        match &turn {
-            Turn::Here => match answer(core, &question, &options, deadline).await {
+        let target = routing.target().await?;
+        let started = Instant::now();
+        match &target {
+            Target::Local => match read_local(core, &request, &options, deadline).await {
                 Err(Error::NoLeader) => {}
-                result => return result.map_err(Refusal::Failed),
+                result => return result.map_err(ServerError::Failed),
             },
-            Turn::There(leader) => {
+            Target::Remote(leader) => {
                 let options = ReadOptions {
-                    wait: deadline.map_or(Duration::ZERO, |at| at.duration_since(began)),
+                    wait: deadline.map_or(Duration::ZERO, |at| at.duration_since(started)),
                     ..options.clone()
                 };
-                let request = Request::Read(question.clone(), options);
-                match route::ask(core, leader, request).await? {
-                    Forwarded::Answered(Response::Read(answered)) => return Ok(answered),
-                    Forwarded::Answered(_) => return Err(route::absurd()),
-                    Forwarded::NotDone | Forwarded::Broken => {}
+                let forwarded = Request::Read(request.clone(), options);
+                match route::forward_read(core, leader, forwarded).await? {
+                    ForwardOutcome::Response(Response::Read(result)) => return Ok(result),
+                    ForwardOutcome::Response(_) => return Err(route::unexpected_response()),
+                    ForwardOutcome::NotDone | ForwardOutcome::Unknown => {}
                 }
             }
         }
         let now = Instant::now();
-        if now - began >= ATTENDED && deadline.is_some_and(|at| now < at) {
-            errand.was_attended();
+        if now - started >= HOLD_RESET_AFTER && deadline.is_some_and(|at| now < at) {
+            routing.reset_timeout();
         }
-        errand.failed(&turn);
+        routing.failed(&target);
     }
 }
 
-/// Answers from what this server has, once that is as fresh as asked for.
+/// Serves a read from the local state, at the requested consistency.
 ///
-/// [`Error::NoLeader`] means that this server can't say so, or can't any more.
-async fn answer(
+/// [`Error::NoLeader`] means that this server cannot guarantee that consistency.
+async fn read_local(
     core: &Core,
-    question: &Question,
+    request: &ReadRequest,
     options: &ReadOptions,
     deadline: Option<Instant>,
-) -> Result<Answered<Answer>, Error> {
+) -> Result<WithMeta<ReadResponse>, Error> {
     loop {
-        let began = Instant::now();
-        figures::QUERIES.increment(1);
-        be_fresh(core, options.consistency).await?;
-        let view = core.shared.view();
-        let token = registry::token(question, &view).unwrap_or(&options.token);
-        let authority = match authorise(core, &view, token, question.need()).await {
-            Ok(authority) => authority,
+        let started = Instant::now();
+        metrics::QUERIES.increment(1);
+        ensure_consistency(core, options.consistency).await?;
+        let view = core.state.view();
+        let token = registry::query_token(request, &view).unwrap_or(&options.token);
+        let permissions = match authorize(core, &view, token, request.token_check()).await {
+            Ok(permissions) => permissions,
             Err(error) => {
-                let answer = registry::unresolved(question, &view).ok_or(error)?;
+                let response = registry::missing_query(request, &view).ok_or(error)?;
                 let meta = meta(core, view.index());
-                return Ok(Answered { answer, meta });
+                return Ok(WithMeta { response, meta });
             }
         };
-        if let Some(answer) = access::told(question.guard(&authority), question.name())? {
+        if let Some(response) = access::log_denial(request.authorize(&permissions), request.name())?
+        {
             let meta = meta(core, view.index());
-            return Ok(Answered { answer, meta });
+            return Ok(WithMeta { response, meta });
         }
-        let mut watch = if deadline.is_some() { Watch::on() } else { Watch::off() };
-        let mut found = registry::ask(question, &view, &mut watch, &authority);
+        let mut watch = if deadline.is_some() { WatchSet::enabled() } else { WatchSet::disabled() };
+        let mut found = registry::read(request, &view, &mut watch, &permissions);
         let due = deadline.is_none_or(|at| Instant::now() >= at);
-        if due || found.is_news(options.index) {
-            figures::answered(question, &found.answer, began);
-            found.answer.filter(&authority);
-            core.timers.complete(&mut found.answer);
-            let mut answered = Answered { meta: meta(core, found.index), answer: found.answer };
-            failover::go_on(core, question, options, &mut answered.answer).await;
-            return Ok(answered);
+        if due || found.is_newer_than(options.index) {
+            metrics::record_read(request, &found.response, started);
+            found.response.filter(&permissions);
+            core.timers.add_expiry(&mut found.response);
+            let mut result = WithMeta { meta: meta(core, found.index), response: found.response };
+            failover::fail_over(core, request, options, &mut result.response).await;
+            return Ok(result);
         }
         drop(found);
         // The subscription knows the view that was read: a change since then wakes it at once.
-        let mut subscription = core.shared.subscribe(&view, &watch);
+        let mut subscription = core.state.subscribe(&view, &watch);
         drop(view);
         let deadline = deadline.unwrap_or_else(Instant::now);
         tokio::select! {
@@ -111,25 +113,26 @@ async fn answer(
     }
 }
 
-/// Returns when an answer from here is as fresh as asked for.
-pub(crate) async fn be_fresh(core: &Core, consistency: Consistency) -> Result<(), Error> {
+/// Waits until a local read satisfies `consistency`.
+pub(crate) async fn ensure_consistency(core: &Core, consistency: Consistency) -> Result<(), Error> {
     match consistency {
         Consistency::Stale => Ok(()),
         Consistency::Default if core.leads() && core.consensus.has_lease() => Ok(()),
-        // Without a lease the leader asks its peers, which is what a consistent read does anyway.
+        // Without a lease, the leader confirms its leadership with a quorum, as for a consistent
+        // read.
         Consistency::Default | Consistency::Consistent => {
             if !core.leads() {
                 return Err(Error::NoLeader);
             }
-            let began = Instant::now();
+            let started = Instant::now();
             let passed = core.consensus.read_barrier().await;
-            figures::note(&figures::CONSISTENT, began);
+            metrics::record(&metrics::CONSISTENT, started);
             passed.map_err(|_| Error::NoLeader)
         }
     }
 }
 
-/// How an answer from this server stands in time.
+/// Returns the query metadata for a response from this server.
 pub(crate) fn meta(core: &Core, index: model::Index) -> Meta {
     Meta { index, last_contact: core.last_contact(), known_leader: core.knows_leader() }
 }

@@ -1,6 +1,6 @@
-//! `peers.json`: an operator names the servers that are left when a majority is lost for good.
+//! Outage recovery with `peers.json`, which lists the surviving servers after quorum is lost.
 //!
-//! The file is the original's: a JSON list of `ip:port`. `docs/recovery.md` tells an operator what to do.
+//! The format is the original's: a JSON list of `ip:port`. `docs/cluster.md` has the procedure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -14,82 +14,84 @@ use consensus::{Consensus, Disk, NodeId, Peer};
 use gossip::Gossip;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::{Config, Start, directory};
+use crate::{BootstrapMode, Config, directory};
 
-/// The largest file that is believed.
+/// The maximum file size, in bytes.
 const SIZE_MAX: u64 = 64 * 1024;
 
-/// Why the members could not be named anew; the server must not start then.
+/// Why recovery failed. The server must not start after such an error.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
     /// The file can't be read, or can't be renamed afterwards.
     #[error("{}: {source}", path.display())]
     File {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The file doesn't say what it should.
+    /// The file's content is invalid.
     #[error("{}: {reason}; correct or remove it", path.display())]
     Content {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
         /// What is wrong.
         reason: String,
     },
-    /// The log doesn't allow it.
+    /// The Raft log cannot be read or recovered.
     #[error(transparent)]
     Log(#[from] consensus::StartError),
 }
 
-/// What the servers that are left know of each other while their members are named anew.
+/// The inputs for locating the surviving servers through gossip.
 #[derive(Clone, Copy, Debug)]
-pub struct Finding<'a> {
-    /// The pool of the datacenter's members. This server is shown there from the moment at which others may ask for it.
+pub struct GossipContext<'a> {
+    /// The LAN pool. Recovery advertises this server there, so that the others can locate it.
     pub gossip: &'a Gossip,
     /// The settings of the server that is to be started.
     pub config: &'a Config,
-    /// How it is to be started.
-    pub start: Start,
+    /// The server's bootstrap mode.
+    pub start: BootstrapMode,
 }
 
-/// Names the members anew if there is a file that says so, and renames it then, so that it is done once.
+/// Replaces the Raft configuration if the file exists, then renames the file so that it applies
+/// only once. Returns the new members' addresses, or `None` without a file.
 ///
-/// Must be called before the server is started on the same disk; returns the addresses of the new members, or nothing if there is no file.
-/// A stop in the middle does no harm: the next start finds the file again.
-/// Others than this server are found by the addresses that the log knows; [`recover_and_find`] knows later ones as well.
+/// Call this before starting the server on the same disk. A crash is harmless: the next start finds
+/// the file again. Other servers are identified by their addresses in the log;
+/// [`recover_with_gossip`] also handles changed addresses.
 ///
 /// # Errors
-/// [`RecoveryError`] says what is wrong. The file stays where it is, and the server must not be started, because its operator means it to come back with other members than it would.
+/// See [`RecoveryError`]. The file stays in place. The server must not start, because it would run
+/// with a configuration that the operator meant to replace.
 pub async fn recover(
     path: &Path,
     log: &consensus::Config,
     disk: Arc<dyn Disk>,
 ) -> Result<Option<Vec<String>>, RecoveryError> {
-    name_members(path, log, disk, None).await
+    recover_members(path, log, disk, None).await
 }
 
-/// The same for servers that may have come back at other addresses: which of them is where is asked of gossip.
+/// Like [`recover`], but uses gossip to identify servers whose addresses have changed.
 ///
-/// Waits for servers that are named and can't be told apart yet, for up to half a minute.
+/// Waits up to 30 s for listed servers that cannot be identified yet.
 ///
 /// # Errors
-/// As [`recover`].
-pub async fn recover_and_find(
+/// As for [`recover`].
+pub async fn recover_with_gossip(
     path: &Path,
     log: &consensus::Config,
     disk: Arc<dyn Disk>,
-    finding: Finding<'_>,
+    context: GossipContext<'_>,
 ) -> Result<Option<Vec<String>>, RecoveryError> {
-    name_members(path, log, disk, Some(finding)).await
+    recover_members(path, log, disk, Some(context)).await
 }
 
-async fn name_members(
+async fn recover_members(
     path: &Path,
     log: &consensus::Config,
     disk: Arc<dyn Disk>,
-    finding: Option<Finding<'_>>,
+    context: Option<GossipContext<'_>>,
 ) -> Result<Option<Vec<String>>, RecoveryError> {
     let file = |source| RecoveryError::File { path: path.to_owned(), source };
     let content = |reason| RecoveryError::Content { path: path.to_owned(), reason };
@@ -99,15 +101,17 @@ async fn name_members(
         Err(error) => return Err(file(error)),
     };
     let addresses = parse(&text).map_err(content)?;
-    let stored = Consensus::stored(log, Arc::clone(&disk)).await?;
+    let stored = Consensus::inspect(log, Arc::clone(&disk)).await?;
     let me = log.peer(stored.id);
     let own = stored.members.iter().find(|peer| peer.id == me.id);
-    let is_named = [Some(&me), own]
-        .iter()
-        .any(|peer| peer.is_some_and(|peer| addresses.iter().any(|it| at(peer) == Some(*it))));
-    let present = match finding {
-        // Whoever the others are, this server is none of them.
-        Some(finding) if is_named => find(&finding, &addresses, &me, &stored.members).await,
+    let is_named = [Some(&me), own].iter().any(|peer| {
+        peer.is_some_and(|peer| addresses.iter().any(|it| socket_address(peer) == Some(*it)))
+    });
+    let present = match context {
+        // If the file omits this server, recovery fails anyway, so skip the wait.
+        Some(context) if is_named => {
+            locate_servers(&context, &addresses, &me, &stored.members).await
+        }
         _ => BTreeMap::new(),
     };
     let voters = voters(&addresses, &me, &stored.members, &present).map_err(content)?;
@@ -116,62 +120,64 @@ async fn name_members(
     Ok(Some(addresses.iter().map(SocketAddr::to_string).collect()))
 }
 
-/// How long the others are waited for if the log knows a server at each of the addresses: gossip only tells whether another one is there today.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
+/// How long to wait for gossip if the log knows every address. Gossip then only detects addresses
+/// that a different server has taken over.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long they are waited for otherwise.
-const FOUND_WITHIN: Duration = Duration::from_secs(30);
+/// How long to wait for gossip if an address is not in the log.
+const LOCATE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often servers are looked for at the addresses in the file.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between attempts to join the listed addresses.
+const JOIN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Which servers are at these addresses today, as far as gossip finds them in time.
-async fn find(
-    finding: &Finding<'_>,
+/// Returns the servers that gossip finds at these addresses before the timeout.
+async fn locate_servers(
+    context: &GossipContext<'_>,
     addresses: &[SocketAddr],
     me: &Peer,
     known: &[Peer],
 ) -> BTreeMap<SocketAddr, Peer> {
-    let Finding { gossip, config, start } = *finding;
+    let GossipContext { gossip, config, start } = *context;
     let others: Vec<SocketAddr> =
-        addresses.iter().copied().filter(|address| at(me) != Some(*address)).collect();
+        addresses.iter().copied().filter(|address| socket_address(me) != Some(*address)).collect();
     // The others wait for this server in the same way.
     let tags = directory::tags(gossip.local().tags, config, start, me.id);
     if let Err(error) = gossip.set_tags(tags) {
-        tracing::warn!("cannot show this server to the others: {error}");
+        tracing::warn!("cannot set the gossip tags of this server: {error}");
     }
     let look = || {
         let servers = directory::servers(gossip, &config.datacenter);
         let alive = servers.iter().filter(|server| server.is_alive());
-        let there = alive.filter_map(|server| Some((server.address, server.peer()?)));
-        let mut there: BTreeMap<SocketAddr, Peer> = there.collect();
-        there.retain(|address, _| others.contains(address));
-        there
+        let located = alive.filter_map(|server| Some((server.address, server.peer()?)));
+        let mut located: BTreeMap<SocketAddr, Peer> = located.collect();
+        located.retain(|address, _| others.contains(address));
+        located
     };
-    let is_in_log = |address: &SocketAddr| known.iter().any(|peer| at(peer) == Some(*address));
+    let is_in_log =
+        |address: &SocketAddr| known.iter().any(|peer| socket_address(peer) == Some(*address));
     let new: Vec<String> =
         others.iter().filter(|address| !is_in_log(address)).map(SocketAddr::to_string).collect();
-    let patience = if new.is_empty() {
-        CONFIRMED_WITHIN
+    let wait_max = if new.is_empty() {
+        CONFIRM_TIMEOUT
     } else {
         tracing::info!(
-            "waiting up to {FOUND_WITHIN:?} for the servers at {}, to learn which members of the log they are",
+            "waiting up to {LOCATE_TIMEOUT:?} for the servers at {}, to learn their Raft ids",
             new.join(", ")
         );
-        FOUND_WITHIN
+        LOCATE_TIMEOUT
     };
     let port = gossip.local().address.port();
     let pool: Vec<SocketAddr> =
         others.iter().map(|address| SocketAddr::new(address.ip(), port)).collect();
-    let until = Instant::now() + patience;
+    let until = Instant::now() + wait_max;
     loop {
-        let there = look();
-        if there.len() == others.len() || Instant::now() >= until {
-            return there;
+        let located = look();
+        if located.len() == others.len() || Instant::now() >= until {
+            return located;
         }
         let joined = async {
             gossip.join(&pool, false).await;
-            sleep(LOOK_INTERVAL).await;
+            sleep(JOIN_INTERVAL).await;
         };
         let mut events = gossip.subscribe();
         tokio::select! {
@@ -183,7 +189,7 @@ async fn find(
     }
 }
 
-fn at(peer: &Peer) -> Option<SocketAddr> {
+fn socket_address(peer: &Peer) -> Option<SocketAddr> {
     peer.address.parse().ok()
 }
 
@@ -191,7 +197,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
     fs::File::open(path)?.take(SIZE_MAX + 1).read_to_end(&mut text)?;
     if text.len() as u64 > SIZE_MAX {
-        return Err(io::Error::other("it is too large to be a list of servers"));
+        return Err(io::Error::other("the file is too large for a list of servers"));
     }
     Ok(text)
 }
@@ -199,27 +205,27 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 /// The addresses in the file.
 fn parse(text: &[u8]) -> Result<Vec<SocketAddr>, String> {
     let text = wire::text::decode(text).map_err(|error| error.to_string())?;
-    let listed: Vec<String> = serde_json::from_str(&text).map_err(|error| {
-        format!("it must be a JSON list of the servers' \"ip:port\", and is not: {error}")
-    })?;
+    let listed: Vec<String> = serde_json::from_str(&text)
+        .map_err(|error| format!("expected a JSON list of \"ip:port\" strings: {error}"))?;
     if listed.is_empty() {
-        return Err("it names no server".to_owned());
+        return Err("the file lists no servers".to_owned());
     }
     let mut addresses = Vec::with_capacity(listed.len());
     for text in listed {
         let address: SocketAddr =
-            text.parse().map_err(|_| format!("{text:?} is no \"ip:port\""))?;
+            text.parse().map_err(|_| format!("invalid address {text:?}: expected \"ip:port\""))?;
         if addresses.contains(&address) {
-            return Err(format!("it names {address} twice"));
+            return Err(format!("the file lists {address} twice"));
         }
         addresses.push(address);
     }
     Ok(addresses)
 }
 
-/// The members that these addresses stand for: those that are there today come first, then those that the log knows there.
+/// Maps addresses to Raft members, using gossip first and the log second.
 ///
-/// Addresses that remain are those of the members that remain, if there are as many: who of them is where doesn't matter, since members are known by their ids.
+/// Unmatched addresses map to the unmatched members if their counts are equal. The pairing does not
+/// matter, because members are identified by id.
 fn voters(
     addresses: &[SocketAddr],
     me: &Peer,
@@ -229,10 +235,11 @@ fn voters(
     let is_known = |id: NodeId| id == me.id || known.iter().any(|peer| peer.id == id);
     let mut voters: Vec<Option<Peer>> = Vec::with_capacity(addresses.len());
     for address in addresses {
-        let voter = if at(me) == Some(*address) { Some(me) } else { present.get(address) };
+        let voter =
+            if socket_address(me) == Some(*address) { Some(me) } else { present.get(address) };
         if let Some(stranger) = voter.filter(|peer| !is_known(peer.id)) {
             return Err(format!(
-                "server '{}' at {address} is not in the log, which knows {}; a new server joins once there is a leader again",
+                "server '{}' at {address} is not in the log, whose members are {}; add new servers after a leader is elected",
                 stranger.name,
                 list(known)
             ));
@@ -243,17 +250,18 @@ fn voters(
         let mut voters = voters.iter().flatten();
         voters.any(|peer| peer.id == id)
     };
-    for (place, address) in addresses.iter().enumerate() {
-        let here = |peer: &&Peer| at(peer) == Some(*address) && !is_named(&voters, peer.id);
-        if voters[place].is_none()
+    for (index, address) in addresses.iter().enumerate() {
+        let here =
+            |peer: &&Peer| socket_address(peer) == Some(*address) && !is_named(&voters, peer.id);
+        if voters[index].is_none()
             && let Some(peer) = known.iter().find(here)
         {
-            voters[place] = Some(if peer.id == me.id { me } else { peer }.clone());
+            voters[index] = Some(if peer.id == me.id { me } else { peer }.clone());
         }
     }
     if !is_named(&voters, me.id) {
         return Err(format!(
-            "it does not name this server, {}; one that is not to be a member has to stay down",
+            "the file does not name this server, {}; servers that are not listed must stay stopped",
             me.address
         ));
     }
@@ -267,19 +275,19 @@ fn voters(
     for (voter, address) in voters.into_iter().zip(addresses) {
         let peer = voter.or_else(|| remaining.next()).ok_or_else(|| {
             format!(
-                "no server is found at {address}, and the log never knew one there, only {}; start the servers on the list at the same time; a new server joins once there is a leader again",
+                "no server found at {address} in gossip or in the log, whose members are {}; start the listed servers together, and add new servers after a leader is elected",
                 list(known)
             )
         })?;
         if !ids.insert(peer.id) {
-            return Err(format!("it names server '{}' twice", peer.name));
+            return Err(format!("the file lists server '{}' twice", peer.name));
         }
         named.push(peer);
     }
     Ok(named)
 }
 
-/// Members, for people.
+/// Formats members for an error message.
 fn list(peers: &[Peer]) -> String {
     let listed: Vec<String> =
         peers.iter().map(|peer| format!("'{}' at {}", peer.name, peer.address)).collect();
@@ -300,7 +308,7 @@ mod tests {
     fn the_list_is_read_or_says_what_is_wrong() {
         let good = parse(br#"["10.0.0.1:8300", "[::1]:8300"]"#).unwrap();
         assert_eq!(good.len(), 2);
-        // As editors of Windows save it.
+        // Windows editors add a byte order mark.
         let marked = "\u{feff}[\"10.0.0.1:8300\", \"[::1]:8300\"]";
         assert_eq!(parse(marked.as_bytes()), Ok(good.clone()));
         let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -311,8 +319,8 @@ mod tests {
             (b"[1]", "JSON list"),
             (b"\xff", "UTF-8"),
             (b"[]", "no server"),
-            (br#"["10.0.0.1"]"#, "is no"),
-            (br#"["host:8300"]"#, "is no"),
+            (br#"["10.0.0.1"]"#, "invalid address"),
+            (br#"["host:8300"]"#, "invalid address"),
             (br#"["10.0.0.1:8300", "10.0.0.1:8300"]"#, "twice"),
         ];
         for (text, why) in bad {
@@ -339,25 +347,25 @@ mod tests {
         let moved = Peer { address: "10.0.0.9:8300".to_owned(), ..peer(1) };
         let at = |last: u64| -> SocketAddr { format!("10.0.0.{last}:8300").parse().unwrap() };
         let now = |id: u64, last: u64| Peer { address: at(last).to_string(), ..peer(id) };
-        let nobody = BTreeMap::new();
-        let here = voters(&[at(9)], &moved, &known, &nobody);
+        let none_located = BTreeMap::new();
+        let here = voters(&[at(9)], &moved, &known, &none_located);
         assert_eq!(here.unwrap(), from_ref(&moved));
         // The file may name the addresses that the log knows.
-        let before = voters(&[at(2), at(1)], &moved, &known, &nobody);
+        let before = voters(&[at(2), at(1)], &moved, &known, &none_located);
         assert_eq!(before.unwrap(), [peer(2), moved.clone()]);
-        // Who is at an address today counts more than who was there.
+        // Gossip takes precedence over the log.
         let present = BTreeMap::from([(at(3), now(2, 3))]);
         let today = voters(&[at(9), at(3)], &moved, &known, &present);
         assert_eq!(today.unwrap(), [moved.clone(), now(2, 3)]);
-        // This server and another have swapped theirs, and the other is not heard of.
-        let swapped = voters(&[at(1), at(2)], &now(1, 2), &known[..2], &nobody);
+        // Two servers swapped addresses, and gossip has not found the other one.
+        let swapped = voters(&[at(1), at(2)], &now(1, 2), &known[..2], &none_located);
         assert_eq!(swapped.unwrap(), [peer(2), now(1, 2)]);
         let present = BTreeMap::from([(at(4), now(4, 4))]);
         let stranger = voters(&[at(9), at(4)], &moved, &known, &present).unwrap_err();
         assert!(stranger.contains("'server-4' at 10.0.0.4:8300 is not in the log"));
         let present = BTreeMap::from([(at(4), now(2, 4)), (at(5), now(2, 5))]);
         let twice = voters(&[at(9), at(4), at(5)], &moved, &known, &present).unwrap_err();
-        assert_eq!(twice, "it names server 'server-2' twice");
+        assert_eq!(twice, "the file lists server 'server-2' twice");
     }
 
     #[tokio::test]

@@ -1,82 +1,82 @@
-//! Which question is answered by which read of the store: one line each.
+//! Dispatches read requests to the store, one line per request type.
 
-use model::{Answer, Ask, Authority, QueryExplain, Question, Text};
-use store::{Found, Read, View, Watch};
+use model::{Permissions, QueryExplain, ReadRequest, ReadResponse, Text, TypedRead};
+use store::{IndexedResponse, Read, View, WatchSet};
 
-/// Asks the store for someone.
-pub(crate) fn ask(
-    question: &Question,
+/// Executes a read request against `view` with the permissions of `reader`.
+pub(crate) fn read(
+    request: &ReadRequest,
     view: &View,
-    watch: &mut Watch,
-    reader: &Authority,
-) -> Found<Answer> {
-    match question {
-        Question::KvGet(question) => answer(question, view, watch, reader),
-        Question::KvList(question) => answer(question, view, watch, reader),
-        Question::KvKeys(question) => answer(question, view, watch, reader),
-        Question::TxnRead(question) => answer(question, view, watch, reader),
-        Question::CatalogNodes(question) => answer(question, view, watch, reader),
-        Question::CatalogServices(question) => answer(question, view, watch, reader),
-        Question::CatalogService(question) => answer(question, view, watch, reader),
-        Question::CatalogNode(question) => answer(question, view, watch, reader),
-        Question::HealthNode(question) => answer(question, view, watch, reader),
-        Question::HealthChecks(question) => answer(question, view, watch, reader),
-        Question::HealthState(question) => answer(question, view, watch, reader),
-        Question::HealthService(question) => answer(question, view, watch, reader),
-        Question::SessionInfo(question) => answer(question, view, watch, reader),
-        Question::SessionList(question) => answer(question, view, watch, reader),
-        Question::SessionNode(question) => answer(question, view, watch, reader),
-        Question::AclInfo(question) => answer(question, view, watch, reader),
-        Question::AclList(question) => answer(question, view, watch, reader),
-        Question::QueryGet(question) => answer(question, view, watch, reader),
-        Question::QueryList(question) => answer(question, view, watch, reader),
-        Question::QueryExecute(question) => answer(question, view, watch, reader),
-        Question::QueryElsewhere(question) => answer(question, view, watch, reader),
-        Question::QueryExplain(question) => answer(question, view, watch, reader),
-        Question::CoordinateNodes(question) => answer(question, view, watch, reader),
-        Question::CoordinateLookup(question) => answer(question, view, watch, reader),
-        Question::NodeLookup(question) => answer(question, view, watch, reader),
-        Question::AddressLookup(question) => answer(question, view, watch, reader),
-        Question::ServiceLookup(question) => answer(question, view, watch, reader),
+    watch: &mut WatchSet,
+    reader: &Permissions,
+) -> IndexedResponse<ReadResponse> {
+    match request {
+        ReadRequest::KvGet(request) => read_for(request, view, watch, reader),
+        ReadRequest::KvList(request) => read_for(request, view, watch, reader),
+        ReadRequest::KvKeys(request) => read_for(request, view, watch, reader),
+        ReadRequest::TxnRead(request) => read_for(request, view, watch, reader),
+        ReadRequest::CatalogNodes(request) => read_for(request, view, watch, reader),
+        ReadRequest::CatalogServices(request) => read_for(request, view, watch, reader),
+        ReadRequest::CatalogService(request) => read_for(request, view, watch, reader),
+        ReadRequest::CatalogNode(request) => read_for(request, view, watch, reader),
+        ReadRequest::HealthNode(request) => read_for(request, view, watch, reader),
+        ReadRequest::HealthChecks(request) => read_for(request, view, watch, reader),
+        ReadRequest::HealthState(request) => read_for(request, view, watch, reader),
+        ReadRequest::HealthService(request) => read_for(request, view, watch, reader),
+        ReadRequest::SessionInfo(request) => read_for(request, view, watch, reader),
+        ReadRequest::SessionList(request) => read_for(request, view, watch, reader),
+        ReadRequest::SessionNode(request) => read_for(request, view, watch, reader),
+        ReadRequest::AclInfo(request) => read_for(request, view, watch, reader),
+        ReadRequest::AclList(request) => read_for(request, view, watch, reader),
+        ReadRequest::QueryGet(request) => read_for(request, view, watch, reader),
+        ReadRequest::QueryList(request) => read_for(request, view, watch, reader),
+        ReadRequest::QueryExecute(request) => read_for(request, view, watch, reader),
+        ReadRequest::QueryExecuteRemote(request) => read_for(request, view, watch, reader),
+        ReadRequest::QueryExplain(request) => read_for(request, view, watch, reader),
+        ReadRequest::CoordinateNodes(request) => read_for(request, view, watch, reader),
+        ReadRequest::CoordinateLookup(request) => read_for(request, view, watch, reader),
+        ReadRequest::NodeLookup(request) => read_for(request, view, watch, reader),
+        ReadRequest::AddressLookup(request) => read_for(request, view, watch, reader),
+        ReadRequest::ServiceLookup(request) => read_for(request, view, watch, reader),
     }
 }
 
-fn answer<Q: Read>(
-    question: &Q,
+fn read_for<Q: Read>(
+    request: &Q,
     view: &View,
-    watch: &mut Watch,
-    reader: &Authority,
-) -> Found<Answer> {
-    let found = question.read_for(view, watch, reader);
-    found.map(<Q as Ask>::wrap)
+    watch: &mut WatchSet,
+    reader: &Permissions,
+) -> IndexedResponse<ReadResponse> {
+    let found = request.read_filtered(view, watch, reader);
+    found.map(<Q as TypedRead>::into_response)
 }
 
-/// That a prepared query isn't there or can't be had like this, which is everybody's to know: the original looks for it
-/// before it looks at the token.
-pub(crate) fn unresolved(question: &Question, view: &View) -> Option<Answer> {
+/// Returns the error response if the requested prepared query cannot be resolved. This needs no
+/// permission: the original looks up the query before it checks the token.
+pub(crate) fn missing_query(request: &ReadRequest, view: &View) -> Option<ReadResponse> {
     let explained = |query: &Text| {
-        let question = QueryExplain { query: query.clone() };
-        question.read(view, &mut Watch::off()).answer.err()
+        let request = QueryExplain { query: query.clone() };
+        request.read(view, &mut WatchSet::disabled()).response.err()
     };
-    match question {
-        Question::QueryGet(question) => {
-            let found = question.read(view, &mut Watch::off()).answer;
-            found.err().map(|error| Answer::QueryGet(Err(error)))
+    match request {
+        ReadRequest::QueryGet(request) => {
+            let found = request.read(view, &mut WatchSet::disabled()).response;
+            found.err().map(|error| ReadResponse::QueryGet(Err(error)))
         }
-        Question::QueryExplain(QueryExplain { query }) => {
-            explained(query).map(|error| Answer::QueryExplain(Err(error)))
+        ReadRequest::QueryExplain(QueryExplain { query }) => {
+            explained(query).map(|error| ReadResponse::QueryExplain(Err(error)))
         }
-        Question::QueryExecute(question) => {
-            explained(&question.query).map(|error| Answer::QueryExecute(Err(error)))
+        ReadRequest::QueryExecute(request) => {
+            explained(&request.query).map(|error| ReadResponse::QueryExecute(Err(error)))
         }
         _ => None,
     }
 }
 
-/// The token that is used in place of the asker's; only a prepared query brings one.
-pub(crate) fn token<'a>(question: &Question, view: &'a View) -> Option<&'a Text> {
-    if let Question::QueryExecute(question) = question {
-        return view.token_of_query(&question.query);
+/// Returns the token stored in a prepared query, which overrides the caller's.
+pub(crate) fn query_token<'a>(request: &ReadRequest, view: &'a View) -> Option<&'a Text> {
+    if let ReadRequest::QueryExecute(request) = request {
+        return view.query_token(&request.query);
     }
     None
 }

@@ -1,7 +1,8 @@
-//! Where a request goes that the leader must see: here, to the server that leads, or on hold until there is one.
+//! Routes requests that need the leader: serves them locally, forwards them, or holds them.
 //!
-//! A request that provably reached no leader's log is held for a while, since elections are usually over by then; what it waits for is news about who leads, and not the next tick of a clock.
-//! A leader that is known but doesn't answer is asked again ever more slowly: a hold must not be burnt on the dead.
+//! A request that provably reached no leader's log is held for up to `rpc_hold_timeout`, which
+//! outlasts most elections. It wakes on a leader change rather than by polling. A known leader that
+//! does not respond is retried with exponential backoff.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -10,17 +11,17 @@ use std::time::Duration;
 
 use consensus::{Leadership, NodeId};
 use model::Error;
-use rpc::{CallError, Hop, Refusal, Request, Response, ServerAddress};
+use rpc::{CallError, Hop, Request, Response, ServerAddress, ServerError};
 use tokio::time::Instant;
 
 use crate::core::Core;
 use crate::directory;
 
-/// How long to wait before a server that did not do it is asked again, at first and at most.
+/// Initial and maximum backoff before the same server is retried.
 const DELAY_MIN: Duration = Duration::from_millis(25);
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// Another server that leads, as this one knows it.
+/// A remote leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Leader {
     pub(crate) term: u64,
@@ -29,7 +30,7 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
-    /// Who leads, if that is another server than `me` and can be reached at all.
+    /// Returns the leader, unless it is unknown, is `me`, or has an invalid address.
     pub(crate) fn of(leadership: &Leadership, me: NodeId, datacenter: &str) -> Option<Self> {
         let peer = leadership.leader.as_ref()?;
         if peer.id == me {
@@ -38,7 +39,7 @@ impl Leader {
         let address: SocketAddr = match peer.address.parse() {
             Ok(address) => address,
             Err(error) => {
-                tracing::warn!("the leader's address {:?}: {error}", peer.address);
+                tracing::warn!("invalid leader address {:?}: {error}", peer.address);
                 return None;
             }
         };
@@ -54,192 +55,206 @@ impl Leader {
     }
 }
 
-/// Who is to do it.
-pub(crate) enum Turn {
+/// The server that should execute a request.
+pub(crate) enum Target {
     /// This server, which leads.
-    Here,
-    /// That one.
-    There(Arc<Leader>),
+    Local,
+    /// A remote leader.
+    Remote(Arc<Leader>),
 }
 
-/// A request on its way to the leader.
-pub(crate) struct Errand<'a> {
+/// The routing and retry state of a request that needs the leader.
+pub(crate) struct LeaderRequest<'a> {
     core: &'a Core,
     hop: Hop,
-    /// When it is given up; set when it first has to wait.
+    /// The end of the hold timeout. Set when the request first has to wait.
     deadline: Option<Instant>,
-    /// The term and the server that did not do it, and when to ask that one again all the same.
-    avoided: Option<(u64, NodeId, Instant)>,
+    /// The term and id of the last target that failed, and when to retry it.
+    failed_target: Option<(u64, NodeId, Instant)>,
     delay: Duration,
 }
 
-impl<'a> Errand<'a> {
+impl<'a> LeaderRequest<'a> {
     pub(crate) fn new(core: &'a Core, hop: Hop) -> Self {
-        Self { core, hop, deadline: None, avoided: None, delay: DELAY_MIN }
+        Self { core, hop, deadline: None, failed_target: None, delay: DELAY_MIN }
     }
 
-    /// Who is to do it, as soon as that is known.
-    pub(crate) async fn turn(&mut self) -> Result<Turn, Refusal> {
-        if self.avoided.is_none()
-            && let Some(turn) = self.look()?
+    /// Waits for a target to try, until the hold timeout.
+    pub(crate) async fn target(&mut self) -> Result<Target, ServerError> {
+        if self.failed_target.is_none()
+            && let Some(target) = self.current_target()?
         {
-            return Ok(turn);
+            return Ok(target);
         }
         let deadline = self.deadline();
         loop {
-            let mut news = pin!(self.core.leader_changed.notified());
-            // Enrolled before looking, so that nothing slips in between.
-            news.as_mut().enable();
+            let mut notified = pin!(self.core.leader_changed.notified());
+            // Register before checking, so that no notification is lost.
+            notified.as_mut().enable();
             let now = Instant::now();
             if now >= deadline {
                 return Err(match self.hop {
-                    Hop::First => Refusal::Failed(Error::NoLeader),
-                    Hop::Forwarded => Refusal::NotLeader,
+                    Hop::First => ServerError::Failed(Error::NoLeader),
+                    Hop::Forwarded => ServerError::NotLeader,
                 });
             }
             let mut until = deadline;
-            if let Some(turn) = self.look()? {
-                match self.avoided {
-                    Some((term, id, at)) if self.is_same(&turn, term, id) && now < at => {
+            if let Some(target) = self.current_target()? {
+                match self.failed_target {
+                    Some((term, id, at)) if self.is_target(&target, term, id) && now < at => {
                         until = until.min(at);
                     }
-                    _ => return Ok(turn),
+                    _ => return Ok(target),
                 }
             }
             tokio::select! {
                 biased;
-                () = news => {}
+                () = notified => {}
                 () = tokio::time::sleep_until(until) => {}
             }
         }
     }
 
-    /// Who is to do it, if that is known now.
-    fn look(&self) -> Result<Option<Turn>, Refusal> {
+    /// Returns the current target, if there is one.
+    fn current_target(&self) -> Result<Option<Target>, ServerError> {
         if self.core.leads() {
-            return Ok(Some(Turn::Here));
+            return Ok(Some(Target::Local));
         }
         match self.hop {
-            Hop::First => Ok(self.core.leader().map(Turn::There)),
+            Hop::First => Ok(self.core.leader().map(Target::Remote)),
             Hop::Forwarded if self.core.is_elected() => Ok(None),
-            Hop::Forwarded => Err(Refusal::NotLeader),
+            Hop::Forwarded => Err(ServerError::NotLeader),
         }
     }
 
-    fn is_same(&self, turn: &Turn, term: u64, id: NodeId) -> bool {
-        match turn {
-            Turn::Here => (term, id) == (self.core.term(), self.core.consensus.id()),
-            Turn::There(leader) => (term, id) == (leader.term, leader.id),
+    fn is_target(&self, target: &Target, term: u64, id: NodeId) -> bool {
+        match target {
+            Target::Local => (term, id) == (self.core.term(), self.core.consensus.id()),
+            Target::Remote(leader) => (term, id) == (leader.term, leader.id),
         }
     }
 
-    /// Whoever had its turn did not do it, and nothing was done.
-    pub(crate) fn failed(&mut self, turn: &Turn) {
-        let (term, id) = match turn {
-            Turn::Here => (self.core.term(), self.core.consensus.id()),
-            Turn::There(leader) => (leader.term, leader.id),
+    /// Records that `target` did not execute the request, and backs off.
+    pub(crate) fn failed(&mut self, target: &Target) {
+        let (term, id) = match target {
+            Target::Local => (self.core.term(), self.core.consensus.id()),
+            Target::Remote(leader) => (leader.term, leader.id),
         };
-        let is_same = self.avoided.is_some_and(|(before, who, _)| (before, who) == (term, id));
+        let is_same = self
+            .failed_target
+            .is_some_and(|(failed_term, failed_id, _)| (failed_term, failed_id) == (term, id));
         self.delay = if is_same { (self.delay * 2).min(DELAY_MAX) } else { DELAY_MIN };
-        self.avoided = Some((term, id, Instant::now() + self.delay));
+        self.failed_target = Some((term, id, Instant::now() + self.delay));
         self.deadline();
     }
 
-    /// It was being attended to for a while, so that waiting for another leader begins anew.
-    pub(crate) fn was_attended(&mut self) {
+    /// Restarts the hold timeout.
+    pub(crate) fn reset_timeout(&mut self) {
         self.deadline = None;
     }
 
     fn deadline(&mut self) -> Instant {
-        let hold_max = self.core.config.hold_max;
+        let hold_max = self.core.config.rpc_hold_timeout;
         *self.deadline.get_or_insert_with(|| Instant::now() + hold_max)
     }
 }
 
-/// Who is to do what is not held while there is no leader; one that was elected and has to catch up is waited for all the same.
-pub(crate) async fn at_once(core: &Core, hop: Hop) -> Result<Turn, Refusal> {
+/// Returns the target for a request that fails at once without a leader. It still waits if this
+/// server is elected and catching up.
+pub(crate) async fn target_without_hold(core: &Core, hop: Hop) -> Result<Target, ServerError> {
     if core.leads() {
-        return Ok(Turn::Here);
+        return Ok(Target::Local);
     }
     if core.is_elected() {
-        return Errand::new(core, Hop::Forwarded).turn().await;
+        return LeaderRequest::new(core, Hop::Forwarded).target().await;
     }
     match (hop, core.leader()) {
-        (Hop::First, Some(leader)) if core.knows_leader() => Ok(Turn::There(leader)),
-        (Hop::First, _) => Err(Refusal::Failed(Error::NoLeader)),
-        (Hop::Forwarded, _) => Err(Refusal::NotLeader),
+        (Hop::First, Some(leader)) if core.knows_leader() => Ok(Target::Remote(leader)),
+        (Hop::First, _) => Err(ServerError::Failed(Error::NoLeader)),
+        (Hop::Forwarded, _) => Err(ServerError::NotLeader),
     }
 }
 
-/// What a call to the leader came to.
-pub(crate) enum Forwarded {
-    /// It answered.
-    Answered(Response),
-    /// It provably did nothing.
+/// The outcome of forwarding a request to the leader.
+pub(crate) enum ForwardOutcome {
+    /// The leader responded.
+    Response(Response),
+    /// The request provably was not executed.
     NotDone,
-    /// It may have been done.
-    Broken,
+    /// The request may have been executed.
+    Unknown,
 }
 
-/// Asks the leader to answer a question: as soon as another one is known, or none, the first is not waited for any more.
-pub(crate) async fn ask(
+/// Forwards a read to the leader. Stops waiting as soon as that leader is deposed.
+pub(crate) async fn forward_read(
     core: &Core,
     leader: &Leader,
     request: Request,
-) -> Result<Forwarded, Refusal> {
-    directory::demand(core, request.level()).map_err(Refusal::Failed)?;
-    let call = core.calls.call(&leader.server, Hop::Forwarded, request);
+) -> Result<ForwardOutcome, ServerError> {
+    directory::require_level(core, request.level()).map_err(ServerError::Failed)?;
+    let call = core.rpc.call(&leader.server, Hop::Forwarded, request);
     tokio::select! {
         biased;
-        answer = call => judge(leader, answer),
-        () = core.deposed(leader) => Ok(Forwarded::Broken),
+        result = call => outcome(leader, result),
+        () = core.deposed(leader) => Ok(ForwardOutcome::Unknown),
     }
 }
 
-/// Asks the leader to change something. One that was deposed meanwhile may still know what became of it, so it gets some time to say so.
-pub(crate) async fn instruct(
+/// Forwards a write to the leader. A deposed leader may still know the outcome, so it gets another
+/// `rpc_hold_timeout` to respond.
+pub(crate) async fn forward_write(
     core: &Core,
     leader: &Leader,
     request: Request,
-) -> Result<Forwarded, Refusal> {
-    directory::demand(core, request.level()).map_err(Refusal::Failed)?;
-    let mut call = core.calls.call(&leader.server, Hop::Forwarded, request);
+) -> Result<ForwardOutcome, ServerError> {
+    directory::require_level(core, request.level()).map_err(ServerError::Failed)?;
+    let mut call = core.rpc.call(&leader.server, Hop::Forwarded, request);
     let too_late = async {
         core.deposed(leader).await;
-        tokio::time::sleep(core.config.hold_max).await;
+        tokio::time::sleep(core.config.rpc_hold_timeout).await;
     };
     tokio::select! {
         biased;
-        answer = &mut call => judge(leader, answer),
-        () = too_late => Ok(Forwarded::Broken),
+        result = &mut call => outcome(leader, result),
+        () = too_late => Ok(ForwardOutcome::Unknown),
     }
 }
 
-fn judge(leader: &Leader, answer: Result<Response, CallError>) -> Result<Forwarded, Refusal> {
-    match answer {
-        Ok(response) => Ok(Forwarded::Answered(response)),
-        Err(CallError::Refused(Refusal::Failed(error))) => Err(Refusal::Failed(error.from_afar())),
-        Err(error @ (CallError::NotSent(_) | CallError::Refused(Refusal::NotLeader))) => {
-            tracing::debug!("not done by the leader at {}: {error}", leader.server.address);
-            Ok(Forwarded::NotDone)
+fn outcome(
+    leader: &Leader,
+    result: Result<Response, CallError>,
+) -> Result<ForwardOutcome, ServerError> {
+    match result {
+        Ok(response) => Ok(ForwardOutcome::Response(response)),
+        Err(CallError::Server(ServerError::Failed(error))) => {
+            Err(ServerError::Failed(error.into_remote()))
         }
-        Err(error @ CallError::Broken(_)) => {
+        Err(error @ (CallError::NotSent(_) | CallError::Server(ServerError::NotLeader))) => {
+            tracing::debug!(
+                "request not executed by the leader at {}: {error}",
+                leader.server.address
+            );
+            Ok(ForwardOutcome::NotDone)
+        }
+        Err(error @ CallError::OutcomeUnknown(_)) => {
             tracing::debug!("no answer from the leader at {}: {error}", leader.server.address);
-            Ok(Forwarded::Broken)
+            Ok(ForwardOutcome::Unknown)
         }
     }
 }
 
-/// For an answer of another kind than the request: the other server is of another mind about the protocol.
-pub(crate) fn absurd() -> Refusal {
-    Refusal::Failed(Error::Internal("a server answered another question".to_owned()))
+/// The error for a response whose type does not match the request.
+pub(crate) fn unexpected_response() -> ServerError {
+    ServerError::Failed(Error::Internal("unexpected response type from server".to_owned()))
 }
 
-/// What a failed transfer of a snapshot means to whoever asked for it; such are not held.
-pub(crate) fn transfer_error(error: CallError) -> Refusal {
-    Refusal::Failed(match error {
-        CallError::Refused(Refusal::NotLeader) => Error::NoLeader,
-        CallError::Refused(Refusal::Failed(error)) => error.from_afar(),
-        CallError::NotSent(text) | CallError::Broken(text) => Error::Unavailable(text).from_afar(),
+/// Converts the error of a forwarded snapshot request. These requests are not held or retried.
+pub(crate) fn snapshot_error(error: CallError) -> ServerError {
+    ServerError::Failed(match error {
+        CallError::Server(ServerError::NotLeader) => Error::NoLeader,
+        CallError::Server(ServerError::Failed(error)) => error.into_remote(),
+        CallError::NotSent(text) | CallError::OutcomeUnknown(text) => {
+            Error::Unavailable(text).into_remote()
+        }
     })
 }

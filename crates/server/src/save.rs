@@ -1,94 +1,99 @@
-//! Saving a snapshot: a frozen view, written out as an archive while everything else goes on.
+//! Snapshot save: streams an immutable state view as an archive, without blocking writes.
 
 use std::io::{self, Write};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::{Error, Need};
-use rpc::{ByteSender, Hop, Refusal, Save, SaveOptions, StreamError, byte_stream};
+use model::{Error, TokenCheck};
+use rpc::{ByteSender, Hop, SaveOptions, ServerError, SnapshotStream, StreamError, byte_stream};
 use store::View;
 use tokio::sync::OwnedSemaphorePermit;
 use wire::archive;
 
-use crate::access::{self, authorise};
-use crate::config::Checking;
+use crate::access::{self, authorize};
+use crate::config::SnapshotExecution;
 use crate::core::Core;
 use crate::operate;
 use crate::read;
-use crate::route::{self, Turn};
+use crate::route::{self, Target};
 
 /// How many bytes of archive are sent in one piece.
-const PIECE: usize = 64 * 1024;
+const CHUNK_SIZE: usize = 64 * 1024;
 
-/// Takes a snapshot of everything: here, if that may be stale or this server leads, else from the leader.
+/// Takes a snapshot: locally if it may be stale or this server leads, otherwise on the leader.
 ///
-/// Unlike other requests, the original doesn't hold snapshots while there is no leader.
-pub(crate) async fn save(core: &Core, hop: Hop, options: SaveOptions) -> Result<Save, Refusal> {
-    core.route(&options.datacenter).map_err(Refusal::Failed)?;
+/// As in the original, the request is not held while there is no leader.
+pub(crate) async fn save(
+    core: &Core,
+    hop: Hop,
+    options: SaveOptions,
+) -> Result<SnapshotStream, ServerError> {
+    core.route(&options.datacenter).map_err(ServerError::Failed)?;
     if !options.stale {
-        match route::at_once(core, hop).await? {
-            Turn::Here => core.consensus.read_barrier().await.map_err(|_| match hop {
-                Hop::First => Refusal::Failed(Error::NoLeader),
-                Hop::Forwarded => Refusal::NotLeader,
+        match route::target_without_hold(core, hop).await? {
+            Target::Local => core.consensus.read_barrier().await.map_err(|_| match hop {
+                Hop::First => ServerError::Failed(Error::NoLeader),
+                Hop::Forwarded => ServerError::NotLeader,
             })?,
-            Turn::There(leader) => {
-                let save = core.calls.save(&leader.server, Hop::Forwarded, options).await;
-                return save.map_err(route::transfer_error);
+            Target::Remote(leader) => {
+                let save = core.rpc.save(&leader.server, Hop::Forwarded, options).await;
+                return save.map_err(route::snapshot_error);
             }
         }
     }
-    save_here(core, &options).await.map_err(Refusal::Failed)
+    save_local(core, &options).await.map_err(ServerError::Failed)
 }
 
-/// Takes a snapshot of everything that this server knows.
-async fn save_here(core: &Core, options: &SaveOptions) -> Result<Save, Error> {
-    let view = core.shared.view();
-    let authorised = authorise(core, &view, &options.token, Need::Management).await;
-    access::told(authorised, "Save")?;
+/// Takes a snapshot of the local state.
+async fn save_local(core: &Core, options: &SaveOptions) -> Result<SnapshotStream, Error> {
+    let view = core.state.view();
+    let authorized = authorize(core, &view, &options.token, TokenCheck::Management).await;
+    access::log_denial(authorized, "Save")?;
     if view.index() == 0 {
         return Err(Error::invalid("Raft error when taking snapshot: nothing new to snapshot"));
     }
-    let Ok(place) = Arc::clone(&core.saves).try_acquire_owned() else {
+    let Ok(permit) = Arc::clone(&core.saves).try_acquire_owned() else {
         return Err(Error::Unavailable(
             "too many snapshots are being saved at the same time; try again later".to_owned(),
         ));
     };
-    let job = Job { mtime: core.clock.now_ms() / 1000, meta: describe(core, &view), view };
+    let job =
+        ArchiveJob { mtime: core.clock.now_ms() / 1000, meta: archive_meta(core, &view), view };
     let meta = read::meta(core, job.meta.index);
     let (sender, archive) = byte_stream();
-    if core.config.checking == Checking::InPlace {
+    if core.config.snapshot_execution == SnapshotExecution::InPlace {
         let mut bytes = Vec::new();
         let compression = archive::Compression { workers: 0, ..archive::Compression::default() };
         job.write(&mut bytes, compression).map_err(|error| Error::Internal(error.to_string()))?;
-        tokio::spawn(send_all(bytes, sender, place));
-        return Ok(Save { meta, archive });
+        tokio::spawn(send_chunks(bytes, sender, permit));
+        return Ok(SnapshotStream { meta, archive });
     }
     let compression = archive::Compression {
         workers: core.config.compress_threads,
-        before_work: yield_to_requests,
+        before_work: lower_priority,
         ..archive::Compression::default()
     };
-    // A thread of the runtime's pool; it ends with the archive, or when nobody listens any more.
+    // The task ends when the archive is complete or the receiver is dropped.
     tokio::task::spawn_blocking(move || {
-        let _place = place;
-        let mut out = Pieces { sender, piece: Vec::with_capacity(PIECE) };
+        let _permit = permit;
+        let mut out = ChunkWriter { sender, chunk: Vec::with_capacity(CHUNK_SIZE) };
         let written = job.write(&mut out, compression).and_then(|()| out.flush());
         if let Err(error) = written {
-            tracing::warn!("a snapshot was not finished: {error}");
+            tracing::warn!("cannot finish the snapshot: {error}");
             out.sender.blocking_send(Err(StreamError(error.to_string())));
         }
     });
-    Ok(Save { meta, archive })
+    Ok(SnapshotStream { meta, archive })
 }
 
-/// What is needed to write an archive.
-struct Job {
+/// The inputs for writing an archive.
+struct ArchiveJob {
     view: View,
     meta: archive::Meta,
     mtime: u64,
 }
 
-impl Job {
+impl ArchiveJob {
     fn write(mut self, out: impl Write, compression: archive::Compression) -> io::Result<()> {
         // The container needs sizes before contents, so the first pass only counts.
         self.meta.size =
@@ -99,23 +104,23 @@ impl Job {
     }
 }
 
-/// Sends what was written in place, in pieces.
-async fn send_all(bytes: Vec<u8>, sender: ByteSender, _place: OwnedSemaphorePermit) {
-    for piece in bytes.chunks(PIECE) {
+/// Sends an in-memory archive in chunks.
+async fn send_chunks(bytes: Vec<u8>, sender: ByteSender, _permit: OwnedSemaphorePermit) {
+    for piece in bytes.chunks(CHUNK_SIZE) {
         if !sender.send(Ok(Bytes::copy_from_slice(piece))).await {
             return;
         }
     }
 }
 
-/// Lowers the priority of a thread that compresses: whoever asks the server comes first.
-fn yield_to_requests() {
-    // On Linux this concerns the calling thread alone. Without the right to do it, the snapshot is merely less polite.
+/// Lowers the priority of a compression thread, so that requests take precedence.
+fn lower_priority() {
+    // On Linux this affects only the calling thread. On failure, it keeps its normal priority.
     let _ = rustix::process::setpriority_process(None, 10);
 }
 
-/// What stands in the archive's `meta.json`; its size is not known yet.
-fn describe(core: &Core, view: &View) -> archive::Meta {
+/// Builds the archive's `meta.json`. The size is filled in later.
+fn archive_meta(core: &Core, view: &View) -> archive::Meta {
     let (term, index) = (view.term(), view.index());
     let status = core.consensus.status();
     let configuration_index = operate::configuration_index(&status);
@@ -142,30 +147,33 @@ fn describe(core: &Core, view: &View) -> archive::Meta {
     }
 }
 
-/// Gathers what is written into pieces and sends them.
-struct Pieces {
+/// Buffers writes and sends them in chunks.
+struct ChunkWriter {
     sender: ByteSender,
-    piece: Vec<u8>,
+    chunk: Vec<u8>,
 }
 
-impl Write for Pieces {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.piece.extend_from_slice(bytes);
-        if self.piece.len() >= PIECE {
+        self.chunk.extend_from_slice(bytes);
+        if self.chunk.len() >= CHUNK_SIZE {
             self.flush()?;
         }
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        if self.piece.is_empty() {
+        if self.chunk.is_empty() {
             return Ok(());
         }
-        let piece = std::mem::replace(&mut self.piece, Vec::with_capacity(PIECE));
+        let piece = std::mem::replace(&mut self.chunk, Vec::with_capacity(CHUNK_SIZE));
         if self.sender.blocking_send(Ok(Bytes::from(piece))) {
             Ok(())
         } else {
-            Err(io::Error::new(io::ErrorKind::BrokenPipe, "nobody reads the snapshot any more"))
+            Err(io::Error::new(
+                io::ErrorKind::BrokenPipe,
+                "the client stopped reading the snapshot",
+            ))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The log's messages over the connections that requests use as well.
+//! The Raft transport over the RPC connection pool.
 
 use std::net::SocketAddr;
 
@@ -6,12 +6,12 @@ use bytes::Bytes;
 use consensus::{Peer, Transport, TransportError, TransportFuture};
 use rpc::{CallError, Pool};
 
-/// Carries the log's messages to its peers.
+/// Carries Raft messages to the peers.
 #[derive(Debug, Clone)]
 pub struct PoolTransport(Pool);
 
 impl PoolTransport {
-    /// Over these connections.
+    /// Creates a transport that uses `pool`.
     pub fn new(pool: Pool) -> Self {
         Self(pool)
     }
@@ -26,31 +26,33 @@ impl Transport for PoolTransport {
                 return Box::pin(std::future::ready(Err(TransportError::Unreachable(why))));
             }
         };
-        let answer = self.0.log_message(address, &peer.name, message);
-        Box::pin(async move { answer.await.map_err(error) })
+        let response = self.0.send_raft_message(address, &peer.name, message);
+        Box::pin(async move { response.await.map_err(error) })
     }
 }
 
-/// Only what was provably not sent may count as never having happened.
+/// Converts an RPC error. Only a message that provably was not sent counts as `Unreachable`.
 fn error(error: CallError) -> TransportError {
     match error {
         CallError::NotSent(why) => TransportError::Unreachable(why),
-        CallError::Broken(why) => TransportError::Broken(why),
-        CallError::Refused(refusal) => TransportError::Broken(refusal.to_string()),
+        CallError::OutcomeUnknown(why) => TransportError::Broken(why),
+        CallError::Server(error) => TransportError::Broken(error.to_string()),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use rpc::Refusal;
+    use rpc::ServerError;
 
     use super::*;
 
     #[test]
-    fn what_may_have_arrived_is_not_called_unreachable() {
+    fn only_unsent_messages_count_as_unreachable() {
         let unreachable = error(CallError::NotSent("x".to_owned()));
         assert!(matches!(unreachable, TransportError::Unreachable(_)));
-        for broken in [CallError::Broken("x".to_owned()), CallError::Refused(Refusal::NotLeader)] {
+        for broken in
+            [CallError::OutcomeUnknown("x".to_owned()), CallError::Server(ServerError::NotLeader)]
+        {
             assert!(matches!(error(broken), TransportError::Broken(_)));
         }
     }

@@ -1,105 +1,105 @@
-//! The write pipeline: route, authorise, settle, propose.
+//! The write pipeline: route, authorize, prepare, propose.
 
 use bytes::Bytes;
 use consensus::ProposeError;
-use model::{ApplyResult, Command, Entry, Error, Filter, Reply};
-use rpc::{Hop, Refusal, Request, Response, WriteOptions};
+use model::{ApplyResult, Command, CommandResponse, Error, Filter, LogEntry};
+use rpc::{Hop, Request, Response, ServerError, WriteOptions};
 use tokio::time::Instant;
 
-use crate::access::{self, authorise};
+use crate::access::{self, authorize};
 use crate::core::Core;
 use crate::directory;
-use crate::figures;
-use crate::route::{self, Errand, Forwarded, Turn};
-use crate::settle;
+use crate::metrics;
+use crate::prepare;
+use crate::route::{self, ForwardOutcome, LeaderRequest, Target};
 
-/// Carries out a command; when it returns, the effect is durable.
+/// Executes a command. On success, its effect is durable.
 ///
-/// It is tried again as long as it provably reached no leader's log, and never once it may have.
+/// The command is retried only while it provably has not reached any leader's log.
 pub(crate) async fn write(
     core: &Core,
     hop: Hop,
     command: Command,
     options: WriteOptions,
-) -> Result<Reply, Refusal> {
-    core.route(&options.datacenter).map_err(Refusal::Failed)?;
-    let mut errand = Errand::new(core, hop);
+) -> Result<CommandResponse, ServerError> {
+    core.route(&options.datacenter).map_err(ServerError::Failed)?;
+    let mut routing = LeaderRequest::new(core, hop);
     loop {
-        let turn = errand.turn().await?;
-        let leader = match &turn {
-            Turn::Here => match write_here(core, command.clone(), &options).await {
+        let target = routing.target().await?;
+        let leader = match &target {
+            Target::Local => match write_local(core, command.clone(), &options).await {
                 Err(Error::NoLeader) => {
-                    errand.failed(&turn);
+                    routing.failed(&target);
                     continue;
                 }
-                result => return result.map_err(Refusal::Failed),
+                result => return result.map_err(ServerError::Failed),
             },
-            Turn::There(leader) => leader,
+            Target::Remote(leader) => leader,
         };
         let request = Request::Write(command.clone(), options.clone());
-        match route::instruct(core, leader, request).await? {
-            Forwarded::Answered(Response::Write(reply)) => return Ok(reply),
-            Forwarded::Answered(_) => return Err(route::absurd()),
-            Forwarded::NotDone => errand.failed(&turn),
-            Forwarded::Broken => return Err(Refusal::Failed(Error::OutcomeUnknown)),
+        match route::forward_write(core, leader, request).await? {
+            ForwardOutcome::Response(Response::Write(reply)) => return Ok(reply),
+            ForwardOutcome::Response(_) => return Err(route::unexpected_response()),
+            ForwardOutcome::NotDone => routing.failed(&target),
+            ForwardOutcome::Unknown => return Err(ServerError::Failed(Error::OutcomeUnknown)),
         }
     }
 }
 
-/// The same where this server leads.
-async fn write_here(
+/// Executes a command on this server, which is the leader.
+async fn write_local(
     core: &Core,
     mut command: Command,
     options: &WriteOptions,
-) -> Result<Reply, Error> {
-    let began = Instant::now();
-    let view = core.shared.view();
-    settle::name_key(&view, &mut command);
-    let authority = authorise(core, &view, &options.token, command.need()).await?;
-    let judged = command.guard(&authority, &view);
+) -> Result<CommandResponse, Error> {
+    let started = Instant::now();
+    let view = core.state.view();
+    prepare::resolve_key_path(&view, &mut command);
+    let permissions = authorize(core, &view, &options.token, command.token_check()).await?;
+    let checked = command.authorize(&permissions, &view);
     drop(view);
-    if let Some(reply) = access::told(judged, command.name())? {
+    if let Some(reply) = access::log_denial(checked, command.name())? {
         return Ok(reply);
     }
-    settle::settle(core, &mut command)?;
-    let is_of_the_catalog = matches!(command, Command::Register(_) | Command::Deregister(_));
-    let timing = figures::accepted(&command);
+    prepare::prepare(core, &mut command)?;
+    let is_catalog_write = matches!(command, Command::Register(_) | Command::Deregister(_));
+    let timing = metrics::write_timer(&command);
     let committed = commit(core, command).await;
     if let Some(timing) = timing {
-        figures::note(timing, began);
+        metrics::record(timing, started);
     }
     match committed? {
-        // The original does not tell its clients what the catalog refuses, because it drops that answer of its state
-        // machine; clients have come to rely on their 200.
-        Err(error @ (Error::Invalid(_) | Error::NotFound(_))) if is_of_the_catalog => {
+        // The original discards the state machine's errors for catalog writes, and clients rely on
+        // getting a 200.
+        Err(error @ (Error::Invalid(_) | Error::NotFound(_))) if is_catalog_write => {
             tracing::warn!("a registration had no effect: {error}");
-            Ok(Reply::Nothing)
+            Ok(CommandResponse::Nothing)
         }
         Ok(mut reply) => {
-            reply.filter(&authority);
+            reply.filter(&permissions);
             Ok(reply)
         }
         result => result,
     }
 }
 
-/// Puts a settled command into the log and waits for its reply.
+/// Proposes a prepared command and waits for its result.
 ///
-/// [`Error::NoLeader`] means that it provably reached no log: this server does not lead any more.
-pub(crate) async fn propose(core: &Core, command: Command) -> Result<Reply, Error> {
+/// [`Error::NoLeader`] means that this server lost leadership and the command reached no log.
+pub(crate) async fn propose(core: &Core, command: Command) -> Result<CommandResponse, Error> {
     commit(core, command).await?
 }
 
-/// The same, but what the state machine answers is apart from why it came not so far.
+/// Like [`propose`], but separates commit errors (outer) from the state machine's result (inner).
 async fn commit(core: &Core, command: Command) -> Result<ApplyResult, Error> {
-    // A server that can't read an entry of the log stops there.
-    directory::demand(core, command.level())?;
-    let entry = Entry { at_ms: core.now_ms(), command };
+    // An older server stops at a log entry that it cannot decode.
+    directory::require_level(core, command.level())?;
+    let entry = LogEntry { at_ms: core.now_ms(), command };
     let bytes = wire::compact::to_vec(&entry)
         .map_err(|error| Error::Internal(format!("cannot encode a command: {error}")))?;
     drop(entry);
     match core.consensus.propose(Bytes::from(bytes)).await {
-        Ok(proposed) => match proposed.reply.downcast::<ApplyResult>() {
+        Ok(proposed) => match proposed.response.downcast::<ApplyResult>() {
             Ok(result) => Ok(*result),
             Err(_) => Err(Error::Internal("the state machine gave no reply".to_owned())),
         },

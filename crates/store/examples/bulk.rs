@@ -10,8 +10,8 @@ use std::pin::pin;
 use std::task::{Context, Waker};
 use std::time::Instant;
 
-use model::{Command, Entry, KvGet, KvOp, KvVerb, Node, Registration, Service, Text};
-use store::{Read, Store, Subscription, Watch};
+use model::{Command, KvGet, KvOp, KvVerb, LogEntry, Node, Registration, Service, Text};
+use store::{Read, Store, Subscription, WatchSet};
 
 const OPS: u64 = 64;
 const TXNS_PER_BATCH: u64 = 16;
@@ -32,7 +32,7 @@ fn main() {
             let started = Instant::now();
             for command in batch {
                 log_index += 1;
-                let entry = Entry { at_ms: 0, command };
+                let entry = LogEntry { at_ms: 0, command };
                 assert!(store.apply(log_index, 1, entry).result.is_ok());
             }
             store.publish();
@@ -43,17 +43,17 @@ fn main() {
             "{round}: {keys} keys in {seconds:.2} s, {:.0} keys/s, {} MB resident, {} keys",
             keys as f64 / seconds,
             resident_kb() / 1024,
-            store.shared().view().key_count()
+            store.reader().view().key_count()
         );
     }
 }
 
-/// Ten thousand wait for one key.
+/// Measures 10,000 subscriptions to one key.
 fn wait_for_one_key() {
     let mut store = Store::new();
-    let shared = store.shared();
+    let shared = store.reader();
     let view = shared.view();
-    let mut watch = Watch::on();
+    let mut watch = WatchSet::enabled();
     let key = Text::from("bulk/000000000");
     KvGet { key }.read(&view, &mut watch);
     let before = resident_kb();
@@ -65,7 +65,7 @@ fn wait_for_one_key() {
     }
     let each = (resident_kb() - before) * 1024 / 10_000;
     let command = transaction("load", 0, 64);
-    let entry = Entry { at_ms: 0, command };
+    let entry = LogEntry { at_ms: 0, command };
     assert!(store.apply(1, 1, entry).result.is_ok());
     let started = Instant::now();
     store.publish();
@@ -92,7 +92,7 @@ fn services_of_one_node() {
             checks: Vec::new(),
         };
         let command = Command::Register(Box::new(registration));
-        let entry = Entry { at_ms: 0, command };
+        let entry = LogEntry { at_ms: 0, command };
         assert!(store.apply(number, 1, entry).result.is_ok());
         store.publish();
     }
@@ -108,7 +108,7 @@ fn transaction(round: &str, first: u64, keys: u64) -> Command {
         let mut value = vec![b'v'; 256];
         value[..8].copy_from_slice(&number.to_le_bytes());
         KvOp {
-            // A transaction that can fail keeps the tables as they were.
+            // A transaction that can fail keeps a copy of the tables for rollback.
             verb: match round {
                 "fallible" if number.is_multiple_of(64) => KvVerb::Get,
                 _ => KvVerb::Set,

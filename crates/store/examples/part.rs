@@ -1,5 +1,6 @@
-//! How long servers stand still when a part of a snapshot is committed, and what it takes before:
-//! `cargo run --release -p store --example part -- [ROWS]`.
+//! Measures the phases of a partial restore, including the commit that stalls the state machine.
+//!
+//! `cargo run --release -p store --example part -- [ROWS]`
 
 #![allow(
     clippy::disallowed_methods,
@@ -11,19 +12,19 @@
 use std::time::{Duration, Instant};
 
 use model::{
-    Check, Command, Entry, KvOp, KvVerb, Node, Registration, RestoreBegin, RestoreChunk,
+    Check, Command, KvOp, KvVerb, LogEntry, Node, Registration, RestoreBegin, RestoreChunk,
     RestoreCommit, RestoreMode, RestorePart, Section, Service, Text, Uuid,
 };
-use store::archive::{Chunks, Unknown, verify_part, write};
+use store::archive::{Chunks, UnknownRecords, verify_part, write};
 use store::{Applied, Store};
 
-/// A store and where its log has come to.
+/// A store and its last log index.
 struct Log(Store, u64);
 
 impl Log {
     fn apply(&mut self, command: Command) -> Applied {
         self.1 += 1;
-        let applied = self.0.apply(self.1, 1, Entry { at_ms: 0, command });
+        let applied = self.0.apply(self.1, 1, LogEntry { at_ms: 0, command });
         assert!(applied.result.is_ok());
         applied
     }
@@ -76,7 +77,7 @@ fn measure(what: &str, section: Section, then: Vec<Command>, since: Vec<Command>
         times.push(began.elapsed());
         began = Instant::now();
     };
-    let verified = verify_part(&saved[..], Unknown::Refuse, Some(&part)).unwrap();
+    let verified = verify_part(&saved[..], UnknownRecords::Refuse, Some(&part)).unwrap();
     lap(&mut times);
     let id = Uuid::from_u128(1);
     log.apply(Command::RestoreBegin(RestoreBegin {

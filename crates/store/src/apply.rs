@@ -1,88 +1,88 @@
-//! A command on its way into the state.
+//! Applying commands to the state.
 
-use model::{ApplyResult, Command, Error, Index, KvEntry, Reply, Text, Uuid};
+use model::{ApplyResult, Command, CommandResponse, Error, Index, KvEntry, Text, Uuid};
 
-use crate::changes::{Kind, Subject};
+use crate::changes::{ChangeKey, ChangeKind};
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::catalog::Catalog;
-use crate::watch::Touched;
+use crate::watch::ChangeSet;
 
-/// What has to happen after a command, besides its reply: for the duties of a leader.
+/// A side effect of a command that the leader has to handle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Effect {
-    /// A session was created; its timer may be set.
+    /// A session was created, which may need a TTL timer.
     SessionCreated {
-        /// Which.
+        /// The session's id.
         id: Uuid,
     },
-    /// A session is gone, whatever ended it.
-    SessionEnded {
-        /// Which.
+    /// A session was destroyed, for whatever reason.
+    SessionDestroyed {
+        /// The session's id.
         id: Uuid,
     },
-    /// Keys were lost whose lock-delay has yet to begin, see [`Command::LockDelaysBegin`].
-    KeysDelayed,
-    /// Something was deleted and is remembered until it is reaped: keys, or names that somebody may wait for.
+    /// A session lost keys whose lock-delay has to be started with [`Command::LockDelaysBegin`].
+    LockDelaysPending,
+    /// Keys or other objects were deleted. Their deletion is remembered until it is reaped.
     KeysDeleted {
-        /// When.
+        /// The index of the deletion.
         index: Index,
     },
-    /// A restore: everything is new, or so much that a leader has to look at everything anew.
+    /// A restore has replaced the state, or so much of it that the leader has to check everything again.
     StateReplaced,
 }
 
-/// One entry of the log at work on the state: where it writes, at which index, and what it leaves behind.
+/// The context for applying one log entry: the state, the entry's index, and the collected changes and side effects.
 #[derive(Debug)]
-pub(crate) struct Change<'a> {
+pub(crate) struct Applier<'a> {
     pub(crate) state: &'a mut State,
     pub(crate) index: Index,
-    touched: &'a mut Touched,
+    changed: &'a mut ChangeSet,
     effects: &'a mut Vec<Effect>,
 }
 
-impl<'a> Change<'a> {
+impl<'a> Applier<'a> {
     pub(crate) fn new(
         state: &'a mut State,
         index: Index,
-        touched: &'a mut Touched,
+        changed: &'a mut ChangeSet,
         effects: &'a mut Vec<Effect>,
     ) -> Self {
-        Self { state, index, touched, effects }
+        Self { state, index, changed, effects }
     }
 }
 
-/// What it writes, by subject, is in the file of each table; here is what all of them do.
-impl Change<'_> {
-    /// Applies one command. An error changes nothing.
+/// The shared operations. Those on a single table are in its file in `tables/`.
+impl Applier<'_> {
+    /// Applies a command. If it fails, the state is unchanged.
     ///
-    /// The commands of a restore are not for one state alone, see [`crate::restore`].
-    pub(crate) fn command(&mut self, command: Command) -> ApplyResult {
+    /// Restore commands are handled in [`crate::restore`] instead.
+    pub(crate) fn apply(&mut self, command: Command) -> ApplyResult {
         match command {
             Command::Register(registration) => {
                 self.register(&registration)?;
-                Ok(Reply::Nothing)
+                Ok(CommandResponse::Nothing)
             }
             Command::Deregister(deregistration) => {
                 self.deregister(&deregistration);
-                Ok(Reply::Nothing)
+                Ok(CommandResponse::Nothing)
             }
             Command::Kv(op) => self.kv(&op),
-            Command::Txn(ops) => Ok(Reply::Txn(self.txn(&ops))),
+            Command::Txn(ops) => Ok(CommandResponse::Txn(self.txn(&ops))),
             Command::SessionCreate(session) => self.create_session(*session),
             Command::SessionDestroy(id) => {
-                self.end_session(id);
-                Ok(Reply::Nothing)
+                self.destroy_session(id);
+                Ok(CommandResponse::Nothing)
             }
             Command::SessionExpire { id, term } => {
                 self.expire_session(id, term);
-                Ok(Reply::Nothing)
+                Ok(CommandResponse::Nothing)
             }
             Command::LockDelaysBegin(upto) => {
                 let now_ms = self.state.clock_ms;
-                self.state.lock_delays.begin(upto, now_ms);
-                Ok(Reply::Nothing)
+                self.state.lock_delays.start(upto, now_ms);
+                Ok(CommandResponse::Nothing)
             }
             Command::AclSet(token) => self.set_token(*token),
             Command::AclDelete(id) => self.delete_token(&id.0),
@@ -90,97 +90,99 @@ impl Change<'_> {
             Command::QueryDelete(id) => self.delete_query(id),
             Command::Coordinates(batch) => {
                 self.coordinates(batch);
-                Ok(Reply::Nothing)
+                Ok(CommandResponse::Nothing)
             }
             Command::TombstoneReap(upto) => {
                 self.reap(upto);
-                Ok(Reply::Nothing)
+                Ok(CommandResponse::Nothing)
             }
             Command::RestoreBegin(_) | Command::RestoreChunk(_) | Command::RestoreCommit(_) => {
-                Err(Error::Internal("a restore is not applied to the live state".to_owned()))
+                Err(Error::Internal("restore command applied to the live state".to_owned()))
             }
         }
     }
 
-    /// A table was written.
-    pub(crate) fn wrote(&mut self, table: Table) {
+    /// Records a write to a table.
+    pub(crate) fn touch_table(&mut self, table: Table) {
         self.state.indexes.raise(table, self.index);
-        self.touched.table(table);
+        self.changed.table(table);
     }
 
-    /// A name was changed, and whoever asks later must be able to know.
-    pub(crate) fn note(&mut self, kind: Kind, name: &[u8]) {
-        let subject = Subject::new(kind, name);
+    /// Records the index of an object's change, and wakes its watchers.
+    pub(crate) fn record_change(&mut self, kind: ChangeKind, name: &[u8]) {
+        let subject = ChangeKey::new(kind, name);
         self.state.changes.insert(subject.clone(), self.index);
-        self.touched.subject(subject);
+        self.changed.subject(subject);
     }
 
-    /// A name was changed, and the rows themselves say when.
-    pub(crate) fn wake(&mut self, kind: Kind, name: &[u8]) {
-        self.touched.subject(Subject::new(kind, name));
+    /// Wakes the watchers of an object whose rows contain the index of the change.
+    pub(crate) fn notify(&mut self, kind: ChangeKind, name: &[u8]) {
+        self.changed.subject(ChangeKey::new(kind, name));
     }
 
-    /// The row of a node was written, or a check of the node itself: all services there are concerned.
-    pub(crate) fn wake_health_of_node(&mut self, node_lower: &Text) {
-        self.touched.node(node_lower.clone());
+    /// Wakes the watchers of the health of all services on a node, after a change of the node or of its own checks.
+    pub(crate) fn notify_node_health(&mut self, node_lower: &Text) {
+        self.changed.node(node_lower.clone());
     }
 
-    /// A key was written or removed.
-    pub(crate) fn wake_key(&mut self, entry: KvEntry) {
-        self.touched.entry(entry);
+    /// Wakes the watchers of a key that was written or deleted.
+    pub(crate) fn notify_key(&mut self, entry: KvEntry) {
+        self.changed.entry(entry);
     }
 
-    /// Keys that begin so were removed.
-    pub(crate) fn wake_tree(&mut self, prefix: Text) {
-        self.touched.tree(prefix);
+    /// Wakes the watchers of all keys with a prefix, after their deletion.
+    pub(crate) fn notify_prefix(&mut self, prefix: Text) {
+        self.changed.tree(prefix);
     }
 
-    /// Something was deleted that is remembered until it is reaped; said once.
-    pub(crate) fn deleted(&mut self) {
+    /// Adds the side effect of a deletion, once per log entry.
+    pub(crate) fn record_deletion(&mut self) {
         let effect = Effect::KeysDeleted { index: self.index };
         if !self.effects.contains(&effect) {
             self.effects.push(effect);
         }
     }
 
-    /// Something has to happen later.
-    pub(crate) fn effect(&mut self, effect: Effect) {
+    /// Adds a side effect for the leader.
+    pub(crate) fn push_effect(&mut self, effect: Effect) {
         self.effects.push(effect);
     }
 
-    /// Forgets deletions.
+    /// Removes the records of deletions up to this index.
     fn reap(&mut self, upto: Index) {
         let keys = self.state.tombstones.reap(upto);
         let State { catalog, changes, .. } = &mut *self.state;
         let names = changes.reap(upto, |subject| is_gone(catalog, subject));
-        self.state.reaped = self.state.reaped.max(keys).max(names);
+        self.state.reaped_index = self.state.reaped_index.max(keys).max(names);
     }
 
-    /// Where a transaction starts, to go back to if it fails.
+    /// Marks the start of a transaction, for [`rollback_to`](Self::rollback_to).
     pub(crate) fn mark(&self) -> (usize, usize) {
-        (self.touched.mark(), self.effects.len())
+        (self.changed.mark(), self.effects.len())
     }
 
-    /// Forgets what was touched since the mark; the state itself is the caller's to put back.
-    pub(crate) fn back_to(&mut self, (touched, effects): (usize, usize)) {
-        self.touched.back_to(touched);
+    /// Discards the changes and side effects recorded since the mark. The caller restores the state itself.
+    pub(crate) fn rollback_to(&mut self, (changed, effects): (usize, usize)) {
+        self.changed.truncate_entries(changed);
         self.effects.truncate(effects);
     }
 }
 
-/// Whether nothing of this name is left, so that its last change may be forgotten.
-fn is_gone(catalog: &Catalog, subject: &Subject) -> bool {
+/// Returns whether the object no longer exists, so that its last change may be removed.
+fn is_gone(catalog: &Catalog, subject: &ChangeKey) -> bool {
     let (kind, name) = subject.split();
     let name = Text::from(name);
-    let Some(kind) = Kind::from_number(kind) else {
+    let Some(kind) = ChangeKind::from_number(kind) else {
         return true;
     };
     match kind {
-        Kind::Instances | Kind::Health => catalog.instances_of(&name).next().is_none(),
-        Kind::ServiceChecks => catalog.checks_of_service(&name).next().is_none(),
-        Kind::Node | Kind::NodeChecks | Kind::NodeSessions => catalog.node(&name).is_none(),
-        Kind::Status => catalog.checks_in(&name).next().is_none(),
-        // Those that exist say themselves when they changed.
-        Kind::Table | Kind::Session | Kind::Acl | Kind::Query => true,
+        ChangeKind::Instances | ChangeKind::Health => catalog.instances_of(&name).next().is_none(),
+        ChangeKind::ServiceChecks => catalog.checks_of_service(&name).next().is_none(),
+        ChangeKind::Node | ChangeKind::NodeChecks | ChangeKind::NodeSessions => {
+            catalog.node(&name).is_none()
+        }
+        ChangeKind::Status => catalog.checks_in(&name).next().is_none(),
+        // Existing rows contain the index of their last change.
+        ChangeKind::Table | ChangeKind::Session | ChangeKind::Acl | ChangeKind::Query => true,
     }
 }

@@ -1,37 +1,37 @@
-//! When each name was last changed, deletions included: what a waiting question compares its index with.
+//! The index of the last change of each name, including deletions, which blocking queries compare with their own index.
 
 use imbl::OrdMap;
 use model::{Index, Text};
 
-/// What the change of a name is a change of. The numbers stand in checkpoints and must never change.
+/// The kind of a changed object. The numbers are part of checkpoints and must never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-pub(crate) enum Kind {
-    /// A whole table, by its number. Only watched: its index is a field of its own.
+pub(crate) enum ChangeKind {
+    /// A whole table, by number. Only used for watches, since [`Indexes`](crate::tables::Indexes) holds its last change.
     Table = 0,
-    /// The instances of a service by lower-cased name, without their checks.
+    /// The instances of a service without their checks, by lower-case name.
     Instances = 1,
-    /// The checks that speak for a service, by lower-cased name; only disappearances are noted.
+    /// The checks that determine a service's health, by lower-case name; only removals are recorded.
     Health = 2,
-    /// The checks of a service itself, by its lower-cased name.
+    /// The checks of the service itself, by lower-case name.
     ServiceChecks = 3,
-    /// A node and its services, by its lower-cased name.
+    /// A node and its services, by lower-case name.
     Node = 4,
-    /// The checks of a node, by its lower-cased name.
+    /// The checks of a node, by lower-case name.
     NodeChecks = 5,
-    /// The checks of a status.
+    /// The checks with a status, by status.
     Status = 6,
-    /// A session by id; only its end is noted.
+    /// A session by id; only its end is recorded.
     Session = 7,
-    /// The sessions of a node, by its lower-cased name.
+    /// The sessions of a node, by lower-case name.
     NodeSessions = 8,
-    /// A token by id; only its deletion is noted.
+    /// A token by id; only its deletion is recorded.
     Acl = 9,
-    /// A prepared query by id; only its deletion is noted.
+    /// A prepared query by id; only its deletion is recorded.
     Query = 10,
 }
 
-impl Kind {
+impl ChangeKind {
     const ALL: [Self; 11] = [
         Self::Table,
         Self::Instances,
@@ -46,27 +46,27 @@ impl Kind {
         Self::Query,
     ];
 
-    /// The kind of this number.
+    /// Returns the kind with this number.
     pub(crate) fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| *kind as u8 == number)
     }
 }
 
-/// A kind and a name: what is watched, and what changes.
+/// The kind and name of an object that is watched or changed.
 ///
-/// One string, so that it is one allocation in the registry of watches: the kind's number, then the name.
+/// Both are stored in one string, the kind's number first, so that a registered watch needs a single allocation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Subject(Text);
+pub(crate) struct ChangeKey(Text);
 
-impl Subject {
-    pub(crate) fn new(kind: Kind, name: &[u8]) -> Self {
+impl ChangeKey {
+    pub(crate) fn new(kind: ChangeKind, name: &[u8]) -> Self {
         let mut bytes = Vec::with_capacity(1 + name.len());
         bytes.push(kind as u8);
         bytes.extend_from_slice(name);
         Self(Text::from(bytes))
     }
 
-    /// Reads what [`Subject::as_text`] gave, from a checkpoint.
+    /// Converts the result of [`ChangeKey::as_text`] back, for checkpoints.
     pub(crate) fn from_text(text: Text) -> Self {
         Self(text)
     }
@@ -75,29 +75,29 @@ impl Subject {
         &self.0
     }
 
-    /// The kind's number and the name.
+    /// Returns the kind's number and the name.
     pub(crate) fn split(&self) -> (u8, &[u8]) {
         match self.0.split_first() {
             Some((kind, name)) => (*kind, name),
-            None => (Kind::Table as u8, &[]),
+            None => (ChangeKind::Table as u8, &[]),
         }
     }
 }
 
-/// Last changes by subject. Those of names that are gone stay until they are reaped.
+/// The index of the last change by object. Changes of deleted objects are kept until they are reaped.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Changes {
-    last: OrdMap<Subject, Index>,
+    last: OrdMap<ChangeKey, Index>,
 }
 
 impl Changes {
-    /// Notes a change; an index never goes back.
-    pub(crate) fn insert(&mut self, subject: Subject, index: Index) {
+    /// Records a change. Indexes must not decrease.
+    pub(crate) fn insert(&mut self, subject: ChangeKey, index: Index) {
         self.last.insert(subject, index);
     }
 
-    /// The last change that is known.
-    pub(crate) fn get(&self, subject: &Subject) -> Option<Index> {
+    /// Returns the index of the last known change.
+    pub(crate) fn get(&self, subject: &ChangeKey) -> Option<Index> {
         self.last.get(subject).copied()
     }
 
@@ -105,22 +105,22 @@ impl Changes {
         self.last.is_empty()
     }
 
-    /// All of them, by subject.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Subject, Index)> {
+    /// Returns all changes, sorted by object.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&ChangeKey, Index)> {
         self.last.iter().map(|(subject, index)| (subject, *index))
     }
 
-    /// Forgets changes up to this index of names that are gone; the newest that it forgot, 0 if none.
-    pub(crate) fn reap(&mut self, upto: Index, is_gone: impl Fn(&Subject) -> bool) -> Index {
-        let doomed: Vec<(Subject, Index)> = self
+    /// Removes the changes of deleted objects up to this index. Returns the newest removed index; 0 if there was none.
+    pub(crate) fn reap(&mut self, upto: Index, is_gone: impl Fn(&ChangeKey) -> bool) -> Index {
+        let removed: Vec<(ChangeKey, Index)> = self
             .last
             .iter()
             .filter(|(subject, index)| **index <= upto && is_gone(subject))
             .map(|(subject, index)| (subject.clone(), *index))
             .collect();
-        for (subject, _) in &doomed {
+        for (subject, _) in &removed {
             self.last.remove(subject);
         }
-        doomed.iter().map(|(_, index)| *index).max().unwrap_or(0)
+        removed.iter().map(|(_, index)| *index).max().unwrap_or(0)
     }
 }

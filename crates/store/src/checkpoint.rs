@@ -1,12 +1,12 @@
-//! The state exactly as it is, for this program alone: what a server starts from, and what it hands to one that has fallen behind.
+//! Checkpoints: the exact state in an internal format, from which a server starts, and which it sends to a server that has fallen behind.
 //!
-//! Every field of the state is in it, indexes and deadlines included, so that a server that starts from it gives the same answers as one that applied the log.
-//! Only what follows from the rows (who holds which key, which instances a service has) is built again.
+//! A checkpoint contains every field of the state, including indexes and deadlines, so that a server that starts from it returns the same responses as one that applied the log.
+//! Only data that is derived from the rows (keys by session, instances by service) is rebuilt.
 //! The same state gives the same bytes.
 //!
 //! On disk: frames with checksums ([`wire::frame`]); inside of them, cut without regard to where a frame ends, a header and records of a type byte and a value in [`wire::compact`].
-//! The last record says how many there were, since a file that ends between two frames looks whole.
-//! A change of any of it, or of a `model` type that stands in a row, needs a new `VERSION`, and a reader for the old one.
+//! The last record contains the number of records, since a file that is truncated between two frames looks complete.
+//! Any change of the format, or of a `model` type in a row, needs a new `VERSION` and a reader for the old one.
 
 use std::io::{self, BufReader, Read, Write};
 
@@ -18,23 +18,23 @@ use wire::compact;
 use wire::frame::{FrameReader, FrameWriter};
 use wire::msgpack::{RecordError, RecordReader};
 
-use crate::changes::Subject;
+use crate::changes::ChangeKey;
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::catalog::CatalogRows;
 use crate::tables::lock_delay::Delay;
 use crate::view::View;
 
-/// What the first bytes say the file is.
+/// The name of the format, at the start of the header.
 const NAME: &str = "consul checkpoint";
 
-/// The version that is written, and the only one there has been.
+/// The current and only version of the format.
 const VERSION: u32 = 1;
 
-/// How much goes into a frame.
+/// The size of a frame's payload, in bytes.
 const FRAME_SIZE: usize = 256 << 10;
 
-/// The types of records. The numbers stand in files and must never change.
+/// The types of records. The numbers are in files and must never change.
 mod kind {
     pub(super) const POSITION: u8 = 0;
     pub(super) const NODE: u8 = 1;
@@ -52,7 +52,7 @@ mod kind {
     pub(super) const END: u8 = 255;
 }
 
-/// What the state knows besides its rows.
+/// The fields of the state other than its tables.
 #[derive(Serialize, Deserialize)]
 struct Position {
     log_index: u64,
@@ -65,41 +65,41 @@ struct Position {
     tables: [Index; Table::ALL.len()],
 }
 
-/// Why a checkpoint can't be loaded.
+/// The error of loading a checkpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// The source failed, or a frame is torn or damaged; the text says where.
-    #[error("reading the checkpoint: {0}")]
+    /// The source failed, or a frame is truncated or corrupt; the text contains its position.
+    #[error("failed to read checkpoint: {0}")]
     Io(#[from] io::Error),
-    /// The file is something else.
-    #[error("this is no checkpoint")]
+    /// The file is not a checkpoint.
+    #[error("not a checkpoint")]
     NotACheckpoint,
-    /// A later release wrote it.
-    #[error("the checkpoint has version {0}, this program reads version {VERSION}")]
+    /// A newer release wrote the checkpoint.
+    #[error("unsupported checkpoint version {0}: expected {VERSION}")]
     Version(u32),
-    /// The frames are sound, but what is in them can't be cut into records.
-    #[error("the checkpoint is damaged: {0}")]
+    /// The frames are valid, but their content can't be split into records.
+    #[error("corrupt checkpoint: {0}")]
     Structure(RecordError),
-    /// A record is no row of its table.
-    #[error("the checkpoint is damaged: record {number} of type {kind}: {source}")]
+    /// A record can't be decoded as a row of its table.
+    #[error("corrupt checkpoint: record {number} of type {kind}: {source}")]
     Row {
-        /// Counted from 1.
+        /// The record's number, counted from 1.
         number: u64,
-        /// Its type.
+        /// The record's type.
         kind: u8,
-        /// What is wrong with it.
+        /// The cause.
         source: compact::DecodeError,
     },
-    /// A record of a type that there is not.
-    #[error("the checkpoint is damaged: record {number} is of the unknown type {kind}")]
+    /// A record has an unknown type.
+    #[error("corrupt checkpoint: record {number} has the unknown type {kind}")]
     UnknownKind {
-        /// Counted from 1.
+        /// The record's number, counted from 1.
         number: u64,
-        /// Its type.
+        /// The record's type.
         kind: u8,
     },
-    /// The end is missing, or something comes after it.
-    #[error("the checkpoint is torn: it ends after {0} records, and not with its last")]
+    /// The end record is missing or wrong, or data follows it.
+    #[error("truncated checkpoint: missing end record after {0} records")]
     Incomplete(u64),
 }
 
@@ -114,18 +114,18 @@ impl From<RecordError> for LoadError {
     }
 }
 
-/// Writes a checkpoint; it holds a frame in memory, whatever the size of the state.
+/// Writes a checkpoint. It buffers one frame in memory, independent of the size of the state.
 ///
 /// # Errors
-/// What `out` says.
+/// The errors of `out`.
 pub fn write(view: &View, out: &mut dyn Write) -> io::Result<()> {
     write_state(view.state(), out)
 }
 
 fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
-    let mut out = Out {
+    let mut out = CheckpointWriter {
         frames: FrameWriter::new(out),
-        gathered: Vec::with_capacity(FRAME_SIZE + FRAME_SIZE / 4),
+        buffer: Vec::with_capacity(FRAME_SIZE + FRAME_SIZE / 4),
         records: 0,
     };
     out.value(&(NAME, VERSION))?;
@@ -135,9 +135,9 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
             log_index: state.log_index,
             term: state.term,
             clock_ms: state.clock_ms,
-            offset: state.offset,
-            floor: state.floor,
-            reaped: state.reaped,
+            offset: state.index_offset,
+            floor: state.restore_index,
+            reaped: state.reaped_index,
             tables: Table::ALL.map(|table| state.indexes.get(table)),
         },
     )?;
@@ -174,7 +174,7 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     for (key, delay) in state.lock_delays.iter() {
         match delay {
             Delay::Until(until_ms) => out.record(kind::LOCK_DELAY, &(key, until_ms))?,
-            Delay::Waiting { since, span_ms } => {
+            Delay::Pending { log_index: since, duration_ms: span_ms } => {
                 out.record(kind::LOCK_DELAY_WAITING, &(key, since, span_ms))?;
             }
         }
@@ -182,22 +182,22 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     out.end()
 }
 
-struct Out<'a> {
+struct CheckpointWriter<'a> {
     frames: FrameWriter<&'a mut dyn Write>,
-    gathered: Vec<u8>,
+    buffer: Vec<u8>,
     records: u64,
 }
 
-impl Out<'_> {
+impl CheckpointWriter<'_> {
     fn record(&mut self, kind: u8, row: &impl Serialize) -> io::Result<()> {
         self.records += 1;
-        self.gathered.push(kind);
+        self.buffer.push(kind);
         self.value(row)
     }
 
     fn value(&mut self, value: &impl Serialize) -> io::Result<()> {
-        compact::append(&mut self.gathered, value).map_err(io::Error::other)?;
-        if self.gathered.len() >= FRAME_SIZE {
+        compact::append(&mut self.buffer, value).map_err(io::Error::other)?;
+        if self.buffer.len() >= FRAME_SIZE {
             self.flush()?;
         }
         Ok(())
@@ -205,10 +205,10 @@ impl Out<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         // A row may be larger than a frame.
-        for payload in self.gathered.chunks(FRAME_SIZE) {
+        for payload in self.buffer.chunks(FRAME_SIZE) {
             self.frames.write_frame(payload)?;
         }
-        self.gathered.clear();
+        self.buffer.clear();
         Ok(())
     }
 
@@ -220,15 +220,15 @@ impl Out<'_> {
     }
 }
 
-/// Reads a checkpoint into a state of its own; nothing else is touched, whatever happens.
+/// Reads a checkpoint into a new state.
 ///
 /// # Errors
-/// [`LoadError`] if it is not, to the last byte, what [`write`] wrote.
+/// [`LoadError`] if any byte differs from what [`write`] wrote.
 pub(crate) fn read(source: &mut dyn Read) -> Result<State, LoadError> {
-    let frames = Frames {
+    let frames = FramePayloads {
         frames: FrameReader::new(BufReader::with_capacity(FRAME_SIZE, source)),
         payload: Vec::new(),
-        taken: 0,
+        consumed: 0,
     };
     let mut records = match RecordReader::open(frames) {
         Ok(records) => records,
@@ -287,9 +287,9 @@ fn insert(
             state.log_index = position.log_index;
             state.term = position.term;
             state.clock_ms = position.clock_ms;
-            state.offset = position.offset;
-            state.floor = position.floor;
-            state.reaped = position.reaped;
+            state.index_offset = position.offset;
+            state.restore_index = position.floor;
+            state.reaped_index = position.reaped;
             for (table, index) in Table::ALL.into_iter().zip(position.tables) {
                 state.indexes.raise(table, index);
             }
@@ -313,7 +313,7 @@ fn insert(
         kind::QUERY => state.queries.insert(row::<PreparedQuery>(record)?),
         kind::CHANGE => {
             let (subject, index) = row(record)?;
-            state.changes.insert(Subject::from_text(subject), index);
+            state.changes.insert(ChangeKey::from_text(subject), index);
         }
         kind::LOCK_DELAY => {
             let (key, until_ms) = row(record)?;
@@ -321,7 +321,7 @@ fn insert(
         }
         kind::LOCK_DELAY_WAITING => {
             let (key, since, span_ms) = row(record)?;
-            let delay = Delay::Waiting { since, span_ms };
+            let delay = Delay::Pending { log_index: since, duration_ms: span_ms };
             state.lock_delays.insert(key, delay);
         }
         kind => {
@@ -331,16 +331,16 @@ fn insert(
     Ok(())
 }
 
-/// The payloads of frames, one behind the other.
-struct Frames<R> {
+/// A reader of the concatenated payloads of frames.
+struct FramePayloads<R> {
     frames: FrameReader<R>,
     payload: Vec<u8>,
-    taken: usize,
+    consumed: usize,
 }
 
-impl<R: Read> Read for Frames<R> {
+impl<R: Read> Read for FramePayloads<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.taken == self.payload.len() {
+        while self.consumed == self.payload.len() {
             let next = self
                 .frames
                 .next_frame()
@@ -350,11 +350,11 @@ impl<R: Read> Read for Frames<R> {
             };
             self.payload.clear();
             self.payload.extend_from_slice(payload);
-            self.taken = 0;
+            self.consumed = 0;
         }
-        let len = into.len().min(self.payload.len() - self.taken);
-        into[..len].copy_from_slice(&self.payload[self.taken..self.taken + len]);
-        self.taken += len;
+        let len = into.len().min(self.payload.len() - self.consumed);
+        into[..len].copy_from_slice(&self.payload[self.consumed..self.consumed + len]);
+        self.consumed += len;
         Ok(len)
     }
 }

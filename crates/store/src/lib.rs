@@ -1,36 +1,35 @@
-//! The replicated state: tables, indexes, versions, watches, apply, snapshots in and out.
+//! The replicated state: tables, indexes, versions, watches, applying commands, saving and restoring snapshots.
 //!
-//! It answers one question: what is true at index N, and who wants to know?
-//! It reads no clock, draws no chance, spawns nothing and knows no log: the same commands give the same state, byte for byte.
+//! It reads no clock, uses no random numbers, spawns no tasks and doesn't know the log: the same commands give the same state, byte for byte.
 //!
-//! Start with [`Store`] (the one writer) and [`Shared`] (all readers).
-//! A command is applied by the file of its subject in `tables/`; a question is answered by the file of its subject in `reads/`.
-//! A new question is an `impl Read` there; a new table is a file in `tables/` and what the compiler then asks for.
+//! Start with [`Store`] (the one writer) and [`StoreReader`] (all readers).
+//! Commands are applied in `tables/` and read requests are executed in `reads/`, in the file of their subject.
+//! A new read request needs an `impl Read` there. A new table is a file in `tables/`; the compiler then reports what else it needs.
 //!
 //! ```
-//! use model::{Command, Entry, KvGet, KvOp, KvVerb, Text};
-//! use store::{Read, Store, Watch};
+//! use model::{Command, KvGet, KvOp, KvVerb, LogEntry, Text};
+//! use store::{Read, Store, WatchSet};
 //!
 //! let mut store = Store::new();
-//! let shared = store.shared();
+//! let reader = store.reader();
 //!
-//! // Ask, and remember what was touched.
-//! let view = shared.view();
-//! let mut watch = Watch::on();
-//! let question = KvGet { key: Text::from("config/db") };
-//! assert!(question.read(&view, &mut watch).answer.is_none());
-//! let subscription = shared.subscribe(&view, &watch);
+//! // Read a key, and record what the response depends on.
+//! let view = reader.view();
+//! let mut watch = WatchSet::enabled();
+//! let request = KvGet { key: Text::from("config/db") };
+//! assert!(request.read(&view, &mut watch).response.is_none());
+//! let subscription = reader.subscribe(&view, &watch);
 //!
-//! // An entry of the log is applied, and made visible.
-//! let op = KvOp { verb: KvVerb::Set, key: question.key.clone(), value: Text::from("x"), flags: 0 };
-//! let applied = store.apply(1, 1, Entry { at_ms: 0, command: Command::Kv(op) });
+//! // Apply a log entry, and make it visible to readers.
+//! let op = KvOp { verb: KvVerb::Set, key: request.key.clone(), value: Text::from("x"), flags: 0 };
+//! let applied = store.apply(1, 1, LogEntry { at_ms: 0, command: Command::Kv(op) });
 //! assert!(applied.result.is_ok());
 //! store.publish();
 //!
-//! // Who waits is woken, and finds news.
+//! // The subscription has fired, and the response has changed.
 //! assert!(subscription.has_changed());
-//! let found = question.read(&shared.view(), &mut Watch::off());
-//! assert!(found.is_news(view.index().max(1) - 1));
+//! let found = request.read(&reader.view(), &mut WatchSet::disabled());
+//! assert!(found.is_newer_than(view.index().max(1) - 1));
 //! assert_eq!(found.index, applied.index);
 //! ```
 
@@ -42,8 +41,8 @@ mod restore;
 mod state;
 mod tables;
 
-mod facts;
 mod reads;
+mod state_lookup;
 mod view;
 mod watch;
 
@@ -55,5 +54,5 @@ pub use apply::Effect;
 pub use checkpoint::LoadError;
 pub use store::{Applied, Store};
 pub use template::check_template_size;
-pub use view::{Found, Read, Shared, View};
-pub use watch::{Subscription, Watch};
+pub use view::{IndexedResponse, Read, StoreReader, View};
+pub use watch::{Subscription, WatchSet};

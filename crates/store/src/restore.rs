@@ -1,6 +1,6 @@
-//! A restore on its way through the log: a state that is built aside, until its commit swaps it in.
+//! Restores, whose records arrive as log entries: a separate state is built, and the commit makes it the current one.
 //!
-//! Every server does this by the entries alone, so all of them drop it, or swap it in, at the same one.
+//! Only log entries have an effect, so all servers commit or abort a restore at the same entry.
 
 use model::{
     Error, Index, RESTORE_OPEN_MAX_MS, RestoreBegin, RestoreChunk, RestoreCommit, RestorePart, Uuid,
@@ -12,27 +12,27 @@ use crate::state::State;
 
 mod part;
 
-pub(crate) use part::replaces;
+pub(crate) use part::deletes_missing;
 
-/// A restore that has begun and is not committed yet.
+/// A restore that is not committed yet.
 pub(crate) struct OpenRestore {
     id: Uuid,
     term: u64,
     begun_ms: u64,
-    /// No index of the archive is beyond this one.
-    claimed: Index,
+    /// The highest index in the archive's header and metadata.
+    archive_index: Index,
     chunks: u32,
     hash: Sha256,
     loader: Loader,
-    /// What of the live state it is for, if not all.
+    /// The part of the state to restore; `None` for all of it.
     part: Option<RestorePart>,
 }
 
-/// What was loaded in full, and what for.
-pub(crate) enum Whole {
-    /// It takes the place of the live state.
+/// The completely loaded state of a restore.
+pub(crate) enum RestoredState {
+    /// Replaces the current state.
     State(State),
-    /// It is written over the live state.
+    /// Is merged into the current state.
     Part(State, RestorePart),
 }
 
@@ -54,7 +54,7 @@ impl OpenRestore {
             id: begin.id,
             term,
             begun_ms: now_ms,
-            claimed,
+            archive_index: claimed,
             chunks: 0,
             hash: Sha256::new(),
             loader: Loader::new(begin.last_index),
@@ -62,20 +62,20 @@ impl OpenRestore {
         })
     }
 
-    /// Whether an entry of this term, at this time of the log's clock, may still go on with it.
-    pub(crate) fn is_alive(&self, term: u64, now_ms: u64) -> bool {
+    /// Returns whether an entry with this term and time can continue the restore.
+    pub(crate) fn is_current(&self, term: u64, now_ms: u64) -> bool {
         self.term == term && now_ms.saturating_sub(self.begun_ms) <= RESTORE_OPEN_MAX_MS
     }
 
-    pub(crate) fn is(&self, id: Uuid) -> bool {
+    pub(crate) fn has_id(&self, id: Uuid) -> bool {
         self.id == id
     }
 
-    /// Takes the next chunk. After an error the restore is of no use any more.
-    pub(crate) fn take(&mut self, chunk: &RestoreChunk) -> Result<(), Error> {
+    /// Loads the next chunk. After an error the restore can't be continued.
+    pub(crate) fn add_chunk(&mut self, chunk: &RestoreChunk) -> Result<(), Error> {
         if chunk.sequence != self.chunks {
             return Err(Error::Invalid(format!(
-                "chunk {} of restore {} came where chunk {} was due",
+                "got chunk {} of restore {}, expected chunk {}",
                 chunk.sequence, self.id, self.chunks
             )));
         }
@@ -90,43 +90,45 @@ impl OpenRestore {
         Ok(())
     }
 
-    /// What was loaded. A whole state is ready to take the place of `live`, with the commit's own entry as its floor.
-    pub(crate) fn commit(self, commit: &RestoreCommit, live: &State) -> Result<Whole, Error> {
+    /// Checks the number and hash of the chunks, and returns the loaded state. A full one is ready to replace `live`.
+    pub(crate) fn commit(
+        self,
+        commit: &RestoreCommit,
+        live: &State,
+    ) -> Result<RestoredState, Error> {
         if commit.chunks != self.chunks {
             return Err(Error::Invalid(format!(
-                "restore {} has {} chunks of {}",
+                "restore {} is incomplete: got {} of {} chunks",
                 self.id, self.chunks, commit.chunks
             )));
         }
         if self.hash.finalize()[..] != commit.hash {
             return Err(Error::Invalid(format!(
-                "the chunks of restore {} do not have the hash of its commit",
+                "checksum mismatch in the chunks of restore {}",
                 self.id
             )));
         }
         let mut state = self.loader.finish();
         if let Some(part) = self.part {
-            return Ok(Whole::Part(state, part));
+            return Ok(RestoredState::Part(state, part));
         }
-        // An archive may hold rows that are newer than it says; whoever waits compares with those.
+        // Rows may have higher indexes than the header claims, and blocking queries compare with those.
         let newest = state.indexes.newest();
         check_index(newest)?;
         let own = live.user_index(live.log_index);
-        let index = own.max(self.claimed + 1).max(newest + 1);
+        let index = own.max(self.archive_index + 1).max(newest + 1);
         state.log_index = live.log_index;
         state.term = live.term;
         state.clock_ms = live.clock_ms;
-        state.offset = index - live.log_index;
-        state.floor = index;
-        Ok(Whole::State(state))
+        state.index_offset = index - live.log_index;
+        state.restore_index = index;
+        Ok(RestoredState::State(state))
     }
 }
 
 fn check_index(index: Index) -> Result<(), Error> {
     if index > INDEX_MAX {
-        return Err(Error::Invalid(format!(
-            "the archive claims the index {index}, which cannot be"
-        )));
+        return Err(Error::Invalid(format!("index {index} in the archive is too large")));
     }
     Ok(())
 }

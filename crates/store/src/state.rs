@@ -1,4 +1,4 @@
-//! All that is replicated, as of one position of the log.
+//! The replicated state at one position of the log.
 
 use model::Index;
 
@@ -13,26 +13,27 @@ use crate::tables::query::Queries;
 use crate::tables::session::Sessions;
 use crate::tables::tombstone::Tombstones;
 
-/// All that is replicated. Cloning shares every table, so it costs the same whatever they hold.
+/// The replicated state. A clone shares all tables, so it takes constant time.
 ///
-/// A checkpoint holds every field.
+/// A checkpoint contains every field.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct State {
-    /// The entry of the log that was applied last.
+    /// The index of the last applied log entry.
     pub(crate) log_index: u64,
     /// The term of that entry.
     pub(crate) term: u64,
-    /// The log's clock: the highest wall clock of any entry so far.
+    /// The log's clock: the highest time of any entry so far, in milliseconds.
     pub(crate) clock_ms: u64,
-    /// What users see is the log's index plus this. Raised by restores.
-    pub(crate) offset: Index,
-    /// The index of the last restore: whoever waits from before it has missed it.
-    pub(crate) floor: Index,
-    /// The newest deletion that was forgotten: whoever waits from before it may have missed one.
-    pub(crate) reaped: Index,
-    /// When each table last changed.
+    /// The difference between the index that the API shows and the log index. Restores increase it.
+    pub(crate) index_offset: Index,
+    /// The index of the last restore. Blocking queries with a lower index return at once.
+    pub(crate) restore_index: Index,
+    /// The index of the newest deletion whose tombstone was reaped. Blocking queries with a lower index may have missed a
+    /// deletion.
+    pub(crate) reaped_index: Index,
+    /// The index of the last change of each table.
     pub(crate) indexes: Indexes,
-    /// When each name last changed.
+    /// The index of the last change of each name.
     pub(crate) changes: Changes,
     pub(crate) kv: Kv,
     pub(crate) tombstones: Tombstones,
@@ -45,8 +46,8 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// The index that users see for the entry at this position of the log.
+    /// Returns the index that the API shows for a log index.
     pub(crate) fn user_index(&self, log_index: u64) -> Index {
-        log_index.saturating_add(self.offset)
+        log_index.saturating_add(self.index_offset)
     }
 }

@@ -1,38 +1,38 @@
-//! The single writer's handle.
+//! The store: the replicated state and its single writer.
 
 use std::io;
 
 use model::{
-    ApplyResult, Command, Entry, Error, Index, Reply, RestoreBegin, RestoreChunk, RestoreCommit,
-    Uuid,
+    ApplyResult, Command, CommandResponse, Error, Index, LogEntry, RestoreBegin, RestoreChunk,
+    RestoreCommit, Uuid,
 };
 
-use crate::apply::{Change, Effect};
+use crate::apply::{Applier, Effect};
 use crate::checkpoint::{self, LoadError};
-use crate::restore::{OpenRestore, Whole};
+use crate::restore::{OpenRestore, RestoredState};
 use crate::state::State;
-use crate::view::{Shared, View};
-use crate::watch::Touched;
+use crate::view::{StoreReader, View};
+use crate::watch::ChangeSet;
 
-/// What an entry of the log came to.
+/// The result of applying a log entry.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Applied {
-    /// The entry's index as users see it.
+    /// The entry's index as the API shows it.
     pub index: Index,
-    /// What its proposer is told.
+    /// The response to the proposer.
     pub result: ApplyResult,
-    /// What has to happen besides, if this server leads.
+    /// The follow-up work for the leader.
     pub effects: Vec<Effect>,
 }
 
-/// The replicated state with its writer. There is one, and it writes; everybody else reads through [`Shared`].
+/// The replicated state with its writer. There is one, and it writes; everybody else reads through [`StoreReader`].
 #[derive(Debug)]
 pub struct Store {
     state: State,
     version: u64,
-    touched: Touched,
+    changed: ChangeSet,
     restore: Option<OpenRestore>,
-    shared: Shared,
+    reader: StoreReader,
 }
 
 impl Default for Store {
@@ -42,29 +42,29 @@ impl Default for Store {
 }
 
 impl Store {
-    /// An empty state, at the beginning of the log.
+    /// Creates an empty state at the start of the log.
     pub fn new() -> Self {
         let state = State::default();
         Self {
-            shared: Shared::new(View::new(0, state.clone())),
+            reader: StoreReader::new(View::new(0, state.clone())),
             state,
             version: 0,
-            touched: Touched::default(),
+            changed: ChangeSet::default(),
             restore: None,
         }
     }
 
-    /// Applies an entry of the log. Readers see it after [`Store::publish`].
+    /// Applies a log entry. Readers see the change after [`Store::publish`].
     ///
-    /// An error is an answer like any other: the entry counts as applied, and all servers give the same.
-    pub fn apply(&mut self, log_index: u64, term: u64, entry: Entry) -> Applied {
+    /// An entry whose result is an error counts as applied, too. All servers return the same error.
+    pub fn apply(&mut self, log_index: u64, term: u64, entry: LogEntry) -> Applied {
         self.state.clock_ms = self.state.clock_ms.max(entry.at_ms);
-        self.state.lock_delays.pass(self.state.clock_ms);
+        self.state.lock_delays.expire(self.state.clock_ms);
         self.advance(log_index, term);
         let mut effects = Vec::new();
         let result = match entry.command {
             Command::RestoreBegin(begin) => self.begin_restore(&begin),
-            Command::RestoreChunk(chunk) => self.go_on_with_restore(&chunk),
+            Command::RestoreChunk(chunk) => self.add_restore_chunk(&chunk),
             Command::RestoreCommit(commit) => self.commit_restore(&commit, &mut effects),
             command @ (Command::Register(_)
             | Command::Deregister(_)
@@ -81,99 +81,100 @@ impl Store {
             | Command::Coordinates(_)
             | Command::TombstoneReap(_)) => {
                 let index = self.state.user_index(log_index);
-                Change::new(&mut self.state, index, &mut self.touched, &mut effects)
-                    .command(command)
+                Applier::new(&mut self.state, index, &mut self.changed, &mut effects).apply(command)
             }
         };
         Applied { index: self.state.user_index(log_index), result, effects }
     }
 
-    /// Counts an entry of the log that carries no command.
+    /// Advances the log position over an entry without a command.
     pub fn advance(&mut self, log_index: u64, term: u64) {
         self.state.log_index = log_index;
         self.state.term = term;
-        // A leader that is gone will not go on with what it began, nor will one that takes so long.
+        // Abort a restore whose leader has lost its term, or that takes too long.
         let now_ms = self.state.clock_ms;
-        self.restore.take_if(|restore| !restore.is_alive(term, now_ms));
+        self.restore.take_if(|restore| !restore.is_current(term, now_ms));
     }
 
     fn begin_restore(&mut self, begin: &RestoreBegin) -> ApplyResult {
         self.restore = None;
         let State { term, clock_ms, .. } = self.state;
         self.restore = Some(OpenRestore::begin(begin, term, clock_ms)?);
-        Ok(Reply::Nothing)
+        Ok(CommandResponse::Nothing)
     }
 
-    fn go_on_with_restore(&mut self, chunk: &RestoreChunk) -> ApplyResult {
+    fn add_restore_chunk(&mut self, chunk: &RestoreChunk) -> ApplyResult {
         let mut restore = self.take_restore(chunk.id)?;
-        restore.take(chunk)?;
+        restore.add_chunk(chunk)?;
         self.restore = Some(restore);
-        Ok(Reply::Nothing)
+        Ok(CommandResponse::Nothing)
     }
 
     fn commit_restore(&mut self, commit: &RestoreCommit, effects: &mut Vec<Effect>) -> ApplyResult {
         let restore = self.take_restore(commit.id)?;
         match restore.commit(commit, &self.state)? {
-            Whole::State(state) => {
+            RestoredState::State(state) => {
                 self.state = state;
-                self.touched.everything();
+                self.changed.mark_everything();
                 effects.push(Effect::StateReplaced);
             }
-            Whole::Part(loaded, part) => {
-                // On a copy, which shares all that isn't changed: what is refused in the middle has changed nothing.
+            RestoredState::Part(loaded, part) => {
+                // Apply it to a copy, so that an error halfway changes nothing. The copy shares all unchanged data.
                 let mut state = self.state.clone();
-                let (mut touched, mut follows) = (Touched::default(), Vec::new());
+                let (mut changed, mut part_effects) = (ChangeSet::default(), Vec::new());
                 let index = state.user_index(state.log_index);
-                Change::new(&mut state, index, &mut touched, &mut follows)
+                Applier::new(&mut state, index, &mut changed, &mut part_effects)
                     .restore_part(&loaded, &part)?;
                 self.state = state;
-                self.touched.add(touched);
-                effects.append(&mut follows);
+                self.changed.merge(changed);
+                effects.append(&mut part_effects);
             }
         }
-        Ok(Reply::Nothing)
+        Ok(CommandResponse::Nothing)
     }
 
-    /// Takes the open restore, if it is this one. An entry of any other drops it: there is one leader, and it has begun anew.
+    /// Takes the open restore if it has this id. Otherwise the leader has started another restore, so the open one is
+    /// dropped.
     fn take_restore(&mut self, id: Uuid) -> Result<OpenRestore, Error> {
         self.restore
             .take()
-            .filter(|restore| restore.is(id))
-            .ok_or_else(|| Error::Invalid(format!("restore {id} is not open")))
+            .filter(|restore| restore.has_id(id))
+            .ok_or_else(|| Error::Invalid(format!("restore {id} is not in progress")))
     }
 
-    /// Makes all that was applied visible, then wakes whoever waits for what was touched.
+    /// Makes all applied entries visible to readers, then wakes the blocking queries that they concern.
     ///
-    /// Once per batch: a version is cheap, and one for each entry would not be.
+    /// Call it once per batch: publishing a version for each entry would be expensive.
     pub fn publish(&mut self) {
         self.version += 1;
         let view = View::new(self.version, self.state.clone());
-        self.shared.publish(view, &mut self.touched);
+        self.reader.publish(view, &mut self.changed);
     }
 
-    /// The readers' side.
-    pub fn shared(&self) -> Shared {
-        self.shared.clone()
+    /// Returns the handle for readers.
+    pub fn reader(&self) -> StoreReader {
+        self.reader.clone()
     }
 
-    /// Whether a restore is under way. While it is, no checkpoint may be taken: what has come of it so far is in none.
-    pub fn restore_is_open(&self) -> bool {
+    /// Returns whether a restore is in progress. No checkpoint may be taken meanwhile, since checkpoints don't include the
+    /// restored data.
+    pub fn has_open_restore(&self) -> bool {
         self.restore.is_some()
     }
 
-    /// All that was applied, frozen; costs the same whatever the state holds.
+    /// Returns an immutable view of all applied entries, published or not, in constant time.
     pub fn freeze(&self) -> View {
         View::new(self.version, self.state.clone())
     }
 
-    /// Replaces everything by a checkpoint, makes it visible and wakes everybody.
+    /// Replaces the state with a checkpoint, makes it visible and wakes all blocking queries.
     ///
     /// # Errors
-    /// What is wrong with the source; nothing was changed then.
+    /// [`LoadError`] if the checkpoint can't be read. The state is unchanged then.
     pub fn install(&mut self, source: &mut dyn io::Read) -> Result<(), LoadError> {
         self.state = checkpoint::read(source)?;
         self.restore = None;
-        self.touched.everything();
+        self.changed.mark_everything();
         self.publish();
         Ok(())
     }

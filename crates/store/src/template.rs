@@ -1,74 +1,74 @@
-//! Prepared queries that are templates: every text of their service part may hold `${…}`, filled in from the name that was asked for.
+//! Templates of prepared queries: each text of their service part may contain expressions `${…}` that are evaluated for the requested name.
 //!
-//! What may stand between the braces is a small language: the variables `name.full`, `name.prefix` and `name.suffix`, the function `match(N)` (what the N-th group of the regular expression found), texts in quotes, numbers, and arithmetic.
-//! `$$` stands for `$` itself. The words and their habits are those of the original's language in the year of 0.7.1, not of its later releases.
+//! An expression may contain the variables `name.full`, `name.prefix` and `name.suffix`, the function `match(N)` (the N-th group of the regular expression's match), quoted strings, numbers and arithmetic.
+//! `$$` is an escaped `$`. Syntax and error texts are those of HIL, the original's language, at the time of 0.7.1.
 
 use model::{Error, PreparedQuery, QueryService, Text, re2};
 use regex::bytes::Regex;
 
 mod expression;
 
-use expression::{Facts, Parts};
+use expression::{Interpolated, NameVariables};
 
-/// The only kind of template there is.
+/// The only type of template.
 const NAME_PREFIX_MATCH: &str = "name_prefix_match";
 
-/// Refuses a query that calls itself a template and can't be one; the text is what the original answers.
+/// Checks that a query is a valid template, or none. Errors have the original's text.
 ///
 /// # Errors
-/// If the kind is unknown, or if the regular expression or a text can't be read or filled in.
+/// If the type is unknown, or if the regular expression or an expression in a text is invalid.
 pub(crate) fn check_template(query: &PreparedQuery) -> Result<(), TemplateError> {
     if query.template.kind.is_empty() {
         return Ok(());
     }
-    // With the shortest name that it will ever be asked for.
+    // The query's own name is the shortest one that matches.
     Template::compile(query)?.render(&query.name)?;
     Ok(())
 }
 
-/// Refuses a query whose template is larger than what is read here, which it takes long to find out: whoever asks before
-/// a query is written keeps everybody else from waiting for that.
+/// Checks that a query's template doesn't exceed the size limits.
 ///
-/// What is wrong with it otherwise is said when it is written, after what is wrong with its name.
+/// Compiling a too large template takes long. Call this before the query is written to the log, so that it doesn't block
+/// the store. Other errors are reported when the query is applied, after those of its name.
 ///
 /// # Errors
-/// [`Error::Invalid`], as applying it would say.
+/// [`Error::Invalid`], as when the query is applied.
 pub fn check_template_size(query: &PreparedQuery) -> Result<(), Error> {
     match check_template(query) {
-        Err(error) if error.is_too_much() => Err(error.into()),
+        Err(error) if error.is_too_large() => Err(error.into()),
         Ok(()) | Err(_) => Ok(()),
     }
 }
 
-/// A template that was read: its expressions, its regular expression, and the query to fill them into.
+/// A compiled template.
 #[derive(Debug)]
 pub(crate) struct Template {
     prefix: Text,
     service: QueryService,
-    /// What the texts of `service` mean, in the order in which [`visit`] meets them.
-    texts: Vec<Parts>,
+    /// The parsed texts of `service`, in the order of [`visit`].
+    texts: Vec<Interpolated>,
     regexp: Option<Regex>,
 }
 
-/// Why a template can't be used.
+/// The error of an invalid template.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TemplateError {
     #[error("Bad Template.Type '{0}'")]
     Kind(Text),
     #[error("Bad format '{text}' in Service{path}: {source}")]
-    Format { text: Text, path: String, source: expression::Malformed },
+    Format { text: Text, path: String, source: expression::SyntaxError },
     #[error("Bad Regexp: {0}")]
-    Regexp(#[from] re2::BadRegexp),
+    Regexp(#[from] re2::RegexpError),
     #[error("Bad evaluation for '{text}' in Service{path}: {source}")]
-    Evaluation { text: Text, path: String, source: expression::Unknown },
+    Evaluation { text: Text, path: String, source: expression::EvalError },
 }
 
 impl TemplateError {
-    /// Whether it may be sound, only larger than what is read here. The original has fewer bounds.
-    pub(crate) fn is_too_much(&self) -> bool {
+    /// Returns whether the template exceeds a size limit. It may still be valid in the original, which has fewer limits.
+    pub(crate) fn is_too_large(&self) -> bool {
         match self {
-            Self::Regexp(bad) => bad.is_too_much(),
-            Self::Format { source, .. } => source.is_too_much(),
+            Self::Regexp(bad) => bad.is_too_large(),
+            Self::Format { source, .. } => source.is_too_large(),
             Self::Kind(_) | Self::Evaluation { .. } => false,
         }
     }
@@ -81,7 +81,7 @@ impl From<TemplateError> for Error {
 }
 
 impl Template {
-    /// Reads the expressions of a query.
+    /// Compiles the regular expression and the expressions of a query.
     pub(crate) fn compile(query: &PreparedQuery) -> Result<Self, TemplateError> {
         if query.template.kind != NAME_PREFIX_MATCH {
             return Err(TemplateError::Kind(query.template.kind.clone()));
@@ -105,7 +105,7 @@ impl Template {
         Ok(Self { prefix: query.name.clone(), service, texts, regexp })
     }
 
-    /// What the query asks when it was asked for by this name.
+    /// Evaluates the template for a name.
     pub(crate) fn render(&self, name: &[u8]) -> Result<QueryService, TemplateError> {
         let found = self.regexp.as_ref().and_then(|re| re.captures(name));
         let groups: Vec<&[u8]> = found
@@ -113,7 +113,7 @@ impl Template {
             .flat_map(|found| found.iter())
             .map(|group| group.map_or(&b""[..], |group| group.as_bytes()))
             .collect();
-        let facts = Facts {
+        let facts = NameVariables {
             full: name,
             prefix: &self.prefix,
             suffix: name.strip_prefix(&*self.prefix).unwrap_or(name),
@@ -123,7 +123,7 @@ impl Template {
         let mut texts = self.texts.iter();
         visit(&mut service, &mut |path, text| {
             if let Some(parts) = texts.next() {
-                let filled = parts.fill(&facts);
+                let filled = parts.evaluate(&facts);
                 *text = filled.map_err(|source| TemplateError::Evaluation {
                     text: text.clone(),
                     path: path.to_string(),
@@ -136,7 +136,7 @@ impl Template {
     }
 }
 
-/// Where in the service part a text stands; spelled only when something is wrong with it.
+/// The location of a text in the service part, for error messages.
 #[derive(Debug, Clone, Copy)]
 enum Path<'a> {
     Field(&'static str),
@@ -154,7 +154,7 @@ impl std::fmt::Display for Path<'_> {
     }
 }
 
-/// Calls `each` with every text of the service part, always in the same order.
+/// Calls `each` with every text of the service part, in a fixed order.
 fn visit<E>(
     service: &mut QueryService,
     each: &mut impl FnMut(Path<'_>, &mut Text) -> Result<(), E>,

@@ -1,15 +1,15 @@
-//! A version of the state that no longer changes, and how questions read it.
+//! Immutable versions of the state, and the trait of read requests.
 
 use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use model::{AclToken, Ask, Authority, Index, Session, Uuid};
+use model::{AclToken, Index, Permissions, Session, TypedRead, Uuid};
 
 use crate::state::State;
-use crate::watch::{Registry, Subscription, Touched, Watch};
+use crate::watch::{ChangeSet, Registry, Subscription, WatchSet};
 
-/// A version of the state. It never changes, and holding it holds up nobody.
+/// An immutable version of the state. Holding it doesn't block the writer.
 #[derive(Clone)]
 pub struct View(Arc<Version>);
 
@@ -24,7 +24,7 @@ impl fmt::Debug for View {
             .field("version", &self.version())
             .field("log_index", &self.log_index())
             .field("term", &self.term())
-            .field("floor", &self.floor())
+            .field("restore_index", &self.restore_index())
             .finish_non_exhaustive()
     }
 }
@@ -38,69 +38,70 @@ impl View {
         &self.0.state
     }
 
-    /// Which version of this server's life it is; never in a checkpoint.
+    /// Returns the version's number, which starts at 0 with each process and is not part of checkpoints.
     pub fn version(&self) -> u64 {
         self.0.number
     }
 
-    /// The last entry of the log that is in it.
+    /// Returns the index of the last applied log entry.
     pub fn log_index(&self) -> u64 {
         self.0.state.log_index
     }
 
-    /// The term of that entry.
+    /// Returns the term of that entry.
     pub fn term(&self) -> u64 {
         self.0.state.term
     }
 
-    /// The index that users see for that entry.
+    /// Returns the index that the API shows for that entry.
     pub fn index(&self) -> Index {
         self.0.state.user_index(self.0.state.log_index)
     }
 
-    /// The index of the last restore; 0 if there was none.
-    pub fn floor(&self) -> Index {
-        self.0.state.floor
+    /// Returns the index of the last restore; 0 if there was none.
+    pub fn restore_index(&self) -> Index {
+        self.0.state.restore_index
     }
 
-    /// The log's clock, in milliseconds since 1970.
+    /// Returns the log's clock, in milliseconds since 1970.
     pub fn clock_ms(&self) -> u64 {
         self.0.state.clock_ms
     }
 
-    /// The last index of the log at which a key was lost whose lock-delay has yet to begin; none if all have begun. The
-    /// leader has to see to that.
-    pub fn lock_delays_wait_until(&self) -> Option<u64> {
-        self.0.state.lock_delays.waiting_until()
+    /// Returns the newest log index at which a session lost a key whose lock-delay hasn't started; `None` if all have. The
+    /// leader has to start them.
+    pub fn newest_pending_lock_delay(&self) -> Option<u64> {
+        self.0.state.lock_delays.newest_pending()
     }
 
-    /// All sessions, by id.
+    /// Returns all sessions, sorted by id.
     pub fn sessions(&self) -> impl Iterator<Item = &Arc<Session>> {
         self.0.state.sessions.iter()
     }
 
-    /// The session of this id.
+    /// Returns the session with this id.
     pub fn session(&self, id: Uuid) -> Option<&Arc<Session>> {
         self.0.state.sessions.get(id)
     }
 
-    /// The token of this id. How long the search takes tells nothing of the ids that there are.
+    /// Returns the token with this id. The time that the lookup takes reveals nothing about existing ids.
     pub fn token(&self, id: &[u8]) -> Option<&Arc<AclToken>> {
         self.0.state.acls.get(id)
     }
 
-    /// All tokens, by id.
+    /// Returns all tokens, sorted by id.
     pub fn tokens(&self) -> impl Iterator<Item = &Arc<AclToken>> {
         self.0.state.acls.iter()
     }
 
-    /// How many keys there are.
+    /// Returns the number of keys.
     pub fn key_count(&self) -> usize {
         self.0.state.kv.len()
     }
 
-    /// No deletion that is still remembered is newer than this; 0 if none is. A new leader has to see to their reaping.
-    pub fn tombstones_until(&self) -> Index {
+    /// Returns an upper bound for the indexes of all remembered deletions; 0 if there are none. A new leader has to reap
+    /// them.
+    pub fn newest_deletion(&self) -> Index {
         let State { tombstones, changes, .. } = self.state();
         if tombstones.is_empty() && changes.is_empty() {
             return 0;
@@ -109,33 +110,33 @@ impl View {
     }
 }
 
-/// The readers' side of a store.
+/// The handle through which readers access a store.
 #[derive(Clone)]
-pub struct Shared {
+pub struct StoreReader {
     current: Arc<ArcSwap<Version>>,
     registry: Arc<Registry>,
 }
 
-impl fmt::Debug for Shared {
+impl fmt::Debug for StoreReader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shared").field("view", &self.view()).finish_non_exhaustive()
+        f.debug_struct("StoreReader").field("view", &self.view()).finish_non_exhaustive()
     }
 }
 
-impl Shared {
+impl StoreReader {
     pub(crate) fn new(view: View) -> Self {
         Self { current: Arc::new(ArcSwap::new(view.0)), registry: Arc::default() }
     }
 
-    /// The newest version.
+    /// Returns the newest published version.
     pub fn view(&self) -> View {
         View(self.current.load_full())
     }
 
-    /// Waits for what a question touched when it was read from this view.
+    /// Subscribes to changes of what was read from this view.
     ///
-    /// Nothing is lost between the view and the wait: if the view is not the newest any more, the wait is over at once.
-    pub fn subscribe(&self, view: &View, watch: &Watch) -> Subscription {
+    /// No change is missed between reading and subscribing: if there is a newer version, the subscription fires at once.
+    pub fn subscribe(&self, view: &View, watch: &WatchSet) -> Subscription {
         let subscription = self.registry.subscribe(watch);
         if self.current.load().number != view.version() {
             subscription.fire();
@@ -143,90 +144,110 @@ impl Shared {
         subscription
     }
 
-    /// Makes a version visible, then wakes whoever waits for what was touched.
-    pub(crate) fn publish(&self, view: View, touched: &mut Touched) {
+    /// Makes a version visible, then wakes the subscriptions that its changes concern.
+    pub(crate) fn publish(&self, view: View, changed: &mut ChangeSet) {
         self.current.store(Arc::clone(&view.0));
-        self.registry.fire(touched, view.state());
+        self.registry.fire(changed, view.state());
     }
 }
 
-/// How a question is answered from a version of the state.
-pub trait Read: Ask {
-    /// Answers, and notes in `watch` what the answer depends on.
-    fn read(&self, view: &View, watch: &mut Watch) -> Found<Self::Answer>;
+/// A read request that can be executed on a version of the state.
+pub trait Read: TypedRead {
+    /// Executes the request, and records in `watch` what the response depends on.
+    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response>;
 
-    /// The same where the answer is a few of many: what its reader may not see must not take up the places of others.
-    fn read_for(&self, view: &View, watch: &mut Watch, _reader: &Authority) -> Found<Self::Answer> {
+    /// Executes the request with the caller's permissions. Requests with a limit need them here, so that hidden rows don't
+    /// count towards the limit.
+    fn read_filtered(
+        &self,
+        view: &View,
+        watch: &mut WatchSet,
+        _reader: &Permissions,
+    ) -> IndexedResponse<Self::Response> {
         self.read(view, watch)
     }
 }
 
-/// An answer and how it stands in time.
+/// A response with the indexes that blocking queries need.
 #[derive(Debug)]
-pub struct Found<A> {
-    /// The answer.
-    pub answer: A,
-    /// What goes into the header: where to wait from.
+pub struct IndexedResponse<A> {
+    /// The response.
+    pub response: A,
+    /// The index for the response header, from which clients wait for the next change.
     pub index: Index,
-    /// The last change, deletions included, of exactly what the question touched; 0 if none is known.
-    pub changed: Index,
-    /// Who waits from before this has missed a restore.
-    floor: Index,
-    /// Who waits from before this may have missed a deletion that is no longer known; 0 if nothing was missed.
+    /// The index of the last change of exactly what was read, including deletions; 0 if unknown.
+    pub last_change: Index,
+    /// The index of the last restore. A client with a lower index has missed it.
+    restore_index: Index,
+    /// The index of the newest reaped deletion. A client with a lower index may have missed a deletion; 0 if not.
     reaped: Index,
-    /// Whether it is a single key that exists: it stands for itself, whatever was restored.
-    is_entry: bool,
+    /// Whether the response is a single existing key, which keeps its own index even after a restore.
+    is_single_entry: bool,
 }
 
-impl<A> Found<A> {
-    /// An answer under a header of its own, at least the floor.
-    pub(crate) fn new(view: &View, answer: A, header: Index, changed: Index) -> Self {
-        let floor = view.floor();
+impl<A> IndexedResponse<A> {
+    /// Creates a response with this header index, or that of the last restore if it is higher.
+    pub(crate) fn new(view: &View, response: A, header: Index, changed: Index) -> Self {
+        let restore_index = view.restore_index();
         Self {
-            answer,
-            index: header.max(changed).max(floor),
-            changed,
-            floor,
+            response,
+            index: header.max(changed).max(restore_index),
+            last_change: changed,
+            restore_index,
             reaped: 0,
-            is_entry: false,
+            is_single_entry: false,
         }
     }
 
-    /// The same where deletions may have been forgotten.
-    pub(crate) fn new_forgetful(view: &View, answer: A, header: Index, changed: Index) -> Self {
-        let reaped = view.state().reaped;
-        Self { reaped, ..Self::new(view, answer, header.max(reaped), changed) }
+    /// Creates a response that depends on deletions whose tombstones may have been reaped.
+    pub(crate) fn new_with_reaped(view: &View, response: A, header: Index, changed: Index) -> Self {
+        let reaped = view.state().reaped_index;
+        Self { reaped, ..Self::new(view, response, header.max(reaped), changed) }
     }
 
-    /// A single key that exists: it reports its own index, even one from before a restore.
-    pub(crate) fn entry(view: &View, answer: A, modify_index: Index) -> Self {
+    /// Creates the response for a single existing key, with its own index, even if that is lower than the last restore's.
+    pub(crate) fn for_entry(view: &View, response: A, modify_index: Index) -> Self {
         Self {
-            answer,
+            response,
             index: modify_index,
-            changed: modify_index,
-            floor: view.floor(),
+            last_change: modify_index,
+            restore_index: view.restore_index(),
             reaped: 0,
-            is_entry: true,
+            is_single_entry: true,
         }
     }
 
-    /// The same with the answer put into another shape.
-    pub fn map<B>(self, shape: impl FnOnce(A) -> B) -> Found<B> {
-        let Self { answer, index, changed, floor, reaped, is_entry } = self;
-        Found { answer: shape(answer), index, changed, floor, reaped, is_entry }
+    /// Converts the response and keeps the indexes.
+    pub fn map<B>(self, shape: impl FnOnce(A) -> B) -> IndexedResponse<B> {
+        let Self {
+            response,
+            index,
+            last_change: changed,
+            restore_index,
+            reaped,
+            is_single_entry: is_entry,
+        } = self;
+        IndexedResponse {
+            response: shape(response),
+            index,
+            last_change: changed,
+            restore_index,
+            reaped,
+            is_single_entry: is_entry,
+        }
     }
 
-    /// Whether someone who has the answer of this index should be given this one, rather than wait.
-    pub fn is_news(&self, since: Index) -> bool {
-        // 0 does not wait; and what has index 0 was never written, which the original does not wait for either.
-        if since == 0 || self.index == 0 || self.changed > since {
+    /// Returns whether a blocking query with this index should return the response instead of waiting.
+    pub fn is_newer_than(&self, since: Index) -> bool {
+        // Index 0 never blocks. Data with index 0 was never written, and the original doesn't block on it, either.
+        if since == 0 || self.index == 0 || self.last_change > since {
             return true;
         }
-        let is_other = self.changed != since;
-        if self.is_entry {
-            // Clients also wait by the index in the body (Patroni does), which a restore leaves as it was.
-            return is_other && since < self.floor;
+        let is_other = self.last_change != since;
+        if self.is_single_entry {
+            // Some clients (Patroni) wait with the modify index from the body, which a restore doesn't change.
+            return is_other && since < self.restore_index;
         }
-        since < self.floor || (is_other && since < self.reaped)
+        since < self.restore_index || (is_other && since < self.reaped)
     }
 }

@@ -1,6 +1,6 @@
-//! Who wants to know: what questions touched, what changes touched, and the registry where the two meet.
+//! Watches of blocking queries: what requests have read, what commands have changed, and the registry that matches them.
 //!
-//! Waking costs as much as the changed key is long; watchers of other things are not looked at.
+//! The cost of waking depends on the length of the changed key, not on the number of other watches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,40 +11,40 @@ use std::task::{Poll, Waker};
 
 use model::{KvEntry, Text};
 
-use crate::changes::{Kind, Subject};
+use crate::changes::{ChangeKey, ChangeKind};
 use crate::state::State;
 use crate::tables::Table;
 
-/// Something that a question may touch and a change may concern.
+/// An object that can be watched and changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Topic {
-    /// One key, whether it exists or not.
+    /// A key, whether it exists or not.
     Key(Text),
-    /// All keys that begin so.
+    /// All keys with a prefix.
     Prefix(Text),
-    /// Anything else.
-    Subject(Subject),
+    /// Any other object.
+    Subject(ChangeKey),
 }
 
-/// What a question touched, to wait for it.
+/// The set of objects that a request has read, to subscribe to their changes.
 #[derive(Debug, Default)]
-pub struct Watch {
+pub struct WatchSet {
     on: bool,
     topics: Vec<Topic>,
 }
 
-impl Watch {
-    /// Remembers nothing: for questions that will not wait.
-    pub fn off() -> Self {
+impl WatchSet {
+    /// Creates a set that records nothing, for requests that don't block.
+    pub fn disabled() -> Self {
         Self::default()
     }
 
-    /// Remembers what is touched.
-    pub fn on() -> Self {
+    /// Creates an empty set that records what is read.
+    pub fn enabled() -> Self {
         Self { on: true, topics: Vec::new() }
     }
 
-    /// Forgets what was touched, to be used for another round.
+    /// Removes all objects, to reuse the set.
     pub fn clear(&mut self) {
         self.topics.clear();
     }
@@ -61,7 +61,7 @@ impl Watch {
         }
     }
 
-    pub(crate) fn subject(&mut self, subject: &Subject) {
+    pub(crate) fn subject(&mut self, subject: &ChangeKey) {
         if self.on {
             self.topics.push(Topic::Subject(subject.clone()));
         }
@@ -69,32 +69,32 @@ impl Watch {
 
     pub(crate) fn table(&mut self, table: Table) {
         if self.on {
-            self.topics.push(Topic::Subject(Subject::table(table)));
+            self.topics.push(Topic::Subject(ChangeKey::table(table)));
         }
     }
 }
 
-impl Subject {
+impl ChangeKey {
     fn table(table: Table) -> Self {
-        Self::new(Kind::Table, &[table as u8])
+        Self::new(ChangeKind::Table, &[table as u8])
     }
 }
 
-/// What the entries of a batch changed.
+/// The changes of a batch of log entries.
 #[derive(Debug, Default)]
-pub(crate) struct Touched {
-    /// Written or removed.
+pub(crate) struct ChangeSet {
+    /// Entries that were written or deleted.
     entries: Vec<KvEntry>,
-    /// Many keys that begin so were removed.
+    /// Prefixes whose keys were deleted.
     trees: Vec<Text>,
-    subjects: Vec<Subject>,
-    /// Lower-cased names of nodes whose row was written: concerns the health of all services there.
+    subjects: Vec<ChangeKey>,
+    /// The lower-case names of changed nodes, which affect the health of all their services.
     nodes: BTreeSet<Text>,
     tables: [bool; Table::ALL.len()],
     everything: bool,
 }
 
-impl Touched {
+impl ChangeSet {
     pub(crate) fn entry(&mut self, entry: KvEntry) {
         self.entries.push(entry);
     }
@@ -103,7 +103,7 @@ impl Touched {
         self.trees.push(prefix);
     }
 
-    pub(crate) fn subject(&mut self, subject: Subject) {
+    pub(crate) fn subject(&mut self, subject: ChangeKey) {
         self.subjects.push(subject);
     }
 
@@ -115,35 +115,35 @@ impl Touched {
         self.tables[table as usize] = true;
     }
 
-    /// How many entries were touched so far; they are what a failed transaction takes back.
+    /// Returns the number of recorded entries, to roll back a failed transaction.
     pub(crate) fn mark(&self) -> usize {
         self.entries.len()
     }
 
-    /// Forgets the entries touched since the mark. A prefix left behind only wakes somebody for nothing.
-    pub(crate) fn back_to(&mut self, mark: usize) {
+    /// Removes the entries recorded since the mark. Recorded prefixes stay, which at worst causes a spurious wakeup.
+    pub(crate) fn truncate_entries(&mut self, mark: usize) {
         self.entries.truncate(mark);
     }
 
-    pub(crate) fn everything(&mut self) {
+    pub(crate) fn mark_everything(&mut self) {
         self.everything = true;
     }
 
-    /// Adds what another has gathered.
-    pub(crate) fn add(&mut self, other: Self) {
+    /// Adds the changes of another set.
+    pub(crate) fn merge(&mut self, other: Self) {
         let Self { entries, trees, subjects, nodes, tables, everything } = other;
         self.entries.extend(entries);
         self.trees.extend(trees);
         self.subjects.extend(subjects);
         self.nodes.extend(nodes);
-        for (known, touched) in self.tables.iter_mut().zip(tables) {
-            *known |= touched;
+        for (known, changed) in self.tables.iter_mut().zip(tables) {
+            *known |= changed;
         }
         self.everything |= everything;
     }
 }
 
-/// One waiting question. It fires once.
+/// A blocked request. It fires once.
 #[derive(Debug, Default)]
 struct Waiter {
     fired: AtomicBool,
@@ -152,7 +152,7 @@ struct Waiter {
 
 impl Waiter {
     fn fire(&self) {
-        // The waker is looked for after the flag is set, and `poll` looks at the flag after it left its waker: one of the two sees the other.
+        // This sets the flag before it takes the waker, and `poll` stores its waker before it reads the flag. So at least one of the two sees the other's write.
         self.fired.store(true, Ordering::SeqCst);
         if let Some(waker) = lock(&self.waker).take() {
             waker.wake();
@@ -160,24 +160,24 @@ impl Waiter {
     }
 }
 
-/// Locks, also after a panic elsewhere: what these locks guard is whole between any two statements.
+/// Locks a mutex and ignores poisoning: the guarded data is consistent after every statement.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Those who wait for one thing, in the order in which they came.
+/// The waiters for one object, in the order of their registration.
 type Waiters = BTreeMap<u64, Arc<Waiter>>;
 
-/// Everybody who waits.
+/// The registry of all waiters.
 #[derive(Default)]
-pub(crate) struct Registry(Mutex<Waiting>);
+pub(crate) struct Registry(Mutex<WaitersByTopic>);
 
 #[derive(Default)]
-struct Waiting {
+struct WaitersByTopic {
     next_id: u64,
     keys: BTreeMap<Text, Waiters>,
     prefixes: BTreeMap<Text, Waiters>,
-    subjects: BTreeMap<Subject, Waiters>,
+    subjects: BTreeMap<ChangeKey, Waiters>,
 }
 
 impl fmt::Debug for Registry {
@@ -187,10 +187,10 @@ impl fmt::Debug for Registry {
 }
 
 impl Registry {
-    /// Adds one who waits for what was touched.
+    /// Registers a waiter for the objects in `watch`.
     ///
-    /// The caller then compares versions and calls [`Subscription::fire`] if the view is not the newest: who registers first cannot miss what comes after.
-    pub(crate) fn subscribe(self: &Arc<Self>, watch: &Watch) -> Subscription {
+    /// Afterwards the caller compares versions and calls [`Subscription::fire`] if its view is outdated. In this order no change is missed.
+    pub(crate) fn subscribe(self: &Arc<Self>, watch: &WatchSet) -> Subscription {
         let waiter = Arc::new(Waiter::default());
         let mut waiting = lock(&self.0);
         let id = waiting.next_id;
@@ -207,12 +207,12 @@ impl Registry {
         }
     }
 
-    /// Wakes whoever waits for what was touched. `state` is the version that has just become visible.
-    pub(crate) fn fire(&self, touched: &mut Touched, state: &State) {
-        let touched = std::mem::take(touched);
+    /// Wakes the waiters for changed objects. `state` is the version that has just become visible.
+    pub(crate) fn fire(&self, changed: &mut ChangeSet, state: &State) {
+        let changed = std::mem::take(changed);
         let mut woken = Vec::new();
-        lock(&self.0).collect(&touched, state, &mut woken);
-        // Outside of the lock: a waker may run the question at once, and that subscribes again.
+        lock(&self.0).collect(&changed, state, &mut woken);
+        // Wake outside of the lock: a waker may run the request at once, which subscribes again.
         for waiters in woken {
             for waiter in waiters.values() {
                 waiter.fire();
@@ -221,7 +221,7 @@ impl Registry {
     }
 }
 
-impl Waiting {
+impl WaitersByTopic {
     fn slot(&mut self, topic: &Topic) -> &mut Waiters {
         match topic {
             Topic::Key(key) => self.keys.entry(key.clone()).or_default(),
@@ -230,51 +230,51 @@ impl Waiting {
         }
     }
 
-    /// Takes out those who wait for what was touched.
-    fn collect(&mut self, touched: &Touched, state: &State, woken: &mut Vec<Waiters>) {
-        if touched.everything {
+    /// Removes the waiters for changed objects and adds them to `woken`.
+    fn collect(&mut self, changed: &ChangeSet, state: &State, woken: &mut Vec<Waiters>) {
+        if changed.everything {
             woken.extend(std::mem::take(&mut self.keys).into_values());
             woken.extend(std::mem::take(&mut self.prefixes).into_values());
             woken.extend(std::mem::take(&mut self.subjects).into_values());
             return;
         }
-        for entry in &touched.entries {
+        for entry in &changed.entries {
             if self.keys.is_empty() && self.prefixes.is_empty() {
                 break;
             }
             woken.extend(self.keys.remove(entry.key()));
-            take_prefixes_of(&mut self.prefixes, entry.key(), woken);
+            remove_prefixes_of(&mut self.prefixes, entry.key(), woken);
         }
-        for tree in &touched.trees {
-            take_under(&mut self.keys, tree, woken);
-            take_under(&mut self.prefixes, tree, woken);
-            take_prefixes_of(&mut self.prefixes, tree, woken);
+        for tree in &changed.trees {
+            remove_with_prefix(&mut self.keys, tree, woken);
+            remove_with_prefix(&mut self.prefixes, tree, woken);
+            remove_prefixes_of(&mut self.prefixes, tree, woken);
         }
         if self.subjects.is_empty() {
             return;
         }
         for table in Table::ALL {
-            if touched.tables[table as usize] {
-                woken.extend(self.subjects.remove(&Subject::table(table)));
+            if changed.tables[table as usize] {
+                woken.extend(self.subjects.remove(&ChangeKey::table(table)));
             }
         }
-        for subject in &touched.subjects {
+        for subject in &changed.subjects {
             woken.extend(self.subjects.remove(subject));
         }
-        for node in &touched.nodes {
+        for node in &changed.nodes {
             for (_, service) in state.catalog.services_of(node) {
-                let health = Subject::new(Kind::Health, &service.name.lower());
+                let health = ChangeKey::new(ChangeKind::Health, &service.name.to_lowercase());
                 woken.extend(self.subjects.remove(&health));
             }
         }
     }
 }
 
-/// Takes out all whose name is a prefix of this key, the whole key included.
-fn take_prefixes_of(map: &mut BTreeMap<Text, Waiters>, key: &[u8], woken: &mut Vec<Waiters>) {
+/// Removes the waiters for all prefixes of a key, including the key itself.
+fn remove_prefixes_of(map: &mut BTreeMap<Text, Waiters>, key: &[u8], woken: &mut Vec<Waiters>) {
     use std::ops::Bound::{Included, Unbounded};
     let mut end = key;
-    // Each step looks up the greatest name that is not beyond `end`; the part that it shares with the key is where any other must end.
+    // Each step looks up the greatest name up to `end`. Any other prefix of the key is at most as long as what the two share.
     while let Some((name, _)) = map.range::<[u8], _>((Unbounded, Included(end))).next_back() {
         let name = name.clone();
         let shared = name.iter().zip(key).take_while(|(left, right)| left == right).count();
@@ -290,8 +290,8 @@ fn take_prefixes_of(map: &mut BTreeMap<Text, Waiters>, key: &[u8], woken: &mut V
     }
 }
 
-/// Takes out all whose name begins so.
-fn take_under(map: &mut BTreeMap<Text, Waiters>, prefix: &[u8], woken: &mut Vec<Waiters>) {
+/// Removes the waiters for all names with this prefix.
+fn remove_with_prefix(map: &mut BTreeMap<Text, Waiters>, prefix: &[u8], woken: &mut Vec<Waiters>) {
     use std::ops::Bound::{Included, Unbounded};
     let under: Vec<Text> = map
         .range::<[u8], _>((Included(prefix), Unbounded))
@@ -303,9 +303,9 @@ fn take_under(map: &mut BTreeMap<Text, Waiters>, prefix: &[u8], woken: &mut Vec<
     }
 }
 
-/// A wait for the things that a question touched. It resolves once; dropping it ends the wait.
+/// A subscription to changes of what a request has read. It fires once; dropping it unsubscribes.
 ///
-/// It may resolve although nothing that matters has changed: whoever waits asks again and compares.
+/// It may fire although the response is unchanged. So the caller repeats the request and compares indexes.
 pub struct Subscription {
     registry: Arc<Registry>,
     id: u64,
@@ -320,9 +320,9 @@ impl fmt::Debug for Subscription {
 }
 
 impl Subscription {
-    /// Resolves when anything that was touched has changed after the view that it was read from, or the state was replaced.
+    /// Waits until something that the request has read changes, or until the whole state is replaced.
     ///
-    /// It may be dropped and called again; what happened in between is not lost.
+    /// The future can be dropped and created again without missing a change.
     pub async fn changed(&mut self) {
         poll_fn(|context| {
             let mut waker = lock(&self.waiter.waker);
@@ -336,7 +336,7 @@ impl Subscription {
         .await;
     }
 
-    /// Whether [`Subscription::changed`] would resolve at once.
+    /// Returns whether [`Subscription::changed`] would complete at once.
     pub fn has_changed(&self) -> bool {
         self.waiter.fired.load(Ordering::SeqCst)
     }
@@ -350,17 +350,17 @@ impl Drop for Subscription {
     fn drop(&mut self) {
         let mut waiting = lock(&self.registry.0);
         for topic in &self.topics {
-            // Who was woken is out of the registry already, and others may have come since.
+            // A woken waiter is no longer registered, but others may be by now.
             match topic {
-                Topic::Key(key) => leave(&mut waiting.keys, key, self.id),
-                Topic::Prefix(prefix) => leave(&mut waiting.prefixes, prefix, self.id),
-                Topic::Subject(subject) => leave(&mut waiting.subjects, subject, self.id),
+                Topic::Key(key) => remove_waiter(&mut waiting.keys, key, self.id),
+                Topic::Prefix(prefix) => remove_waiter(&mut waiting.prefixes, prefix, self.id),
+                Topic::Subject(subject) => remove_waiter(&mut waiting.subjects, subject, self.id),
             }
         }
     }
 }
 
-fn leave<K: Ord>(map: &mut BTreeMap<K, Waiters>, name: &K, id: u64) {
+fn remove_waiter<K: Ord>(map: &mut BTreeMap<K, Waiters>, name: &K, id: u64) {
     if let Some(waiters) = map.get_mut(name) {
         waiters.remove(&id);
         if waiters.is_empty() {

@@ -1,4 +1,4 @@
-//! An authority that signs certificates into a folder, for tests of TLS.
+//! A certificate authority for tests of TLS. It writes its certificates to a temporary directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,38 +9,38 @@ use rcgen::{
 };
 use tempfile::TempDir;
 
-/// Why nothing here fails: what is signed is made right here, and the folder for temporary files is there.
+/// Why the calls below don't fail: their inputs are valid, and the temporary directory is writable.
 const INVARIANT: &str = "a certificate can be made and written";
 
-/// An authority with a folder of its own for its certificate and those it signs.
+/// A certificate authority with a temporary directory for its own certificate and the ones that it signs.
 #[derive(Debug)]
 pub struct Authority {
-    room: TempDir,
+    directory: TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
-/// The files of one certificate.
+/// The files of a certificate and its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pair {
+pub struct CertificateFiles {
     /// The certificate, in PEM.
     pub certificate: PathBuf,
-    /// Its key, in PEM.
+    /// The private key, in PEM.
     pub key: PathBuf,
 }
 
-/// When a certificate is valid.
+/// The validity period of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dates {
-    /// Now, and for long.
-    Now,
-    /// Long ago.
+pub enum Validity {
+    /// From 2000 to 2090.
+    Valid,
+    /// Ended in 2001.
     Expired,
-    /// In a far future.
-    Later,
+    /// Begins in 2090.
+    NotYetValid,
 }
 
 impl Authority {
-    /// A new authority, which nobody else trusts.
+    /// Creates an authority with a new key and a self-signed certificate.
     pub fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).expect(INVARIANT);
         params.distinguished_name.push(DnType::CommonName, "test authority");
@@ -51,49 +51,55 @@ impl Authority {
         let room = tempfile::tempdir().expect(INVARIANT);
         fs::write(room.path().join("ca.pem"), issuer.pem()).expect(INVARIANT);
         fs::write(room.path().join("ca.key"), issuer.key().serialize_pem()).expect(INVARIANT);
-        Self { room, issuer }
+        Self { directory: room, issuer }
     }
 
-    /// The folder.
-    pub fn room(&self) -> &Path {
-        self.room.path()
+    /// The directory of the files.
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
     }
 
-    /// The file of the authority's own certificate.
-    pub fn file(&self) -> PathBuf {
-        self.room.path().join("ca.pem")
+    /// The file of the authority's certificate.
+    pub fn ca_file(&self) -> PathBuf {
+        self.directory.path().join("ca.pem")
     }
 
-    /// The file of the key of that certificate.
-    pub fn key_file(&self) -> PathBuf {
-        self.room.path().join("ca.key")
+    /// The file of the authority's private key.
+    pub fn ca_key_file(&self) -> PathBuf {
+        self.directory.path().join("ca.key")
     }
 
-    /// Signs a certificate that is valid for these names, for both ends of a connection.
-    /// A second one of the same `name` replaces the first one's files.
-    pub fn sign(&self, name: &str, names: &[&str]) -> Pair {
-        self.sign_for(name, names, Dates::Now)
+    /// Signs a certificate for these DNS names, for servers and clients.
+    ///
+    /// `name` is the common name and the name of the files: a second certificate of the same name replaces the first.
+    pub fn sign(&self, name: &str, names: &[&str]) -> CertificateFiles {
+        self.sign_with_validity(name, names, Validity::Valid)
     }
 
-    /// Signs a certificate with these dates.
-    pub fn sign_for(&self, name: &str, names: &[&str], dates: Dates) -> Pair {
+    /// Like [`sign`](Self::sign), with this validity period.
+    pub fn sign_with_validity(
+        &self,
+        name: &str,
+        names: &[&str],
+        validity: Validity,
+    ) -> CertificateFiles {
         let names: Vec<_> = names.iter().map(|&name| name.to_owned()).collect();
         let mut params = CertificateParams::new(names).expect(INVARIANT);
         params.distinguished_name.push(DnType::CommonName, name);
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let (from, to) = match dates {
-            Dates::Now => (2000, 2090),
-            Dates::Expired => (2000, 2001),
-            Dates::Later => (2090, 2091),
+        let (from, to) = match validity {
+            Validity::Valid => (2000, 2090),
+            Validity::Expired => (2000, 2001),
+            Validity::NotYetValid => (2090, 2091),
         };
         params.not_before = date_time_ymd(from, 1, 1);
         params.not_after = date_time_ymd(to, 1, 1);
         let key = KeyPair::generate().expect(INVARIANT);
         let certificate = params.signed_by(&key, &self.issuer).expect(INVARIANT);
-        let pair = Pair {
-            certificate: self.room.path().join(format!("{name}.pem")),
-            key: self.room.path().join(format!("{name}.key")),
+        let pair = CertificateFiles {
+            certificate: self.directory.path().join(format!("{name}.pem")),
+            key: self.directory.path().join(format!("{name}.key")),
         };
         fs::write(&pair.certificate, certificate.pem()).expect(INVARIANT);
         fs::write(&pair.key, key.serialize_pem()).expect(INVARIANT);

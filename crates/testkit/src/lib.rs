@@ -1,19 +1,29 @@
-//! What the tests of several crates share: a [`FakeCluster`] that answers what it was told to, an [`Authority`] that signs certificates, a [`cluster_suite`] that every `Cluster` passes, recordings of messages between members ([`assert_recorded`]), and for the program as a process a small HTTP client ([`http`]) and a file for what it prints ([`Logged`]).
+//! Test tools that several crates share.
 //!
-//! Nothing but tests may depend on it.
+//! | for | use |
+//! | --- | --- |
+//! | a cluster with prepared responses | [`FakeCluster`] |
+//! | the same behind the servers' RPC | [`FakeServer`] |
+//! | tests that every implementation of `Cluster` must pass | [`cluster_suite`] |
+//! | TLS certificates | [`Authority`] |
+//! | the stable encoding of messages | [`assert_recorded`] |
+//! | names that users depend on | [`released`] |
+//! | the program as a process, and requests to it | [`Process`], [`http`] |
+//!
+//! Only tests may depend on this crate.
 
 mod certificates;
-mod fake;
+mod fake_cluster;
+mod fake_server;
 pub mod http;
-mod logged;
+mod process;
 mod recorded;
 pub mod released;
-mod served;
 mod suite;
 
-pub use certificates::{Authority, Dates, Pair};
-pub use fake::{Asked, Fake, FakeCluster};
-pub use logged::Logged;
+pub use certificates::{Authority, CertificateFiles, Validity};
+pub use fake_cluster::{FakeCluster, FakeResponse, ReceivedRequest};
+pub use fake_server::FakeServer;
+pub use process::Process;
 pub use recorded::{assert_recorded, name_variants};
-pub use served::Served;
-pub use suite::{Subject, cluster_suite};
+pub use suite::{TestCluster, cluster_suite};

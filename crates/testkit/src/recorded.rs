@@ -1,14 +1,14 @@
-//! Messages as released programs write and read them: a protocol that changes is noticed without the old program.
+//! Golden files of encoded messages. They detect an incompatible change of a protocol without running an older release.
 //!
-//! A file of recordings has one message a line: its name, and its bytes in quotes, escaped as in Rust.
+//! Each line of such a file has the name of a message and its bytes, quoted and escaped as in Rust.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-/// Names each value after its variant. Does not compile when a variant is missing from the list.
+/// Pairs each value with the name of its variant. Fails to compile if the list lacks a variant.
 ///
 /// # Panics
-/// If a variant of the list has no value.
+/// If there is no value of a listed variant.
 #[macro_export]
 macro_rules! each_variant {
     ($type:ident { $($variant:ident),* $(,)? } of $values:expr) => {
@@ -21,7 +21,7 @@ macro_rules! each_variant {
     };
 }
 
-/// What [`each_variant`] stands for. A further value of the same variant gets a number.
+/// The function behind [`each_variant`]. The second and later values of a variant get a number in their names.
 pub fn name_variants<T>(
     kind: &str,
     variants: &[&str],
@@ -49,10 +49,10 @@ pub fn name_variants<T>(
     named
 }
 
-/// Compares messages, each with its name, with the file of their recordings.
+/// Compares encoded messages with the content of their golden file.
 ///
 /// # Panics
-/// If a message was recorded with other bytes, or not at all, or if a recording has no message any more.
+/// If the bytes of a message differ, if a message isn't in the file, or if the file has a message that isn't given.
 pub fn assert_recorded(recorded: &str, messages: &[(String, Vec<u8>)]) {
     let lines = recorded.lines().filter(|line| !line.starts_with('#'));
     let recordings: BTreeMap<&str, &str> = lines.filter_map(|line| line.split_once(' ')).collect();
@@ -75,11 +75,11 @@ pub fn assert_recorded(recorded: &str, messages: &[(String, Vec<u8>)]) {
         }
     }
     for name in recordings.keys().filter(|name| !names.contains(*name)) {
-        let _ = writeln!(complaints, "recorded, but not written any more: {name}");
+        let _ = writeln!(complaints, "recorded, but missing from the messages: {name}");
     }
     assert!(
         complaints.is_empty(),
-        "members of another release would not understand each other; docs/upgrades.md says how to change messages\n{complaints}"
+        "messages are incompatible with released versions; see docs/upgrades.md for how to change them\n{complaints}"
     );
 }
 

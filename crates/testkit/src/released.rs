@@ -1,15 +1,16 @@
-//! The names that users rely on, as they were released: one list a kind in `fixtures/released`, sorted, a name a line.
+//! Lists of released names that users depend on, such as flags and JSON fields.
 //!
-//! A test gathers today's names from the code and compares them. `UPDATE_RELEASED=1` adds those that are new; nothing
-//! takes one away.
+//! Each kind has a sorted list in `fixtures/released`, with a name on each line.
+//! Tests collect the names from the code and compare them with the list.
+//! `UPDATE_RELEASED=1` adds new names to it and never removes one.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// Compares today's names with the list of this kind.
+/// Compares the names in the code with the list of this kind.
 ///
 /// # Panics
-/// When a name is gone, or isn't in the list yet.
+/// If a listed name is missing from the code, or a name from the list.
 pub fn assert_released(kind: &str, today: impl IntoIterator<Item = String>) {
     let path = root().join(format!("fixtures/released/{kind}.txt"));
     let listed = std::fs::read_to_string(&path).unwrap_or_default();
@@ -25,7 +26,7 @@ pub fn assert_released(kind: &str, today: impl IntoIterator<Item = String>) {
     }
 }
 
-/// What is wrong, if something is: first what users would miss.
+/// Describes the difference between the two sets. Missing names come first: they break users.
 fn difference(listed: &BTreeSet<String>, today: &BTreeSet<String>) -> Option<String> {
     let gone: Vec<String> =
         listed.difference(today).map(|name| format!("{name} was released and is gone")).collect();
@@ -35,32 +36,32 @@ fn difference(listed: &BTreeSet<String>, today: &BTreeSet<String>) -> Option<Str
     let new: Vec<&str> = today.difference(listed).map(String::as_str).collect();
     (!new.is_empty()).then(|| {
         format!(
-            "new, and from now on a promise; run this test once with UPDATE_RELEASED=1 to add it:\n{}",
+            "names that are not in the list; run this test with UPDATE_RELEASED=1 to add them:\n{}",
             new.join("\n")
         )
     })
 }
 
-/// The code of a crate without its tests: each file's path below its `src`, and its text.
+/// The source files of a crate without its tests: paths relative to `src`, and texts.
 ///
 /// # Panics
-/// When it can't be read.
+/// If a file can't be read.
 pub fn code(name: &str) -> Vec<(String, String)> {
     let source = root().join("crates").join(name).join("src");
     let mut found = Vec::new();
     let mut folders = vec![source.clone()];
     while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(&folder).expect("the code is there") {
-            let path = entry.expect("the code is there").path();
+        for entry in std::fs::read_dir(&folder).expect("the source directory is readable") {
+            let path = entry.expect("the source directory is readable").path();
             if path.file_stem().is_some_and(|stem| stem == "tests") {
                 continue;
             }
             if path.is_dir() {
                 folders.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
-                let text = std::fs::read_to_string(&path).expect("the code is text");
+                let text = std::fs::read_to_string(&path).expect("source files are UTF-8");
                 let text = text.split("\n#[cfg(test)]\nmod tests").next();
-                let below = path.strip_prefix(&source).expect("it is below");
+                let below = path.strip_prefix(&source).expect("the path is below `src`");
                 found.push((below.display().to_string(), text.unwrap_or_default().to_owned()));
             }
         }
@@ -69,13 +70,13 @@ pub fn code(name: &str) -> Vec<(String, String)> {
     found
 }
 
-/// The names of all crates.
+/// The names of all crates except this one.
 ///
 /// # Panics
-/// When they can't be listed.
+/// If the directory of the crates can't be read.
 pub fn crates() -> Vec<String> {
-    let folders = std::fs::read_dir(root().join("crates")).expect("the crates are there");
-    let names = folders.map(|entry| entry.expect("the crates are there").file_name());
+    let folders = std::fs::read_dir(root().join("crates")).expect("`crates` is readable");
+    let names = folders.map(|entry| entry.expect("`crates` is readable").file_name());
     let mut names: Vec<String> = names
         .map(|name| name.to_string_lossy().into_owned())
         .filter(|name| name != "testkit")
@@ -93,14 +94,16 @@ mod tests {
     use super::difference;
 
     #[test]
-    fn what_is_gone_is_told_before_what_is_new() {
+    fn removals_are_reported_before_additions() {
         let set = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let listed = set(&["agent -bind", "agent -dev"]);
-        let told = difference(&listed, &set(&["agent -bind", "agent -new"]));
-        assert_eq!(told.as_deref(), Some("agent -dev was released and is gone"));
-        let told = difference(&listed, &set(&["agent -bind", "agent -dev", "agent -new"]));
+        let report = difference(&listed, &set(&["agent -bind", "agent -new"]));
+        assert_eq!(report.as_deref(), Some("agent -dev was released and is gone"));
+        let report = difference(&listed, &set(&["agent -bind", "agent -dev", "agent -new"]));
         assert!(
-            told.is_some_and(|told| told.ends_with("UPDATE_RELEASED=1 to add it:\nagent -new"))
+            report.is_some_and(
+                |report| report.ends_with("UPDATE_RELEASED=1 to add them:\nagent -new")
+            )
         );
         assert_eq!(difference(&listed, &listed), None);
     }

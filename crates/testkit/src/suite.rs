@@ -1,23 +1,23 @@
-//! What every `Cluster` does, wherever its servers are: one list of obligations for all implementations.
+//! Tests that every implementation of `Cluster` must pass.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::{Answer, Command, Error, KvEntry, KvGet, KvOp, KvParts, KvVerb, Reply};
+use model::{Command, CommandResponse, Error, KvEntry, KvGet, KvOp, KvParts, KvVerb, ReadResponse};
 use rpc::{
-    ByteStream, Cluster, Meta, ReadOptions, RestoreOptions, Restored, SaveOptions, StreamError,
-    WriteOptions, byte_stream,
+    ByteStream, Cluster, Meta, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions,
+    StreamError, WriteOptions, byte_stream,
 };
 
-use crate::Fake;
+use crate::FakeResponse;
 
-/// An implementation under test.
-pub trait Subject {
-    /// The handle through which it is asked.
+/// The implementation under test.
+pub trait TestCluster {
+    /// The handle that the tests send requests to.
     fn cluster(&self) -> Cluster;
 
-    /// What is to come of the next request. Who makes answers up has to be told; real servers know by themselves.
-    fn expect(&self, _: Fake) {}
+    /// Prepares the response to the next request. Only fakes need it; real servers compute their responses.
+    fn expect(&self, _: FakeResponse) {}
 }
 
 const KEY: &str = "suite/key";
@@ -34,55 +34,55 @@ fn entry() -> KvEntry {
     })
 }
 
-fn found(index: u64) -> Fake {
+fn found(index: u64) -> FakeResponse {
     let meta = Meta { index, last_contact: Duration::ZERO, known_leader: true };
-    Fake::Answer(Answer::KvGet(Some(entry())), meta)
+    FakeResponse::Read(ReadResponse::KvGet(Some(entry())), meta)
 }
 
-/// Holds an implementation to its obligations.
+/// Runs all tests against an implementation.
 ///
 /// # Panics
-/// When it breaks one, which is what the test is for.
-pub async fn cluster_suite(subject: &impl Subject) {
+/// If one of them fails.
+pub async fn cluster_suite(subject: &impl TestCluster) {
     let cluster = subject.cluster();
-    let index = what_was_written_is_read(subject, &cluster).await;
-    a_wait_ends(subject, &cluster, index).await;
-    an_error_keeps_its_kind(subject, &cluster).await;
-    a_snapshot_comes_back(subject, &cluster).await;
-    half_a_snapshot_changes_nothing(subject, &cluster).await;
-    peers_are_told(&cluster).await;
+    let index = writes_are_visible_to_reads(subject, &cluster).await;
+    blocking_reads_return(subject, &cluster, index).await;
+    errors_keep_their_kind(subject, &cluster).await;
+    snapshots_can_be_restored(subject, &cluster).await;
+    truncated_snapshots_change_nothing(subject, &cluster).await;
+    peers_are_known(&cluster).await;
 }
 
-async fn read(subject: &impl Subject, cluster: &Cluster, options: ReadOptions) -> u64 {
+async fn read(subject: &impl TestCluster, cluster: &Cluster, options: ReadOptions) -> u64 {
     subject.expect(found(options.index.max(7)));
     let question = KvGet { key: KEY.into() };
     let read = cluster.read(question, options).await.expect("a read");
-    let read_entry = read.answer.expect("the key is there");
+    let read_entry = read.response.expect("the key is there");
     assert_eq!(read_entry.key(), KEY.as_bytes());
-    assert_eq!(read_entry.value(), VALUE, "any bytes come through");
+    assert_eq!(read_entry.value(), VALUE, "arbitrary bytes are preserved");
     assert_eq!(read_entry.flags(), 42);
     assert!(read.meta.known_leader && read.meta.index > 0);
     read.meta.index
 }
 
-async fn what_was_written_is_read(subject: &impl Subject, cluster: &Cluster) -> u64 {
-    subject.expect(Fake::Reply(Reply::Applied(true)));
+async fn writes_are_visible_to_reads(subject: &impl TestCluster, cluster: &Cluster) -> u64 {
+    subject.expect(FakeResponse::Write(CommandResponse::Applied(true)));
     let set =
         Command::Kv(KvOp { verb: KvVerb::Set, key: KEY.into(), value: VALUE.into(), flags: 42 });
     let reply = cluster.write(set, WriteOptions::default()).await;
-    assert_eq!(reply, Ok(Reply::Applied(true)));
+    assert_eq!(reply, Ok(CommandResponse::Applied(true)));
     read(subject, cluster, ReadOptions::default()).await
 }
 
-async fn a_wait_ends(subject: &impl Subject, cluster: &Cluster, index: u64) {
-    subject.expect(Fake::Wait);
+async fn blocking_reads_return(subject: &impl TestCluster, cluster: &Cluster, index: u64) {
+    subject.expect(FakeResponse::Delay);
     let options = ReadOptions { index, wait: Duration::from_millis(20), ..ReadOptions::default() };
     let after = read(subject, cluster, options).await;
-    assert!(after >= index, "an index never goes back");
+    assert!(after >= index, "the index never decreases");
 }
 
-async fn an_error_keeps_its_kind(subject: &impl Subject, cluster: &Cluster) {
-    subject.expect(Fake::Error(Error::NoPath));
+async fn errors_keep_their_kind(subject: &impl TestCluster, cluster: &Cluster) {
+    subject.expect(FakeResponse::Error(Error::NoPath));
     let options = ReadOptions { datacenter: "nowhere".into(), ..ReadOptions::default() };
     let error = cluster.read(KvGet { key: KEY.into() }, options).await;
     let error = error.expect_err("there is no such datacenter");
@@ -99,16 +99,16 @@ async fn bytes_of(mut archive: ByteStream) -> Vec<u8> {
     bytes
 }
 
-async fn a_snapshot_comes_back(subject: &impl Subject, cluster: &Cluster) {
+async fn snapshots_can_be_restored(subject: &impl TestCluster, cluster: &Cluster) {
     let meta = Meta { index: 7, known_leader: true, ..Meta::default() };
-    subject.expect(Fake::Save(meta, vec![Ok(Bytes::from_static(b"an archive"))]));
+    subject.expect(FakeResponse::Save(meta, vec![Ok(Bytes::from_static(b"an archive"))]));
     let save = cluster.save(SaveOptions::default()).await;
     let save = save.expect("a snapshot");
     assert!(save.meta.index > 0);
     let bytes = bytes_of(save.archive).await;
     assert!(!bytes.is_empty());
 
-    subject.expect(Fake::Restored(Restored::default()));
+    subject.expect(FakeResponse::Restore(RestoreSummary::default()));
     let (sender, archive) = byte_stream();
     let feed = async {
         for piece in bytes.chunks(1000) {
@@ -120,12 +120,12 @@ async fn a_snapshot_comes_back(subject: &impl Subject, cluster: &Cluster) {
     };
     let restore = cluster.restore(RestoreOptions::default(), archive);
     let (restored, ()) = futures::future::join(restore, feed).await;
-    assert_eq!(restored, Ok(Restored::default()));
+    assert_eq!(restored, Ok(RestoreSummary::default()));
     read(subject, cluster, ReadOptions::default()).await;
 }
 
-async fn half_a_snapshot_changes_nothing(subject: &impl Subject, cluster: &Cluster) {
-    subject.expect(Fake::Error(Error::invalid("the upload broke off")));
+async fn truncated_snapshots_change_nothing(subject: &impl TestCluster, cluster: &Cluster) {
+    subject.expect(FakeResponse::Error(Error::invalid("the upload broke off")));
     let (sender, archive) = byte_stream();
     let broken = StreamError("the upload broke off".to_owned());
     assert!(sender.send(Ok(Bytes::from_static(b"half"))).await);
@@ -136,6 +136,6 @@ async fn half_a_snapshot_changes_nothing(subject: &impl Subject, cluster: &Clust
     read(subject, cluster, ReadOptions::default()).await;
 }
 
-async fn peers_are_told(cluster: &Cluster) {
+async fn peers_are_known(cluster: &Cluster) {
     cluster.peers().await.expect("any server knows its peers");
 }

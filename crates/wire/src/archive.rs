@@ -1,8 +1,8 @@
-//! The file of a snapshot: one gzip member around a tar of `meta.json`, `state.bin` and `SHA256SUMS`.
+//! The snapshot archive: a gzip member with a tar of `meta.json`, `state.bin` and `SHA256SUMS`.
 //!
-//! What the state means is not known here, only that it arrived as it was sent.
-//! [`unpack`] takes such a file apart and believes nothing in it before the sums agree; [`Writer`] puts one together as a stream.
-//! `docs/snapshot.md` describes the format and its invariants.
+//! This module verifies the integrity of the state, and doesn't interpret it.
+//! [`unpack`] reads an archive and verifies its checksums; [`Writer`] writes one as a stream.
+//! `docs/snapshot-format.md` describes the format and its invariants.
 
 mod gzip;
 mod meta;
@@ -12,21 +12,21 @@ mod tar;
 mod writer;
 
 pub use gzip::GzipError;
-pub use meta::{Configuration, Meta, Server, Suffrage, Unrestorable};
+pub use meta::{Configuration, Meta, RestoreError, Server, Suffrage};
 pub use reader::{ArchiveError, Contents, unpack, verify};
 pub use sums::SumsError;
 pub use writer::{Compression, Writer};
 
-/// The file that says what the snapshot is.
+/// File with the metadata.
 const META: &str = "meta.json";
-/// The file that holds the state.
+/// File with the state.
 const STATE: &str = "state.bin";
-/// The file that holds the hashes of the other two.
+/// File with the hashes of the other two.
 const SUMS: &str = "SHA256SUMS";
 
-/// The largest `meta.json` that is read: a hundred servers take some 10 kB.
+/// Maximum size of `meta.json`. A hundred servers take some 10 kB.
 const META_SIZE_MAX: u64 = 1 << 20;
-/// The largest `SHA256SUMS` that is read: two lines take 152 bytes.
+/// Maximum size of `SHA256SUMS`. Its two lines take 152 bytes.
 const SUMS_SIZE_MAX: u64 = 64 << 10;
 
 #[cfg(test)]

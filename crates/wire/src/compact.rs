@@ -1,42 +1,41 @@
-//! Our own values as bytes: commands in the log, rows of a checkpoint.
+//! Compact encoding of this program's own values: commands in the log, rows of a checkpoint.
 //!
-//! The new dialect of MessagePack, structs as arrays without field names.
-//! Nobody but this program reads it, so it is short and quick and promises nothing between releases of its own accord:
-//! whoever stores it puts a version beside it.
+//! It is current MessagePack, with structs as arrays without field names.
+//! The format has no version of its own, so callers that store values must store a version with them.
 
 use serde::{Deserialize, Serialize};
 
 use crate::msgpack;
 
-/// Why a value has no bytes; only types that the format can't express at all get here.
+/// Encoding error. Only types that the format can't express result in one.
 #[derive(Debug, thiserror::Error)]
 #[error("encoding a value: {0}")]
 pub struct EncodeError(#[from] rmp_serde::encode::Error);
 
-/// Why bytes are no value.
+/// Decoding error.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// They are not one whole MessagePack value.
+    /// The bytes are not exactly one MessagePack value.
     #[error("decoding a value: {0}")]
     Structure(#[from] msgpack::DecodeError),
-    /// They are a value of something else.
+    /// The value has another type.
     #[error("decoding a value: {0}")]
     Value(#[from] rmp_serde::decode::Error),
 }
 
-/// The bytes of `value`.
+/// Encodes a value.
 pub fn to_vec<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, EncodeError> {
     Ok(rmp_serde::to_vec(value)?)
 }
 
-/// Appends the bytes of `value` to `out`, for whoever has a buffer already.
+/// Encodes a value, and appends it to `out`.
 pub fn append<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> Result<(), EncodeError> {
     Ok(rmp_serde::encode::write(out, value)?)
 }
 
-/// The value that `bytes` are, all of them; it may borrow from them.
+/// Decodes a value from all of `bytes`. It may borrow from them.
 ///
-/// Bytes left over are an error: they would mean that another type was written than is being read.
+/// Trailing bytes are an error, since they mean that the value was written as another type.
 pub fn from_slice<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeError> {
     let mut structure = msgpack::Decoder::new(bytes);
     structure.skip()?;
@@ -94,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn leftovers_and_cuts_are_errors() {
+    fn trailing_and_truncated_input_is_rejected() {
         let mut bytes = to_vec(&7_u8).unwrap();
         bytes.push(0);
         let error = from_slice::<u8>(&bytes).unwrap_err();
@@ -111,15 +110,15 @@ mod tests {
     }
 
     #[test]
-    fn a_claimed_length_is_not_believed() {
-        // An array and a string that say they have 4 GiB.
+    fn a_declared_length_is_not_trusted() {
+        // An array and a string with a claimed length of 4 GiB.
         assert!(from_slice::<Vec<u64>>(&[0xdd, 0xff, 0xff, 0xff, 0xff, 0]).is_err());
         assert!(from_slice::<String>(&[0xdb, 0xff, 0xff, 0xff, 0xff, 0]).is_err());
     }
 
     proptest! {
         #[test]
-        fn what_goes_in_comes_out(command in command(), prefix: Vec<u8>) {
+        fn encoding_round_trips(command in command(), prefix: Vec<u8>) {
             let mut bytes = prefix.clone();
             append(&mut bytes, &command).unwrap();
             prop_assert!(bytes.starts_with(&prefix));
@@ -128,7 +127,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_end_in_an_answer(bytes: Vec<u8>) {
+        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
             let _ = from_slice::<Command>(&bytes);
         }
     }

@@ -1,22 +1,22 @@
-//! Checksummed frames, one after the other: how a checkpoint is kept on disk.
+//! Checksummed frames, in which a checkpoint is stored on disk.
 //!
-//! A frame is `[length u32][crc32 u32][payload]`, numbers in little endian, the checksum over the length and the payload.
-//! The length is under the checksum so that a stretch of zeros, as a torn write leaves it behind, is no run of empty frames.
+//! A frame is `[length u32][crc32 u32][payload]`, little-endian, with the checksum over length and payload.
+//! The checksum covers the length so that zeros, as a torn write leaves them behind, aren't read as empty frames.
 //!
-//! Frames say whether they are sound and whole, and nothing of how many there should be:
-//! a file that ends between two of them looks complete, so its last frame has to say that it is the last.
+//! A frame protects itself, not the number of frames: a file that is truncated between two frames looks complete, so callers
+//! have to mark the last frame.
 
 use std::io::{self, Read, Write};
 
 use crc32fast::Hasher as Crc;
 
-/// The longest payload: what a reader holds in memory at a time.
+/// Maximum size of a payload, which bounds the memory of a reader.
 pub const PAYLOAD_SIZE_MAX: usize = 16 << 20;
 
-/// Bytes before the payload.
+/// Size of the frame header.
 const HEAD_SIZE: usize = 8;
 
-/// Writes frames. It doesn't buffer: give it something that does.
+/// Writes frames. It doesn't buffer, so `out` should.
 #[derive(Debug)]
 pub struct FrameWriter<W> {
     out: W,
@@ -24,12 +24,12 @@ pub struct FrameWriter<W> {
 }
 
 impl<W: Write> FrameWriter<W> {
-    /// Writes from where `out` stands.
+    /// Creates a writer on `out`.
     pub fn new(out: W) -> Self {
         Self { out, offset: 0 }
     }
 
-    /// Writes one frame; an error if `payload` is longer than [`PAYLOAD_SIZE_MAX`].
+    /// Writes a frame. Returns an error if `payload` is longer than [`PAYLOAD_SIZE_MAX`].
     pub fn write_frame(&mut self, payload: &[u8]) -> io::Result<()> {
         let length = match u32::try_from(payload.len()) {
             Ok(length) if payload.len() <= PAYLOAD_SIZE_MAX => length.to_le_bytes(),
@@ -50,27 +50,27 @@ impl<W: Write> FrameWriter<W> {
         Ok(())
     }
 
-    /// How many bytes were written.
+    /// Returns the number of bytes written.
     pub fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// What was written to, not flushed.
+    /// Returns the underlying writer without flushing it.
     pub fn into_inner(self) -> W {
         self.out
     }
 }
 
-/// Reads frames. It asks for a few bytes at a time: give it something that buffers.
+/// Reads frames. It reads in small pieces, so `input` should be buffered.
 #[derive(Debug)]
 pub struct FrameReader<R> {
     input: R,
-    /// The payload that was given out last; it grows with the bytes that come.
+    /// The last payload. It grows with the received bytes, not by a claimed length.
     payload: Vec<u8>,
     offset: u64,
 }
 
-/// Why there is no next frame.
+/// Error of [`FrameReader::next_frame`].
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// The source failed.
@@ -78,22 +78,22 @@ pub enum FrameError {
     Io {
         /// Where the frame begins.
         offset: u64,
-        /// What the source said.
+        /// Error of the source.
         source: io::Error,
     },
-    /// The source ends inside of a frame.
+    /// The source ends within a frame.
     #[error("the frame at byte {offset} is torn: its end is missing")]
     Torn {
         /// Where the frame begins.
         offset: u64,
     },
-    /// The bytes are not those that were written.
+    /// The checksum doesn't match.
     #[error("the frame at byte {offset} is damaged: its checksum doesn't match")]
     Damaged {
         /// Where the frame begins.
         offset: u64,
     },
-    /// The length is none that is ever written.
+    /// The length is above [`PAYLOAD_SIZE_MAX`].
     #[error(
         "the frame at byte {offset} is damaged: it claims {length} bytes, more than {PAYLOAD_SIZE_MAX}"
     )]
@@ -106,14 +106,14 @@ pub enum FrameError {
 }
 
 impl<R: Read> FrameReader<R> {
-    /// Reads from where `input` stands, and counts offsets from there.
+    /// Creates a reader on `input`. Offsets count from its current position.
     pub fn new(input: R) -> Self {
         Self { input, payload: Vec::new(), offset: 0 }
     }
 
-    /// The payload of the next frame, or `None` where the source ends between two frames.
+    /// Returns the payload of the next frame, or `None` if the source ends after a complete frame.
     ///
-    /// After an error the reader stands somewhere inside of the bad frame and has nothing more to say.
+    /// After an error the reader must not be used any further.
     pub fn next_frame(&mut self) -> Result<Option<&[u8]>, FrameError> {
         let offset = self.offset;
         let io_error = |source| FrameError::Io { offset, source };
@@ -142,7 +142,7 @@ impl<R: Read> FrameReader<R> {
         Ok(Some(&self.payload))
     }
 
-    /// Where the next frame begins.
+    /// Returns the offset of the next frame.
     pub fn offset(&self) -> u64 {
         self.offset
     }

@@ -1,12 +1,12 @@
 //! Bytes to values and back: MessagePack dialects, framing, checksums, the snapshot archive.
 //!
-//! This crate knows how things are written down and nothing of what they mean: no node, no key, no session.
-//! Whoever has a noun (the `store`, the snapshot agent) brings its field names along.
+//! This crate knows encodings, not their meaning: it has no types for nodes, keys or sessions.
+//! Its callers (the `store`, the snapshot agent) pass the field names.
 //!
-//! Start with [`msgpack`], the dialect in which the original writes its state; [`archive`] is the file that carries it.
-//! [`compact`] and [`frame`] are for what only this program reads: the log and the checkpoint.
-//! [`text`] decodes the files that people wrote.
-//! A new encoding is a new module here, with a table of its forms as its test and, if it can be met outside of this program, a page in `docs/`.
+//! Start with [`msgpack`], the dialect in which the original writes its state; [`archive`] is the file format around it.
+//! [`compact`] and [`frame`] are for data that only this program reads: the log and the checkpoint.
+//! [`text`] decodes text files of users.
+//! A new encoding is a new module here, with a table of examples as its test and, if other programs can meet it, a page in `docs/`.
 //!
 //! ```
 //! use wire::msgpack::{Decoder, Encoder};

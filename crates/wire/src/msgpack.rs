@@ -1,31 +1,31 @@
-//! The old MessagePack dialect, in which the original writes the state of a snapshot.
+//! The old MessagePack specification, in which the original writes the state of a snapshot.
 //!
-//! It knows one family for text and bytes ("raw"): no short string of one length byte, no binary family.
-//! So a text of 32 to 255 bytes is written `da 00 nn`, where most libraries of today would write `d9 nn`.
-//! That is why it is written by hand here.
-//! Reading takes the newer forms too, because later releases of the original write them.
+//! It has a single family for strings and bytes ("raw"), without `str 8` and without the `bin` family.
+//! So a string of 32 to 255 bytes is written as `da 00 nn`, where current libraries write `d9 nn`.
+//! That is why this crate has its own encoder.
+//! The decoder also accepts the newer forms, since later releases of the original write them.
 
 mod decode;
 mod encode;
 mod record;
 
-pub use decode::{DecodeError, Decoder, Problem, Shape};
+pub use decode::{DecodeError, DecodeErrorKind, Decoder, Shape};
 pub use encode::Encoder;
-pub use record::{Place, RECORD_SIZE_MAX, Record, RecordError, RecordReader};
+pub use record::{Location, RECORD_SIZE_MAX, Record, RecordError, RecordReader};
 
-/// What the first bytes of a value say about the rest of it.
+/// Parsed first bytes of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Head {
-    /// Bytes of the marker and the length that follows it.
+    /// Size of the marker and the length.
     size: usize,
-    /// Bytes after those that belong to this value itself.
+    /// Size of the value's own data after that.
     payload: usize,
-    /// Values after those that belong to this one.
+    /// Number of nested values after that.
     children: u64,
 }
 
 impl Head {
-    /// Reads a head from the start of `bytes`; `Err` holds how many bytes there have to be to say more.
+    /// Parses the start of `bytes`; `None` for an unassigned marker. `Err` holds the number of bytes that are needed.
     fn read(bytes: &[u8]) -> Result<Option<Self>, usize> {
         let Some(&marker) = bytes.first() else {
             return Err(1);

@@ -1,42 +1,40 @@
-//! Certificates and keys out of PEM files, with errors that say what is wrong with a file.
-//!
-//! Both ends of TLS read the same kind of files: members among themselves, and the client library.
+//! Reads certificates and keys from PEM files, for the members and for the client library.
 
 use rustls_pki_types::pem::{Error, PemObject};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::text::{TextError, decode_ascii};
 
-/// No file of certificates or keys is larger; whoever reads one stops here.
+/// Maximum size of a PEM file that callers should read.
 pub const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// What is wrong with a file.
+/// Error in a PEM file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PemError {
-    /// There is no PEM section of the wanted kind.
+    /// There is no PEM section with a certificate.
     #[error("no PEM certificate in it")]
     NoCertificate,
     /// There is no PEM section with a key.
     #[error("no PEM private key in it")]
     NoKey,
-    /// The key wants a password, which nobody could give to a daemon.
+    /// The key is encrypted. A daemon has no way to ask for its password.
     #[error("the private key is encrypted; only keys without a password can be used")]
     Encrypted,
-    /// A section begins and doesn't end, or holds something else than base64.
+    /// A section has no end, or its content isn't base64.
     #[error("damaged PEM")]
     Damaged,
-    /// The file is not in an encoding that has ASCII in it.
+    /// The file has an unsupported text encoding.
     #[error("{0}")]
     Text(#[from] TextError),
 }
 
-/// All certificates of a file, in their order; at least one.
+/// Returns all certificates of a file in their order, at least one.
 ///
 /// # Errors
-/// When the file has none, or is damaged.
+/// If the file has no certificate, or is damaged.
 pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    let found: Vec<_> = CertificateDer::pem_slice_iter(&lines(bytes)?)
+    let found: Vec<_> = CertificateDer::pem_slice_iter(&normalize(bytes)?)
         .collect::<Result<_, _>>()
         .map_err(|_| PemError::Damaged)?;
     if found.is_empty() {
@@ -45,15 +43,15 @@ pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemErr
     Ok(found)
 }
 
-/// The first private key of a file, whichever form it has.
+/// Returns the first private key of a file, in any of the supported forms.
 ///
 /// # Errors
-/// When the file has none, or is damaged, or the key is encrypted.
+/// If the file has no key, or is damaged, or the key is encrypted.
 pub fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
-    let bytes = lines(bytes)?;
-    // The older form is announced as a plain key, and says in a header that it is none.
-    let says = |words: &[u8]| bytes.windows(words.len()).any(|window| window == words);
-    if says(b"BEGIN ENCRYPTED PRIVATE KEY") || says(b"Proc-Type: 4,ENCRYPTED") {
+    let bytes = normalize(bytes)?;
+    // The older form of an encrypted key has the label of a plain one, and a header for the encryption.
+    let contains = |words: &[u8]| bytes.windows(words.len()).any(|window| window == words);
+    if contains(b"BEGIN ENCRYPTED PRIVATE KEY") || contains(b"Proc-Type: 4,ENCRYPTED") {
         return Err(PemError::Encrypted);
     }
     PrivateKeyDer::from_pem_slice(&bytes).map_err(|why| match why {
@@ -66,11 +64,11 @@ const BEGIN: &[u8] = b"-----BEGIN ";
 const END: &[u8] = b"-----END ";
 const DASHES: &[u8] = b"-----";
 
-/// The sections of a file with each boundary on a line of its own, as RFC 7468 has them; what stands between sections is left out.
+/// Normalizes a file to RFC 7468: puts each boundary on a line of its own, and removes text outside of sections.
 ///
-/// The library finds boundaries only at the start of a line and passes over the others in silence.
-/// Files that were joined without a line end, or with a byte-order mark each, would lose certificates that way.
-fn lines(bytes: &[u8]) -> Result<Vec<u8>, TextError> {
+/// The library silently ignores boundaries that aren't at the start of a line. Files that were concatenated without a line
+/// end, or with a byte-order mark each, would lose certificates.
+fn normalize(bytes: &[u8]) -> Result<Vec<u8>, TextError> {
     let bytes = decode_ascii(bytes)?;
     let mut sections = Vec::with_capacity(bytes.len() + 1);
     let mut inside = false;
@@ -82,7 +80,7 @@ fn lines(bytes: &[u8]) -> Result<Vec<u8>, TextError> {
             let starts =
                 if inside { find(rest, boundary) } else { rest.starts_with(boundary).then_some(0) };
             let Some(start) = starts else { break };
-            // A boundary that doesn't end is left to the library, which refuses it.
+            // The library rejects a boundary without an end.
             let label = start + boundary.len();
             let end =
                 find(&rest[label..], DASHES).map_or(rest.len(), |at| label + at + DASHES.len());
@@ -101,7 +99,7 @@ fn lines(bytes: &[u8]) -> Result<Vec<u8>, TextError> {
     Ok(sections)
 }
 
-/// A line without blanks and byte-order marks before it.
+/// Removes leading whitespace and byte-order marks from a line.
 fn trim(line: &[u8]) -> &[u8] {
     let mut line = line.trim_ascii_start();
     while let Some(rest) = line.strip_prefix(b"\xef\xbb\xbf") {
@@ -119,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tells_what_a_file_is() {
+    fn errors_describe_the_file_content() {
         let one = "-----BEGIN CERTIFICATE-----\nAAEC\n-----END CERTIFICATE-----\n";
         let key = "-----BEGIN PRIVATE KEY-----\nAAEC\n-----END PRIVATE KEY-----\n";
         let both = format!("words before\n{key}{one}{one}");
@@ -160,7 +158,7 @@ mod tests {
         }
     }
 
-    /// Programs and people join, indent and convert files; each certificate in them counts.
+    /// Bundles may be concatenated, indented and converted without losing certificates.
     #[test]
     fn no_certificate_of_a_bundle_is_lost() {
         let section =

@@ -1,16 +1,16 @@
-//! Text of files that people wrote: UTF-8 or UTF-16, with or without a byte-order mark.
+//! Decodes text files of users: UTF-8 or UTF-16, with or without a byte-order mark.
 //!
-//! Editors and shells of Windows save text with a byte-order mark or in UTF-16.
-//! Every file of text that a user brings (configuration, JSON, PEM, lists) is decoded here before it is parsed.
-//! Values are not text: what is stored under a key or given to a program keeps its bytes.
+//! Editors and shells on Windows save text with a byte-order mark or in UTF-16.
+//! All text files of users (configuration, JSON, PEM, lists) are decoded here before they are parsed.
+//! Values of keys and input for programs are not text files, and keep their bytes.
 
 use std::borrow::Cow;
 
-/// Why bytes can't be read as text.
+/// Error of decoding a text file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TextError {
-    /// A byte that UTF-8 doesn't have at this place, as files in a legacy code page have.
+    /// A byte that is invalid in UTF-8, for example from a legacy code page.
     #[error(
         "not UTF-8 text: byte {byte:#04x} at offset {offset}, line {line}, may be of another encoding such as Windows-1252; save the file as UTF-8"
     )]
@@ -22,24 +22,24 @@ pub enum TextError {
         /// The byte.
         byte: u8,
     },
-    /// Half of a character, in text that is in UTF-16.
+    /// An unpaired surrogate or a single byte in UTF-16.
     #[error("damaged UTF-16 text: half a character at offset {offset}; save the file as UTF-8")]
     NotUtf16 {
-        /// Offset of the half in the file.
+        /// Offset of the invalid unit in the file.
         offset: usize,
     },
-    /// Four bytes for each character, which hardly any program reads.
+    /// UTF-32, which is not supported.
     #[error("the text is in UTF-32; save the file as UTF-8")]
     Utf32,
 }
 
-/// The text of a file, without its byte-order mark.
+/// Decodes the text of a file, without its byte-order mark.
 ///
-/// UTF-16 is recognized by its mark, or by the zero byte in its first character, which no other text has there.
-/// UTF-8 is borrowed, so secrets are not copied.
+/// UTF-16 is recognized by its byte-order mark, or by the zero byte in its first character, which UTF-8 text doesn't have.
+/// UTF-8 is borrowed, so that secrets aren't copied.
 ///
 /// # Errors
-/// When the bytes are in neither encoding.
+/// If the file has neither encoding.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     match Encoding::of(bytes)? {
         Encoding::Utf8 { start } => {
@@ -56,12 +56,12 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     }
 }
 
-/// The same for formats that consist of ASCII but may have remarks in any encoding, such as PEM.
+/// Decodes a file in an ASCII format that may have comments in any encoding, such as PEM.
 ///
-/// UTF-16 becomes UTF-8 and a byte-order mark is left out; other bytes stay as they are.
+/// Converts UTF-16 to UTF-8, and removes a byte-order mark. Other bytes stay unchanged.
 ///
 /// # Errors
-/// When the bytes are damaged UTF-16, or UTF-32.
+/// If the file is invalid UTF-16, or UTF-32.
 pub fn decode_ascii(bytes: &[u8]) -> Result<Cow<'_, [u8]>, TextError> {
     match Encoding::of(bytes)? {
         Encoding::Utf8 { start } => Ok(Cow::Borrowed(&bytes[start..])),
@@ -71,7 +71,7 @@ pub fn decode_ascii(bytes: &[u8]) -> Result<Cow<'_, [u8]>, TextError> {
     }
 }
 
-/// What the first bytes say about the rest; `start` is the length of the mark.
+/// Encoding of a file, detected from its first bytes. `start` is the length of the byte-order mark.
 enum Encoding {
     Utf8 { start: usize },
     Utf16 { start: usize, unit: fn([u8; 2]) -> u16 },
@@ -80,7 +80,7 @@ enum Encoding {
 impl Encoding {
     fn of(bytes: &[u8]) -> Result<Self, TextError> {
         Ok(match bytes {
-            // The mark of UTF-32 in little-endian order begins like that of UTF-16.
+            // The little-endian byte-order mark of UTF-32 begins with that of UTF-16.
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(TextError::Utf32),
             [0xef, 0xbb, 0xbf, ..] => Self::Utf8 { start: 3 },
             [0xff, 0xfe, ..] => Self::Utf16 { start: 2, unit: u16::from_le_bytes },
@@ -133,14 +133,14 @@ mod tests {
     }
 
     #[test]
-    fn files_of_a_mark_alone_are_empty() {
+    fn a_file_with_only_a_byte_order_mark_is_empty() {
         for bytes in [&b""[..], b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"] {
             assert_eq!(decode(bytes).as_deref(), Ok(""), "{bytes:x?}");
         }
     }
 
     #[test]
-    fn other_encodings_are_refused_with_the_place() {
+    fn other_encodings_are_rejected_with_the_position() {
         let refused: [(&[u8], &str); 7] = [
             (
                 b"{\n\"name\": \"Z\xfcrich\"}",
@@ -168,7 +168,7 @@ mod tests {
         for (bytes, why) in refused {
             assert_eq!(decode(bytes).unwrap_err().to_string(), why);
         }
-        // Remarks beside PEM sections may be in a legacy code page.
+        // Comments in PEM files may be in a legacy code page.
         assert_eq!(decode_ascii(b"Z\xfcrich").as_deref(), Ok(&b"Z\xfcrich"[..]));
     }
 }

@@ -1,4 +1,4 @@
-//! The certificates that are trusted.
+//! Trusted certificates.
 
 use ring::digest::{SHA256, digest};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
@@ -6,37 +6,37 @@ use rustls::server::ParsedCertificate;
 use rustls::{Error, RootCertStore};
 use rustls_pki_types::{CertificateDer, UnixTime};
 
-use crate::refusal::Refused;
+use crate::rejection::RejectedCertificate;
 use crate::{Certificate, Purpose, provider};
 
-/// The certificates that are trusted, and where they come from.
+/// Trusted certificates: authorities, and certificates that are trusted themselves.
 #[derive(Clone, Debug)]
 pub struct Authorities {
     pub(crate) roots: RootCertStore,
-    /// SHA-256 of each, in order: the store above keeps names and keys alone.
+    /// Sorted SHA-256 fingerprints of the certificates. `roots` keeps only their names and keys.
     fingerprints: Vec<[u8; 32]>,
-    /// As refusals name it.
+    /// Where they come from, for error messages.
     pub(crate) source: String,
 }
 
 impl Authorities {
-    /// None yet; `source` tells people where they come from, as `the authorities of /etc/consul/ca.pem`.
+    /// Creates an empty set. `source` is used in error messages, for example `the authorities of /etc/consul/ca.pem`.
     pub fn new(source: impl Into<String>) -> Self {
         Self { roots: RootCertStore::empty(), fingerprints: Vec::new(), source: source.into() }
     }
 
-    /// Those of the system, or of `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+    /// Loads the certificate authorities of the system, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
     ///
     /// # Errors
-    /// When there are none.
-    pub fn of_system() -> Result<Self, String> {
+    /// If there are none.
+    pub fn from_system() -> Result<Self, String> {
         let found = rustls_native_certs::load_native_certs();
         for error in &found.errors {
             tracing::warn!("reading the system's certificate authorities: {error}");
         }
         let mut authorities = Self::new("the system's certificate authorities");
         for certificate in found.certs {
-            // One that can't be used is no reason to refuse all others.
+            // An unusable certificate doesn't prevent the use of the others.
             if let Err(why) = authorities.add(certificate) {
                 tracing::debug!("ignoring one of the system's certificate authorities: {why}");
             }
@@ -50,10 +50,10 @@ impl Authorities {
         Ok(authorities)
     }
 
-    /// Trusts one more.
+    /// Adds a trusted certificate.
     ///
     /// # Errors
-    /// When it can't be read as a certificate.
+    /// If it can't be parsed.
     pub fn add(&mut self, certificate: CertificateDer<'_>) -> Result<(), Error> {
         let fingerprint = fingerprint(&certificate);
         self.roots.add(certificate.into_owned())?;
@@ -63,10 +63,10 @@ impl Authorities {
         Ok(())
     }
 
-    /// Checks that a server's certificate is trusted, whatever its names.
+    /// Verifies that a server's certificate is trusted. Doesn't check its names.
     ///
     /// # Errors
-    /// When it isn't; [`reason`](crate::reason) has the text.
+    /// If it isn't trusted; [`reason`](crate::reason) returns the text.
     pub fn verify_server(
         &self,
         certificate: &CertificateDer<'_>,
@@ -84,25 +84,30 @@ impl Authorities {
             )
         });
         verified.or_else(|why| {
-            let refused = Refused {
+            let refused = RejectedCertificate {
                 certificate,
                 intermediates,
                 purpose: Purpose::Server,
                 source: &self.source,
                 now,
             };
-            self.verify_itself(&refused, why)
+            self.accept_if_trusted(&refused, why)
         })
     }
 
-    /// Whether the certificate that was refused for `why` is itself a trusted one, and as such valid now and for its purpose.
-    pub(crate) fn verify_itself(&self, refused: &Refused<'_>, why: Error) -> Result<(), Error> {
+    /// Accepts a certificate whose chain was rejected if it is itself trusted, within its validity period and for its purpose.
+    /// Otherwise returns `why` with a readable text.
+    pub(crate) fn accept_if_trusted(
+        &self,
+        refused: &RejectedCertificate<'_>,
+        why: Error,
+    ) -> Result<(), Error> {
         let der = refused.certificate;
         let is_trusted = self.fingerprints.binary_search(&fingerprint(der)).is_ok();
         let is_valid = |read: Certificate| {
             read.is_valid_at(refused.now.as_secs()) && read.is_for(refused.purpose)
         };
-        // One that can't be read here couldn't prove that the other side has its key.
+        // If rustls can't parse the certificate, it can't verify that the peer has its key.
         if is_trusted
             && ParsedCertificate::try_from(der).is_ok()
             && Certificate::read(der).is_some_and(is_valid)

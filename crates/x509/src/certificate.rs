@@ -1,37 +1,37 @@
-//! What a certificate says of itself (RFC 5280), for people and for the rule about certificates that are trusted themselves.
+//! Parser for the fields of a certificate (RFC 5280) that error messages and the rule for directly trusted certificates need.
 //!
-//! Chains and signatures are verified by rustls, which shows little of what it has read.
+//! Chains and signatures are verified by rustls, which doesn't expose these fields.
 
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// What a certificate is shown for.
+/// Purpose of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// By a server to its clients.
+    /// Authenticates a server.
     Server,
-    /// By a client to a server.
+    /// Authenticates a client.
     Client,
 }
 
-/// The parts of a certificate that decide whether it is believed.
+/// The fields of a certificate that decide whether it is accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
-    /// 1 or 3, in practice.
+    /// X.509 version, 1 or 3 in practice.
     pub version: u8,
-    /// Whom it is about, as `CN=web, O=Acme`.
+    /// Subject, for example `CN=web, O=Acme`.
     pub subject: String,
-    /// Who signed it, in the same form.
+    /// Issuer, in the same form.
     pub issuer: String,
-    /// From when it is valid, in seconds since 1970.
+    /// Start of the validity period, in seconds since 1970.
     pub not_before: u64,
-    /// Until when it is valid, in seconds since 1970.
+    /// End of the validity period, in seconds since 1970.
     pub not_after: u64,
-    /// DNS names and addresses among its subject alternative names.
+    /// DNS names and IP addresses in its subject alternative names.
     pub names: Vec<String>,
-    /// Whether it may sign others (`CA:TRUE`).
+    /// Whether it is a CA certificate (`CA:TRUE`).
     pub is_authority: bool,
-    /// Whether it says nothing of purposes (extended key usage), or names this one.
+    /// Whether the extended key usage allows this purpose, or is absent.
     is_for_servers: bool,
     is_for_clients: bool,
 }
@@ -58,10 +58,10 @@ const SERVER_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
 const CLIENT_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
 
 impl Certificate {
-    /// Reads a certificate in DER; `None` if it isn't written as certificates are.
+    /// Parses a certificate in DER; `None` if it is malformed.
     pub fn read(certificate: &[u8]) -> Option<Self> {
         let mut body = Der(Der(certificate).value(SEQUENCE)?).value(SEQUENCE).map(Der)?;
-        // The version is left out of the oldest certificates.
+        // Version 1 is the default and not encoded.
         let version = match body.peek() {
             Some(VERSION) => Der(body.value(VERSION)?).value(INTEGER)?.last()?.checked_add(1)?,
             _ => 1,
@@ -121,7 +121,7 @@ impl Certificate {
         Some(())
     }
 
-    /// Whether it may be shown for this.
+    /// Returns whether it is valid for this purpose.
     pub fn is_for(&self, purpose: Purpose) -> bool {
         match purpose {
             Purpose::Server => self.is_for_servers,
@@ -129,13 +129,13 @@ impl Certificate {
         }
     }
 
-    /// Whether it is valid at this time, in seconds since 1970.
+    /// Returns whether a time, in seconds since 1970, is in its validity period.
     pub fn is_valid_at(&self, now: u64) -> bool {
         (self.not_before..=self.not_after).contains(&now)
     }
 }
 
-/// The values at the beginning of some bytes, one after the other.
+/// Iterator over consecutive DER values.
 #[derive(Clone, Copy)]
 struct Der<'a>(&'a [u8]);
 
@@ -144,7 +144,7 @@ impl<'a> Der<'a> {
         self.0.first().copied()
     }
 
-    /// The content of the next value, if it has this tag.
+    /// Returns the content of the next value, if it has this tag.
     fn value(&mut self, tag: u8) -> Option<&'a [u8]> {
         let (found, content) = self.next()?;
         (found == tag).then_some(content)
@@ -154,7 +154,7 @@ impl<'a> Der<'a> {
 impl<'a> Iterator for Der<'a> {
     type Item = (u8, &'a [u8]);
 
-    /// Tag and content of the next value; `None` at the end, and where the bytes are none.
+    /// Returns tag and content of the next value; `None` at the end and for malformed input.
     fn next(&mut self) -> Option<Self::Item> {
         let (&tag, rest) = std::mem::take(&mut self.0).split_first()?;
         let (&first, rest) = rest.split_first()?;
@@ -162,7 +162,7 @@ impl<'a> Iterator for Der<'a> {
             (usize::from(first), rest)
         } else {
             let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-            // Four bytes of length are more than any certificate has.
+            // No certificate needs a longer length than four bytes.
             if digits.len() > 4 {
                 return None;
             }
@@ -175,7 +175,7 @@ impl<'a> Iterator for Der<'a> {
     }
 }
 
-/// A subject or issuer as `CN=web, O=Acme`; attributes without a usual letter are left out.
+/// Formats a subject or issuer as `CN=web, O=Acme`. Attributes without a common abbreviation are omitted.
 fn distinguished_name(parts: &[u8]) -> Option<String> {
     let mut name = String::new();
     for (tag, attributes) in Der(parts) {
@@ -227,7 +227,7 @@ fn time(values: &mut Der<'_>) -> Option<u64> {
         (UTC_TIME, text) => {
             let (year, rest) = text.split_at_checked(2)?;
             let year = number(year)?;
-            // The two digits mean the years from 1950 to 2049.
+            // Two digits stand for the years from 1950 to 2049.
             (if year < 50 { 2000 + year } else { 1900 + year }, rest)
         }
         (GENERALIZED_TIME, text) => {
@@ -245,7 +245,7 @@ fn time(values: &mut Der<'_>) -> Option<u64> {
     if !(1..=12).contains(&month) || !(1..=31).contains(&day) {
         return None;
     }
-    // What was valid before 1970 was not after it: the beginning of time will do.
+    // Times before 1970 are treated as 1970.
     let Some(days) = days_since_1970(year, month, day) else {
         return Some(0);
     };
@@ -258,7 +258,7 @@ fn number(digits: &[u8]) -> Option<u64> {
     })
 }
 
-/// Counts years from March, so that the leap day is the last of a year.
+/// Returns the days from 1970 to a date. Years are counted from March, so that the leap day is the last of a year.
 fn days_since_1970(year: u64, month: u64, day: u64) -> Option<u64> {
     let (year, month) =
         if month > 2 { (year, month - 3) } else { (year.checked_sub(1)?, month + 9) };

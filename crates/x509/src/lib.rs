@@ -1,12 +1,12 @@
-//! Whose certificate is believed over TLS, and why one is not: for calls between members, HTTPS, checks, the client library, clouds.
+//! Certificate verification for all TLS connections (members, HTTPS, checks, the client library, clouds), with readable errors.
 //!
-//! The chain is verified by rustls. Beside its rules stands one more: a certificate that is itself among the trusted ones is believed,
-//! also if it is an authority's (`CA:TRUE`), which is what a plain `openssl req -x509` makes. OpenSSL and Go do the same.
-//! Every refusal names the certificate, the reason and the remedy; [`reason`] has its text.
+//! Chains are verified by rustls, with one more rule: a certificate that is itself trusted is accepted, even if it is a CA
+//! certificate (`CA:TRUE`), as a plain `openssl req -x509` makes it. OpenSSL and Go do the same.
+//! Every error has the subject of the certificate, the reason and the remedy; [`reason`] returns its text.
 
 mod authorities;
 mod certificate;
-mod refusal;
+mod rejection;
 #[cfg(test)]
 mod tests;
 mod verifier;
@@ -17,10 +17,10 @@ use rustls::crypto::CryptoProvider;
 
 pub use authorities::Authorities;
 pub use certificate::{Certificate, Purpose};
-pub use refusal::{explain, reason, reason_of};
-pub use verifier::{AnyServer, ClientVerifier, ExpectedName, ServerVerifier};
+pub use rejection::{explain, io_reason, reason};
+pub use verifier::{ClientVerifier, ExpectedName, InsecureServerVerifier, ServerVerifier};
 
-/// The one cryptography of this program, named wherever a configuration is built.
+/// Returns the cryptography provider that all TLS configurations of this program use.
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -15,7 +15,7 @@ use super::*;
 /// 2026-06-15
 const NOW: u64 = 1_781_481_600;
 
-/// Of X.509 version 1, as OpenSSL signs a request without extensions.
+/// An X.509 version 1 certificate, as OpenSSL makes it from a request without extensions.
 const VERSION_1: &[u8] = b"-----BEGIN CERTIFICATE-----
 MIIBKTCBzwIUQMVsW6TbuhMIk3WP5Oj15utjNSIwCgYIKoZIzj0EAwIwFjEUMBIG
 A1UEAwwLb2xkLmV4YW1wbGUwIBcNMjYxMjE4MTgxMzE3WhgPMjEyNjExMjQxODEz
@@ -26,8 +26,8 @@ AQcDQgAE1Xj3XYK+pf7n5yOHUVO8PhcSdXBRZva92/goNjY82kmOAJrN++gYWjL3
 sqIiORdtmjtuIAX7ng==
 -----END CERTIFICATE-----";
 
-/// How a certificate is to be, for 2026 unless `years` says otherwise.
-struct Wanted {
+/// Description of a test certificate.
+struct CertificateSpec {
     subject: &'static str,
     names: &'static [&'static str],
     years: (i32, i32),
@@ -35,7 +35,7 @@ struct Wanted {
     usage: Option<ExtendedKeyUsagePurpose>,
 }
 
-const WEB: Wanted = Wanted {
+const WEB: CertificateSpec = CertificateSpec {
     subject: "web",
     names: &["web.example", "10.0.0.1"],
     years: (2026, 2027),
@@ -43,18 +43,19 @@ const WEB: Wanted = Wanted {
     usage: None,
 };
 
-const AUTHORITY: Wanted = Wanted { subject: "root", names: &[], is_authority: true, ..WEB };
+const AUTHORITY: CertificateSpec =
+    CertificateSpec { subject: "root", names: &[], is_authority: true, ..WEB };
 
-/// What a plain `openssl req -x509` makes.
-const PLAIN: Wanted = Wanted { is_authority: true, ..WEB };
+/// A certificate as a plain `openssl req -x509` makes it.
+const PLAIN: CertificateSpec = CertificateSpec { is_authority: true, ..WEB };
 
-struct Made {
+struct Issued {
     der: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Wanted {
-    fn made(self, by: Option<&Made>) -> Made {
+impl CertificateSpec {
+    fn issue(self, by: Option<&Issued>) -> Issued {
         let names: Vec<_> = self.names.iter().map(|&name| name.to_owned()).collect();
         let mut params = CertificateParams::new(names).unwrap();
         params.distinguished_name = rcgen::DistinguishedName::new();
@@ -70,11 +71,11 @@ impl Wanted {
             Some(by) => params.signed_by(&key, &by.issuer),
             None => params.self_signed(&key),
         };
-        Made { der: made.unwrap().into(), issuer: Issuer::new(params, key) }
+        Issued { der: made.unwrap().into(), issuer: Issuer::new(params, key) }
     }
 }
 
-fn trusting(trusted: &[&CertificateDer<'_>]) -> Authorities {
+fn authorities_of(trusted: &[&CertificateDer<'_>]) -> Authorities {
     let mut authorities = Authorities::new("the authorities of /ca.pem");
     for der in trusted {
         authorities.add((*der).clone()).unwrap();
@@ -82,9 +83,9 @@ fn trusting(trusted: &[&CertificateDer<'_>]) -> Authorities {
     authorities
 }
 
-/// What a client says of a server that shows these certificates as `name`.
-fn judged(trusted: &[&CertificateDer<'_>], chain: &[&CertificateDer<'_>], name: &str) -> String {
-    let verifier = ServerVerifier::new(trusting(trusted), ExpectedName::Dialled);
+/// Returns the result of a client that verifies this chain of a server called `name`.
+fn verify(trusted: &[&CertificateDer<'_>], chain: &[&CertificateDer<'_>], name: &str) -> String {
+    let verifier = ServerVerifier::new(authorities_of(trusted), ExpectedName::Dialled);
     let between: Vec<_> = chain[1..].iter().map(|der| (*der).clone()).collect();
     let name = ServerName::try_from(name).unwrap();
     let now = UnixTime::since_unix_epoch(Duration::from_secs(NOW));
@@ -94,7 +95,7 @@ fn judged(trusted: &[&CertificateDer<'_>], chain: &[&CertificateDer<'_>], name: 
     }
 }
 
-/// What follows the words that every refusal begins with.
+/// Returns the message without its common prefix.
 fn refusal(why: &rustls::Error) -> String {
     let text = reason(why);
     let refusal = text.strip_prefix("invalid peer certificate: ");
@@ -102,129 +103,130 @@ fn refusal(why: &rustls::Error) -> String {
 }
 
 #[test]
-fn a_certificate_that_is_itself_trusted_is_believed() {
-    let plain = PLAIN.made(None).der;
-    assert_eq!(judged(&[&plain], &[&plain], "web.example"), "believed");
-    assert_eq!(judged(&[&plain], &[&plain], "10.0.0.1"), "believed");
-    let leaf = WEB.made(None).der;
-    assert_eq!(judged(&[&leaf], &[&leaf], "web.example"), "believed");
+fn a_directly_trusted_certificate_is_accepted() {
+    let plain = PLAIN.issue(None).der;
+    assert_eq!(verify(&[&plain], &[&plain], "web.example"), "believed");
+    assert_eq!(verify(&[&plain], &[&plain], "10.0.0.1"), "believed");
+    let leaf = WEB.issue(None).der;
+    assert_eq!(verify(&[&leaf], &[&leaf], "web.example"), "believed");
 
-    // The same name and purpose count as for any other.
+    // Name and purpose are still checked.
     assert_eq!(
-        judged(&[&plain], &[&plain], "db.example"),
-        "\"CN=web\" is valid for web.example, 10.0.0.1 and not for db.example: use one of these names, or make a certificate with subjectAltName=DNS:db.example"
+        verify(&[&plain], &[&plain], "db.example"),
+        "\"CN=web\" is valid for web.example, 10.0.0.1, but not for db.example: use one of these names, or create a certificate with subjectAltName=DNS:db.example"
     );
-    let expired = Wanted { years: (2020, 2021), ..PLAIN };
-    let expired = expired.made(None).der;
+    let expired = CertificateSpec { years: (2020, 2021), ..PLAIN };
+    let expired = expired.issue(None).der;
     assert_eq!(
-        judged(&[&expired], &[&expired], "web.example"),
+        verify(&[&expired], &[&expired], "web.example"),
         "\"CN=web\" has expired on Fri, 01 Jan 2021 00:00:00 GMT: renew it"
     );
-    let for_clients = Wanted { usage: Some(ExtendedKeyUsagePurpose::ClientAuth), ..PLAIN };
-    let for_clients = for_clients.made(None).der;
-    assert_ne!(judged(&[&for_clients], &[&for_clients], "web.example"), "believed");
+    let for_clients = CertificateSpec { usage: Some(ExtendedKeyUsagePurpose::ClientAuth), ..PLAIN };
+    let for_clients = for_clients.issue(None).der;
+    assert_ne!(verify(&[&for_clients], &[&for_clients], "web.example"), "believed");
 
-    // Another one of the same name is not the trusted one.
-    let other = PLAIN.made(None).der;
-    assert_ne!(judged(&[&plain], &[&other], "web.example"), "believed");
+    // Another certificate with the same name isn't trusted.
+    let other = PLAIN.issue(None).der;
+    assert_ne!(verify(&[&plain], &[&other], "web.example"), "believed");
 }
 
 #[test]
 fn refusals_name_certificate_reason_and_remedy() {
-    let root = AUTHORITY.made(None);
-    let middle = Wanted { subject: "middle", ..AUTHORITY };
-    let middle = middle.made(Some(&root));
-    let good = WEB.made(Some(&middle)).der;
+    let root = AUTHORITY.issue(None);
+    let middle = CertificateSpec { subject: "middle", ..AUTHORITY };
+    let middle = middle.issue(Some(&root));
+    let good = WEB.issue(Some(&middle)).der;
     let chain = [&good, &middle.der];
-    assert_eq!(judged(&[&root.der], &chain, "web.example"), "believed");
+    assert_eq!(verify(&[&root.der], &chain, "web.example"), "believed");
 
-    let alone =
-        |wanted: Wanted| judged(&[&root.der], &[&wanted.made(Some(&root)).der], "web.example");
+    let alone = |wanted: CertificateSpec| {
+        verify(&[&root.der], &[&wanted.issue(Some(&root)).der], "web.example")
+    };
     assert_eq!(alone(WEB), "believed");
-    for (said, expected) in [
+    for (message, expected) in [
         (
-            judged(&[&root.der], &[&good], "web.example"),
-            "\"CN=web\" was signed by \"CN=middle\", which is neither among the authorities of /ca.pem nor was sent along: add that authority there, or put the certificates in between into the file of the certificate, after it",
+            verify(&[&root.der], &[&good], "web.example"),
+            "\"CN=web\" was issued by \"CN=middle\", which is neither among the authorities of /ca.pem nor in the chain of the peer: add that authority there, or append the intermediate certificates to the peer's certificate file",
         ),
         (
-            judged(&[&root.der], &[&WEB.made(None).der], "web.example"),
-            "\"CN=web\" was signed by itself and is not among the authorities of /ca.pem: add it there",
+            verify(&[&root.der], &[&WEB.issue(None).der], "web.example"),
+            "\"CN=web\" is self-signed and not among the authorities of /ca.pem: add it there",
         ),
         (
-            judged(&[&root.der], &[&WEB.made(Some(&AUTHORITY.made(None))).der], "web.example"),
-            "\"CN=web\" was signed by an authority that calls itself \"CN=root\", and not by the one of that name among the authorities of /ca.pem: add its authority there, or use a certificate of the one that is there",
+            verify(&[&root.der], &[&WEB.issue(Some(&AUTHORITY.issue(None))).der], "web.example"),
+            "\"CN=web\" names \"CN=root\" as its issuer, but was not signed by the authority of that name among the authorities of /ca.pem: add the one that signed it, or use a certificate from the trusted one",
         ),
         (
             alone(PLAIN),
-            "\"CN=web\" is an authority's own (CA:TRUE) and not itself among the authorities of /ca.pem: add it there, or have it sign another certificate for this use",
+            "\"CN=web\" is a CA certificate (CA:TRUE) and not itself among the authorities of /ca.pem: add it there, or use it to sign another certificate for this purpose",
         ),
         (
-            alone(Wanted { names: &[], ..WEB }),
-            "\"CN=web\" has no subject alternative names, and others don't count: make one with subjectAltName=DNS:web.example",
+            alone(CertificateSpec { names: &[], ..WEB }),
+            "\"CN=web\" has no subject alternative names, and the common name is not checked: create one with subjectAltName=DNS:web.example",
         ),
         (
-            alone(Wanted { years: (2020, 2021), ..WEB }),
+            alone(CertificateSpec { years: (2020, 2021), ..WEB }),
             "\"CN=web\" has expired on Fri, 01 Jan 2021 00:00:00 GMT: renew it",
         ),
         (
-            alone(Wanted { years: (2030, 2031), ..WEB }),
-            "\"CN=web\" is not valid before Tue, 01 Jan 2030 00:00:00 GMT, and the clock of this machine says Mon, 15 Jun 2026 00:00:00 GMT: set the clock, or wait",
+            alone(CertificateSpec { years: (2030, 2031), ..WEB }),
+            "\"CN=web\" is not valid before Tue, 01 Jan 2030 00:00:00 GMT, but the clock of this machine is at Mon, 15 Jun 2026 00:00:00 GMT: set the clock, or wait",
         ),
         (
-            alone(Wanted { usage: Some(ExtendedKeyUsagePurpose::ClientAuth), ..WEB }),
-            "\"CN=web\" is not for servers: make one whose extendedKeyUsage has serverAuth, or which has none",
+            alone(CertificateSpec { usage: Some(ExtendedKeyUsagePurpose::ClientAuth), ..WEB }),
+            "\"CN=web\" is not valid for servers: create one whose extendedKeyUsage includes serverAuth, or is absent",
         ),
         (
-            judged(&[&root.der], &[&CertificateDer::from(vec![0x30, 0])], "web.example"),
-            "it can't be read (BadEncoding): make a new one",
+            verify(&[&root.der], &[&CertificateDer::from(vec![0x30, 0])], "web.example"),
+            "the certificate is malformed (BadEncoding): create a new one",
         ),
     ] {
-        assert_eq!(said, expected);
+        assert_eq!(message, expected);
     }
 
     let old = CertificateDer::from_pem_slice(VERSION_1).unwrap();
     assert_eq!(
-        judged(&[&old], &[&old], "old.example"),
-        "\"CN=old.example\" is of X.509 version 1, which can't be used: make one of version 3, as with openssl req -x509 -addext"
+        verify(&[&old], &[&old], "old.example"),
+        "\"CN=old.example\" has X.509 version 1, which is not supported: create one of version 3, for example with openssl req -x509 -addext"
     );
 
-    // The one in between is to blame.
-    let expired = Wanted { subject: "middle", years: (2020, 2021), ..AUTHORITY };
-    let expired = expired.made(Some(&root));
-    let chain = [&WEB.made(Some(&expired)).der, &expired.der];
+    // The message is about the expired intermediate certificate.
+    let expired = CertificateSpec { subject: "middle", years: (2020, 2021), ..AUTHORITY };
+    let expired = expired.issue(Some(&root));
+    let chain = [&WEB.issue(Some(&expired)).der, &expired.der];
     assert_eq!(
-        judged(&[&root.der], &chain, "web.example"),
+        verify(&[&root.der], &chain, "web.example"),
         "\"CN=middle\" has expired on Fri, 01 Jan 2021 00:00:00 GMT: renew it"
     );
 }
 
 #[test]
 fn clients_are_judged_by_the_same_rules() {
-    let (root, plain) = (AUTHORITY.made(None), PLAIN.made(None).der);
-    let verifier = ClientVerifier::new(trusting(&[&root.der, &plain]), true).unwrap();
+    let (root, plain) = (AUTHORITY.issue(None), PLAIN.issue(None).der);
+    let verifier = ClientVerifier::new(authorities_of(&[&root.der, &plain]), true).unwrap();
     let now = UnixTime::since_unix_epoch(Duration::from_secs(NOW));
-    let judged = |der: &CertificateDer<'_>| match verifier.verify_client_cert(der, &[], now) {
+    let verdict = |der: &CertificateDer<'_>| match verifier.verify_client_cert(der, &[], now) {
         Ok(_) => "believed".to_owned(),
         Err(why) => refusal(&why),
     };
-    assert_eq!(judged(&plain), "believed");
-    assert_eq!(judged(&WEB.made(Some(&root)).der), "believed");
-    let for_servers = Wanted { usage: Some(ExtendedKeyUsagePurpose::ServerAuth), ..WEB };
+    assert_eq!(verdict(&plain), "believed");
+    assert_eq!(verdict(&WEB.issue(Some(&root)).der), "believed");
+    let for_servers = CertificateSpec { usage: Some(ExtendedKeyUsagePurpose::ServerAuth), ..WEB };
     assert_eq!(
-        judged(&for_servers.made(Some(&root)).der),
-        "\"CN=web\" is not for clients: make one whose extendedKeyUsage has clientAuth, or which has none"
+        verdict(&for_servers.issue(Some(&root)).der),
+        "\"CN=web\" is not valid for clients: create one whose extendedKeyUsage includes clientAuth, or is absent"
     );
     assert!(verifier.client_auth_mandatory());
 }
 
 #[test]
-fn what_a_certificate_says() {
-    let wanted = Wanted {
+fn parses_certificate_fields() {
+    let wanted = CertificateSpec {
         subject: "we\u{1b}[1m\"b",
         usage: Some(ExtendedKeyUsagePurpose::ServerAuth),
         ..PLAIN
     };
-    let der = wanted.made(None).der;
+    let der = wanted.issue(None).der;
     let read = Certificate::read(&der).unwrap();
     assert_eq!((read.version, &*read.subject), (3, "CN=we\u{1b}[1m\"b"));
     assert_eq!(read.issuer, read.subject);
@@ -232,10 +234,10 @@ fn what_a_certificate_says() {
     // 2026-01-01, 2027-01-01
     assert_eq!((read.not_before, read.not_after), (1_767_225_600, 1_798_761_600));
     assert!(read.is_authority && read.is_for(Purpose::Server) && !read.is_for(Purpose::Client));
-    let said = judged(&[&WEB.made(None).der], &[&der], "web.example");
-    assert!(said.starts_with("\"CN=we\\u{1b}[1m\\\"b\" "), "{said}");
+    let message = verify(&[&WEB.issue(None).der], &[&der], "web.example");
+    assert!(message.starts_with("\"CN=we\\u{1b}[1m\\\"b\" "), "{message}");
 
-    // Any bytes are read without harm.
+    // Malformed input doesn't panic.
     let mut bytes = der.to_vec();
     for end in 0..bytes.len() {
         let _ = Certificate::read(&bytes[..end]);
@@ -251,14 +253,14 @@ fn what_a_certificate_says() {
 
 #[test]
 fn errors_of_streams_are_explained() {
-    let told = |error: rustls::Error| reason_of(&std::io::Error::other(error));
+    let reason_of = |error: rustls::Error| io_reason(&std::io::Error::other(error));
     assert_eq!(
-        told(rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRequired))
+        reason_of(rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRequired))
             .as_deref(),
-        Some("the other side demands a certificate, and none was shown")
+        Some("the peer requires a certificate, but none was sent: configure one")
     );
     let within = std::io::Error::other(std::io::Error::other(rustls::Error::DecryptError));
-    assert_eq!(reason_of(&within).as_deref(), Some("cannot decrypt peer's message"));
-    assert_eq!(reason_of(&std::io::Error::other("x")), None);
-    let _: Arc<dyn ServerCertVerifier> = Arc::new(AnyServer::new());
+    assert_eq!(io_reason(&within).as_deref(), Some("cannot decrypt peer's message"));
+    assert_eq!(io_reason(&std::io::Error::other("x")), None);
+    let _: Arc<dyn ServerCertVerifier> = Arc::new(InsecureServerVerifier::new());
 }

@@ -1,4 +1,4 @@
-//! The verifiers that configurations of TLS are built with.
+//! Certificate verifiers for TLS configurations.
 
 use std::sync::Arc;
 
@@ -11,21 +11,21 @@ use rustls::server::{ParsedCertificate, VerifierBuilderError};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
-use crate::refusal::{Refused, explain, wrong_name};
+use crate::rejection::{RejectedCertificate, explain, wrong_name};
 use crate::{Authorities, Purpose, provider};
 
-/// Which name a server's certificate must be valid for.
+/// The name that a server's certificate must be valid for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExpectedName {
-    /// Any.
+    /// Any name.
     Any,
-    /// This one, whoever is called.
+    /// This name, whatever the connection is for.
     Fixed(ServerName<'static>),
-    /// The one that the connection is for.
+    /// The name that the connection is for.
     Dialled,
 }
 
-/// Believes servers whose certificate is trusted and valid for the expected name.
+/// Accepts servers whose certificate is trusted and valid for the expected name.
 #[derive(Debug)]
 pub struct ServerVerifier {
     authorities: Authorities,
@@ -34,17 +34,17 @@ pub struct ServerVerifier {
 }
 
 impl ServerVerifier {
-    /// Believes those whom `authorities` vouch for.
+    /// Creates a verifier with these trusted certificates.
     pub fn new(authorities: Authorities, expected: ExpectedName) -> Self {
         Self { authorities, expected, algorithms: provider().signature_verification_algorithms }
     }
 
-    /// Believes those whom the system believes, by the name that the connection is for.
+    /// Creates a verifier with the authorities of the system, for the name that the connection is for.
     ///
     /// # Errors
-    /// When the system has no authorities.
-    pub fn of_system() -> Result<Self, String> {
-        Ok(Self::new(Authorities::of_system()?, ExpectedName::Dialled))
+    /// If the system has no authorities.
+    pub fn from_system() -> Result<Self, String> {
+        Ok(Self::new(Authorities::from_system()?, ExpectedName::Dialled))
     }
 }
 
@@ -91,19 +91,19 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-/// Believes every server, where somebody has asked for that; that it has the key of its certificate is still verified.
+/// Accepts any certificate, for connections with verification turned off. Still verifies that the server has its key.
 #[derive(Debug)]
-pub struct AnyServer(WebPkiSupportedAlgorithms);
+pub struct InsecureServerVerifier(WebPkiSupportedAlgorithms);
 
-impl AnyServer {
-    /// The only one.
-    #[expect(clippy::new_without_default, reason = "whoever believes everybody should say so")]
+impl InsecureServerVerifier {
+    /// Creates the verifier.
+    #[expect(clippy::new_without_default, reason = "turning verification off must be explicit")]
     pub fn new() -> Self {
         Self(provider().signature_verification_algorithms)
     }
 }
 
-impl ServerCertVerifier for AnyServer {
+impl ServerCertVerifier for InsecureServerVerifier {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,
@@ -140,7 +140,7 @@ impl ServerCertVerifier for AnyServer {
     }
 }
 
-/// Believes clients whose certificate is trusted.
+/// Accepts clients whose certificate is trusted.
 #[derive(Debug)]
 pub struct ClientVerifier {
     authorities: Authorities,
@@ -148,10 +148,10 @@ pub struct ClientVerifier {
 }
 
 impl ClientVerifier {
-    /// Believes those whom `authorities` vouch for, and if not `is_mandatory` also those who show no certificate.
+    /// Creates a verifier with these trusted certificates. Unless `is_mandatory`, also accepts clients without a certificate.
     ///
     /// # Errors
-    /// When there are no authorities.
+    /// If there are no trusted certificates.
     pub fn new(authorities: Authorities, is_mandatory: bool) -> Result<Self, VerifierBuilderError> {
         let roots = Arc::new(authorities.roots.clone());
         let chains = WebPkiClientVerifier::builder_with_provider(roots, provider());
@@ -181,14 +181,14 @@ impl ClientCertVerifier for ClientVerifier {
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.chains.verify_client_cert(end_entity, intermediates, now);
         verified.or_else(|why| {
-            let refused = Refused {
+            let refused = RejectedCertificate {
                 certificate: end_entity,
                 intermediates,
                 purpose: Purpose::Client,
                 source: &self.authorities.source,
                 now,
             };
-            self.authorities.verify_itself(&refused, why)?;
+            self.authorities.accept_if_trusted(&refused, why)?;
             Ok(ClientCertVerified::assertion())
         })
     }

@@ -1,19 +1,20 @@
-//! Stands in for the crate of this name, with the part of its face that openraft uses.
+//! A replacement for the `base2histogram` crate, limited to the API that openraft uses.
 //!
-//! The original precomputes tables for each of sixteen widths the first time that a histogram is made: 26 MB that stay
-//! resident, more than twice what a whole idle agent may take, and a good part of the time until a server accepts its
-//! first write. openraft makes its histograms at start, whether or not anybody ever looks at them; we don't.
+//! The upstream crate precomputes tables for sixteen widths when the first histogram is created.
+//! They keep 26 MB resident, more than twice the budget of an idle agent, and delay a server's
+//! first write. openraft creates histograms at startup, although we never read them.
 //!
-//! This one counts by powers of two and needs no table: half a kilobyte each, and percentiles that are the lower end
-//! of such a range. To be dropped when the original makes its tables on demand.
+//! This version uses power-of-two buckets and no tables. A histogram takes half a kilobyte, and a
+//! percentile is the lower bound of its bucket. Remove this crate once upstream builds its tables
+//! on demand.
 
 use std::fmt;
 use std::marker::PhantomData;
 
-/// One bucket for zero and one for each number of binary digits.
+/// One bucket for zero and one for each bit length.
 const BUCKETS: usize = u64::BITS as usize + 1;
 
-/// Counts of values by their number of binary digits. The parameter is the original's and means nothing here.
+/// Counts of values by bit length. `T` is unused and only matches the upstream signature.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     counts: [u64; BUCKETS],
@@ -21,17 +22,17 @@ pub struct Histogram<T = ()> {
 }
 
 impl<T> Histogram<T> {
-    /// Has counted nothing yet.
+    /// Creates an empty histogram.
     pub fn new() -> Self {
         Self { counts: [0; BUCKETS], slots: PhantomData }
     }
 
-    /// Counts a value.
+    /// Records a value.
     pub fn record(&mut self, value: u64) {
         self.record_n(value, 1);
     }
 
-    /// Counts a value so many times.
+    /// Records a value `count` times.
     pub fn record_n(&mut self, value: u64, count: u64) {
         let digits = u64::BITS - value.leading_zeros();
         let bucket = &mut self.counts[digits as usize];
@@ -54,7 +55,7 @@ impl<T> Histogram<T> {
         }
     }
 
-    /// The lower end of the bucket up to which so many of a thousand values lie.
+    /// The lower bound of the bucket that contains the quantile `per_mille` / 1000.
     fn value_at(&self, samples: u64, per_mille: u64) -> u64 {
         let wanted = u128::from(samples) * u128::from(per_mille);
         let mut seen = 0_u128;
@@ -74,11 +75,11 @@ impl<T> Default for Histogram<T> {
     }
 }
 
-/// How many values there were, and the value that so many percent of them do not exceed.
+/// The sample count and percentiles of a histogram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "each name says which percentile it is")]
 pub struct PercentileStats {
-    /// How many values there were.
+    /// The number of recorded values.
     pub samples: u64,
     pub p0_1: u64,
     pub p1: u64,
@@ -97,21 +98,21 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Several histograms one below the other, a line each; the original draws them.
+/// A summary of several histograms, one line each. The upstream crate draws a chart.
 #[derive(Debug, Default)]
 pub struct AsciiChart {
     lines: Vec<String>,
 }
 
 impl AsciiChart {
-    /// Nothing to show yet.
+    /// Creates an empty chart.
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Adds a histogram under a name.
     #[must_use]
-    #[allow(clippy::needless_pass_by_value, reason = "the original's signature")]
+    #[allow(clippy::needless_pass_by_value, reason = "matches the upstream signature")]
     pub fn add<T>(mut self, name: impl Into<String>, histogram: Histogram<T>) -> Self {
         let name: String = name.into();
         self.lines.push(format!("{name}: {}", histogram.percentile_stats()));

@@ -1,4 +1,4 @@
-//! One agent: a process with a loopback address, a configuration and a folder of its own.
+//! An agent process with its own loopback address, configuration and directory.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
@@ -10,46 +10,46 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Map, Value};
 
-use crate::patience::{PATIENCE, until};
 use crate::program::program;
-use testkit::http::{Answer, request};
+use crate::wait::{TIMEOUT, wait_until};
+use testkit::http::{Response, request};
 
 /// The ports an agent listens on.
 #[derive(Debug, Clone, Copy)]
 pub struct Ports {
     /// HTTP.
     pub http: u16,
-    /// Calls between members.
+    /// Server RPC.
     pub server: u16,
-    /// Gossip in the datacenter.
+    /// LAN gossip.
     pub serf: u16,
-    /// Gossip between datacenters.
+    /// WAN gossip.
     pub wan: u16,
     /// DNS.
     pub dns: u16,
 }
 
 impl Ports {
-    /// Some that are free at this address, for TCP and UDP alike.
+    /// Picks ports that are free at `address` for both TCP and UDP.
     ///
     /// # Panics
-    /// If there are none.
+    /// If no port is free.
     pub fn free(address: Ipv4Addr) -> Self {
         let [http, server, serf, wan, dns] = free_ports(address);
         Self { http, server, serf, wan, dns }
     }
 }
 
-/// Ports that were free at this address a moment ago, for TCP and UDP alike.
+/// Picks ports that are free at `address` for both TCP and UDP, without reserving them.
 ///
 /// # Panics
-/// If there are none.
+/// If no port is free.
 pub fn free_ports<const N: usize>(address: Ipv4Addr) -> [u16; N] {
-    // All are held until the last is found, so that no two are the same.
+    // Keep every socket bound until the end, so that the ports are distinct.
     let held = [(); N].map(|()| {
         loop {
             let tcp = TcpListener::bind((address, 0)).expect("an address with a free port");
-            let port = tcp.local_addr().expect("a bound socket has one").port();
+            let port = tcp.local_addr().expect("a bound socket has an address").port();
             if let Ok(udp) = UdpSocket::bind((address, port)) {
                 return (port, tcp, udp);
             }
@@ -58,40 +58,40 @@ pub fn free_ports<const N: usize>(address: Ipv4Addr) -> [u16; N] {
     held.map(|(port, _, _)| port)
 }
 
-/// What an agent is.
+/// The parameters that an agent is started with.
 #[derive(Debug, Clone)]
-pub struct Spec {
-    /// Its node name.
+pub struct AgentSpec {
+    /// The node name.
     pub name: String,
-    /// Where it listens.
+    /// The bind and client address.
     pub address: Ipv4Addr,
-    /// On which ports.
+    /// The listening ports.
     pub ports: Ports,
-    /// Whether it is a server.
+    /// Whether the agent runs in server mode.
     pub is_server: bool,
-    /// What else its configuration file says.
+    /// Additional keys for the configuration file.
     pub settings: Map<String, Value>,
-    /// What goes in front of the program's name, to start it somewhere else.
-    pub wrapping: Vec<String>,
+    /// A command that wraps the agent, such as `ip netns exec NAME`.
+    pub command_prefix: Vec<String>,
 }
 
-impl Spec {
-    /// Where it answers HTTP.
+impl AgentSpec {
+    /// The HTTP address.
     pub fn http(&self) -> SocketAddr {
         SocketAddr::from((self.address, self.ports.http))
     }
 
-    /// Where it answers DNS.
+    /// The DNS address.
     pub fn dns(&self) -> SocketAddr {
         SocketAddr::from((self.address, self.ports.dns))
     }
 
-    /// Where it listens for gossip.
+    /// The LAN gossip address.
     pub fn serf(&self) -> SocketAddr {
         SocketAddr::from((self.address, self.ports.serf))
     }
 
-    /// Where it listens for calls of other members.
+    /// The server RPC address.
     pub fn server(&self) -> SocketAddr {
         SocketAddr::from((self.address, self.ports.server))
     }
@@ -99,105 +99,105 @@ impl Spec {
 
 /// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ended {
-    /// By itself, with this status.
+pub enum Exit {
+    /// It exited with this status.
     Exited(i32),
-    /// By this signal.
+    /// This signal killed it.
     Killed(i32),
 }
 
 /// An agent, running or not. Killed when dropped.
 #[derive(Debug)]
 pub struct Agent {
-    /// What it is.
-    pub spec: Spec,
-    folder: PathBuf,
+    /// The parameters for the next start.
+    pub spec: AgentSpec,
+    dir: PathBuf,
     child: Option<Child>,
-    /// How often it was started.
-    pub life: u64,
+    /// The number of times the agent was started.
+    pub starts: u64,
 }
 
 impl Agent {
-    /// One that is not started yet, with a folder of its own under `room`.
+    /// Creates a stopped agent with its own directory under `root`.
     ///
     /// # Panics
-    /// If the folder can't be made.
-    pub fn new(room: &Path, spec: Spec) -> Self {
-        let folder = room.join(&spec.name);
-        std::fs::create_dir_all(&folder).expect("making a folder of our own");
-        Self { spec, folder, child: None, life: 0 }
+    /// If the directory cannot be created.
+    pub fn new(root: &Path, spec: AgentSpec) -> Self {
+        let dir = root.join(&spec.name);
+        std::fs::create_dir_all(&dir).expect("creating the agent's directory");
+        Self { spec, dir, child: None, starts: 0 }
     }
 
-    /// Writes its configuration and starts it; it is not waited for.
+    /// Writes the configuration and spawns the process, without waiting for readiness.
     ///
     /// # Panics
-    /// If it runs already, or can't be started.
+    /// If the agent is already running or cannot be spawned.
     pub fn start(&mut self) {
-        assert!(self.child.is_none(), "{} runs already", self.spec.name);
-        let file = self.folder.join("agent.json");
+        assert!(self.child.is_none(), "{} is already running", self.spec.name);
+        let file = self.dir.join("agent.json");
         let settings = Value::Object(self.configuration());
-        std::fs::write(&file, settings.to_string()).expect("writing a file of our own");
+        std::fs::write(&file, settings.to_string()).expect("writing the configuration file");
         let log = File::options()
             .create(true)
             .append(true)
             .open(self.log_file())
-            .expect("opening a file of our own");
+            .expect("opening the log file");
         let program = program();
-        let mut words: Vec<String> = self.spec.wrapping.clone();
-        words.push(program.display().to_string());
-        words.push("agent".to_owned());
-        words.push(format!("-config-file={}", file.display()));
-        let child = Command::new(&words[0])
-            .args(&words[1..])
-            .current_dir(&self.folder)
+        let mut args: Vec<String> = self.spec.command_prefix.clone();
+        args.push(program.display().to_string());
+        args.push("agent".to_owned());
+        args.push(format!("-config-file={}", file.display()));
+        let child = Command::new(&args[0])
+            .args(&args[1..])
+            .current_dir(&self.dir)
             .stdin(Stdio::null())
-            .stderr(log.try_clone().expect("one file twice"))
+            .stderr(log.try_clone().expect("duplicating the log file handle"))
             .stdout(log)
             .spawn();
         self.child = Some(child.expect("starting the program"));
-        self.life += 1;
+        self.starts += 1;
     }
 
     fn configuration(&self) -> Map<String, Value> {
-        let Spec { name, address, ports, is_server, settings, .. } = &self.spec;
-        let own = serde_json::json!({
+        let AgentSpec { name, address, ports, is_server, settings, .. } = &self.spec;
+        let defaults = serde_json::json!({
             "node_name": name,
             "server": is_server,
-            "data_dir": self.data(),
+            "data_dir": self.data_dir(),
             "bind_addr": address.to_string(),
             "client_addr": address.to_string(),
             "log_level": "debug",
             "ports": {"http": ports.http, "server": ports.server, "serf_lan": ports.serf, "serf_wan": ports.wan, "dns": ports.dns},
             "performance": {"raft_multiplier": 1},
         });
-        let mut all = own.as_object().cloned().unwrap_or_default();
+        let mut all = defaults.as_object().cloned().unwrap_or_default();
         all.extend(settings.clone());
         all
     }
 
-    /// Its data directory.
-    pub fn data(&self) -> PathBuf {
-        self.folder.join("data")
+    /// The data directory.
+    pub fn data_dir(&self) -> PathBuf {
+        self.dir.join("data")
     }
 
-    /// Who it is in consensus: the bytes of the file that says so, made once for each data directory.
+    /// The contents of the Raft identity file, which is generated once per data directory.
     ///
     /// # Panics
-    /// If it has none.
+    /// If the file does not exist.
     pub fn raft_id(&self) -> Vec<u8> {
-        std::fs::read(self.data().join("raft/identity")).expect("a server that has started")
+        std::fs::read(self.data_dir().join("raft/identity")).expect("a server that has started")
     }
 
-    /// Its configuration file.
-    pub fn file(&self) -> PathBuf {
-        self.folder.join("agent.json")
+    /// The path of the configuration file.
+    pub fn config_file(&self) -> PathBuf {
+        self.dir.join("agent.json")
     }
 
     fn log_file(&self) -> PathBuf {
-        self.folder.join("agent.log")
+        self.dir.join("agent.log")
     }
 
-    /// The end of what it has printed.
+    /// The last lines of the agent's output.
     pub fn log(&self) -> String {
         const LINES: usize = 80;
         let text = std::fs::read(self.log_file()).unwrap_or_default();
@@ -207,130 +207,129 @@ impl Agent {
         format!("-- log of {} --\n{}\n", self.spec.name, lines[from..].join("\n"))
     }
 
-    /// Its process, if it runs.
-    pub fn process(&self) -> Option<u32> {
+    /// The process ID, if the agent is running.
+    pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Whether it has been started and not been seen to end.
-    pub fn runs(&self) -> bool {
+    /// Whether the agent was started and no exit has been observed.
+    pub fn is_running(&self) -> bool {
         self.child.is_some()
     }
 
     fn signal(&self, signal: Signal) {
-        let process = self.process().expect("an agent that runs");
-        let process = i32::try_from(process).ok().and_then(Pid::from_raw);
-        // It can't be another's: a child that nobody waited for keeps its number.
-        kill_process(process.expect("a process has a number"), signal)
-            .expect("our own child can be signalled");
+        let pid = self.pid().expect("the agent is running");
+        let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
+        // The PID cannot have been reused, because the child has not been reaped.
+        kill_process(pid.expect("a valid PID"), signal).expect("our own child can be signalled");
     }
 
-    /// Nothing in it runs until [`Self::resume`].
+    /// Suspends the process with `SIGSTOP` until [`Self::resume`].
     pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// It goes on.
+    /// Resumes the process with `SIGCONT`.
     pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// Asks it to leave the cluster.
+    /// Sends `SIGINT`, which requests a graceful leave.
     pub fn interrupt(&self) {
         self.signal(Signal::INT);
     }
 
-    /// Asks it to stop.
+    /// Sends `SIGTERM`, which requests a shutdown.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
     }
 
-    /// Asks it to read its configuration again.
+    /// Sends `SIGHUP`, which reloads the configuration.
     pub fn hang_up(&self) {
         self.signal(Signal::HUP);
     }
 
-    /// `kill -9`: nothing in the process gets to run any more.
+    /// Kills the process with `SIGKILL` and reaps it.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It may have ended by itself; then there is nothing to kill.
+            // The process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     ///
     /// # Panics
-    /// If that does not come.
-    pub fn end(&mut self) -> Ended {
-        let mut child = self.child.take().expect("an agent that runs");
-        let (status, _) = until(PATIENCE, &format!("{} ends", self.spec.name), || {
+    /// On timeout.
+    pub fn wait_for_exit(&mut self) -> Exit {
+        let mut child = self.child.take().expect("the agent is running");
+        let (status, _) = wait_until(TIMEOUT, &format!("{} exits", self.spec.name), || {
             let status = child.try_wait().map_err(|error| error.to_string())?;
             status.ok_or_else(|| self.log())
         });
         match status.code() {
-            Some(code) => Ended::Exited(code),
-            None => Ended::Killed(status.signal().unwrap_or(0)),
+            Some(code) => Exit::Exited(code),
+            None => Exit::Killed(status.signal().unwrap_or(0)),
         }
     }
 
-    /// Whether it has ended by itself; it counts as stopped then.
-    pub fn has_ended(&mut self) -> bool {
-        let ended =
+    /// Whether the process has exited. If so, the agent is marked as stopped.
+    pub fn has_exited(&mut self) -> bool {
+        let exited =
             self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(Some(_))));
-        if ended {
+        if exited {
             self.child = None;
         }
-        ended
+        exited
     }
 
-    /// Loses its disk.
+    /// Deletes the data directory, to simulate disk loss.
     ///
     /// # Panics
-    /// If it runs, or its files can't be removed.
+    /// If the agent is running or the directory cannot be removed.
     pub fn wipe(&self) {
-        assert!(self.child.is_none(), "{} runs", self.spec.name);
-        std::fs::remove_dir_all(self.data()).expect("removing a folder of our own");
+        assert!(self.child.is_none(), "{} is still running", self.spec.name);
+        std::fs::remove_dir_all(self.data_dir()).expect("removing the data directory");
     }
 
-    /// One request that must be answered.
+    /// Sends an HTTP request.
     ///
     /// # Panics
-    /// If it isn't.
-    pub fn ask(&self, method: &str, path: &str, body: &[u8]) -> Answer {
-        match request(self.spec.http(), method, path, body, PATIENCE) {
-            Ok(answer) => answer,
+    /// If no response arrives.
+    pub fn request(&self, method: &str, path: &str, body: &[u8]) -> Response {
+        match request(self.spec.http(), method, path, body, TIMEOUT) {
+            Ok(response) => response,
             Err(error) => panic!("{method} {path}: {error}\n{}", self.log()),
         }
     }
 
-    /// One request that must be answered with 200.
+    /// Sends an HTTP request that must succeed.
     ///
     /// # Panics
-    /// If it isn't.
-    pub fn get(&self, method: &str, path: &str, body: &[u8]) -> Answer {
-        let answer = self.ask(method, path, body);
-        let status = answer.status;
+    /// Unless the response has status 200.
+    pub fn request_ok(&self, method: &str, path: &str, body: &[u8]) -> Response {
+        let response = self.request(method, path, body);
+        let status = response.status;
         assert_eq!(
             status,
             200,
             "{method} {path} at {}: {}\n{}",
             self.spec.name,
-            answer.text(),
+            response.text(),
             self.log()
         );
-        answer
+        response
     }
 
-    /// What one request is answered with as JSON, or why there is no such answer yet.
+    /// Sends a GET request and parses the response as JSON.
     ///
     /// # Errors
-    /// When the answer isn't one of 200.
-    pub fn look(&self, path: &str) -> Result<Value, String> {
+    /// If the request fails or the status is not 200.
+    pub fn try_get_json(&self, path: &str) -> Result<Value, String> {
         match request(self.spec.http(), "GET", path, b"", Duration::from_secs(12)) {
-            Ok(answer) if answer.status == 200 => Ok(answer.json()),
-            Ok(answer) => Err(format!("{}: {}", answer.status, answer.text())),
+            Ok(response) if response.status == 200 => Ok(response.json()),
+            Ok(response) => Err(format!("{}: {}", response.status, response.text())),
             Err(error) => Err(error.to_string()),
         }
     }

@@ -1,4 +1,4 @@
-//! Clients that use a cluster through any of its agents, and remember what they were told.
+//! Concurrent clients that run a workload through all agents and record its history.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,61 +10,66 @@ use serde_json::{Value, json};
 use simulation::archive::{KEYS, MARKS, archive, key_name, restored};
 use simulation::check::{Violation, check};
 use simulation::history::{
-    Action, Generation, Glimpse, History, Keepsake, Moment, Operation, Outcome, Row, SessionNumber,
-    Sweep, SweepOperation,
+    Action, Canary, Generation, GlobalAction, GlobalOperation, History, Moment, Operation, Outcome,
+    Row, SessionNumber, StateSample,
 };
 
-use crate::chance::Chance;
-use crate::form::Cluster;
-use crate::patience::{PATIENCE, until};
-use testkit::http::{Answer, Client as Connection};
+use crate::cluster::Cluster;
+use crate::rng::Rng;
+use crate::wait::{TIMEOUT, wait_until};
+use testkit::http::{Client as Connection, Response};
 
-/// How long a client waits for an answer: longer than a server holds a request while nobody leads.
-const ANSWER: Duration = Duration::from_secs(10);
+/// The request timeout. It exceeds the time that a server holds a request without a leader.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long restores and snapshots may take.
-const BULK: Duration = Duration::from_secs(30);
+/// The timeout for saving or restoring a snapshot.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The node that sessions live on.
+/// The catalog node that owns the sessions.
 const NODE: &str = "holder";
 
-/// What is asked of a cluster, and how often.
+/// The mix and rate of requests.
 #[derive(Debug, Clone, Copy)]
-pub struct What {
-    /// How many clients read and write single keys through any agent, beside one for each agent that stays with it.
+pub struct Workload {
+    /// The number of KV clients that pick agents at random. Each agent also gets one pinned client.
     pub keys: usize,
-    /// How many take and give locks.
+    /// The number of clients that acquire and release locks.
     pub locks: usize,
-    /// Whether everything is replaced now and then.
+    /// Whether a client restores snapshots periodically.
     pub restores: bool,
-    /// Whether snapshots are taken now and then.
+    /// Whether a client saves snapshots periodically.
     pub saves: bool,
-    /// How long each client pauses between two requests, at most.
-    pub pace: Duration,
+    /// The longest pause between two requests of a client.
+    pub max_pause: Duration,
 }
 
-impl What {
+impl Workload {
     /// Single keys and locks.
-    pub const KEYS: Self =
-        Self { keys: 4, locks: 2, restores: false, saves: false, pace: Duration::from_millis(20) };
+    pub const KEYS: Self = Self {
+        keys: 4,
+        locks: 2,
+        restores: false,
+        saves: false,
+        max_pause: Duration::from_millis(20),
+    };
 
-    /// Everything.
+    /// Single keys, locks, restores and saves.
     pub const ALL: Self = Self { restores: true, saves: true, ..Self::KEYS };
 }
 
-/// An answer that no request should have had.
+/// An unexpected error response.
 #[derive(Debug, Clone)]
-pub struct Told {
+pub struct ErrorResponse {
     /// When the request was sent.
     pub called: Moment,
     /// When it was answered.
     pub returned: Moment,
-    /// Through which agent.
-    pub place: usize,
+    /// The index of the agent that responded.
+    pub agent: usize,
     /// The request.
     pub request: String,
     /// The status and the text.
-    pub answer: String,
+    pub response: String,
 }
 
 #[derive(Debug, Default)]
@@ -77,21 +82,21 @@ struct State {
     written: u64,
     restores: u64,
     saves: u64,
-    errors: Vec<Told>,
+    errors: Vec<ErrorResponse>,
     unknown: u64,
     violation: Option<Violation>,
     avoided: Option<usize>,
-    calms: bool,
-    ends: bool,
+    restores_stopped: bool,
+    is_stopping: bool,
 }
 
 #[derive(Debug)]
 struct Shared {
-    begun: Instant,
+    started: Instant,
     addresses: Vec<SocketAddr>,
     state: Mutex<State>,
-    moved: Condvar,
-    pace: Duration,
+    stop_signal: Condvar,
+    max_pause: Duration,
 }
 
 impl Shared {
@@ -100,7 +105,7 @@ impl Shared {
     }
 
     fn now(&self) -> Moment {
-        u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
     fn value(&self) -> u64 {
@@ -109,12 +114,12 @@ impl Shared {
         state.values
     }
 
-    fn ends(&self) -> bool {
-        self.state().ends
+    fn is_stopping(&self) -> bool {
+        self.state().is_stopping
     }
 }
 
-/// Clients at work, each a thread. They end when this is [judged](Self::judge) or dropped.
+/// Running clients, one thread each. They stop on [`Self::verify`] or on drop.
 #[derive(Debug)]
 pub struct Clients {
     shared: Arc<Shared>,
@@ -122,48 +127,48 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Starts them. They go through all of these agents; the first `servers` of them are also looked at one by one.
+    /// Starts the clients. The first `servers` addresses are also sampled with stale reads.
     pub fn start(
         addresses: &[SocketAddr],
         servers: usize,
-        what: What,
-        chance: &mut Chance,
+        workload: Workload,
+        rng: &mut Rng,
     ) -> Self {
         let shared = Arc::new(Shared {
-            begun: Instant::now(),
+            started: Instant::now(),
             addresses: addresses.to_vec(),
             state: Mutex::default(),
-            moved: Condvar::new(),
-            pace: what.pace,
+            stop_signal: Condvar::new(),
+            max_pause: workload.max_pause,
         });
         let mut clients = Self { shared: Arc::clone(&shared), threads: Vec::new() };
-        for _ in 0..what.keys {
-            clients.spawn(chance, Client::use_keys);
+        for _ in 0..workload.keys {
+            clients.spawn(rng, Client::use_keys);
         }
-        for place in 0..addresses.len() {
-            clients.spawn(chance, move |client| {
-                client.home = Some(place);
+        for agent in 0..addresses.len() {
+            clients.spawn(rng, move |client| {
+                client.pinned_agent = Some(agent);
                 client.use_keys();
             });
         }
-        for _ in 0..what.locks {
-            clients.spawn(chance, Client::use_locks);
+        for _ in 0..workload.locks {
+            clients.spawn(rng, Client::use_locks);
         }
-        clients.spawn(chance, Client::keep);
-        for place in 0..servers {
-            clients.spawn(chance, move |client| client.look_at(place));
+        clients.spawn(rng, Client::write_once_keys);
+        for agent in 0..servers {
+            clients.spawn(rng, move |client| client.sample_periodically(agent));
         }
-        if what.restores {
-            clients.spawn(chance, Client::restore);
+        if workload.restores {
+            clients.spawn(rng, Client::restore);
         }
-        if what.saves {
-            clients.spawn(chance, Client::save);
+        if workload.saves {
+            clients.spawn(rng, Client::save);
         }
         clients
     }
 
-    fn spawn(&mut self, chance: &mut Chance, work: impl FnOnce(&mut Client) + Send + 'static) {
-        let mut client = self.client(chance.draw());
+    fn spawn(&mut self, rng: &mut Rng, work: impl FnOnce(&mut Client) + Send + 'static) {
+        let mut client = self.client(rng.next_u64());
         client.number = u64::try_from(self.threads.len()).unwrap_or(0) + 1;
         self.threads.push(std::thread::spawn(move || work(&mut client)));
     }
@@ -171,9 +176,9 @@ impl Clients {
     fn client(&self, seed: u64) -> Client {
         Client {
             number: 0,
-            home: None,
+            pinned_agent: None,
             shared: Arc::clone(&self.shared),
-            chance: Chance::new(seed),
+            rng: Rng::new(seed),
             connections: BTreeMap::new(),
             connected: 0,
             seen: BTreeMap::new(),
@@ -185,15 +190,15 @@ impl Clients {
         self.shared.state().written
     }
 
-    /// The present moment, as the history counts.
+    /// The current time on the history's clock.
     pub fn now(&self) -> Moment {
         self.shared.now()
     }
 
-    /// Waits until so many further writes have been acknowledged, and returns how long that took.
-    pub fn wait_for_writes(&self, further: u64) -> Duration {
-        let goal = self.written() + further;
-        let (_, took) = until(PATIENCE, "writes are acknowledged", || {
+    /// Waits for `additional` more acknowledged writes and returns the elapsed time.
+    pub fn wait_for_writes(&self, additional: u64) -> Duration {
+        let goal = self.written() + additional;
+        let (_, elapsed) = wait_until(TIMEOUT, "writes are acknowledged", || {
             let state = self.shared.state();
             if state.written >= goal {
                 Ok(())
@@ -202,69 +207,70 @@ impl Clients {
                 Err(format!("{} of {goal}; errors: {last:?}", state.written))
             }
         });
-        took
+        elapsed
     }
 
-    /// Waits until a write has been acknowledged that was sent after this moment, and returns how long after it that was.
+    /// Waits until a write sent after `moment` is acknowledged, and returns the time since
+    /// `moment`.
     pub fn wait_for_write_after(&self, moment: Moment) -> Duration {
-        let (first, _) = until(PATIENCE, "a write is acknowledged", || {
+        let (first, _) = wait_until(TIMEOUT, "a write is acknowledged", || {
             let state = self.shared.state();
             let applied = state.history.operations.iter();
             let applied = applied
-                .filter(|one| matches!(one.outcome, Outcome::Applied(_)) && one.called >= moment)
-                .map(|one| one.returned);
-            let kept = state.history.keepsakes.iter();
-            let kept = kept
-                .filter(|keepsake| keepsake.called >= moment)
-                .map(|keepsake| keepsake.acknowledged);
+                .filter(|operation| {
+                    matches!(operation.outcome, Outcome::Applied(_)) && operation.called >= moment
+                })
+                .map(|operation| operation.returned);
+            let kept = state.history.canaries.iter();
+            let kept = kept.filter(|write| write.called >= moment).map(|write| write.acknowledged);
             let first = applied.chain(kept).min();
             first.ok_or_else(|| format!("errors: {:?}", state.errors.last()))
         });
         Duration::from_nanos(first - moment)
     }
 
-    /// From now on only those go to this agent that always do, as if somebody watched over the others' list.
-    pub fn avoid(&self, place: Option<usize>) {
-        self.shared.state().avoided = place;
+    /// Steers all but the pinned clients away from an agent, as a load balancer would.
+    pub fn avoid(&self, agent: Option<usize>) {
+        self.shared.state().avoided = agent;
     }
 
-    /// From now on nothing is replaced any more.
-    pub fn calm(&self) {
-        self.shared.state().calms = true;
+    /// Stops issuing restores.
+    pub fn stop_restores(&self) {
+        self.shared.state().restores_stopped = true;
     }
 
-    /// Restores that were answered or may have happened, and snapshots that were taken.
-    pub fn bulk(&self) -> (u64, u64) {
+    /// The number of restores that may have been applied, and the number of saved snapshots.
+    pub fn restores_and_saves(&self) -> (u64, u64) {
         let state = self.shared.state();
         (state.restores, state.saves)
     }
 
-    /// Answers that were errors, other than that an outcome is unknown.
-    pub fn errors(&self) -> Vec<Told> {
+    /// The error responses, except those that report an unknown outcome.
+    pub fn errors(&self) -> Vec<ErrorResponse> {
         self.shared.state().errors.clone()
     }
 
-    /// How many were told that the outcome is unknown, or nothing.
+    /// The number of requests with an unknown outcome or no response.
     pub fn unknown(&self) -> u64 {
         self.shared.state().unknown
     }
 
-    /// Ends all work, waits until all running servers hold the same, reads everything once more, and checks that what
-    /// all clients saw keeps every promise. Nothing goes wrong any more.
+    /// Stops the clients, waits for the servers to converge, reads the final state and checks the
+    /// history. All faults must be healed first.
     ///
     /// # Panics
-    /// With the promise that was broken.
+    /// If the history violates a property.
     #[allow(clippy::print_stdout, reason = "a failed test shows what it printed")]
-    pub fn judge(mut self, cluster: &Cluster) {
+    pub fn verify(mut self, cluster: &Cluster) {
         self.stop();
-        cluster.wait_until_alike();
+        cluster.wait_for_convergence();
         let running = cluster.running();
         let mut client = self.client(1);
         for key in 0..KEYS {
-            until(PATIENCE, "every key can be read at the end", || {
-                let place = running[client.chance.place(running.len())];
+            wait_until(TIMEOUT, "every key can be read at the end", || {
+                let agent = running[client.rng.index(running.len())];
                 let before = client.shared.state().history.operations.len();
-                client.get(place, key, "?consistent");
+                client.get(agent, key, "?consistent");
                 let state = client.shared.state();
                 if state.history.operations.len() > before {
                     Ok(())
@@ -273,9 +279,9 @@ impl Clients {
                 }
             });
         }
-        for place in running {
-            until(PATIENCE, "every server can be read at the end", || {
-                let kept = client.glimpse(place).ok_or("no answer")?;
+        for agent in running {
+            wait_until(TIMEOUT, "every server can be read at the end", || {
+                let kept = client.sample(agent).ok_or("no answer")?;
                 client.shared.state().history.kept = kept.into_iter().collect();
                 Ok::<(), &str>(())
             });
@@ -283,13 +289,13 @@ impl Clients {
         let mut state = client.shared.state();
         let history = std::mem::take(&mut state.history);
         println!(
-            "{} answers ({} acknowledged writes, {} keepsakes), {} without, {} errors, {} glimpses, {} restores, {} snapshots",
+            "{} answers ({} acknowledged writes, {} write-once keys), {} unknown, {} errors, {} samples, {} restores, {} snapshots",
             state.answered,
             state.written,
-            history.keepsakes.len(),
+            history.canaries.len(),
             state.unknown,
             state.errors.len(),
-            history.glimpses.len(),
+            history.samples.len(),
             state.restores,
             state.saves
         );
@@ -302,8 +308,8 @@ impl Clients {
     }
 
     fn stop(&mut self) {
-        self.shared.state().ends = true;
-        self.shared.moved.notify_all();
+        self.shared.state().is_stopping = true;
+        self.shared.stop_signal.notify_all();
         for thread in self.threads.drain(..) {
             if let Err(panic) = thread.join() {
                 std::panic::resume_unwind(panic);
@@ -314,119 +320,120 @@ impl Clients {
 
 impl Drop for Clients {
     fn drop(&mut self) {
-        self.shared.state().ends = true;
-        self.shared.moved.notify_all();
+        self.shared.state().is_stopping = true;
+        self.shared.stop_signal.notify_all();
         for thread in self.threads.drain(..) {
-            // A panic of its own would hide the one that brought us here.
+            // A second panic would hide the one that is unwinding.
             let _ = thread.join();
         }
     }
 }
 
-/// What became of a request.
-enum Fate {
-    Answered(Answer),
-    /// Nothing was done.
+/// The result of a request.
+enum RequestResult {
+    Answered(Response),
+    /// The request had no effect.
     Refused(String),
-    /// Nobody knows.
+    /// The request may or may not have taken effect.
     Unknown,
 }
 
 struct Client {
     number: u64,
-    /// The agent that it stays with.
-    home: Option<usize>,
+    /// The agent that this client is pinned to.
+    pinned_agent: Option<usize>,
     shared: Arc<Shared>,
-    chance: Chance,
+    rng: Rng,
     connections: BTreeMap<usize, Connection>,
-    /// How often a connection was opened; no connection survives the server's process.
+    /// The number of connections opened. It changes whenever the server restarts.
     connected: u64,
-    /// What it last saw of each key, to make a condition of.
+    /// The last row read for each key, used in check-and-set operations.
     seen: BTreeMap<u32, Option<Row>>,
 }
 
 impl Client {
-    /// Waits between two requests, or for the end.
-    fn pause(&mut self, pace: Duration) {
-        let longest = u64::try_from(pace.as_micros()).unwrap_or(u64::MAX);
-        let time = Duration::from_micros(self.chance.between(0, longest));
+    /// Sleeps for a random time, or until the clients are stopped.
+    fn pause(&mut self, max_pause: Duration) {
+        let longest = u64::try_from(max_pause.as_micros()).unwrap_or(u64::MAX);
+        let time = Duration::from_micros(self.rng.between(0, longest));
         let state = self.shared.state();
-        let _ = self.shared.moved.wait_timeout_while(state, time, |state| !state.ends);
+        let _ = self.shared.stop_signal.wait_timeout_while(state, time, |state| !state.is_stopping);
     }
 
-    fn any(&mut self) -> usize {
-        let drawn = self.chance.place(self.shared.addresses.len());
+    fn pick_agent(&mut self) -> usize {
+        let picked = self.rng.index(self.shared.addresses.len());
         let avoided = self.shared.state().avoided;
-        match self.home {
-            Some(home) => home,
-            None if avoided == Some(drawn) => (drawn + 1) % self.shared.addresses.len(),
-            None => drawn,
+        match self.pinned_agent {
+            Some(pinned_agent) => pinned_agent,
+            None if avoided == Some(picked) => (picked + 1) % self.shared.addresses.len(),
+            None => picked,
         }
     }
 
-    fn ask(
+    fn request(
         &mut self,
-        place: usize,
+        agent: usize,
         method: &str,
         path: &str,
         body: &[u8],
-        patience: Duration,
-    ) -> Fate {
+        timeout: Duration,
+    ) -> RequestResult {
         let called = self.shared.now();
-        let mut connection = match self.connections.remove(&place) {
+        let mut connection = match self.connections.remove(&agent) {
             Some(connection) => connection,
-            None => match Connection::connect(self.shared.addresses[place]) {
+            None => match Connection::connect(self.shared.addresses[agent]) {
                 Ok(connection) => {
                     self.connected += 1;
                     connection
                 }
-                Err(error) => return Fate::Refused(error.to_string()),
+                Err(error) => return RequestResult::Refused(error.to_string()),
             },
         };
-        let Ok(answer) = connection.request(method, path, body, patience) else {
+        let Ok(response) = connection.request(method, path, body, timeout) else {
             self.shared.state().unknown += 1;
-            return Fate::Unknown;
+            return RequestResult::Unknown;
         };
-        self.connections.insert(place, connection);
+        self.connections.insert(agent, connection);
         let mut state = self.shared.state();
-        if matches!(answer.status, 200 | 404) {
+        if matches!(response.status, 200 | 404) {
             state.answered += 1;
-            return Fate::Answered(answer);
+            return RequestResult::Answered(response);
         }
-        let text = answer.text();
-        let is_unknown = ["outcome of this write is unknown", "snapshot restored while", "either"]
-            .iter()
-            .any(|words| text.contains(words));
+        let text = response.text();
+        let is_unknown =
+            ["outcome of this write is unknown", "snapshot restored while", "or not at all"]
+                .iter()
+                .any(|fragment| text.contains(fragment));
         if is_unknown {
             state.unknown += 1;
-            return Fate::Unknown;
+            return RequestResult::Unknown;
         }
         if text.contains("invalid session") {
-            return Fate::Refused(text);
+            return RequestResult::Refused(text);
         }
         let returned = self.shared.now();
-        state.errors.push(Told {
+        state.errors.push(ErrorResponse {
             called,
             returned,
-            place,
+            agent,
             request: format!("{method} {path}"),
-            answer: format!("{} {text}", answer.status),
+            response: format!("{} {text}", response.status),
         });
-        // Only this is certain to have reached no log.
+        // Only these errors guarantee that the request reached no Raft log.
         if text.contains("No cluster leader") || text.contains("No known Consul servers") {
-            Fate::Refused(text)
+            RequestResult::Refused(text)
         } else {
-            Fate::Unknown
+            RequestResult::Unknown
         }
     }
 
-    /// Operations on single keys.
+    /// Runs random operations on single keys.
     fn use_keys(&mut self) {
-        while !self.shared.ends() {
-            self.pause(self.shared.pace);
-            let key = u32::try_from(self.chance.place(KEYS as usize - 2)).unwrap_or(0);
+        while !self.shared.is_stopping() {
+            self.pause(self.shared.max_pause);
+            let key = u32::try_from(self.rng.index(KEYS as usize - 2)).unwrap_or(0);
             let seen = self.seen.get(&key).copied().flatten();
-            let action = match self.chance.between(0, 10) {
+            let action = match self.rng.between(0, 10) {
                 0..=3 => Action::Get,
                 4..=5 => Action::Put(self.shared.value()),
                 6..=7 => Action::Cas {
@@ -437,67 +444,68 @@ impl Client {
                 8 => Action::Delete,
                 _ => Action::DeleteCas { expected: seen.map_or(7, |row| row.modify) },
             };
-            let place = self.any();
-            self.act(place, key, action, &BTreeMap::new());
+            let agent = self.pick_agent();
+            self.perform(agent, key, action, &BTreeMap::new());
         }
     }
 
-    /// Sessions that take and give locks.
+    /// Creates sessions that acquire and release locks.
     fn use_locks(&mut self) {
-        while !self.shared.ends() {
-            self.pause(self.shared.pace);
-            let place = self.any();
-            let Some((session, id, deletes)) = self.begin_session(place) else {
+        while !self.shared.is_stopping() {
+            self.pause(self.shared.max_pause);
+            let agent = self.pick_agent();
+            let Some((session, id, deletes)) = self.begin_session(agent) else {
                 continue;
             };
             let names = BTreeMap::from([(session, id.clone())]);
-            for _ in 0..self.chance.between(20, 80) {
-                if self.shared.ends() {
+            for _ in 0..self.rng.between(20, 80) {
+                if self.shared.is_stopping() {
                     return;
                 }
-                self.pause(self.shared.pace);
-                let key = KEYS - 1 - u32::try_from(self.chance.place(3)).unwrap_or(0);
-                let action = match self.chance.between(0, 8) {
+                self.pause(self.shared.max_pause);
+                let key = KEYS - 1 - u32::try_from(self.rng.index(3)).unwrap_or(0);
+                let action = match self.rng.between(0, 8) {
                     0..=3 => Action::Lock { session, value: self.shared.value() },
                     4..=6 => Action::Unlock { session, value: self.shared.value() },
                     _ => Action::Get,
                 };
-                let place = self.any();
-                if self.act(place, key, action, &names) == Some(Outcome::NoSession) {
+                let agent = self.pick_agent();
+                if self.perform(agent, key, action, &names) == Some(Outcome::NoSession) {
                     break;
                 }
             }
-            let place = self.any();
-            self.end_session(place, session, &id, deletes);
+            let agent = self.pick_agent();
+            self.end_session(agent, session, &id, deletes);
         }
     }
 
-    fn begin_session(&mut self, place: usize) -> Option<(SessionNumber, String, bool)> {
-        // A history has room for so many sessions of one key.
+    fn begin_session(&mut self, agent: usize) -> Option<(SessionNumber, String, bool)> {
+        // The history checker supports a limited number of sessions per key.
         const SESSIONS_MAX: usize = 120;
         if self.shared.state().sessions.len() >= SESSIONS_MAX {
             self.pause(Duration::from_millis(200));
             return None;
         }
         let node = json!({"Node": NODE, "Address": "10.1.0.1"}).to_string();
-        self.ask(place, "PUT", "/v1/catalog/register", node.as_bytes(), ANSWER);
-        let deletes = self.chance.percent(30);
+        self.request(agent, "PUT", "/v1/catalog/register", node.as_bytes(), REQUEST_TIMEOUT);
+        let deletes = self.rng.percent(30);
         let behavior = if deletes { "delete" } else { "release" };
         let session = json!({"Node": NODE, "Behavior": behavior, "LockDelay": "0s", "Checks": []})
             .to_string();
         let called = self.shared.now();
         let path = "/v1/session/create";
-        let Fate::Answered(answer) = self.ask(place, "PUT", path, session.as_bytes(), ANSWER)
+        let RequestResult::Answered(response) =
+            self.request(agent, "PUT", path, session.as_bytes(), REQUEST_TIMEOUT)
         else {
             return None;
         };
         let returned = self.shared.now();
-        let id = answer.json()["ID"].as_str()?.to_owned();
+        let id = response.json()["ID"].as_str()?.to_owned();
         let mut state = self.shared.state();
-        let number = SessionNumber::try_from(state.sessions.len()).unwrap_or(Row::STRANGER);
+        let number = SessionNumber::try_from(state.sessions.len()).unwrap_or(Row::UNKNOWN_SESSION);
         state.sessions.insert(id.clone(), number);
-        state.history.sweeps.push(SweepOperation {
-            sweep: Sweep::Begin(number),
+        state.history.global_operations.push(GlobalOperation {
+            action: GlobalAction::Begin(number),
             called,
             returned,
             is_known: true,
@@ -505,26 +513,26 @@ impl Client {
         Some((number, id, deletes))
     }
 
-    fn end_session(&mut self, place: usize, session: SessionNumber, id: &str, deletes: bool) {
+    fn end_session(&mut self, agent: usize, session: SessionNumber, id: &str, deletes: bool) {
         let called = self.shared.now();
         let path = format!("/v1/session/destroy/{id}");
-        let fate = self.ask(place, "PUT", &path, b"", ANSWER);
-        if matches!(fate, Fate::Refused(_)) {
+        let result = self.request(agent, "PUT", &path, b"", REQUEST_TIMEOUT);
+        if matches!(result, RequestResult::Refused(_)) {
             return;
         }
-        let sweep = SweepOperation {
-            sweep: Sweep::End { session, deletes },
+        let operation = GlobalOperation {
+            action: GlobalAction::End { session, deletes },
             called,
             returned: self.shared.now(),
-            is_known: matches!(fate, Fate::Answered(_)),
+            is_known: matches!(result, RequestResult::Answered(_)),
         };
-        self.shared.state().history.sweeps.push(sweep);
+        self.shared.state().history.global_operations.push(operation);
     }
 
-    /// Does one thing to a key and notes what it was told.
-    fn act(
+    /// Performs one operation on a key and records its outcome.
+    fn perform(
         &mut self,
-        place: usize,
+        agent: usize,
         key: u32,
         action: Action,
         sessions: &BTreeMap<SessionNumber, String>,
@@ -533,8 +541,8 @@ impl Client {
         let session = |number: &SessionNumber| sessions.get(number).cloned().unwrap_or_default();
         let (method, path, value) = match &action {
             Action::Get => {
-                let query = if self.chance.percent(40) { "?consistent" } else { "" };
-                return self.get(place, key, query);
+                let query = if self.rng.percent(40) { "?consistent" } else { "" };
+                return self.get(agent, key, query);
             }
             Action::Put(value) => ("PUT", name, *value),
             Action::Cas { expected, value, .. } => {
@@ -554,11 +562,11 @@ impl Client {
             _ => String::new(),
         };
         let called = self.shared.now();
-        let outcome = match self.ask(place, method, &path, body.as_bytes(), ANSWER) {
-            Fate::Answered(answer) => Outcome::Applied(answer.text().trim() == "true"),
-            Fate::Refused(text) if text.contains("invalid session") => Outcome::NoSession,
-            Fate::Refused(_) => return None,
-            Fate::Unknown => Outcome::Unknown,
+        let outcome = match self.request(agent, method, &path, body.as_bytes(), REQUEST_TIMEOUT) {
+            RequestResult::Answered(response) => Outcome::Applied(response.text().trim() == "true"),
+            RequestResult::Refused(text) if text.contains("invalid session") => Outcome::NoSession,
+            RequestResult::Refused(_) => return None,
+            RequestResult::Unknown => Outcome::Unknown,
         };
         let returned = self.shared.now();
         let mut state = self.shared.state();
@@ -574,15 +582,17 @@ impl Client {
         Some(outcome)
     }
 
-    fn get(&mut self, place: usize, key: u32, query: &str) -> Option<Outcome> {
+    fn get(&mut self, agent: usize, key: u32, query: &str) -> Option<Outcome> {
         let called = self.shared.now();
         let path = format!("/v1/kv/{}{query}", key_name(key));
-        let Fate::Answered(answer) = self.ask(place, "GET", &path, b"", ANSWER) else {
+        let RequestResult::Answered(response) =
+            self.request(agent, "GET", &path, b"", REQUEST_TIMEOUT)
+        else {
             return None;
         };
         let returned = self.shared.now();
         let mut state = self.shared.state();
-        let row = answer.json().get(0).map(|row| row_of(&state, row));
+        let row = response.json().get(0).map(|row| row_of(&state, row));
         self.seen.insert(key, row);
         let outcome = Outcome::Found(row);
         state.history.operations.push(Operation {
@@ -596,58 +606,60 @@ impl Client {
         Some(outcome)
     }
 
-    /// Writes keys that nobody touches again.
-    fn keep(&mut self) {
+    /// Writes keys that are never modified again, to detect lost writes.
+    fn write_once_keys(&mut self) {
         for number in 0.. {
-            self.pause(self.shared.pace * 2);
-            if self.shared.ends() {
+            self.pause(self.shared.max_pause * 2);
+            if self.shared.is_stopping() {
                 return;
             }
-            let place = self.any();
+            let agent = self.pick_agent();
             let called = self.shared.now();
             let path = format!("/v1/kv/keep/{number}");
-            if let Fate::Answered(_) = self.ask(place, "PUT", &path, b"x", ANSWER) {
+            if let RequestResult::Answered(_) =
+                self.request(agent, "PUT", &path, b"x", REQUEST_TIMEOUT)
+            {
                 let acknowledged = self.shared.now();
                 let mut state = self.shared.state();
                 state.written += 1;
-                state.history.keepsakes.push(Keepsake { number, called, acknowledged });
+                state.history.canaries.push(Canary { number, called, acknowledged });
             }
         }
     }
 
-    /// Reads all that one server holds, from that server alone.
-    fn look_at(&mut self, place: usize) {
-        while !self.shared.ends() {
-            self.pause(self.shared.pace * 8);
-            self.glimpse(place);
+    /// Samples the local state of one server periodically.
+    fn sample_periodically(&mut self, agent: usize) {
+        while !self.shared.is_stopping() {
+            self.pause(self.shared.max_pause * 8);
+            self.sample(agent);
         }
     }
 
-    /// Notes what a server holds, and returns the keepsakes.
+    /// Records a server's local state with a stale read, and returns the write-once keys.
     ///
-    /// The index of the list is that of its newest change, which orders states of one log as well as the index that the
-    /// server has applied.
-    fn glimpse(&mut self, place: usize) -> Option<Vec<u64>> {
-        let answer = self.ask(place, "GET", "/v1/kv/?recurse&stale", b"", ANSWER);
-        let Fate::Answered(answer) = answer else {
+    /// The response's index is that of the latest change. It orders the states of one log as the
+    /// applied index would.
+    fn sample(&mut self, agent: usize) -> Option<Vec<u64>> {
+        let response = self.request(agent, "GET", "/v1/kv/?recurse&stale", b"", REQUEST_TIMEOUT);
+        let RequestResult::Answered(response) = response else {
             return None;
         };
-        let mut glimpse = Glimpse {
-            server: place,
-            life: self.connected,
+        let mut sample = StateSample {
+            server: agent,
+            incarnation: self.connected,
             at: self.shared.now(),
-            index: answer.index(),
+            index: response.index(),
             generation: 0,
             rows: Vec::new(),
         };
         let mut marks: Vec<Generation> = Vec::new();
         let mut kept = Vec::new();
-        let found = answer.json();
+        let found = response.json();
         let mut state = self.shared.state();
         for row in found.as_array().into_iter().flatten() {
             let name = row["Key"].as_str().unwrap_or_default();
             if let Some(key) = name.strip_prefix("key/").and_then(|key| key.parse().ok()) {
-                glimpse.rows.push((key, row_of(&state, row)));
+                sample.rows.push((key, row_of(&state, row)));
             } else if let Some(number) = name.strip_prefix("keep/") {
                 kept.extend(number.parse::<u64>());
             } else if name.starts_with("gen/") {
@@ -655,62 +667,68 @@ impl Client {
                 marks.push(text.trim_start_matches('0').parse().unwrap_or(0));
             }
         }
-        glimpse.generation = marks.first().copied().unwrap_or(0);
-        let is_whole = marks.is_empty() || marks.len() == MARKS;
-        if !is_whole || marks.iter().any(|mark| *mark != glimpse.generation) {
+        sample.generation = marks.first().copied().unwrap_or(0);
+        let is_complete = marks.is_empty() || marks.len() == MARKS;
+        if !is_complete || marks.iter().any(|mark| *mark != sample.generation) {
             state.violation.get_or_insert(Violation {
                 property: "a restore is all or nothing",
-                what: format!("server {place} shows the marks {marks:?} at {}", glimpse.index),
+                what: format!(
+                    "server {agent} has the generation markers {marks:?} at {}",
+                    sample.index
+                ),
             });
         }
-        state.history.glimpses.push(glimpse);
+        state.history.samples.push(sample);
         Some(kept)
     }
 
-    /// Replaces everything, now and then.
+    /// Restores snapshots periodically.
     fn restore(&mut self) {
         loop {
-            self.pause(self.shared.pace * 150);
+            self.pause(self.shared.max_pause * 150);
             let generation = {
                 let mut state = self.shared.state();
-                if state.calms || state.ends {
+                if state.restores_stopped || state.is_stopping {
                     return;
                 }
                 state.generations += 1;
                 state.generations
             };
-            let place = self.any();
+            let agent = self.pick_agent();
             let called = self.shared.now();
-            let fate = self.ask(place, "PUT", "/v1/snapshot", &archive(generation), BULK);
-            if matches!(fate, Fate::Refused(_)) {
+            let result =
+                self.request(agent, "PUT", "/v1/snapshot", &archive(generation), SNAPSHOT_TIMEOUT);
+            if matches!(result, RequestResult::Refused(_)) {
                 continue;
             }
-            let sweep = SweepOperation {
-                sweep: Sweep::Restore(generation),
+            let operation = GlobalOperation {
+                action: GlobalAction::Restore(generation),
                 called,
                 returned: self.shared.now(),
-                is_known: matches!(fate, Fate::Answered(_)),
+                is_known: matches!(result, RequestResult::Answered(_)),
             };
             let mut state = self.shared.state();
             state.restores += 1;
-            state.history.sweeps.push(sweep);
+            state.history.global_operations.push(operation);
         }
     }
 
-    /// Takes snapshots.
+    /// Saves snapshots periodically.
     fn save(&mut self) {
-        while !self.shared.ends() {
-            self.pause(self.shared.pace * 100);
-            let place = self.any();
-            let path = if self.chance.percent(50) { "/v1/snapshot?stale" } else { "/v1/snapshot" };
-            if let Fate::Answered(answer) = self.ask(place, "GET", path, b"", BULK) {
+        while !self.shared.is_stopping() {
+            self.pause(self.shared.max_pause * 100);
+            let agent = self.pick_agent();
+            let path = if self.rng.percent(50) { "/v1/snapshot?stale" } else { "/v1/snapshot" };
+            if let RequestResult::Answered(response) =
+                self.request(agent, "GET", path, b"", SNAPSHOT_TIMEOUT)
+            {
                 let mut state = self.shared.state();
                 state.saves += 1;
-                // The magic bytes of gzip; what is inside is for others to test.
-                if !answer.body.starts_with(&[0x1f, 0x8b]) {
+                // Check only the gzip magic bytes: other tests cover the contents.
+                if !response.body.starts_with(&[0x1f, 0x8b]) {
                     state.violation.get_or_insert(Violation {
                         property: "a snapshot can be read",
-                        what: format!("{} bytes from server {place}", answer.body.len()),
+                        what: format!("{} bytes from server {agent}", response.body.len()),
                     });
                 }
             }
@@ -719,14 +737,14 @@ impl Client {
 }
 
 fn text_of(row: &Value) -> String {
-    let coded = row["Value"].as_str().unwrap_or_default();
-    let bytes = base64_simd::STANDARD.decode_to_vec(coded);
+    let encoded = row["Value"].as_str().unwrap_or_default();
+    let bytes = base64_simd::STANDARD.decode_to_vec(encoded);
     String::from_utf8(bytes.unwrap_or_default()).unwrap_or_default()
 }
 
 fn row_of(state: &State, row: &Value) -> Row {
     let session = row["Session"].as_str().filter(|id| !id.is_empty());
-    let session = session.map(|id| state.sessions.get(id).copied().unwrap_or(Row::STRANGER));
+    let session = session.map(|id| state.sessions.get(id).copied().unwrap_or(Row::UNKNOWN_SESSION));
     Row {
         value: text_of(row).parse().unwrap_or(u64::MAX),
         modify: row["ModifyIndex"].as_u64().unwrap_or(0),

@@ -1,4 +1,4 @@
-//! `dig`, and what it understood of an answer.
+//! Runs `dig` and parses its output.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -7,29 +7,29 @@ use std::process::Command;
 
 use crate::tool::tool;
 
-/// `dig`, asking one name server.
+/// A `dig` client for one name server.
 #[derive(Debug, Clone)]
 pub struct Dig {
     program: PathBuf,
     server: Option<SocketAddr>,
 }
 
-/// An answer, or that there was none.
+/// A DNS response as `dig` reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reply {
-    /// How it went, in DNS's words; empty if nobody answered.
+    /// The response code, such as `NOERROR`. Empty if no response arrived.
     pub status: String,
     /// The header's flags.
     pub flags: Vec<String>,
-    /// The answers, sorted, with single spaces.
+    /// The answer section, sorted, with whitespace normalized.
     pub answers: Vec<String>,
-    /// Who is said to know.
+    /// The authority section.
     pub authority: Vec<String>,
-    /// What was told without being asked for, but EDNS's own record.
+    /// The additional section, without the OPT record.
     pub additional: Vec<String>,
-    /// What was said about EDNS.
+    /// The EDNS parameters of the OPT record.
     pub edns: Option<String>,
-    /// What `dig` found strange, and that it asked again over TCP.
+    /// Warnings from `dig`, including the notice of a retry over TCP.
     pub remarks: Vec<String>,
 }
 
@@ -40,19 +40,19 @@ impl Dig {
         tool("dig").map(|program| Self { program, server })
     }
 
-    /// The same, asking this server.
+    /// Returns a client that queries `server`.
     #[must_use]
-    pub fn asking(&self, server: SocketAddr) -> Self {
+    pub fn with_server(&self, server: SocketAddr) -> Self {
         Self { server: Some(server), ..self.clone() }
     }
 
-    /// What is answered to a question in `dig`'s own words, like `+tcp web.service.consul SRV`.
+    /// Sends a query given as `dig` arguments, such as `+tcp web.service.consul SRV`.
     ///
     /// # Panics
-    /// If `dig` can't be run, or wasn't told whom to ask.
-    pub fn ask(&self, question: &str) -> Reply {
-        let server = self.server.expect("somebody to ask");
-        // It ends by itself: it gives up after two attempts.
+    /// If `dig` cannot be run or no server is set.
+    pub fn query(&self, question: &str) -> Reply {
+        let server = self.server.expect("a server is set");
+        // No timeout is needed: `dig` gives up after two attempts.
         let output = Command::new(&self.program)
             .arg("-r")
             .arg(format!("@{}", server.ip()))
@@ -61,12 +61,12 @@ impl Dig {
             .args(question.split(' '))
             .output()
             .expect("running an installed program");
-        Reply::read(&String::from_utf8_lossy(&output.stdout))
+        Reply::parse(&String::from_utf8_lossy(&output.stdout))
     }
 }
 
 impl Reply {
-    fn read(text: &str) -> Self {
+    fn parse(text: &str) -> Self {
         let mut reply = Self::default();
         let mut section: fn(&mut Self) -> &mut Vec<String> = |reply| &mut reply.remarks;
         for line in text.lines().filter(|line| !line.is_empty()) {
@@ -75,15 +75,15 @@ impl Reply {
                 continue;
             }
             let Some(comment) = line.strip_prefix(";; ") else {
-                let words: Vec<&str> = line.split_whitespace().collect();
-                section(&mut reply).push(words.join(" "));
+                let fields: Vec<&str> = line.split_whitespace().collect();
+                section(&mut reply).push(fields.join(" "));
                 continue;
             };
             match comment.split_once(' ') {
                 Some(("ANSWER", _)) => section = |reply| &mut reply.answers,
                 Some(("AUTHORITY", _)) => section = |reply| &mut reply.authority,
                 Some(("ADDITIONAL", _)) => section = |reply| &mut reply.additional,
-                // The warning is true of every answer without recursors.
+                // This warning accompanies every response of an agent without recursors.
                 Some(
                     ("Got" | "OPT", _) | ("WARNING:", "recursion requested but not available"),
                 ) => {}
@@ -109,7 +109,7 @@ impl Reply {
         self.flags.iter().any(|set| set == flag)
     }
 
-    /// What the answers say, without the names that they are about: `A 10.0.0.1`.
+    /// The type and data of each answer record, such as `A 10.0.0.1`.
     pub fn data(&self) -> Vec<String> {
         let mut data: Vec<String> = self
             .answers
@@ -121,7 +121,7 @@ impl Reply {
     }
 }
 
-/// A line for each thing that was told.
+/// Prints one line per remark and record.
 impl fmt::Display for Reply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for remark in &self.remarks {

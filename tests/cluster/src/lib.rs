@@ -1,36 +1,35 @@
-//! Clusters of the real program on this machine: started, wounded, healed, and asked as clients ask.
+//! A harness for fault-injection tests on clusters of real `consul` processes.
 //!
-//! [`Cluster`] is some [`Agent`]s, each a process with a loopback address and a folder of its own.
-//! If it is [routed](Plan::routed), every agent tells the others a [`relay`]'s address as its own, so that all that goes
-//! between agents goes through this process, which can cut, stall, delay, drop, double and reorder it.
-//! [`Clients`] use the cluster through any server, note what they were told as a history of the crate `simulation`, and
-//! its checkers judge it.
+//! A [`Cluster`] is a set of [`Agent`]s, each with its own loopback address and directory. With
+//! [`ClusterConfig::with_relays`], every agent advertises the address of a [`relay`] in this
+//! process, which can cut, stall, delay, drop, duplicate and reorder traffic. [`Clients`] run a
+//! workload and record a history for the checkers of the `simulation` crate.
 //!
-//! What others think of its agents is asked of others: a [`Tool`] is a program of this machine that knows nothing of us,
-//! like [`Dig`], run beside the agents or left out, with a word about it, where it isn't installed.
+//! Interoperability tests run third-party programs through [`Tool`] and [`Dig`]. They are skipped,
+//! with a message, if the program is not installed.
 //!
-//! Start with `tests/it/main.rs`: each module there is one kind of trouble. A new one is a module and a line in its list.
+//! Start with `tests/it/main.rs`, which lists one module per scenario.
 //!
-//! What is deliberately absent: simulated anything. Chance decides when things go wrong, and a seed repeats what it
-//! decided, but not what the machine did meanwhile; `simulation` is for failures that replay bit for bit.
+//! Nothing is simulated. A seed repeats the choice of faults, but not the machine's scheduling. Use
+//! `simulation` for failures that replay exactly.
 
 pub mod relay;
 
 mod agent;
-mod chance;
 mod clients;
+mod cluster;
 mod dig;
-mod form;
-mod patience;
 mod program;
+mod rng;
 mod tool;
+mod wait;
 
-pub use agent::{Agent, Ended, Ports, Spec, free_ports};
-pub use chance::{Chance, number};
-pub use clients::{Clients, Told, What};
+pub use agent::{Agent, AgentSpec, Exit, Ports, free_ports};
+pub use clients::{Clients, ErrorResponse, Workload};
+pub use cluster::{Cluster, ClusterConfig, Host, random_loopback};
 pub use dig::{Dig, Reply};
-pub use form::{Cluster, Home, Plan, own_address};
-pub use patience::{PATIENCE, until};
-pub use program::{Printed, consul, program};
-pub use testkit::http::{Answer, Client, request};
+pub use program::{CommandOutput, consul, program};
+pub use rng::{Rng, env_number};
+pub use testkit::http::{Client, Response, request};
 pub use tool::{Tool, tool};
+pub use wait::{TIMEOUT, wait_until};

@@ -1,23 +1,23 @@
-//! The program under test: where it lies, and its commands run to their end.
+//! Locates the `consul` binary and runs its commands.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// How long a command may take; then it is killed, and the test fails instead of hanging.
-const PATIENCE: Duration = Duration::from_secs(40);
+/// The time after which a command is killed, so that the test fails instead of hanging.
+const TIMEOUT: Duration = Duration::from_secs(40);
 
-/// The built program: `CONSUL_PROGRAM`, or what was built into the same folder as this test.
+/// The path of the binary: `CONSUL_PROGRAM`, or `consul` in this test's target directory.
 ///
 /// # Panics
-/// If there is none.
+/// If the binary has not been built.
 pub fn program() -> PathBuf {
     if let Some(path) = std::env::var_os("CONSUL_PROGRAM") {
         return PathBuf::from(path);
     }
-    let test = std::env::current_exe().expect("a process knows its own program");
-    let built = test.parent().and_then(|folder| folder.parent());
-    let path = built.map(|folder| folder.join("consul"));
+    let test = std::env::current_exe().expect("the path of the test binary");
+    let built = test.parent().and_then(|dir| dir.parent());
+    let path = built.map(|dir| dir.join("consul"));
     match path {
         Some(path) if path.is_file() => path,
         _ => panic!(
@@ -27,41 +27,41 @@ pub fn program() -> PathBuf {
     }
 }
 
-/// What a command left behind.
+/// The result of a finished command.
 #[derive(Debug)]
-pub struct Printed {
-    /// Its exit status; -1 if a signal ended it.
+pub struct CommandOutput {
+    /// The exit status, or -1 if a signal killed the command.
     pub code: i32,
-    /// What it printed.
+    /// Standard output.
     pub out: String,
-    /// What it complained about.
+    /// Standard error.
     pub err: String,
 }
 
-/// Runs `consul` with these words to its end.
+/// Runs `consul` with `args` and waits for it to exit.
 ///
 /// # Panics
-/// If it does not come to an end.
-pub fn consul(words: &[&str]) -> Printed {
+/// On timeout.
+pub fn consul(args: &[&str]) -> CommandOutput {
     let mut child = Command::new(program())
-        .args(words)
+        .args(args)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .expect("starting the program");
-    let deadline = Instant::now() + PATIENCE;
-    // What these commands print fits into a pipe.
-    while child.try_wait().expect("asking for our own child").is_none() {
+    let deadline = Instant::now() + TIMEOUT;
+    // The output fits into the pipe buffer, so it can be read after the exit.
+    while child.try_wait().expect("polling the child process").is_none() {
         if Instant::now() > deadline {
             let _ = child.kill();
             let _ = child.wait();
-            panic!("consul {} does not end", words.join(" "));
+            panic!("consul {} timed out", args.join(" "));
         }
         std::thread::park_timeout(Duration::from_millis(2));
     }
     let output = child.wait_with_output().expect("reading from our child");
-    Printed {
+    CommandOutput {
         code: output.status.code().unwrap_or(-1),
         out: String::from_utf8_lossy(&output.stdout).into_owned(),
         err: String::from_utf8_lossy(&output.stderr).into_owned(),

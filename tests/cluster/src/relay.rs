@@ -1,11 +1,10 @@
-//! What lies between agents: one relay for each, whose address the agent tells the others as its own.
+//! Fault-injecting TCP and UDP proxies. Each agent advertises the address of its relay.
 //!
-//! Who sends is found out without the agents' help: a datagram comes from its sender's own address, and the socket at
-//! the other end of a connection is one that `/proc` shows among its process's files. What comes from elsewhere is passed
-//! on as it is.
+//! A relay identifies the sender of a datagram by its source address, and that of a connection by
+//! finding the peer socket in `/proc`. Traffic from other senders is forwarded unchanged.
 //!
-//! A connection loses nothing and keeps its order, so it can only be cut, stalled or delayed; datagrams can also get
-//! lost, arrive twice, and overtake one another.
+//! Connections can be cut, stalled or delayed. Datagrams can also be dropped, duplicated and
+//! reordered.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,78 +19,83 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 
-use crate::agent::{Ports, Spec};
-use crate::chance::{Chance, drawn};
-use crate::form::own_address;
+use crate::agent::{AgentSpec, Ports};
+use crate::cluster::random_loopback;
+use crate::rng::{Rng, random_u64};
 
-/// Datagrams that may be under way at a time; further ones are lost, as in a network that is full.
-const UNDER_WAY_MAX: usize = 10_000;
+/// The maximum number of datagrams in flight. Further ones are dropped, as under congestion.
+const IN_FLIGHT_MAX: usize = 10_000;
 
 /// Connections that one relay serves at a time; further ones wait.
 const CONNECTIONS_MAX: usize = 1_000;
 
-/// What happens to what goes from one agent to another.
+/// Whether a link carries traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flow {
-    /// It arrives.
+    /// Traffic is delivered.
     Open,
-    /// Connections are closed, datagrams lost.
+    /// Connections are closed and datagrams are dropped.
     Cut,
-    /// Nothing arrives and nobody is told; what connections carry waits.
+    /// Connections stay open but block, and datagrams are dropped.
     Stalled,
 }
 
-/// The way from one agent to another.
+/// The one-way network path from one agent to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Link {
-    /// Whether it leads there at all.
+    /// Whether the link carries traffic.
     pub flow: Flow,
-    /// How long everything takes.
+    /// The added latency.
     pub delay: Duration,
-    /// How many datagrams of a hundred are lost.
-    pub lost: u64,
-    /// How many of a hundred arrive twice.
-    pub doubled: u64,
-    /// How many of a hundred are overtaken by others.
-    pub overtaken: u64,
+    /// The percentage of datagrams that are dropped.
+    pub loss_percent: u64,
+    /// The percentage of datagrams that are delivered twice.
+    pub duplicate_percent: u64,
+    /// The percentage of datagrams that get an extra delay, which reorders them.
+    pub reorder_percent: u64,
 }
 
 impl Link {
-    /// As it should be.
-    pub const OPEN: Self =
-        Self { flow: Flow::Open, delay: Duration::ZERO, lost: 0, doubled: 0, overtaken: 0 };
-    /// Closed.
+    /// A healthy link.
+    pub const OPEN: Self = Self {
+        flow: Flow::Open,
+        delay: Duration::ZERO,
+        loss_percent: 0,
+        duplicate_percent: 0,
+        reorder_percent: 0,
+    };
+    /// A link that closes connections.
     pub const CUT: Self = Self { flow: Flow::Cut, ..Self::OPEN };
-    /// Silent.
+    /// A link that silently delivers nothing.
     pub const STALLED: Self = Self { flow: Flow::Stalled, ..Self::OPEN };
-    /// Of the worst kind that still leads there.
-    pub const POOR: Self = Self {
+    /// A degraded link that is still usable.
+    pub const LOSSY: Self = Self {
         flow: Flow::Open,
         delay: Duration::from_millis(3),
-        lost: 10,
-        doubled: 10,
-        overtaken: 20,
+        loss_percent: 10,
+        duplicate_percent: 10,
+        reorder_percent: 20,
     };
 }
 
-/// How long a datagram that is overtaken takes at most.
-const OVERTAKEN: u64 = 40;
+/// The maximum extra delay of a reordered datagram, in milliseconds.
+const REORDER_DELAY_MAX_MS: u64 = 40;
 
 #[derive(Debug)]
 struct State {
     links: BTreeMap<(usize, usize), Link>,
-    processes: BTreeMap<usize, u32>,
-    chance: Chance,
+    pids: BTreeMap<usize, u32>,
+    rng: Rng,
 }
 
-/// What all relays share.
+/// State shared by all relays.
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    /// Told whenever a link changes, and when all ends.
+    /// Notifies of link changes. The value becomes true on shutdown.
     changed: watch::Sender<bool>,
-    /// Each agent's own address, by which its datagrams are known.
-    homes: Vec<IpAddr>,
+    /// Each agent's bind address, which identifies its datagrams.
+    hosts: Vec<IpAddr>,
 }
 
 impl Shared {
@@ -99,48 +103,48 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The way between two agents; what comes from elsewhere has a free one.
+    /// The link between two agents. Unknown senders get an open link.
     fn link(&self, from: Option<usize>, to: usize) -> Link {
         let link = from.and_then(|from| self.state().links.get(&(from, to)).copied());
         link.unwrap_or(Link::OPEN)
     }
 
     fn sender_of_datagram(&self, from: SocketAddr) -> Option<usize> {
-        self.homes.iter().position(|home| *home == from.ip())
+        self.hosts.iter().position(|host| *host == from.ip())
     }
 
-    /// Whose socket is at the other end of a connection.
-    fn sender_of_connection(&self, theirs: SocketAddr, ours: SocketAddr) -> Option<usize> {
-        let inode = inode(theirs, ours)?;
-        let wanted = format!("socket:[{inode}]");
-        let processes = self.state().processes.clone();
-        let owner = processes.into_iter().find(|(_, process)| {
-            let files = std::fs::read_dir(format!("/proc/{process}/fd"));
+    /// The agent that owns the peer socket of a connection.
+    fn sender_of_connection(&self, peer: SocketAddr, local: SocketAddr) -> Option<usize> {
+        let inode = inode(peer, local)?;
+        let expected = format!("socket:[{inode}]");
+        let pids = self.state().pids.clone();
+        let owner = pids.into_iter().find(|(_, pid)| {
+            let files = std::fs::read_dir(format!("/proc/{pid}/fd"));
             files.is_ok_and(|files| {
                 files.flatten().any(|file| {
                     let target = std::fs::read_link(file.path()).unwrap_or_default();
-                    target.as_os_str() == wanted.as_str()
+                    target.as_os_str() == expected.as_str()
                 })
             })
         });
-        owner.map(|(place, _)| place)
+        owner.map(|(index, _)| index)
     }
 }
 
-/// The inode of the socket that is bound to `theirs` and connected to `ours`.
-fn inode(theirs: SocketAddr, ours: SocketAddr) -> Option<String> {
+/// The inode of the socket that is bound to `peer` and connected to `local`.
+fn inode(peer: SocketAddr, local: SocketAddr) -> Option<String> {
     let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
-    let (theirs, ours) = (shown(theirs)?, shown(ours)?);
+    let (peer, local) = (proc_format(peer)?, proc_format(local)?);
     table.lines().find_map(|line| {
-        let mut words = line.split_whitespace().skip(1);
-        let is_it = words.next()? == theirs && words.next()? == ours;
+        let mut fields = line.split_whitespace().skip(1);
+        let is_match = fields.next()? == peer && fields.next()? == local;
         // State, queues, timer, retransmissions, owner, timeout, inode.
-        is_it.then(|| words.nth(6).map(ToOwned::to_owned)).flatten()
+        is_match.then(|| fields.nth(6).map(ToOwned::to_owned)).flatten()
     })
 }
 
-/// An address as the kernel's table has it.
-fn shown(address: SocketAddr) -> Option<String> {
+/// Formats an address as in `/proc/net/tcp`.
+fn proc_format(address: SocketAddr) -> Option<String> {
     match address.ip() {
         IpAddr::V4(ip) => {
             let number = u32::from_ne_bytes(ip.octets());
@@ -154,68 +158,68 @@ fn shown(address: SocketAddr) -> Option<String> {
 #[derive(Debug)]
 pub struct Relays {
     shared: Arc<Shared>,
-    /// Where each agent is reached: for gossip, and for calls of members.
+    /// The gossip and RPC addresses of each agent's relay.
     addresses: Vec<(SocketAddr, SocketAddr)>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// What one agent's relay listens on.
-struct Ears {
+/// The listening sockets of one relay.
+struct Listeners {
     datagrams: UdpSocket,
     gossip: TcpListener,
-    calls: TcpListener,
+    rpc: TcpListener,
 }
 
 impl Relays {
-    /// Starts one for each of these agents.
+    /// Starts one relay per agent.
     ///
     /// # Panics
-    /// If no sockets can be had.
-    pub fn start(specs: &[Spec]) -> Self {
+    /// If a socket cannot be bound.
+    pub fn start(specs: &[AgentSpec]) -> Self {
         let shared = Arc::new(Shared {
             state: Mutex::new(State {
                 links: BTreeMap::new(),
-                processes: BTreeMap::new(),
-                chance: Chance::new(drawn()),
+                pids: BTreeMap::new(),
+                rng: Rng::new(random_u64()),
             }),
             changed: watch::Sender::new(false),
-            homes: specs.iter().map(|spec| spec.address.into()).collect(),
+            hosts: specs.iter().map(|spec| spec.address.into()).collect(),
         });
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let mut addresses = Vec::new();
         let mut serving = Vec::new();
         for (to, spec) in specs.iter().enumerate() {
-            let address = own_address();
+            let address = random_loopback();
             let ports = Ports::free(address);
             let serf = SocketAddr::from((address, ports.serf));
             let server = SocketAddr::from((address, ports.server));
-            let ears = runtime.block_on(Ears::open(serf, server));
-            serving.push((to, ears.expect("sockets at an address of our own"), spec.clone()));
+            let listeners = runtime.block_on(Listeners::open(serf, server));
+            serving.push((to, listeners.expect("binding the relay's sockets"), spec.clone()));
             addresses.push((serf, server));
         }
-        let ours = Arc::clone(&shared);
+        let local = Arc::clone(&shared);
         let thread = std::thread::spawn(move || {
             runtime.block_on(async {
-                for (to, ears, spec) in serving {
-                    ears.serve(&ours, to, &spec);
+                for (to, listeners, spec) in serving {
+                    listeners.serve(&local, to, &spec);
                 }
-                let mut changed = ours.changed.subscribe();
+                let mut changed = local.changed.subscribe();
                 let _ = changed.wait_for(|is_over| *is_over).await;
             });
-            // What still runs ends with its runtime.
+            // Dropping the runtime cancels the remaining tasks.
         });
         Self { shared, addresses, thread: Some(thread) }
     }
 
-    /// Where each agent is reached through its relay: for gossip, and for calls of members.
+    /// The gossip and RPC addresses of each agent's relay.
     pub fn addresses(&self) -> Vec<(SocketAddr, SocketAddr)> {
         self.addresses.clone()
     }
 
-    /// From now on this process is the agent in that place.
-    pub fn belongs(&self, place: usize, process: u32) {
-        self.shared.state().processes.insert(place, process);
+    /// Records the process ID of the agent at `index`.
+    pub fn set_pid(&self, index: usize, pid: u32) {
+        self.shared.state().pids.insert(index, pid);
     }
 
     fn change(&self, change: impl FnOnce(&mut BTreeMap<(usize, usize), Link>)) {
@@ -223,14 +227,14 @@ impl Relays {
         self.shared.changed.send_modify(|_| {});
     }
 
-    /// Changes the way from one agent to another, and not the way back.
+    /// Sets the link from one agent to another, in that direction only.
     pub fn set(&self, from: usize, to: usize, link: Link) {
         self.change(|links| {
             links.insert((from, to), link);
         });
     }
 
-    /// Changes all ways.
+    /// Sets all links.
     pub fn set_all(&self, link: Link) {
         let count = self.addresses.len();
         self.change(|links| {
@@ -242,18 +246,18 @@ impl Relays {
         });
     }
 
-    /// Changes all ways between one agent and the others, both there and back.
-    pub fn isolate(&self, place: usize, link: Link) {
+    /// Sets all links to and from one agent.
+    pub fn isolate(&self, index: usize, link: Link) {
         let count = self.addresses.len();
         self.change(|links| {
-            for other in (0..count).filter(|other| *other != place) {
-                links.insert((place, other), link);
-                links.insert((other, place), link);
+            for other in (0..count).filter(|other| *other != index) {
+                links.insert((index, other), link);
+                links.insert((other, index), link);
             }
         });
     }
 
-    /// Everything leads everywhere again.
+    /// Resets all links to [`Link::OPEN`].
     pub fn heal(&self) {
         self.change(BTreeMap::clear);
     }
@@ -263,125 +267,131 @@ impl Drop for Relays {
     fn drop(&mut self) {
         self.shared.changed.send_replace(true);
         if let Some(thread) = self.thread.take() {
-            // If it panicked, the test has noticed.
+            // A panic in the relay thread has already failed the test.
             let _ = thread.join();
         }
     }
 }
 
-impl Ears {
+impl Listeners {
     async fn open(serf: SocketAddr, server: SocketAddr) -> io::Result<Self> {
         Ok(Self {
             datagrams: UdpSocket::bind(serf).await?,
             gossip: TcpListener::bind(serf).await?,
-            calls: TcpListener::bind(server).await?,
+            rpc: TcpListener::bind(server).await?,
         })
     }
 
-    fn serve(self, shared: &Arc<Shared>, to: usize, spec: &Spec) {
-        for (listener, target) in [(self.gossip, spec.serf()), (self.calls, spec.server())] {
-            tokio::spawn(pass_connections(Arc::clone(shared), listener, to, target));
+    fn serve(self, shared: &Arc<Shared>, to: usize, spec: &AgentSpec) {
+        for (listener, target) in [(self.gossip, spec.serf()), (self.rpc, spec.server())] {
+            tokio::spawn(forward_connections(Arc::clone(shared), listener, to, target));
         }
         let datagrams = Arc::new(self.datagrams);
-        tokio::spawn(pass_datagrams(Arc::clone(shared), datagrams, to, spec.serf()));
+        tokio::spawn(forward_datagrams(Arc::clone(shared), datagrams, to, spec.serf()));
     }
 }
 
-async fn pass_datagrams(shared: Arc<Shared>, ours: Arc<UdpSocket>, to: usize, target: SocketAddr) {
-    let room = Arc::new(Semaphore::new(UNDER_WAY_MAX));
+async fn forward_datagrams(
+    shared: Arc<Shared>,
+    local: Arc<UdpSocket>,
+    to: usize,
+    target: SocketAddr,
+) {
+    let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     let mut bytes = vec![0; 1 << 16];
     loop {
-        let Ok((length, from)) = ours.recv_from(&mut bytes).await else {
-            // What an earlier datagram met at a port where nobody listens; the socket is as good as before.
+        let Ok((length, from)) = local.recv_from(&mut bytes).await else {
+            // An earlier datagram hit a closed port. The socket is still usable.
             tokio::task::yield_now().await;
             continue;
         };
         let link = shared.link(shared.sender_of_datagram(from), to);
-        let (times, late) = {
-            let chance = &mut shared.state().chance;
-            let lost = link.flow != Flow::Open || chance.percent(link.lost);
-            let times = match (lost, chance.percent(link.doubled)) {
+        let (copies, extra_delay) = {
+            let rng = &mut shared.state().rng;
+            let lost = link.flow != Flow::Open || rng.percent(link.loss_percent);
+            let copies = match (lost, rng.percent(link.duplicate_percent)) {
                 (true, _) => 0,
                 (false, true) => 2,
                 (false, false) => 1,
             };
-            let late = chance.percent(link.overtaken).then(|| chance.between(1, OVERTAKEN));
-            (times, late.map_or(Duration::ZERO, Duration::from_millis))
+            let extra_delay =
+                rng.percent(link.reorder_percent).then(|| rng.between(1, REORDER_DELAY_MAX_MS));
+            (copies, extra_delay.map_or(Duration::ZERO, Duration::from_millis))
         };
         let datagram: Arc<[u8]> = bytes[..length].into();
-        for _ in 0..times {
-            let Ok(place) = Arc::clone(&room).try_acquire_owned() else {
+        for _ in 0..copies {
+            let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
                 continue;
             };
-            let (ours, datagram) = (Arc::clone(&ours), Arc::clone(&datagram));
-            let delay = link.delay + late;
+            let (local, datagram) = (Arc::clone(&local), Arc::clone(&datagram));
+            let delay = link.delay + extra_delay;
             tokio::spawn(async move {
                 if !delay.is_zero() {
                     sleep(delay).await;
                 }
-                // Nobody is told of a datagram that could not be sent.
-                let _ = ours.send_to(&datagram, target).await;
-                drop(place);
+                // A send error counts as packet loss.
+                let _ = local.send_to(&datagram, target).await;
+                drop(permit);
             });
         }
     }
 }
 
-async fn pass_connections(
+async fn forward_connections(
     shared: Arc<Shared>,
     listener: TcpListener,
     to: usize,
     target: SocketAddr,
 ) {
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let Ok(place) = Arc::clone(&room).acquire_owned().await else {
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
             return;
         };
-        let Ok((theirs, address)) = listener.accept().await else {
+        let Ok((peer, address)) = listener.accept().await else {
             continue;
         };
-        let ours = listener.local_addr().unwrap_or(target);
-        let from = shared.sender_of_connection(address, ours);
+        let local = listener.local_addr().unwrap_or(target);
+        let from = shared.sender_of_connection(address, local);
         let shared = Arc::clone(&shared);
         tokio::spawn(async move {
-            // However it ends, both ends are closed then.
-            let _ = pass_connection(&shared, theirs, from, to, target).await;
-            drop(place);
+            // Both sockets are closed whatever the result.
+            let _ = forward_connection(&shared, peer, from, to, target).await;
+            drop(permit);
         });
     }
 }
 
-/// Ends when either end closes, or when either way is cut.
-async fn pass_connection(
+/// Proxies a connection until it is closed or either direction is cut.
+async fn forward_connection(
     shared: &Shared,
-    theirs: TcpStream,
+    peer: TcpStream,
     from: Option<usize>,
     to: usize,
     target: SocketAddr,
 ) -> io::Result<()> {
     let Some(from) = from else {
-        let mut theirs = theirs;
-        let mut there = TcpStream::connect(target).await?;
-        tokio::io::copy_bidirectional(&mut theirs, &mut there).await?;
+        let mut peer = peer;
+        let mut upstream = TcpStream::connect(target).await?;
+        tokio::io::copy_bidirectional(&mut peer, &mut upstream).await?;
         return Ok(());
     };
-    theirs.set_nodelay(true)?;
+    peer.set_nodelay(true)?;
     let mut changed = shared.changed.subscribe();
     if wait_until_open(shared, &mut changed, from, to).await.is_none() {
         return Ok(());
     }
-    let there = TcpStream::connect(target).await?;
-    there.set_nodelay(true)?;
-    let (their_reader, their_writer) = theirs.into_split();
-    let (there_reader, there_writer) = there.into_split();
-    let forth = pump(shared, their_reader, there_writer, from, to);
-    let back = pump(shared, there_reader, their_writer, to, from);
-    // A cut of either way closes both; an orderly end of one lets the other finish.
+    let upstream = TcpStream::connect(target).await?;
+    upstream.set_nodelay(true)?;
+    let (peer_reader, peer_writer) = peer.into_split();
+    let (upstream_reader, upstream_writer) = upstream.into_split();
+    let forth = pump(shared, peer_reader, upstream_writer, from, to);
+    let back = pump(shared, upstream_reader, peer_writer, to, from);
+    // A cut closes both directions. A half-close lets the other direction finish.
     tokio::try_join!(forth, back).map(drop)
 }
 
-/// The link, as soon as something may pass; `None` if it is cut.
+/// Waits while the link is stalled. Returns `None` if it is cut.
 async fn wait_until_open(
     shared: &Shared,
     changed: &mut watch::Receiver<bool>,
@@ -438,15 +448,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_socket_at_the_other_end_is_found() {
-        let listener = std::net::TcpListener::bind((own_address(), 0)).unwrap();
-        let there = listener.local_addr().unwrap();
-        let here = std::net::TcpStream::connect(there).unwrap();
-        let found = inode(here.local_addr().unwrap(), there).unwrap();
-        let ours = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
-        let mut targets = ours.map(|file| std::fs::read_link(file.path()).unwrap_or_default());
-        let wanted = format!("socket:[{found}]");
-        assert!(targets.any(|target| target.as_os_str() == wanted.as_str()));
-        assert_eq!(inode(there, there), None);
+    fn finds_the_inode_of_the_peer_socket() {
+        let listener = std::net::TcpListener::bind((random_loopback(), 0)).unwrap();
+        let upstream = listener.local_addr().unwrap();
+        let stream = std::net::TcpStream::connect(upstream).unwrap();
+        let found = inode(stream.local_addr().unwrap(), upstream).unwrap();
+        let local = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+        let mut targets = local.map(|file| std::fs::read_link(file.path()).unwrap_or_default());
+        let expected = format!("socket:[{found}]");
+        assert!(targets.any(|target| target.as_os_str() == expected.as_str()));
+        assert_eq!(inode(upstream, upstream), None);
     }
 }

@@ -1,22 +1,19 @@
-//! Programs of this machine that know nothing of us: found, run beside agents, killed.
+//! Finds and runs third-party programs for interoperability tests.
 
 use std::ffi::OsStr;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// Where daemons are, for users in whose `PATH` they aren't.
-const SYSTEM: &str = "/usr/local/sbin:/usr/sbin:/sbin";
+/// Directories of system daemons, which a user's `PATH` may lack.
+const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/sbin:/sbin";
 
-/// Where this program is; if nowhere, it says so, and the test that needs it is content.
-#[allow(
-    clippy::print_stdout,
-    reason = "who reads the test's output wants to know why nothing was tried"
-)]
+/// Finds an installed program. If it is missing, prints that the test is skipped.
+#[allow(clippy::print_stdout, reason = "the output explains why a test was skipped")]
 pub fn tool(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain(std::env::split_paths(SYSTEM));
-    let found = folders.map(|folder| folder.join(name)).find(|file| file.is_file());
+    let dirs = std::env::split_paths(&path).chain(std::env::split_paths(SYSTEM_PATH));
+    let found = dirs.map(|dir| dir.join(name)).find(|file| file.is_file());
     if found.is_none() {
         println!("skipped: {name} is not installed on this machine");
     }
@@ -31,43 +28,43 @@ pub struct Tool {
 }
 
 impl Tool {
-    /// Starts it in this folder, where its output goes into a file; it is not waited for.
+    /// Spawns the program in `dir` and logs its output there, without waiting for readiness.
     ///
     /// # Panics
-    /// If it can't be started.
-    pub fn start<W: AsRef<OsStr>>(program: &Path, words: &[W], folder: &Path) -> Self {
+    /// If the program cannot be spawned.
+    pub fn start<W: AsRef<OsStr>>(program: &Path, args: &[W], dir: &Path) -> Self {
         let name = program.file_name().unwrap_or_default();
-        let log = folder.join(name).with_extension("log");
-        let file = File::create(&log).expect("creating a file of our own");
+        let log = dir.join(name).with_extension("log");
+        let file = File::create(&log).expect("creating the log file");
         let child = Command::new(program)
-            .args(words)
-            .current_dir(folder)
+            .args(args)
+            .current_dir(dir)
             .stdin(Stdio::null())
-            .stderr(file.try_clone().expect("one file twice"))
+            .stderr(file.try_clone().expect("duplicating the log file handle"))
             .stdout(file)
             .spawn();
         Self { child: child.expect("starting an installed program"), log }
     }
 
-    /// What it has printed.
+    /// The program's output so far.
     pub fn log(&self) -> String {
         let text = std::fs::read(&self.log).unwrap_or_default();
         format!("-- {} --\n{}\n", self.log.display(), String::from_utf8_lossy(&text))
     }
 
-    /// Complains if it has ended by itself.
+    /// Asserts that the program is still running.
     ///
     /// # Panics
-    /// If it has.
-    pub fn must_run(&mut self) {
-        let ended = self.child.try_wait().expect("asking for our own child");
-        assert!(ended.is_none(), "it ended with {ended:?}\n{}", self.log());
+    /// If it has exited.
+    pub fn assert_running(&mut self) {
+        let status = self.child.try_wait().expect("polling the child process");
+        assert!(status.is_none(), "the program exited with {status:?}\n{}", self.log());
     }
 }
 
 impl Drop for Tool {
     fn drop(&mut self) {
-        // It may have ended by itself; then there is nothing to kill.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -78,8 +75,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_there_is_left_out() {
+    fn finds_only_installed_programs() {
         assert!(tool("sh").is_some());
-        assert_eq!(tool("a program that nobody has"), None);
+        assert_eq!(tool("no-such-program"), None);
     }
 }

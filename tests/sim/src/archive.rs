@@ -1,4 +1,4 @@
-//! Snapshots made up for the simulation: each tells by every one of its rows which restore it is.
+//! Synthetic snapshot archives. Every row identifies the restore (generation) that it belongs to.
 
 use std::io::Write;
 
@@ -7,21 +7,21 @@ use wire::msgpack::Encoder;
 
 use crate::history::{Generation, Row};
 
-/// Keys that clients write.
+/// Number of keys that clients write.
 pub const KEYS: u32 = 8;
 
-/// Keys that only restores write, to see whether one came whole.
+/// Number of marker keys. Only restores write them, so they show whether a restore was atomic.
 pub const MARKS: usize = 12;
 
 /// Values of restored rows begin here; clients' values lie below.
 const VALUES: u64 = 1 << 40;
 
-/// Length of the marks' values in a small archive, and in one that takes several entries of the log.
+/// Length of a marker's value in a small archive, and in one that spans several log entries.
 const MARK_BYTES: [usize; 2] = [24, 200_000];
 
-/// What a restore puts in the place of a client's key.
+/// Returns the row that a restore gives a client key, if the archive has that key.
 pub fn restored(generation: Generation, key: u32) -> Option<Row> {
-    // Some are not in the archive, so that a restore also removes.
+    // The archive omits some keys, so that a restore also deletes.
     (!(u64::from(key) + generation).is_multiple_of(3)).then(|| Row {
         value: VALUES + generation,
         modify: base(generation) + u64::from(key),
@@ -30,7 +30,7 @@ pub fn restored(generation: Generation, key: u32) -> Option<Row> {
     })
 }
 
-/// Where an archive's indexes begin: now behind what the servers have come to, now ahead.
+/// Returns an archive's first index, alternately behind and ahead of the servers' index.
 fn base(generation: Generation) -> u64 {
     if generation.is_multiple_of(2) { 40 } else { 20_000 * generation }
 }
@@ -40,7 +40,7 @@ pub fn key_name(key: u32) -> String {
     format!("key/{key}")
 }
 
-/// The archive of a restore; every few of them are large.
+/// Builds the archive of a restore. Every fifth archive is large.
 pub fn archive(generation: Generation) -> Vec<u8> {
     let base = base(generation);
     let newest = base + 100;
@@ -70,7 +70,7 @@ pub fn archive(generation: Generation) -> Vec<u8> {
         writer.write_all(&state)?;
         writer.finish()
     });
-    written.expect("memory takes all that is written")
+    written.expect("writing to a Vec cannot fail")
 }
 
 fn row(state: &mut Vec<u8>, key: &str, value: &str, index: u64) {

@@ -1,12 +1,13 @@
-//! Who asks: each client is a task that does one kind of thing until the end, and notes what it was told.
+//! The key/value workload: each client is a task that repeats one kind of request and records the
+//! results.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use model::{
-    Behavior, Command, Error, KvEntry, KvGet, KvList, KvOp, KvVerb, Node, Registration, Reply,
-    RestoreMode, RestorePart, Section, Session, Text, Uuid,
+    Behavior, Command, CommandResponse, Error, KvEntry, KvGet, KvList, KvOp, KvVerb, Node,
+    Registration, RestoreMode, RestorePart, Section, Session, Text, Uuid,
 };
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -19,21 +20,21 @@ use tokio::time::sleep;
 use crate::archive::{KEYS, MARKS, archive, key_name};
 use crate::check::Violation;
 use crate::history::{
-    Action, Generation, Glimpse, Keepsake, Operation, Outcome, Row, SessionNumber, Sweep,
-    SweepOperation, Waiting,
+    Action, Canary, Generation, GlobalAction, GlobalOperation, Operation, Outcome, Row,
+    SessionNumber, StateSample, Waiting,
 };
-use crate::world::{Front, PATIENCE, Told, World};
+use crate::world::{CallOutcome, ServerHandle, TIMEOUT, World};
 
-/// The node that sessions live on.
+/// The node that owns the sessions.
 const NODE: &str = "holder";
 
 /// Starts all clients.
 pub(crate) fn spawn(
     tasks: &mut JoinSet<()>,
     world: &World,
-    places: usize,
+    slots: usize,
     restores: bool,
-    chance: &mut ChaCha8Rng,
+    rng: &mut ChaCha8Rng,
 ) {
     let mut number = 0;
     let mut client = || {
@@ -41,7 +42,7 @@ pub(crate) fn spawn(
         Client {
             number,
             world: world.clone(),
-            chance: ChaCha8Rng::seed_from_u64(chance.random()),
+            rng: ChaCha8Rng::seed_from_u64(rng.random()),
             seen: BTreeMap::new(),
         }
     };
@@ -51,17 +52,17 @@ pub(crate) fn spawn(
     for _ in 0..2 {
         tasks.spawn(client().use_locks());
     }
-    tasks.spawn(client().keep());
-    for place in 0..places {
-        tasks.spawn(client().look_at(place));
-        tasks.spawn(client().wait_at(place));
-        tasks.spawn(client().read_at(place));
+    tasks.spawn(client().write_canaries());
+    for slot in 0..slots {
+        tasks.spawn(client().sample_at(slot));
+        tasks.spawn(client().block_at(slot));
+        tasks.spawn(client().read_at(slot));
     }
     if restores {
-        let client_of_wholes = client();
-        let client_of_parts = client_of_wholes.another();
-        tasks.spawn(client_of_wholes.restore(false));
-        tasks.spawn(client_of_parts.restore(true));
+        let full_restorer = client();
+        let partial_restorer = full_restorer.fork();
+        tasks.spawn(full_restorer.restore(false));
+        tasks.spawn(partial_restorer.restore(true));
         tasks.spawn(client().save());
     }
 }
@@ -69,8 +70,8 @@ pub(crate) fn spawn(
 struct Client {
     number: u64,
     world: World,
-    chance: ChaCha8Rng,
-    /// What it last saw of each key, to make a condition of.
+    rng: ChaCha8Rng,
+    /// The row last read for each key, which supplies the index for check-and-set.
     seen: BTreeMap<u32, Option<Row>>,
 }
 
@@ -80,25 +81,26 @@ fn kv(verb: KvVerb, key: &str, value: &str) -> Command {
 
 impl Client {
     async fn pause(&mut self, from_ms: u64, to_ms: u64) {
-        let pause = self.chance.random_range(from_ms..to_ms);
+        let pause = self.rng.random_range(from_ms..to_ms);
         sleep(Duration::from_millis(pause)).await;
     }
 
-    /// A server to ask. Most clients go to the leader if they know one, as those do that stay where it went well.
-    fn front(&mut self) -> Option<Front> {
-        let draw = self.chance.random();
-        let goes_anywhere = self.chance.random_bool(ANYWHERE);
-        let leader = if goes_anywhere { None } else { self.world.leader() };
+    /// Picks a server: a random one, or the leader, like a client that sticks to a server that
+    /// worked.
+    fn handle(&mut self) -> Option<ServerHandle> {
+        let draw = self.rng.random();
+        let picks_randomly = self.rng.random_bool(RANDOM_SERVER_PROBABILITY);
+        let leader = if picks_randomly { None } else { self.world.leader() };
         leader.or_else(|| self.world.any(draw))
     }
 
-    /// Operations on single keys.
+    /// Reads, writes and deletes single keys.
     async fn use_keys(mut self) {
-        while !self.world.ends() {
+        while !self.world.is_stopping() {
             self.pause(100, 700).await;
-            let key = self.chance.random_range(0..KEYS - 2);
+            let key = self.rng.random_range(0..KEYS - 2);
             let seen = self.seen.get(&key).copied().flatten();
-            let action = match self.chance.random_range(0..10) {
+            let action = match self.rng.random_range(0..10) {
                 0..=3 => Action::Get,
                 4..=5 => Action::Put(self.world.value()),
                 6..=7 => Action::Cas {
@@ -109,41 +111,44 @@ impl Client {
                 8 => Action::Delete,
                 _ => Action::DeleteCas { expected: seen.map_or(7, |row| row.modify) },
             };
-            let Some(front) = self.front() else { continue };
-            self.act(&front, key, action).await;
+            let Some(handle) = self.handle() else { continue };
+            self.perform(&handle, key, action).await;
         }
     }
 
-    /// Sessions that take and give locks.
+    /// Creates sessions that acquire and release locks.
     async fn use_locks(mut self) {
-        while !self.world.ends() {
+        while !self.world.is_stopping() {
             self.pause(100, 600).await;
-            let Some(front) = self.front() else { continue };
-            let Some((session, id, deletes)) = self.begin_session(&front).await else {
+            let Some(handle) = self.handle() else { continue };
+            let Some((session, id, deletes)) = self.begin_session(&handle).await else {
                 continue;
             };
-            for _ in 0..self.chance.random_range(1..14) {
-                if self.world.ends() {
+            for _ in 0..self.rng.random_range(1..14) {
+                if self.world.is_stopping() {
                     return;
                 }
                 self.pause(100, 900).await;
-                let key = self.chance.random_range(KEYS - 3..KEYS);
-                let action = match self.chance.random_range(0..8) {
+                let key = self.rng.random_range(KEYS - 3..KEYS);
+                let action = match self.rng.random_range(0..8) {
                     0..=3 => Action::Lock { session, value: self.world.value() },
                     4..=6 => Action::Unlock { session, value: self.world.value() },
                     _ => Action::Get,
                 };
-                let Some(front) = self.front() else { continue };
-                if self.act(&front, key, action).await == Outcome::NoSession {
+                let Some(handle) = self.handle() else { continue };
+                if self.perform(&handle, key, action).await == Outcome::NoSession {
                     break;
                 }
             }
-            let Some(front) = self.front() else { continue };
-            self.end_session(&front, session, id, deletes).await;
+            let Some(handle) = self.handle() else { continue };
+            self.end_session(&handle, session, id, deletes).await;
         }
     }
 
-    async fn begin_session(&mut self, front: &Front) -> Option<(SessionNumber, Uuid, bool)> {
+    async fn begin_session(
+        &mut self,
+        handle: &ServerHandle,
+    ) -> Option<(SessionNumber, Uuid, bool)> {
         let registration = Registration {
             node: Node {
                 name: Text::from(NODE),
@@ -152,25 +157,26 @@ impl Client {
             },
             ..Registration::default()
         };
-        self.write(front, Command::Register(Box::new(registration))).await;
-        let deletes = self.chance.random_bool(0.3);
+        self.write(handle, Command::Register(Box::new(registration))).await;
+        let deletes = self.rng.random_bool(0.3);
         let session = Session {
             node: Text::from(NODE),
             behavior: if deletes { Behavior::Delete } else { Behavior::Release },
             ..Session::default()
         };
         let called = self.world.now();
-        let told = self.write(front, Command::SessionCreate(Box::new(session))).await;
-        let Told::Answer(Reply::Id(id)) = told else {
+        let reply = self.write(handle, Command::SessionCreate(Box::new(session))).await;
+        let CallOutcome::Answer(CommandResponse::Id(id)) = reply else {
             return None;
         };
         let id = model::parse_uuid(&id)?;
         let returned = self.world.now();
         let session = self.world.with(|state| {
-            let number = SessionNumber::try_from(state.sessions.len()).unwrap_or(Row::STRANGER);
+            let number =
+                SessionNumber::try_from(state.sessions.len()).unwrap_or(Row::UNKNOWN_SESSION);
             state.sessions.insert(id, number);
-            state.history.sweeps.push(SweepOperation {
-                sweep: Sweep::Begin(number),
+            state.history.global_operations.push(GlobalOperation {
+                action: GlobalAction::Begin(number),
                 called,
                 returned,
                 is_known: true,
@@ -182,44 +188,53 @@ impl Client {
 
     async fn end_session(
         &mut self,
-        front: &Front,
+        handle: &ServerHandle,
         session: SessionNumber,
         id: Uuid,
         deletes: bool,
     ) {
         let called = self.world.now();
-        let told = self.write(front, Command::SessionDestroy(id)).await;
-        if matches!(told, Told::Refused(_)) {
+        let reply = self.write(handle, Command::SessionDestroy(id)).await;
+        if matches!(reply, CallOutcome::Refused(_)) {
             return;
         }
         let returned = self.world.now();
-        let sweep = Sweep::End { session, deletes };
-        let is_known = matches!(told, Told::Answer(_));
+        let action = GlobalAction::End { session, deletes };
+        let is_known = matches!(reply, CallOutcome::Answer(_));
         self.world.with(|state| {
-            state.history.sweeps.push(SweepOperation { sweep, called, returned, is_known });
+            state.history.global_operations.push(GlobalOperation {
+                action,
+                called,
+                returned,
+                is_known,
+            });
         });
     }
 
-    async fn write(&mut self, front: &Front, command: Command) -> Told<Reply> {
-        let patience = Duration::from_millis(self.chance.random_range(1_500..12_000));
-        let call = front.cluster.write(command, WriteOptions::default());
-        self.world.ask(front, patience, call).await
+    async fn write(
+        &mut self,
+        handle: &ServerHandle,
+        command: Command,
+    ) -> CallOutcome<CommandResponse> {
+        let time_limit = Duration::from_millis(self.rng.random_range(1_500..12_000));
+        let call = handle.cluster.write(command, WriteOptions::default());
+        self.world.call(handle, time_limit, call).await
     }
 
-    /// Does one thing to a key and notes what it was told.
-    async fn act(&mut self, front: &Front, key: u32, action: Action) -> Outcome {
+    /// Performs one operation on a key and records its outcome.
+    async fn perform(&mut self, handle: &ServerHandle, key: u32, action: Action) -> Outcome {
         let called = self.world.now();
         let outcome = match &action {
-            Action::Get => self.get(front, key).await,
+            Action::Get => self.get(handle, key).await,
             Action::Put(_)
             | Action::Cas { .. }
             | Action::Delete
             | Action::DeleteCas { .. }
             | Action::Lock { .. }
-            | Action::Unlock { .. } => self.change(front, key, &action).await,
+            | Action::Unlock { .. } => self.change(handle, key, &action).await,
         };
         let Some(outcome) = outcome else {
-            self.world.tell("nothing", || format!("client {} {action:?}", self.number));
+            self.world.record("nothing", || format!("client {} {action:?}", self.number));
             return Outcome::Unknown;
         };
         let operation = Operation {
@@ -230,34 +245,39 @@ impl Client {
             returned: self.world.now(),
             outcome: outcome.clone(),
         };
-        self.world.tell("client", || format!("at server {}: {operation:?}", front.place));
+        self.world.record("client", || format!("at server {}: {operation:?}", handle.slot));
         self.world.with(|state| state.history.operations.push(operation));
         outcome
     }
 
-    async fn get(&mut self, front: &Front, key: u32) -> Option<Outcome> {
+    async fn get(&mut self, handle: &ServerHandle, key: u32) -> Option<Outcome> {
         let options = ReadOptions {
-            consistency: if self.chance.random_bool(0.4) {
+            consistency: if self.rng.random_bool(0.4) {
                 Consistency::Consistent
             } else {
                 Consistency::Default
             },
             ..ReadOptions::default()
         };
-        let question = KvGet { key: Text::from(key_name(key)) };
-        let call = front.cluster.read(question, options);
-        match self.world.ask(front, READ_PATIENCE, call).await {
-            Told::Answer(found) => {
-                let row = found.answer.map(|entry| row_of(&self.world, &entry));
+        let query = KvGet { key: Text::from(key_name(key)) };
+        let call = handle.cluster.read(query, options);
+        match self.world.call(handle, READ_TIMEOUT, call).await {
+            CallOutcome::Answer(found) => {
+                let row = found.response.map(|entry| row_of(&self.world, &entry));
                 self.seen.insert(key, row);
                 Some(Outcome::Found(row))
             }
-            Told::Refused(_) | Told::Unknown => None,
+            CallOutcome::Refused(_) | CallOutcome::Unknown => None,
         }
     }
 
-    /// `None` if nothing was done.
-    async fn change(&mut self, front: &Front, key: u32, action: &Action) -> Option<Outcome> {
+    /// Performs a write. Returns `None` if it certainly had no effect.
+    async fn change(
+        &mut self,
+        handle: &ServerHandle,
+        key: u32,
+        action: &Action,
+    ) -> Option<Outcome> {
         let id = |session: SessionNumber| {
             self.world.with(|state| {
                 let mut known = state.sessions.iter();
@@ -275,102 +295,105 @@ impl Client {
             Action::Unlock { session, value } => (KvVerb::Unlock(id(session)), value),
         };
         let command = kv(verb, &key_name(key), &value.to_string());
-        match self.write(front, command).await {
-            Told::Answer(Reply::Applied(done)) => Some(Outcome::Applied(done)),
-            Told::Answer(Reply::Nothing | Reply::Id(_) | Reply::Txn(_)) => {
-                self.world.violate(Violation::new(
-                    "a command is answered by its own reply",
-                    format!("client {} got another for {action:?}", self.number),
+        match self.write(handle, command).await {
+            CallOutcome::Answer(CommandResponse::Applied(done)) => Some(Outcome::Applied(done)),
+            CallOutcome::Answer(
+                CommandResponse::Nothing | CommandResponse::Id(_) | CommandResponse::Txn(_),
+            ) => {
+                self.world.report_violation(Violation::new(
+                    "a response matches its command",
+                    format!("client {} got the wrong response type for {action:?}", self.number),
                 ));
                 None
             }
-            Told::Refused(error) => match error.kind() {
+            CallOutcome::Refused(error) => match error.kind() {
                 Error::Invalid(text) if text.starts_with("invalid session") => {
                     Some(Outcome::NoSession)
                 }
                 _ => None,
             },
-            Told::Unknown => Some(Outcome::Unknown),
+            CallOutcome::Unknown => Some(Outcome::Unknown),
         }
     }
 
-    /// Writes keys that nobody touches again.
-    async fn keep(mut self) {
+    /// Writes canaries: keys that no client touches again.
+    async fn write_canaries(mut self) {
         for number in 0.. {
             self.pause(600, 2600).await;
-            if self.world.with(|state| state.ends) {
+            if self.world.with(|state| state.is_stopping) {
                 return;
             }
-            let Some(front) = self.front() else { continue };
+            let Some(handle) = self.handle() else { continue };
             let called = self.world.now();
             let command = kv(KvVerb::Set, &format!("keep/{number}"), "x");
-            if let Told::Answer(_) = self.write(&front, command).await {
-                let keepsake = Keepsake { number, called, acknowledged: self.world.now() };
-                self.world.with(|state| state.history.keepsakes.push(keepsake));
+            if let CallOutcome::Answer(_) = self.write(&handle, command).await {
+                let canary = Canary { number, called, acknowledged: self.world.now() };
+                self.world.with(|state| state.history.canaries.push(canary));
             }
         }
     }
 
-    /// Reads all that one server holds, from that server alone, and what index it has applied.
-    async fn look_at(mut self, place: usize) {
-        while !self.world.ends() {
+    /// Periodically samples one server's local state and applied index.
+    async fn sample_at(mut self, slot: usize) {
+        while !self.world.is_stopping() {
             self.pause(300, 1500).await;
-            let Some(front) = self.world.front(place) else {
+            let Some(handle) = self.world.handle(slot) else {
                 continue;
             };
-            glimpse(&self.world, &front).await;
+            sample(&self.world, &handle).await;
         }
     }
 
-    /// Reads keys at one server, however it fares, and does not wait long: a leader that was deposed and doesn't know it
-    /// is found by those who keep asking it.
-    async fn read_at(mut self, place: usize) {
-        while !self.world.ends() {
+    /// Reads keys from one server, healthy or not, with a short timeout. This exposes stale reads
+    /// from a deposed leader that has not noticed yet.
+    async fn read_at(mut self, slot: usize) {
+        while !self.world.is_stopping() {
             self.pause(100, 700).await;
-            let key = self.chance.random_range(0..KEYS);
-            let Some(front) = self.world.front(place) else {
+            let key = self.rng.random_range(0..KEYS);
+            let Some(handle) = self.world.handle(slot) else {
                 continue;
             };
-            self.act(&front, key, Action::Get).await;
+            self.perform(&handle, key, Action::Get).await;
         }
     }
 
-    /// Waits for changes of keys at one server.
-    async fn wait_at(mut self, place: usize) {
-        while !self.world.ends() {
+    /// Runs blocking queries against one server.
+    async fn block_at(mut self, slot: usize) {
+        while !self.world.is_stopping() {
             self.pause(50, 400).await;
-            let key = self.chance.random_range(0..KEYS);
-            let wait = Duration::from_millis(self.chance.random_range(500..15_000));
-            let is_stale = self.chance.random_bool(0.6);
-            let Some(front) = self.world.front(place) else {
+            let key = self.rng.random_range(0..KEYS);
+            let wait = Duration::from_millis(self.rng.random_range(500..15_000));
+            let is_stale = self.rng.random_bool(0.6);
+            let Some(handle) = self.world.handle(slot) else {
                 continue;
             };
             let consistency = if is_stale { Consistency::Stale } else { Consistency::Default };
-            let question = KvGet { key: Text::from(key_name(key)) };
+            let query = KvGet { key: Text::from(key_name(key)) };
             let options = ReadOptions { consistency, ..ReadOptions::default() };
-            let call = front.cluster.read(question.clone(), options.clone());
-            let Told::Answer(before) = self.world.ask(&front, PATIENCE, call).await else {
+            let call = handle.cluster.read(query.clone(), options.clone());
+            let CallOutcome::Answer(before) = self.world.call(&handle, TIMEOUT, call).await else {
                 continue;
             };
             let index = before.meta.index;
             let options = ReadOptions { index, wait, ..options };
             let called = self.world.now();
-            let call = front.cluster.read(question, options);
-            let Told::Answer(after) = self.world.ask(&front, wait + PATIENCE, call).await else {
+            let call = handle.cluster.read(query, options);
+            let CallOutcome::Answer(after) = self.world.call(&handle, wait + TIMEOUT, call).await
+            else {
                 continue;
             };
             let returned = self.world.now();
-            let row = after.answer.map(|entry| row_of(&self.world, &entry));
+            let row = after.response.map(|entry| row_of(&self.world, &entry));
             let waiting = Waiting {
-                server: place,
-                life: front.life,
+                server: slot,
+                life: handle.incarnation,
                 key,
                 index,
-                existed: before.answer.is_some(),
+                existed: before.response.is_some(),
                 called,
                 returned,
             };
-            self.world.tell("waited", || format!("{waiting:?} {row:?}"));
+            self.world.record("waited", || format!("{waiting:?} {row:?}"));
             self.world.with(|state| {
                 if is_stale {
                     state.history.waits.push(waiting);
@@ -388,66 +411,63 @@ impl Client {
         }
     }
 
-    /// One who does the same at other moments, and draws nothing of the life's chance for that.
-    fn another(&self) -> Self {
-        let mut chance = self.chance.clone();
-        chance.set_stream(1);
-        Self {
-            number: self.number + 1000,
-            world: self.world.clone(),
-            chance,
-            seen: BTreeMap::new(),
-        }
+    /// Creates a second client on another random stream, without drawing from the run's generator.
+    fn fork(&self) -> Self {
+        let mut rng = self.rng.clone();
+        rng.set_stream(1);
+        Self { number: self.number + 1000, world: self.world.clone(), rng, seen: BTreeMap::new() }
     }
 
-    /// Replaces everything, now and then; or the keys of clients and the marks, and nothing else.
-    async fn restore(mut self, of_parts: bool) {
+    /// Periodically restores a snapshot: all of it, or only the client keys and the markers.
+    async fn restore(mut self, is_partial: bool) {
         loop {
             self.pause(5_000, 25_000).await;
-            if self.world.with(|state| state.calms) {
+            if self.world.with(|state| state.faults_are_over) {
                 return;
             }
-            let Some(front) = self.front() else { continue };
+            let Some(handle) = self.handle() else { continue };
             let generation = self.world.with(|state| {
                 state.generations += 1;
                 state.generations
             });
-            let merges = of_parts && self.chance.random_bool(0.5);
-            let part = of_parts.then(|| part(merges));
+            let merges = is_partial && self.rng.random_bool(0.5);
+            let part = is_partial.then(|| part(merges));
             let called = self.world.now();
-            let stream = stream(pieces(&archive(generation)));
+            let stream = stream(chunks(&archive(generation)));
             let options = RestoreOptions { part, ..RestoreOptions::default() };
-            let call = front.cluster.restore(options, stream);
-            let told = self.world.ask(&front, PATIENCE * 2, call).await;
-            let told = match told {
-                // It says that it happened wholly or not at all, and nobody knows which.
-                Told::Refused(error) if error.to_string().contains("either") => Told::Unknown,
-                told => told,
+            let call = handle.cluster.restore(options, stream);
+            let reply = self.world.call(&handle, TIMEOUT * 2, call).await;
+            let reply = match reply {
+                // This error says that the restore happened either completely or not at all.
+                CallOutcome::Refused(error) if error.to_string().contains("either") => {
+                    CallOutcome::Unknown
+                }
+                reply => reply,
             };
             let returned = self.world.now();
-            self.world.tell("restore", || {
-                let outcome = match &told {
-                    Told::Answer(_) => "done".to_owned(),
-                    Told::Refused(error) => format!("refused: {error}"),
-                    Told::Unknown => "unknown".to_owned(),
+            self.world.record("restore", || {
+                let outcome = match &reply {
+                    CallOutcome::Answer(_) => "done".to_owned(),
+                    CallOutcome::Refused(error) => format!("refused: {error}"),
+                    CallOutcome::Unknown => "unknown".to_owned(),
                 };
-                let what = if of_parts { "part of " } else { "" };
-                format!("{what}{generation} at server {}: {outcome}", front.place)
+                let what = if is_partial { "part of " } else { "" };
+                format!("{what}{generation} at server {}: {outcome}", handle.slot)
             });
-            if matches!(told, Told::Refused(_)) {
+            if matches!(reply, CallOutcome::Refused(_)) {
                 continue;
             }
             self.world.with(|state| {
                 state.restores += 1;
-                state.history.sweeps.push(SweepOperation {
-                    sweep: if of_parts {
-                        Sweep::RestorePart { generation, merges }
+                state.history.global_operations.push(GlobalOperation {
+                    action: if is_partial {
+                        GlobalAction::RestorePart { generation, merges }
                     } else {
-                        Sweep::Restore(generation)
+                        GlobalAction::Restore(generation)
                     },
                     called,
                     returned,
-                    is_known: matches!(told, Told::Answer(_)),
+                    is_known: matches!(reply, CallOutcome::Answer(_)),
                 });
             });
         }
@@ -455,30 +475,30 @@ impl Client {
 
     /// Takes snapshots.
     async fn save(mut self) {
-        while !self.world.ends() {
+        while !self.world.is_stopping() {
             self.pause(5_000, 25_000).await;
-            let stale = self.chance.random_bool(0.5);
-            let Some(front) = self.front() else { continue };
+            let stale = self.rng.random_bool(0.5);
+            let Some(handle) = self.handle() else { continue };
             let options = SaveOptions { stale, ..SaveOptions::default() };
             let call = async {
-                let mut save = front.cluster.save(options).await?;
+                let mut save = handle.cluster.save(options).await?;
                 let mut bytes = Vec::new();
-                while let Some(piece) = save.archive.next().await {
-                    match piece {
-                        Ok(piece) => bytes.extend_from_slice(&piece),
+                while let Some(chunk) = save.archive.next().await {
+                    match chunk {
+                        Ok(chunk) => bytes.extend_from_slice(&chunk),
                         Err(error) => return Err(Error::Internal(error.to_string())),
                     }
                 }
                 Ok(bytes)
             };
-            if let Told::Answer(bytes) = self.world.ask(&front, PATIENCE, call).await {
-                self.world.tell("saved", || format!("{} bytes", bytes.len()));
+            if let CallOutcome::Answer(bytes) = self.world.call(&handle, TIMEOUT, call).await {
+                self.world.record("saved", || format!("{} bytes", bytes.len()));
                 self.world.with(|state| state.saves += 1);
                 let read = wire::archive::unpack(std::io::Cursor::new(bytes), &mut std::io::sink());
                 if let Err(error) = read {
-                    self.world.violate(Violation::new(
+                    self.world.report_violation(Violation::new(
                         "a snapshot can be read",
-                        format!("server {}: {error}", front.place),
+                        format!("server {}: {error}", handle.slot),
                     ));
                 }
             }
@@ -486,26 +506,26 @@ impl Client {
     }
 }
 
-/// All of an archive that clients look at, and nothing of what it would replace besides.
+/// Selects the client keys and the markers for a partial restore.
 fn part(merges: bool) -> RestorePart {
     let prefixes = ["key/", "gen/"].map(Text::from).to_vec();
     let mode = if merges { RestoreMode::Merge } else { RestoreMode::Replace };
     RestorePart::new([Section::Kv].into(), prefixes, None, mode)
-        .expect("keys by their prefixes are a part")
+        .expect("key prefixes are a valid selection")
 }
 
-/// How long a client waits for the answer to a question, of which nothing depends.
-const READ_PATIENCE: Duration = Duration::from_millis(1500);
+/// Timeout for reads. It is short because an unanswered read has no effect.
+const READ_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// How often clients ask some server or other rather than the leader.
-const ANYWHERE: f64 = 0.6;
+/// Probability that a client picks a random server instead of the leader.
+const RANDOM_SERVER_PROBABILITY: f64 = 0.6;
 
-/// A stream of these pieces.
-pub(crate) fn stream(pieces: Vec<Bytes>) -> ByteStream {
+/// Turns chunks into a byte stream.
+pub(crate) fn stream(chunks: Vec<Bytes>) -> ByteStream {
     let (sender, stream) = byte_stream();
     tokio::spawn(async move {
-        for piece in pieces {
-            if !sender.send(Ok(piece)).await {
+        for chunk in chunks {
+            if !sender.send(Ok(chunk)).await {
                 break;
             }
         }
@@ -513,16 +533,16 @@ pub(crate) fn stream(pieces: Vec<Bytes>) -> ByteStream {
     stream
 }
 
-/// These bytes in small pieces.
-pub(crate) fn pieces(bytes: &[u8]) -> Vec<Bytes> {
+/// Splits bytes into chunks of 64 KiB.
+pub(crate) fn chunks(bytes: &[u8]) -> Vec<Bytes> {
     bytes.chunks(64 << 10).map(Bytes::copy_from_slice).collect()
 }
 
 fn row_of(world: &World, entry: &KvEntry) -> Row {
     let text = String::from_utf8_lossy(entry.value());
-    let session = entry
-        .session()
-        .map(|id| world.with(|state| state.sessions.get(&id).copied().unwrap_or(Row::STRANGER)));
+    let session = entry.session().map(|id| {
+        world.with(|state| state.sessions.get(&id).copied().unwrap_or(Row::UNKNOWN_SESSION))
+    });
     Row {
         value: text.parse().unwrap_or(u64::MAX),
         modify: entry.modify_index(),
@@ -531,20 +551,20 @@ fn row_of(world: &World, entry: &KvEntry) -> Row {
     }
 }
 
-/// Notes what a server holds.
-pub(crate) async fn glimpse(world: &World, front: &Front) -> Option<Vec<u64>> {
+/// Records a server's local state, and returns the canaries in it.
+pub(crate) async fn sample(world: &World, handle: &ServerHandle) -> Option<Vec<u64>> {
     let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
-    let question = KvList { prefix: Text::default() };
-    // Nothing runs between the answer and the index, or the index says so.
-    let before = front.server.status().index;
-    let found = front.cluster.read(question, options).await.ok()?;
-    let index = front.server.status().index;
+    let query = KvList { prefix: Text::default() };
+    // The sample counts only if the applied index is the same before and after the read.
+    let before = handle.server.status().index;
+    let found = handle.cluster.read(query, options).await.ok()?;
+    let index = handle.server.status().index;
     if before != index {
         return None;
     }
-    let mut glimpse = Glimpse {
-        server: front.place,
-        life: front.life,
+    let mut sample = StateSample {
+        server: handle.slot,
+        incarnation: handle.incarnation,
         at: world.now(),
         index,
         generation: 0,
@@ -552,10 +572,10 @@ pub(crate) async fn glimpse(world: &World, front: &Front) -> Option<Vec<u64>> {
     };
     let mut marks: Vec<Generation> = Vec::new();
     let mut kept = Vec::new();
-    for entry in &found.answer {
+    for entry in &found.response {
         let name = String::from_utf8_lossy(entry.key());
         if let Some(key) = name.strip_prefix("key/").and_then(|key| key.parse().ok()) {
-            glimpse.rows.push((key, row_of(world, entry)));
+            sample.rows.push((key, row_of(world, entry)));
         } else if let Some(number) = name.strip_prefix("keep/") {
             kept.extend(number.parse::<u64>());
         } else if name.starts_with("gen/") {
@@ -563,31 +583,31 @@ pub(crate) async fn glimpse(world: &World, front: &Front) -> Option<Vec<u64>> {
             marks.push(text.trim_start_matches('0').parse().unwrap_or(0));
         }
     }
-    glimpse.generation = marks.first().copied().unwrap_or(0);
-    let is_whole = marks.is_empty() || marks.len() == MARKS;
-    if !is_whole || marks.iter().any(|mark| *mark != glimpse.generation) {
-        world.violate(Violation::new(
+    sample.generation = marks.first().copied().unwrap_or(0);
+    let is_complete = marks.is_empty() || marks.len() == MARKS;
+    if !is_complete || marks.iter().any(|mark| *mark != sample.generation) {
+        world.report_violation(Violation::new(
             "a restore is all or nothing",
-            format!("server {} shows the marks {marks:?} at index {index}", front.place),
+            format!("server {} shows the marks {marks:?} at index {index}", handle.slot),
         ));
     }
-    world.tell("glimpse", || {
-        format!("server {} at index {index}, restore {}", front.place, glimpse.generation)
+    world.record("glimpse", || {
+        format!("server {} at index {index}, restore {}", handle.slot, sample.generation)
     });
-    world.with(|state| state.history.glimpses.push(glimpse));
+    world.with(|state| state.history.samples.push(sample));
     Some(kept)
 }
 
-/// Reads a key as it is at the end, and says whether that worked.
-pub(crate) async fn read_at_the_end(world: &World, front: &Front, key: u32) -> bool {
+/// Records a final consistent read of a key. Returns whether the read succeeded.
+pub(crate) async fn final_read(world: &World, handle: &ServerHandle, key: u32) -> bool {
     let called = world.now();
     let options = ReadOptions { consistency: Consistency::Consistent, ..ReadOptions::default() };
-    let question = KvGet { key: Text::from(key_name(key)) };
-    let call = front.cluster.read(question, options);
-    let Told::Answer(found) = world.ask(front, PATIENCE, call).await else {
+    let query = KvGet { key: Text::from(key_name(key)) };
+    let call = handle.cluster.read(query, options);
+    let CallOutcome::Answer(found) = world.call(handle, TIMEOUT, call).await else {
         return false;
     };
-    let row = found.answer.map(|entry| row_of(world, &entry));
+    let row = found.response.map(|entry| row_of(world, &entry));
     let operation = Operation {
         client: 0,
         key,

@@ -1,21 +1,21 @@
-//! What goes wrong: the one list of faults, of which each life draws some.
+//! Fault injection. Each run draws a subset of the fault kinds listed here.
 
 use std::time::Duration;
 
-use consensus::sim::{Death, DiskFault};
+use consensus::sim::{Crash, DiskFault};
 use rand::RngExt;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::Cluster;
 
-/// A kind of trouble.
+/// A kind of fault. The variant names are part of the trace hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// A machine loses its power: only what was synced is sure to be there afterwards.
+    /// A machine loses power: only synced writes are sure to survive.
     PowerLoss,
     /// A process is killed.
     Kill,
-    /// The power fails in the middle of some change of the disk.
+    /// The power fails in the middle of a disk operation.
     PowerLossInside,
     /// Bits flip on a disk while its server is down.
     Flip,
@@ -27,31 +27,30 @@ pub(crate) enum Fault {
     DiskFull,
     /// Syncs take seconds.
     SlowSync,
-    /// They do on every server: whoever leads keeps its lease, and what it proposes comes true late. Only lives that ask
-    /// for it have it.
+    /// Syncs take seconds on every server: the leader keeps its lease, but its proposals commit
+    /// late. A scenario must ask for this fault explicitly.
     SlowSyncs,
     /// One server is cut off, in both directions.
     Isolation,
-    /// Two groups don't hear each other.
+    /// The network splits into two groups.
     Split,
-    /// Some wires are cut, each in one direction.
+    /// Some links are cut in one direction.
     OneWay,
-    /// Some pairs of servers don't hear each other.
+    /// Some links are cut in both directions.
     Partial,
-    /// Messages are lost, late, repeated.
+    /// Messages are dropped, delayed and duplicated.
     BadNetwork,
     /// A server is paused.
     Pause,
-    /// The clock on a wall jumps.
+    /// A wall clock jumps.
     ClockJump,
-    /// A member is taken out and in again.
+    /// A voter is removed and added again.
     Membership,
-    /// A checkpoint is made, whether or not it is time.
+    /// A checkpoint is forced.
     Checkpoint,
-    /// Leadership goes to another.
+    /// Leadership is transferred.
     Transfer,
-    /// A bare majority elects or writes, one of it loses its power, and then makes a majority with those that were not
-    /// there: see [`Trouble::ambush`].
+    /// The only server that two quorums share loses power: see [`Nemesis::crash_quorum_overlap`].
     Ambush,
 }
 
@@ -77,182 +76,182 @@ pub(crate) const FAULTS: &[Fault] = &[
     Fault::Ambush,
 ];
 
-/// How long a paused server sleeps at most, in milliseconds.
+/// Maximum length of a pause, in milliseconds.
 const PAUSE_MAX_MS: u64 = 2_500;
 
-/// Something that is to be undone.
+/// An action that ends a fault. The variant names are part of the trace hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Undo {
-    /// The server is started again, killed first if it is still up.
+    /// Restarts the server, killing it first if it is still up.
     Start(usize),
-    /// It goes on.
+    /// Resumes the paused server.
     Resume(usize),
-    /// Its disk is as quick as ever.
+    /// Resets the server's sync latency.
     QuickSync(usize),
-    /// All wires are whole.
+    /// Heals all partitions.
     Mend,
-    /// The network is good again.
+    /// Resets message loss, duplication and delay.
     Calm,
 }
 
-/// What is wrong at the moment, and until when.
+/// The fault injector, with the time at which each active fault ends.
 #[derive(Default)]
-pub(crate) struct Trouble {
+pub(crate) struct Nemesis {
     pending: Vec<(Instant, Undo)>,
 }
 
-impl Trouble {
-    /// Lets things of these kinds go wrong until `end`, then undoes all.
-    pub(crate) async fn make(&mut self, cluster: &mut Cluster, kinds: &[Fault], end: Instant) {
-        while Instant::now() < end && !cluster.world.is_broken() {
-            let pause = cluster.chance.random_range(100..2_500);
+impl Nemesis {
+    /// Injects faults of these kinds until `end`, then undoes them all.
+    pub(crate) async fn run(&mut self, cluster: &mut Cluster, kinds: &[Fault], end: Instant) {
+        while Instant::now() < end && !cluster.world.has_violation() {
+            let pause = cluster.rng.random_range(100..2_500);
             sleep(Duration::from_millis(pause)).await;
             self.undo(cluster, Instant::now()).await;
-            cluster.look_after();
-            cluster.operate().await;
+            cluster.note_recoveries();
+            cluster.reconcile_members().await;
             if !kinds.is_empty() {
-                let kind = kinds[cluster.chance.random_range(0..kinds.len())];
-                self.begin(cluster, kind).await;
+                let kind = kinds[cluster.rng.random_range(0..kinds.len())];
+                self.inject(cluster, kind).await;
             }
         }
         self.undo(cluster, Instant::now() + Duration::from_secs(3600)).await;
     }
 
-    /// Undoes all that is due.
+    /// Ends the faults that are due at `now`.
     async fn undo(&mut self, cluster: &mut Cluster, now: Instant) {
         while let Some(due) = self.pending.iter().position(|(until, _)| *until <= now) {
             let (_, undo) = self.pending.remove(due);
-            cluster.world.tell("undo", || format!("{undo:?}"));
+            cluster.world.record("undo", || format!("{undo:?}"));
             match undo {
-                Undo::Start(place) => {
-                    cluster.crash(place, true).await;
-                    cluster.start(place).await;
+                Undo::Start(slot) => {
+                    cluster.crash(slot, true).await;
+                    cluster.start(slot).await;
                 }
-                Undo::Resume(place) => cluster.network.resume(place),
-                Undo::QuickSync(place) => {
-                    cluster.places[place].storage.set_sync_delay_max(Duration::from_millis(3))
+                Undo::Resume(slot) => cluster.network.resume(slot),
+                Undo::QuickSync(slot) => {
+                    cluster.slots[slot].storage.set_sync_delay_max(Duration::from_millis(3))
                 }
-                Undo::Mend => cluster.network.mend(),
-                Undo::Calm => cluster.network.calm(),
+                Undo::Mend => cluster.network.heal(),
+                Undo::Calm => cluster.network.reset_quality(),
             }
         }
-        // A server whose disk failed has ended by itself; its machine starts it again.
-        for place in 0..cluster.places.len() {
-            let has_failed = cluster.places[place]
-                .front
+        // A server stops itself when its disk fails. Restart it, as a supervisor would.
+        for slot in 0..cluster.slots.len() {
+            let has_failed = cluster.slots[slot]
+                .handle
                 .as_ref()
-                .is_some_and(|front| front.server.status().log.failure.is_some());
-            if has_failed && !self.is_pending(place) {
-                self.later(cluster, 50, 3_000, Undo::Start(place));
+                .is_some_and(|handle| handle.server.status().log.failure.is_some());
+            if has_failed && !self.is_pending(slot) {
+                self.schedule(cluster, 50, 3_000, Undo::Start(slot));
             }
         }
     }
 
-    fn is_pending(&self, place: usize) -> bool {
+    fn is_pending(&self, slot: usize) -> bool {
         self.pending.iter().any(
-            |(_, undo)| matches!(undo, Undo::Start(other) | Undo::Resume(other) if *other == place),
+            |(_, undo)| matches!(undo, Undo::Start(other) | Undo::Resume(other) if *other == slot),
         )
     }
 
-    fn later(&mut self, cluster: &mut Cluster, from_ms: u64, to_ms: u64, undo: Undo) {
-        let delay = cluster.chance.random_range(from_ms..to_ms);
+    fn schedule(&mut self, cluster: &mut Cluster, from_ms: u64, to_ms: u64, undo: Undo) {
+        let delay = cluster.rng.random_range(from_ms..to_ms);
         self.pending.push((Instant::now() + Duration::from_millis(delay), undo));
     }
 
-    async fn begin(&mut self, cluster: &mut Cluster, kind: Fault) {
-        let servers = cluster.places.len();
-        let place = cluster.chance.random_range(0..servers);
-        let is_up = cluster.places[place].front.is_some() && !self.is_pending(place);
-        cluster.world.tell("fault", || format!("{kind:?} at server {place}, up: {is_up}"));
+    async fn inject(&mut self, cluster: &mut Cluster, kind: Fault) {
+        let servers = cluster.slots.len();
+        let slot = cluster.rng.random_range(0..servers);
+        let is_up = cluster.slots[slot].handle.is_some() && !self.is_pending(slot);
+        cluster.world.record("fault", || format!("{kind:?} at server {slot}, up: {is_up}"));
         match kind {
             Fault::PowerLoss if is_up => {
-                cluster.crash(place, false).await;
-                self.later(cluster, 20, 9_000, Undo::Start(place));
+                cluster.crash(slot, false).await;
+                self.schedule(cluster, 20, 9_000, Undo::Start(slot));
             }
             Fault::Kill if is_up => {
-                cluster.crash(place, true).await;
-                self.later(cluster, 20, 5_000, Undo::Start(place));
+                cluster.crash(slot, true).await;
+                self.schedule(cluster, 20, 5_000, Undo::Start(slot));
             }
             Fault::PowerLossInside if is_up => {
-                let may_tear = cluster.may_hurt(place);
-                cluster.places[place].is_hurt |= may_tear;
-                cluster.places[place].is_doomed = may_tear;
-                let changes = cluster.chance.random_range(0..40);
-                let death = if cluster.chance.random_bool(0.7) {
-                    Death::PowerLost { may_tear }
+                let may_tear = cluster.may_lose_data(slot);
+                cluster.slots[slot].is_degraded |= may_tear;
+                cluster.slots[slot].has_crash_scheduled = may_tear;
+                let changes = cluster.rng.random_range(0..40);
+                let crash = if cluster.rng.random_bool(0.7) {
+                    Crash::PowerLost { may_tear }
                 } else {
-                    Death::Killed
+                    Crash::Killed
                 };
-                cluster.places[place].storage.die_after(changes, death);
-                self.later(cluster, 500, 6_000, Undo::Start(place));
+                cluster.slots[slot].storage.crash_after(changes, crash);
+                self.schedule(cluster, 500, 6_000, Undo::Start(slot));
             }
-            Fault::Flip if is_up && cluster.may_hurt(place) => {
-                cluster.crash(place, true).await;
-                cluster.flip(place);
-                self.later(cluster, 20, 5_000, Undo::Start(place));
+            Fault::Flip if is_up && cluster.may_lose_data(slot) => {
+                cluster.crash(slot, true).await;
+                cluster.flip(slot);
+                self.schedule(cluster, 20, 5_000, Undo::Start(slot));
             }
-            Fault::LostDisk if is_up && cluster.may_hurt(place) => {
-                cluster.crash(place, false).await;
-                cluster.wipe(place);
-                self.later(cluster, 200, 9_000, Undo::Start(place));
+            Fault::LostDisk if is_up && cluster.may_lose_data(slot) => {
+                cluster.crash(slot, false).await;
+                cluster.wipe(slot);
+                self.schedule(cluster, 200, 9_000, Undo::Start(slot));
             }
             Fault::SyncFails | Fault::DiskFull if is_up => {
                 let fault =
                     if kind == Fault::DiskFull { DiskFault::Full } else { DiskFault::SyncFails };
-                cluster.places[place].storage.set_fault(fault);
-                self.later(cluster, 200, 5_000, Undo::Start(place));
+                cluster.slots[slot].storage.set_fault(fault);
+                self.schedule(cluster, 200, 5_000, Undo::Start(slot));
             }
             Fault::SlowSync => {
-                let delay = cluster.chance.random_range(20..4_000);
-                cluster.places[place].storage.set_sync_delay_max(Duration::from_millis(delay));
-                self.later(cluster, 1_000, 8_000, Undo::QuickSync(place));
+                let delay = cluster.rng.random_range(20..4_000);
+                cluster.slots[slot].storage.set_sync_delay_max(Duration::from_millis(delay));
+                self.schedule(cluster, 1_000, 8_000, Undo::QuickSync(slot));
             }
             Fault::SlowSyncs => {
-                let delay = Duration::from_millis(cluster.chance.random_range(1_000..5_000));
-                for place in 0..servers {
-                    cluster.places[place].storage.set_sync_delay_max(delay);
-                    self.later(cluster, 2_000, 6_000, Undo::QuickSync(place));
+                let delay = Duration::from_millis(cluster.rng.random_range(1_000..5_000));
+                for slot in 0..servers {
+                    cluster.slots[slot].storage.set_sync_delay_max(delay);
+                    self.schedule(cluster, 2_000, 6_000, Undo::QuickSync(slot));
                 }
             }
             Fault::Isolation | Fault::Split | Fault::OneWay | Fault::Partial => {
-                self.cut(cluster, kind, place);
+                self.cut(cluster, kind, slot);
             }
             Fault::BadNetwork => {
-                let loss = cluster.chance.random_range(0.0..0.25);
-                let repetition = cluster.chance.random_range(0.0..0.1);
-                let delay = cluster.chance.random_range(1..400);
-                cluster.network.set_quality(loss, repetition, delay);
-                self.later(cluster, 2_000, 15_000, Undo::Calm);
+                let loss = cluster.rng.random_range(0.0..0.25);
+                let duplication = cluster.rng.random_range(0.0..0.1);
+                let delay = cluster.rng.random_range(1..400);
+                cluster.network.set_quality(loss, duplication, delay);
+                self.schedule(cluster, 2_000, 15_000, Undo::Calm);
             }
             Fault::Pause if is_up => {
-                let length = cluster.chance.random_range(200..PAUSE_MAX_MS);
+                let length = cluster.rng.random_range(200..PAUSE_MAX_MS);
                 let length = Duration::from_millis(length);
-                cluster.network.pause(place, length);
-                self.pending.push((Instant::now() + length, Undo::Resume(place)));
+                cluster.network.pause(slot, length);
+                self.pending.push((Instant::now() + length, Undo::Resume(slot)));
             }
             Fault::ClockJump => {
-                let span = if cluster.chance.random_bool(0.5) { 5_000 } else { 7_200_000 };
-                let to = cluster.chance.random_range(-span..span);
-                cluster.places[place].wall.jump(to);
+                let span = if cluster.rng.random_bool(0.5) { 5_000 } else { 7_200_000 };
+                let to = cluster.rng.random_range(-span..span);
+                cluster.slots[slot].wall.jump(to);
             }
-            Fault::Membership if is_up && cluster.may_hurt(place) => {
-                cluster.remove(place).await;
+            Fault::Membership if is_up && cluster.may_lose_data(slot) => {
+                cluster.remove(slot).await;
             }
             Fault::Checkpoint if is_up => {
-                if let Some(front) = cluster.places[place].front.clone() {
-                    // It may fail with the disk; what counts is what is there after the next start.
-                    let _ = timeout(Duration::from_secs(2), front.server.consensus().checkpoint())
+                if let Some(handle) = cluster.slots[slot].handle.clone() {
+                    // It may fail along with the disk; only the state after the next start matters.
+                    let _ = timeout(Duration::from_secs(2), handle.server.consensus().checkpoint())
                         .await;
                 }
             }
             Fault::Transfer => {
-                let id = cluster.places[place].id;
+                let id = cluster.slots[slot].id;
                 if let Some(leader) = cluster.world.leader() {
                     let _ = leader.server.consensus().transfer_leadership(id).await;
                 }
             }
             Fault::Ambush if cluster.is_complete() && self.pending.is_empty() => {
-                self.ambush(cluster).await;
+                self.crash_quorum_overlap(cluster).await;
             }
             Fault::Ambush
             | Fault::PowerLoss
@@ -268,75 +267,77 @@ impl Trouble {
         }
     }
 
-    /// What a majority was told has to be known to one server at least of every other majority, so the one that both have
-    /// in common is the one to lose its memory: it loses its power as soon as it has voted, or written, or received a
-    /// checkpoint, and the others of the first majority are cut off before it is up again.
-    async fn ambush(&mut self, cluster: &mut Cluster) {
-        let Some(leader) = cluster.world.leader().map(|front| front.place) else {
+    /// Tests quorum intersection by crashing the one server that two majorities share.
+    ///
+    /// That server loses power right after it has voted, appended or received a checkpoint. The
+    /// rest of the first majority is cut off before it restarts, so safety depends on what it had
+    /// synced.
+    async fn crash_quorum_overlap(&mut self, cluster: &mut Cluster) {
+        let Some(leader) = cluster.world.leader().map(|handle| handle.slot) else {
             return;
         };
-        let servers = cluster.places.len();
-        let mut others: Vec<usize> = (0..servers).filter(|place| *place != leader).collect();
+        let servers = cluster.slots.len();
+        let mut others: Vec<usize> = (0..servers).filter(|slot| *slot != leader).collect();
         for last in (1..others.len()).rev() {
-            others.swap(last, cluster.chance.random_range(0..=last));
+            others.swap(last, cluster.rng.random_range(0..=last));
         }
-        // Of three servers one is away, of five two.
-        let away: Vec<usize> = others.drain(..servers / 2).collect();
-        let is_away = |place: usize| away.contains(&place);
-        let elects = cluster.chance.random_bool(0.5);
-        let heir = others[0];
-        // Who loses its memory: one that votes for the heir, or one that follows the leader.
+        // Partition off a minority: one of three servers, or two of five.
+        let minority: Vec<usize> = others.drain(..servers / 2).collect();
+        let in_minority = |slot: usize| minority.contains(&slot);
+        let elects = cluster.rng.random_bool(0.5);
+        let successor = others[0];
+        // The server to crash: one that votes for the successor, or a follower of the leader.
         let common = match others.get(1) {
-            Some(other) if cluster.chance.random_bool(0.5) => *other,
+            Some(other) if cluster.rng.random_bool(0.5) => *other,
             _ if elects => leader,
-            _ => heir,
+            _ => successor,
         };
         cluster.counts.cuts += 1;
-        part(cluster, is_away);
+        partition(cluster, in_minority);
         let pause = async |cluster: &mut Cluster, from_ms, to_ms| {
-            let length = cluster.chance.random_range(from_ms..to_ms);
+            let length = cluster.rng.random_range(from_ms..to_ms);
             sleep(Duration::from_millis(length)).await;
         };
         pause(cluster, 1, 2_000).await;
-        let dies_inside = cluster.chance.random_bool(0.5);
-        if dies_inside {
-            let changes = cluster.chance.random_range(0..16);
-            let death = Death::PowerLost { may_tear: false };
-            cluster.places[common].storage.die_after(changes, death);
+        let crashes_mid_write = cluster.rng.random_bool(0.5);
+        if crashes_mid_write {
+            let changes = cluster.rng.random_range(0..16);
+            let crash = Crash::PowerLost { may_tear: false };
+            cluster.slots[common].storage.crash_after(changes, crash);
         }
-        if elects && let Some(front) = cluster.world.front(leader) {
-            let heir = cluster.places[heir].id;
-            let _ = front.server.consensus().transfer_leadership(heir).await;
+        if elects && let Some(handle) = cluster.world.handle(leader) {
+            let successor = cluster.slots[successor].id;
+            let _ = handle.server.consensus().transfer_leadership(successor).await;
         }
         pause(cluster, 1, 400).await;
         cluster.lose_power(common).await;
-        if !elects && cluster.may_hurt(common) && cluster.chance.random_bool(0.3) {
-            if cluster.chance.random_bool(0.5) {
+        if !elects && cluster.may_lose_data(common) && cluster.rng.random_bool(0.3) {
+            if cluster.rng.random_bool(0.5) {
                 cluster.flip(common);
             } else {
                 cluster.wipe(common);
             }
         }
-        cluster.network.mend();
-        part(cluster, |place| is_away(place) || place == common);
-        cluster.world.tell("ambush", || {
-            format!("{away:?} were away, {common} comes to them without its memory")
+        cluster.network.heal();
+        partition(cluster, |slot| in_minority(slot) || slot == common);
+        cluster.world.record("ambush", || {
+            format!("{minority:?} were away, {common} comes to them without its memory")
         });
         pause(cluster, 1, 200).await;
         cluster.start(common).await;
-        self.later(cluster, 2_000, 6_000, Undo::Mend);
+        self.schedule(cluster, 2_000, 6_000, Undo::Mend);
     }
 
-    fn cut(&mut self, cluster: &mut Cluster, kind: Fault, place: usize) {
-        let servers = cluster.places.len();
-        let side: Vec<bool> = (0..servers).map(|_| cluster.chance.random()).collect();
+    fn cut(&mut self, cluster: &mut Cluster, kind: Fault, slot: usize) {
+        let servers = cluster.slots.len();
+        let side: Vec<bool> = (0..servers).map(|_| cluster.rng.random()).collect();
         for from in 0..servers {
             for to in (0..servers).filter(|to| *to != from) {
                 let cuts = match kind {
-                    Fault::Isolation => from == place || to == place,
+                    Fault::Isolation => from == slot || to == slot,
                     Fault::Split => side[from] != side[to],
-                    Fault::OneWay => cluster.chance.random_bool(0.3),
-                    Fault::Partial => from < to && cluster.chance.random_bool(0.4),
+                    Fault::OneWay => cluster.rng.random_bool(0.3),
+                    Fault::Partial => from < to && cluster.rng.random_bool(0.4),
                     _ => false,
                 };
                 if cuts {
@@ -348,15 +349,15 @@ impl Trouble {
             }
         }
         cluster.counts.cuts += 1;
-        self.later(cluster, 500, 14_000, Undo::Mend);
+        self.schedule(cluster, 500, 14_000, Undo::Mend);
     }
 }
 
-/// Cuts all wires between those for whom this holds and the others.
-fn part(cluster: &Cluster, is_there: impl Fn(usize) -> bool) {
-    let servers = cluster.places.len();
+/// Cuts all links between the servers that match the predicate and the others.
+fn partition(cluster: &Cluster, in_group: impl Fn(usize) -> bool) {
+    let servers = cluster.slots.len();
     for from in 0..servers {
-        for to in (0..servers).filter(|to| is_there(*to) != is_there(from)) {
+        for to in (0..servers).filter(|to| in_group(*to) != in_group(from)) {
             cluster.network.cut(from, to);
         }
     }

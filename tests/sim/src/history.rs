@@ -1,79 +1,80 @@
-//! What clients did and what they were told, as the checkers read it.
+//! The record of client requests and their results, which is the input of the checkers.
 //!
-//! A history knows nothing of servers, networks or disks: it can be written by hand, and the checkers' own tests do.
+//! A history does not depend on servers, networks or disks, so the checkers' tests can build one
+//! directly.
 
 pub mod backups;
 pub mod locks;
 
 use std::fmt;
 
-/// Simulated time in nanoseconds since the beginning.
+/// Simulated time in nanoseconds since the start of the run.
 pub type Moment = u64;
 
-/// Every value that is ever written is another number, so that a reader knows whose write it sees.
+/// A written value. Each is unique, so that a read identifies the write it observed.
 pub type Value = u64;
 
-/// A session, numbered in the order in which the history learnt of them.
+/// A session, numbered in the order in which creations were acknowledged.
 pub type SessionNumber = u32;
 
-/// What was done to one key.
+/// A request on one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Read it.
+    /// Reads the key.
     Get,
-    /// Write it whatever was there.
+    /// Writes the key unconditionally.
     Put(Value),
-    /// Write it if its modify index is still the one that was seen.
+    /// Writes the key if its modify index matches (check-and-set).
     Cas {
-        /// The modify index; 0 for a key that isn't there.
+        /// The expected modify index; 0 for an absent key.
         expected: u64,
-        /// The value that was seen with it.
+        /// The value that was read with that index.
         seen: Option<Value>,
-        /// What to write.
+        /// The value to write.
         value: Value,
     },
-    /// Remove it.
+    /// Deletes the key.
     Delete,
-    /// Remove it if its modify index is still the one that was seen.
+    /// Deletes the key if its modify index matches.
     DeleteCas {
-        /// The modify index.
+        /// The expected modify index.
         expected: u64,
     },
-    /// Write and lock it.
+    /// Writes the key and acquires its lock.
     Lock {
-        /// For whom.
+        /// The acquiring session.
         session: SessionNumber,
-        /// What to write.
+        /// The value to write.
         value: Value,
     },
-    /// Write and unlock it.
+    /// Writes the key and releases its lock.
     Unlock {
-        /// By whom.
+        /// The releasing session.
         session: SessionNumber,
-        /// What to write.
+        /// The value to write.
         value: Value,
     },
 }
 
-/// What concerns all keys.
+/// A request that can affect every key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Sweep {
-    /// A session came to be.
+pub enum GlobalAction {
+    /// Creates a session.
     Begin(SessionNumber),
-    /// A session ended: its keys are unlocked, or go if `deletes`.
+    /// Destroys a session, which unlocks or deletes its keys.
     End {
-        /// Which.
+        /// The session.
         session: SessionNumber,
-        /// Whether the session was made so that its keys go with it.
+        /// Whether the session's behaviour is `delete` rather than `release`.
         deletes: bool,
     },
-    /// All keys are as an archive says, and no session is left.
+    /// Restores a whole archive, which replaces all keys and removes all sessions.
     Restore(Generation),
-    /// Clients' keys are as an archive says, but who holds one goes on holding it, and sessions live on.
+    /// Restores only the client keys. Locks and sessions stay.
     RestorePart {
-        /// Of which archive.
+        /// The archive's generation.
         generation: Generation,
-        /// Whether keys that the archive lacks stay.
+        /// Whether keys that are missing from the archive are kept.
         merges: bool,
     },
 }
@@ -81,51 +82,51 @@ pub enum Sweep {
 /// A restore, numbered in the order of attempts, from 1.
 pub type Generation = u64;
 
-/// A key as somebody saw it.
+/// The observed state of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Row {
-    /// Its value.
+    /// The value.
     pub value: Value,
-    /// When it was last written.
+    /// The modify index.
     pub modify: u64,
-    /// Who holds its lock. [`Row::STRANGER`] for a session the history doesn't know.
+    /// The lock holder; [`Row::UNKNOWN_SESSION`] if the history does not know that session.
     pub session: Option<SessionNumber>,
-    /// How often it was locked since it was last written plainly.
+    /// Number of lock acquisitions since the last plain write.
     pub lock_index: u64,
 }
 
 impl Row {
     /// A session whose creation was never answered.
-    pub const STRANGER: SessionNumber = SessionNumber::MAX;
+    pub const UNKNOWN_SESSION: SessionNumber = SessionNumber::MAX;
 }
 
-/// What the client was told.
+/// The result that a client received.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing, or that nobody knows: it may have happened, or happen at any time from now on.
+    /// No definite result: the operation may have taken effect, or may do so at any later time.
     Unknown,
-    /// Whether its condition held and it was done.
+    /// Whether the condition held and the write was applied.
     Applied(bool),
-    /// That the session does not exist.
+    /// The session does not exist.
     NoSession,
-    /// What is there.
+    /// The result of a read.
     Found(Option<Row>),
 }
 
-/// One thing that one client did to one key.
+/// One client's request on one key, with its result.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Operation {
-    /// Who.
+    /// The client's number.
     pub client: u64,
-    /// Which key.
+    /// The key's number.
     pub key: u32,
-    /// What.
+    /// The request.
     pub action: Action,
-    /// When it was sent.
+    /// When the request was sent.
     pub called: Moment,
-    /// When the answer came; of no meaning if the outcome is unknown.
+    /// When the response arrived; meaningless if the outcome is unknown.
     pub returned: Moment,
-    /// The answer.
+    /// The result.
     pub outcome: Outcome,
 }
 
@@ -141,63 +142,64 @@ impl fmt::Debug for Operation {
     }
 }
 
-/// For people.
+/// Converts a moment to seconds, for messages.
 pub(crate) fn seconds(moment: Moment) -> f64 {
     std::time::Duration::from_nanos(moment).as_secs_f64()
 }
 
-/// One thing that concerns all keys.
+/// A request that can affect every key, with its timing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SweepOperation {
-    /// What.
-    pub sweep: Sweep,
-    /// When it was sent.
+pub struct GlobalOperation {
+    /// The request.
+    pub action: GlobalAction,
+    /// When the request was sent.
     pub called: Moment,
-    /// When the answer came.
+    /// When the response arrived.
     pub returned: Moment,
-    /// Whether it came, that is, whether it is known to have happened.
+    /// Whether the request was acknowledged, and so is known to have taken effect.
     pub is_known: bool,
 }
 
-/// All keys of one server at one moment, read from that server alone.
+/// A sample of one server's local state, taken with a stale read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Glimpse {
-    /// Which server.
+pub struct StateSample {
+    /// The server's slot.
     pub server: usize,
-    /// Its how manieth life: each start begins another.
-    pub life: u64,
-    /// When.
+    /// The server's incarnation, which increases with each start.
+    pub incarnation: u64,
+    /// When the sample was taken.
     pub at: Moment,
-    /// The index it had applied.
+    /// The applied index.
     pub index: u64,
-    /// What restore its generation's keys tell of; 0 before any.
+    /// The generation in the marker keys; 0 before the first restore.
     pub generation: Generation,
     /// The clients' keys that exist, by key.
     pub rows: Vec<(u32, Row)>,
 }
 
-/// Somebody waited for one server alone to have news of a key.
+/// A stale blocking query for one key at one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Waiting {
-    /// Which server.
+    /// The server's slot.
     pub server: usize,
-    /// Its how manieth life.
+    /// The server's incarnation, which increases with each start.
+    // The field name is part of the trace hash, through `Debug`.
     pub life: u64,
-    /// For which key.
+    /// The key's number.
     pub key: u32,
-    /// For anything behind this index.
+    /// The index that the query waited to be exceeded.
     pub index: u64,
-    /// Whether the key was there before.
+    /// Whether the key existed before the query.
     pub existed: bool,
-    /// When the waiting began.
+    /// When the query was sent.
     pub called: Moment,
-    /// When it was over.
+    /// When the query returned.
     pub returned: Moment,
 }
 
-/// A key that is written once and never touched again but by restores.
+/// A key that is written once, to detect lost writes. Only a restore may remove it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Keepsake {
+pub struct Canary {
     /// Its number.
     pub number: u64,
     /// When the write was sent.
@@ -206,31 +208,32 @@ pub struct Keepsake {
     pub acknowledged: Moment,
 }
 
-/// A server that was started again on a disk that nothing had happened to but a stop.
+/// A start of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Start {
-    /// Which server.
+    /// The server's slot.
     pub server: usize,
-    /// When.
+    /// When the server started.
     pub at: Moment,
-    /// The index of the newest checkpoint that was on its disk when it stopped.
+    /// Index of the newest checkpoint on its disk when it stopped; 0 if the disk was lost or
+    /// damaged.
     pub synced: u64,
-    /// The index that it had applied when it was up.
+    /// The applied index right after the start.
     pub applied: u64,
 }
 
-/// A server neither sent nor received for a while, and lost nothing.
+/// A period in which a server's messages were held back, but not dropped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pause {
-    /// Which server.
+    /// The server's slot.
     pub server: usize,
-    /// Since when.
+    /// Start of the pause.
     pub from: Moment,
-    /// Until when.
+    /// End of the pause.
     pub to: Moment,
 }
 
-/// All that clients know at the end.
+/// Everything that the clients observed in a run.
 #[derive(Debug, Default, Clone)]
 pub struct History {
     /// Starts of servers.
@@ -238,15 +241,15 @@ pub struct History {
     /// Operations on single keys, in any order.
     pub operations: Vec<Operation>,
     /// Operations on all keys.
-    pub sweeps: Vec<SweepOperation>,
-    /// States of single servers.
-    pub glimpses: Vec<Glimpse>,
-    /// Who waited, and how long.
+    pub global_operations: Vec<GlobalOperation>,
+    /// Samples of the servers' local states.
+    pub samples: Vec<StateSample>,
+    /// Stale blocking queries.
     pub waits: Vec<Waiting>,
-    /// Times for which nobody can blame a server.
+    /// Periods in which a server could not respond.
     pub pauses: Vec<Pause>,
-    /// Acknowledged keepsakes.
-    pub keepsakes: Vec<Keepsake>,
-    /// The keepsakes that are there at the end.
+    /// Acknowledged canary writes.
+    pub canaries: Vec<Canary>,
+    /// The canaries that exist at the end.
     pub kept: std::collections::BTreeSet<u64>,
 }

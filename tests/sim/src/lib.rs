@@ -1,18 +1,20 @@
-//! Whole clusters from a seed: real servers on simulated time, network and disk, and what must be true of them.
+//! Deterministic simulation of whole clusters: real servers on simulated time, network and disk.
 //!
-//! [`run`] is one life of one cluster: faults and clients for a while, then peace, then the checks.
-//! Everything happens in one thread on tokio's paused clock, and all chance comes from the seed, so that a seed replays
-//! bit for bit.
+//! A run has three phases: clients with faults, a fault-free period, and the checks. It uses one
+//! thread and tokio's paused clock, and all randomness comes from the seed, so a seed replays bit
+//! for bit.
 //!
-//! Start with [`history`], what clients saw, and [`check`], what must be true of it; neither knows of servers.
-//! `life.rs` tells one life from beginning to end; `cluster.rs` is the servers, `network.rs` what lies between them,
-//! `faults.rs` what goes wrong, `clients.rs` who asks.
-//! [`run_agents`] is another kind of life, in which the clients are agents that keep the catalog true: see `agents`.
-//! [`run_locks`] is one more, in which they take locks and places in semaphores with sessions that they renew: see `locks`.
-//! [`run_backups`] is one with snapshot agents, whose stores lie in the simulation too: see `backups`.
-//! A new fault is a line in `faults.rs`; a new promise a function in [`check`].
+//! Start with [`history`], which records what clients observed, and [`check`], which verifies it.
+//! Neither depends on servers. `scenario.rs` drives a run, `cluster.rs` holds the servers,
+//! `network.rs` connects them, `faults.rs` injects faults and `clients.rs` is the workload.
 //!
-//! What is deliberately absent: HTTP, sockets, threads and processes, which `crates/consul/tests` are for.
+//! Each scenario has an entry point: [`run`] for the key/value store, [`run_agents`] for
+//! anti-entropy, [`run_crowd`] for a large pool, [`run_locks`] for sessions, locks and semaphores,
+//! and [`run_backups`] for snapshot agents. A new fault goes into `faults.rs`; a new property is a
+//! function in [`check`].
+//!
+//! HTTP parsing, sockets, threads and processes are left out on purpose; `crates/consul/tests`
+//! covers them.
 
 pub mod check;
 pub mod history;
@@ -23,13 +25,13 @@ mod backups;
 mod clients;
 mod cluster;
 mod faults;
-mod life;
 mod locks;
 mod network;
+mod scenario;
 mod world;
 
-pub use agents::{AgentsReport, Crowd, crowd, run_agents};
+pub use agents::{AgentsReport, CrowdReport, run_agents, run_crowd};
 pub use backups::{BackupsReport, run_backups};
 pub use cluster::Counts;
-pub use life::{Course, Failure, Plan, Report, run};
 pub use locks::{LocksReport, run_locks};
+pub use scenario::{Failure, Plan, Report, RunSummary, run};

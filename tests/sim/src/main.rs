@@ -1,6 +1,6 @@
 //! Runs seeds of the simulation; `cargo xtask sim` calls it.
 //!
-//! Each seed has a thread of its own, since the Raft library draws its chance from one generator a thread.
+//! Each seed runs on its own thread, because the Raft library uses a thread-local random generator.
 #![allow(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -12,11 +12,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use simulation::{Failure, Plan, crowd, run, run_agents, run_backups, run_locks};
+use simulation::{Failure, Plan, run, run_agents, run_backups, run_crowd, run_locks};
 
 const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
 
-/// Whose lives; each kind has seeds of its own.
+/// The scenario to run. Each has independent seeds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     /// The clients use keys.
@@ -27,99 +27,99 @@ enum Kind {
     Locks,
     /// The clients are snapshot agents.
     Backups,
-    /// So many agents are a large pool in which little goes wrong.
+    /// A large pool of this many agents, with few faults.
     Crowd(usize),
 }
 
-struct Wish {
+struct Arguments {
     from: u64,
     to: u64,
     kind: Kind,
     seconds: u64,
     threads: usize,
     trace: bool,
-    /// Every how manieth seed is run twice, to compare.
+    /// Every n-th seed runs twice, to check determinism; 0 disables the check.
     twice: u64,
 }
 
-fn wish() -> Option<Wish> {
-    let mut words = std::env::args().skip(1);
-    let mut wish = Wish {
-        from: words.next()?.parse().ok()?,
-        to: words.next()?.parse().ok()?,
+fn parse_arguments() -> Option<Arguments> {
+    let mut args = std::env::args().skip(1);
+    let mut arguments = Arguments {
+        from: args.next()?.parse().ok()?,
+        to: args.next()?.parse().ok()?,
         kind: Kind::Keys,
         seconds: 120,
         threads: std::thread::available_parallelism().map_or(1, usize::from),
         trace: false,
         twice: 0,
     };
-    while let Some(word) = words.next() {
-        match word.as_str() {
-            "--seconds" => wish.seconds = words.next()?.parse().ok()?,
-            "--threads" => wish.threads = words.next()?.parse().ok()?,
-            "--twice" => wish.twice = words.next()?.parse().ok()?,
-            "--agents" => wish.kind = Kind::Agents,
-            "--locks" => wish.kind = Kind::Locks,
-            "--backups" => wish.kind = Kind::Backups,
-            "--crowd" => wish.kind = Kind::Crowd(words.next()?.parse().ok()?),
-            "--trace" => wish.trace = true,
+    while let Some(arg) = args.next() {
+        match arg.as_str() {
+            "--seconds" => arguments.seconds = args.next()?.parse().ok()?,
+            "--threads" => arguments.threads = args.next()?.parse().ok()?,
+            "--twice" => arguments.twice = args.next()?.parse().ok()?,
+            "--agents" => arguments.kind = Kind::Agents,
+            "--locks" => arguments.kind = Kind::Locks,
+            "--backups" => arguments.kind = Kind::Backups,
+            "--crowd" => arguments.kind = Kind::Crowd(args.next()?.parse().ok()?),
+            "--trace" => arguments.trace = true,
             _ => return None,
         }
     }
-    Some(wish)
+    Some(arguments)
 }
 
 fn main() -> ExitCode {
-    let Some(wish) = wish() else {
+    let Some(arguments) = parse_arguments() else {
         eprintln!("{USAGE}");
         return ExitCode::from(2);
     };
-    let begun = Instant::now();
-    let next = AtomicU64::new(wish.from);
+    let started_at = Instant::now();
+    let next = AtomicU64::new(arguments.from);
     let total = Mutex::new(Total::default());
     std::thread::scope(|scope| {
-        for _ in 0..wish.threads {
+        for _ in 0..arguments.threads {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= wish.to {
+                    if seed >= arguments.to {
                         return;
                     }
-                    let lived = one(&wish, seed);
-                    let mut total = total.lock().expect("nobody panics while holding it");
-                    total.simulated += lived.simulated;
-                    total.converged = total.converged.max(lived.converged);
-                    total.locks.add(&lived.locks);
-                    total.backups.add(&lived.backups);
+                    let result = run_seed(&arguments, seed);
+                    let mut total = total.lock().expect("the mutex is not poisoned");
+                    total.simulated += result.simulated;
+                    total.converged = total.converged.max(result.converged);
+                    total.locks.add(&result.locks);
+                    total.backups.add(&result.backups);
                     total.seeds += 1;
-                    total.hash ^= lived.hash;
-                    total.failures += lived.failures;
+                    total.hash ^= result.hash;
+                    total.failures += result.failures;
                 }
             });
         }
     });
     let total = total.into_inner().expect("all threads are done");
-    let wall = begun.elapsed().as_secs_f64();
-    if wish.kind == Kind::Agents {
+    let wall = started_at.elapsed().as_secs_f64();
+    if arguments.kind == Kind::Agents {
         println!(
-            "catalogs were true at most {:.1} s after the last fault",
+            "catalogs converged at most {:.1} s after the last fault",
             total.converged.as_secs_f64()
         );
     }
-    if wish.kind == Kind::Locks {
+    if arguments.kind == Kind::Locks {
         let locks = &total.locks;
         println!(
-            "locks: {} sessions, {} renewals, {} found gone, {} locks and {} places taken",
+            "locks: {} sessions, {} renewals, {} found gone, {} locks and {} semaphore slots acquired",
             locks.sessions, locks.renewals, locks.gone, locks.acquired, locks.entered
         );
     }
-    if wish.kind == Kind::Backups {
+    if arguments.kind == Kind::Backups {
         let backups = &total.backups;
         println!(
             "snapshots: {} published, {} removed, the lock taken {} times, {} restores; at most {:.1} s after the last fault there was a new one",
             backups.published,
             backups.removed,
-            backups.taken,
+            backups.acquired,
             backups.restores,
             total.converged.as_secs_f64()
         );
@@ -134,11 +134,11 @@ fn main() -> ExitCode {
     if total.failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// What became of all seeds, or of one.
+/// The accumulated results of one or more seeds.
 #[derive(Default)]
 struct Total {
     simulated: Duration,
-    /// How long it took at most until catalogs were true, where that is asked.
+    /// The longest recovery time after the last fault, in scenarios that measure it.
     converged: Duration,
     locks: Locks,
     backups: Backups,
@@ -148,7 +148,7 @@ struct Total {
     hash: u64,
 }
 
-/// How much was done with locks.
+/// Counters of the lock scenario.
 #[derive(Default, Clone, PartialEq)]
 struct Locks {
     sessions: usize,
@@ -168,10 +168,10 @@ impl Locks {
     }
 }
 
-/// How much was done with snapshots.
+/// Counters of the snapshot agent scenario.
 #[derive(Default, Clone, PartialEq)]
 struct Backups {
-    taken: usize,
+    acquired: usize,
     published: usize,
     removed: usize,
     restores: usize,
@@ -179,17 +179,17 @@ struct Backups {
 
 impl Backups {
     fn add(&mut self, other: &Self) {
-        self.taken += other.taken;
+        self.acquired += other.acquired;
         self.published += other.published;
         self.removed += other.removed;
         self.restores += other.restores;
     }
 }
 
-/// What a life was like, as far as it is printed and compared.
+/// The part of a run's report that is printed and compared.
 #[derive(PartialEq)]
-struct Lived {
-    told: String,
+struct RunResult {
+    report_text: String,
     simulated: Duration,
     /// The hash of all events.
     hash: u64,
@@ -198,9 +198,9 @@ struct Lived {
     backups: Backups,
 }
 
-fn live(kind: Kind, plan: Plan) -> Result<Lived, Box<Failure>> {
-    let lived = |told, simulated, hash| Lived {
-        told,
+fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
+    let result = |report_text, simulated, hash| RunResult {
+        report_text,
         simulated,
         hash,
         converged: Duration::ZERO,
@@ -210,13 +210,13 @@ fn live(kind: Kind, plan: Plan) -> Result<Lived, Box<Failure>> {
     Ok(match kind {
         Kind::Keys => {
             let report = run(plan)?;
-            lived(format!("{report:?}"), report.course.simulated, report.course.hash)
+            result(format!("{report:?}"), report.summary.simulated, report.summary.hash)
         }
         Kind::Agents => {
             let report = run_agents(plan)?;
-            Lived {
+            RunResult {
                 converged: report.converged,
-                ..lived(format!("{report:?}"), report.course.simulated, report.course.hash)
+                ..result(format!("{report:?}"), report.summary.simulated, report.summary.hash)
             }
         }
         Kind::Locks => {
@@ -228,67 +228,71 @@ fn live(kind: Kind, plan: Plan) -> Result<Lived, Box<Failure>> {
                 acquired: report.acquired,
                 entered: report.entered,
             };
-            Lived {
+            RunResult {
                 locks,
-                ..lived(format!("{report:?}"), report.course.simulated, report.course.hash)
+                ..result(format!("{report:?}"), report.summary.simulated, report.summary.hash)
             }
         }
         Kind::Backups => {
             let report = run_backups(plan)?;
-            Lived {
+            RunResult {
                 converged: report.recovered,
                 backups: Backups {
-                    taken: report.taken,
+                    acquired: report.acquired,
                     published: report.published,
                     removed: report.removed,
                     restores: report.restores,
                 },
-                ..lived(format!("{report:?}"), report.course.simulated, report.course.hash)
+                ..result(format!("{report:?}"), report.summary.simulated, report.summary.hash)
             }
         }
         Kind::Crowd(size) => {
-            let measured = crowd(plan, size)?;
+            let measured = run_crowd(plan, size)?;
             println!("{measured}");
-            lived(format!("{measured:?}"), measured.simulated, 0)
+            result(format!("{measured:?}"), measured.simulated, 0)
         }
     })
 }
 
-/// Runs one seed, twice if it is its turn.
-fn one(wish: &Wish, seed: u64) -> Total {
-    let plan = Plan { seed, length: Duration::from_secs(wish.seconds), is_told: wish.trace };
-    let kind = wish.kind;
-    // A thread of its own, which a panic ends alone.
-    let life = |plan| {
-        std::thread::spawn(move || live(kind, plan)).join().map_err(|panic| {
+/// Runs one seed, and repeats it if `--twice` selects it.
+fn run_seed(arguments: &Arguments, seed: u64) -> Total {
+    let plan = Plan {
+        seed,
+        length: Duration::from_secs(arguments.seconds),
+        prints_trace: arguments.trace,
+    };
+    let kind = arguments.kind;
+    // A panic ends only this seed's thread.
+    let run_on_thread = |plan| {
+        std::thread::spawn(move || simulate(kind, plan)).join().map_err(|panic| {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
             text.unwrap_or_default()
         })
     };
     let failed = |simulated| Total { simulated, failures: 1, ..Total::default() };
-    match life(plan) {
-        Ok(Ok(lived)) => {
-            if wish.twice > 0 && seed.is_multiple_of(wish.twice) {
-                let again = life(plan);
-                if !matches!(&again, Ok(Ok(again)) if *again == lived) {
-                    let again = again.map(|again| again.map(|again| again.told));
+    match run_on_thread(plan) {
+        Ok(Ok(result)) => {
+            if arguments.twice > 0 && seed.is_multiple_of(arguments.twice) {
+                let again = run_on_thread(plan);
+                if !matches!(&again, Ok(Ok(again)) if *again == result) {
+                    let again = again.map(|again| again.map(|again| again.report_text));
                     println!(
                         "FAILED seed={seed} property=\"a seed replays\" {} and then {again:?}",
-                        lived.told
+                        result.report_text
                     );
-                    return failed(lived.simulated);
+                    return failed(result.simulated);
                 }
             }
-            if wish.trace {
-                println!("seed={seed} {}", lived.told);
+            if arguments.trace {
+                println!("seed={seed} {}", result.report_text);
             }
             Total {
-                simulated: lived.simulated,
-                hash: lived.hash.rotate_left((seed % 64) as u32),
-                converged: lived.converged,
-                locks: lived.locks,
-                backups: lived.backups,
+                simulated: result.simulated,
+                hash: result.hash.rotate_left((seed % 64) as u32),
+                converged: result.converged,
+                locks: result.locks,
+                backups: result.backups,
                 ..Total::default()
             }
         }

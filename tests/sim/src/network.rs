@@ -1,8 +1,8 @@
-//! What lies between the servers: one set of wires for the log's messages and for requests, which fail from a seed.
+//! The simulated network for Raft messages, RPCs and gossip, with faults drawn from a seed.
 //!
-//! A wire leads from one place to another; servers that are replaced keep their place. Messages are lost, delayed and
-//! thereby reordered, and the log's are repeated. Requests are not: what carries them does so in order and once. But
-//! their answers are lost after they have been carried out, and then nobody tells their sender.
+//! A link connects two slots. Messages are dropped, and delayed and thereby reordered. Raft
+//! messages are also duplicated. RPCs are not, because their real transport delivers in order and
+//! once. However, the response to an executed RPC can be lost without notice to the caller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,49 +14,49 @@ use bytes::Bytes;
 use consensus::sim::Trace;
 use consensus::{Peer, Transport, TransportError, TransportFuture};
 use futures::future::BoxFuture;
-use gossip::sim::{Net, Weather};
+use gossip::sim::{LinkConditions, Net};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rpc::{
-    ByteStream, CallError, Calls, Hop, Request, Response, RestoreOptions, Restored, Save,
-    SaveOptions, Serve, ServerAddress,
+    ByteStream, CallError, Hop, Request, Response, RestoreOptions, RestoreSummary, RpcClient,
+    RpcHandler, SaveOptions, ServerAddress, SnapshotStream,
 };
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a caller waits for what never comes.
+/// Timeout of an RPC.
 const DEADLINE: Duration = Duration::from_secs(4);
 
-/// How long a connection may be silent until it is taken for broken.
+/// How long a connection may be silent before it counts as broken.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// How long a message takes at most while nothing is wrong, in milliseconds.
+/// Maximum message delay on a healthy network, in milliseconds.
 const DELAY_MAX_MS: u64 = 2;
 
-/// The address of the server in a place.
-pub(crate) fn address(place: usize) -> String {
-    format!("10.0.0.{}:8300", place + 1)
+/// Returns the RPC address of a slot.
+pub(crate) fn address(slot: usize) -> String {
+    format!("10.0.0.{}:8300", slot + 1)
 }
 
-/// Where the server in a place gossips.
-pub(crate) fn pool_address(place: usize) -> SocketAddr {
-    let host = u8::try_from(place + 1).expect("there are few places");
+/// Returns the gossip address of a slot.
+pub(crate) fn pool_address(slot: usize) -> SocketAddr {
+    let host = u8::try_from(slot + 1).expect("slot numbers fit in a byte");
     SocketAddr::from(([10, 0, 0, host], 8301))
 }
 
-/// The place of an address.
-fn place_of(address: &str) -> Option<usize> {
+/// Returns the slot that has this address.
+fn slot_of(address: &str) -> Option<usize> {
     let (host, _) = address.split_once(':')?;
     let number: usize = host.strip_prefix("10.0.0.")?.parse().ok()?;
     number.checked_sub(1)
 }
 
-/// Connects the servers of a cluster. Clones are the same network.
+/// Connects the servers of a cluster. Clones share the network.
 #[derive(Clone)]
 pub(crate) struct Network {
-    wires: Arc<Mutex<Wires>>,
+    links: Arc<Mutex<Links>>,
     resumed: Arc<Notify>,
-    /// What carries gossip, along the same wires.
+    /// The gossip network, which gets the same faults.
     pool: Net,
 }
 
@@ -66,201 +66,202 @@ impl fmt::Debug for Network {
     }
 }
 
-struct Wires {
-    chance: ChaCha8Rng,
+struct Links {
+    rng: ChaCha8Rng,
     trace: Trace,
-    servers: BTreeMap<usize, Arc<dyn Serve>>,
-    /// Pairs between which nothing passes, in this direction.
+    servers: BTreeMap<usize, Arc<dyn RpcHandler>>,
+    /// Links that are cut, as `(from, to)`.
     cut: BTreeSet<(usize, usize)>,
-    /// Places that neither send nor receive, but lose nothing, and since when.
+    /// Slots whose messages are held back, with the start of the pause.
     paused: BTreeMap<usize, Instant>,
-    /// Who was paused, from when until when.
+    /// Finished pauses, as `(slot, start, end)`.
     pauses: Vec<(usize, Instant, Instant)>,
     loss: f64,
-    repetition: f64,
+    duplication: f64,
     delay_max_ms: u64,
 }
 
-/// What becomes of a message.
-enum Passage {
-    /// It arrives.
-    Passes,
-    /// It doesn't, and its sender hears so.
-    Breaks,
-    /// It doesn't, and nobody hears anything.
-    Vanishes,
+/// The outcome of sending a message.
+enum Delivery {
+    /// The message arrives.
+    Delivered,
+    /// The message is lost, and the sender gets an error.
+    Reset,
+    /// The message is lost silently.
+    Dropped,
 }
 
 impl Network {
     pub(crate) fn new(seed: u64, trace: Trace) -> Self {
-        let mut wires = Wires {
-            chance: ChaCha8Rng::seed_from_u64(seed),
+        let mut links = Links {
+            rng: ChaCha8Rng::seed_from_u64(seed),
             trace,
             servers: BTreeMap::new(),
             cut: BTreeSet::new(),
             paused: BTreeMap::new(),
             pauses: Vec::new(),
             loss: 0.0,
-            repetition: 0.0,
+            duplication: 0.0,
             delay_max_ms: DELAY_MAX_MS,
         };
         Self {
-            pool: Net::new(wires.chance.random()),
-            wires: Arc::new(Mutex::new(wires)),
+            pool: Net::new(links.rng.random()),
+            links: Arc::new(Mutex::new(links)),
             resumed: Arc::default(),
         }
     }
 
-    /// A server's end of what carries gossip.
-    pub(crate) fn pool_end(&self, place: usize) -> Arc<dyn gossip::Network> {
-        self.pool.end(pool_address(place))
+    /// Returns a slot's endpoint on the gossip network.
+    pub(crate) fn pool_endpoint(&self, slot: usize) -> Arc<dyn gossip::Network> {
+        self.pool.endpoint(pool_address(slot))
     }
 
-    /// A hash of all that was gossiped.
+    /// Returns the hash of all gossip traffic.
     pub(crate) fn pool_hash(&self) -> u64 {
         self.pool.hash()
     }
 
-    fn wires(&self) -> MutexGuard<'_, Wires> {
-        self.wires.lock().unwrap_or_else(PoisonError::into_inner)
+    fn links(&self) -> MutexGuard<'_, Links> {
+        self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The server in a place can be reached from now on.
-    pub(crate) fn connect(&self, place: usize, server: Arc<dyn Serve>) {
-        self.wires().servers.insert(place, server);
+    /// Makes the server in a slot reachable.
+    pub(crate) fn connect(&self, slot: usize, server: Arc<dyn RpcHandler>) {
+        self.links().servers.insert(slot, server);
     }
 
-    /// It can't any more.
-    pub(crate) fn disconnect(&self, place: usize) {
-        self.wires().servers.remove(&place);
-        self.pool.kill(pool_address(place));
-        self.resume(place);
+    /// Makes a slot unreachable.
+    pub(crate) fn disconnect(&self, slot: usize) {
+        self.links().servers.remove(&slot);
+        self.pool.kill(pool_address(slot));
+        self.resume(slot);
     }
 
-    /// Nothing passes from one to the other, until [`Network::mend`].
+    /// Cuts a link in one direction, until [`Network::heal`].
     pub(crate) fn cut(&self, from: usize, to: usize) {
-        self.wires().cut.insert((from, to));
+        self.links().cut.insert((from, to));
         self.pool.cut(&[pool_address(from)], &[pool_address(to)]);
     }
 
-    /// All wires are whole again.
-    pub(crate) fn mend(&self) {
-        self.wires().cut.clear();
+    /// Restores all links.
+    pub(crate) fn heal(&self) {
+        self.links().cut.clear();
         self.pool.heal();
     }
 
-    /// How often messages are lost or repeated, and how late they come at most.
-    pub(crate) fn set_quality(&self, loss: f64, repetition: f64, delay_max_ms: u64) {
-        let mut wires = self.wires();
-        wires.loss = loss;
-        wires.repetition = repetition;
-        wires.delay_max_ms = delay_max_ms;
-        self.pool.weather(Weather {
+    /// Sets the probabilities of loss and duplication, and the maximum delay.
+    pub(crate) fn set_quality(&self, loss: f64, duplication: f64, delay_max_ms: u64) {
+        let mut links = self.links();
+        links.loss = loss;
+        links.duplication = duplication;
+        links.delay_max_ms = delay_max_ms;
+        self.pool.set_conditions(LinkConditions {
             loss,
-            repetition,
+            duplication,
             delay_min: Duration::ZERO,
             delay_max: Duration::from_millis(delay_max_ms),
         });
     }
 
-    /// Nothing is lost, repeated or late.
-    pub(crate) fn calm(&self) {
+    /// Resets loss, duplication and delay to those of a healthy network.
+    pub(crate) fn reset_quality(&self) {
         self.set_quality(0.0, 0.0, DELAY_MAX_MS);
     }
 
-    /// What a place sends and what is sent to it waits, until [`Network::resume`], which is to come after this long.
-    pub(crate) fn pause(&self, place: usize, length: Duration) {
-        let mut wires = self.wires();
-        wires.paused.entry(place).or_insert_with(Instant::now);
-        drop(wires);
-        self.pool.starve(pool_address(place), length);
+    /// Holds back a slot's traffic. The caller must call [`Network::resume`] after `length`.
+    pub(crate) fn pause(&self, slot: usize, length: Duration) {
+        let mut links = self.links();
+        links.paused.entry(slot).or_insert_with(Instant::now);
+        drop(links);
+        self.pool.starve(pool_address(slot), length);
     }
 
-    /// What has waited goes on.
-    pub(crate) fn resume(&self, place: usize) {
-        let mut wires = self.wires();
-        if let Some(since) = wires.paused.remove(&place) {
-            wires.pauses.push((place, since, Instant::now()));
-            drop(wires);
+    /// Releases the traffic of a paused slot.
+    pub(crate) fn resume(&self, slot: usize) {
+        let mut links = self.links();
+        if let Some(since) = links.paused.remove(&slot) {
+            links.pauses.push((slot, since, Instant::now()));
+            drop(links);
             self.resumed.notify_waiters();
         }
     }
 
-    /// Who was paused, from when until when; without those who still are.
+    /// Returns the finished pauses, as `(slot, start, end)`.
     pub(crate) fn pauses(&self) -> Vec<(usize, Instant, Instant)> {
-        self.wires().pauses.clone()
+        self.links().pauses.clone()
     }
 
-    /// Returns when a place isn't paused.
-    pub(crate) async fn awake(&self, place: usize) {
+    /// Waits until a slot is not paused.
+    pub(crate) async fn wait_until_resumed(&self, slot: usize) {
         loop {
             let resumed = self.resumed.notified();
-            if !self.wires().paused.contains_key(&place) {
+            if !self.links().paused.contains_key(&slot) {
                 return;
             }
             resumed.await;
         }
     }
 
-    /// Carries something from one place to another, as far as it comes.
-    async fn pass(&self, from: usize, to: usize, kind: &str, what: &[u8]) -> Passage {
-        let (fate, delay) = {
-            let mut guard = self.wires();
-            let wires = &mut *guard;
-            let is_lost = wires.loss > 0.0 && wires.chance.random_bool(wires.loss);
-            let fate = if !is_lost && !wires.cut.contains(&(from, to)) {
-                Passage::Passes
-            } else if wires.chance.random_bool(0.2) {
-                Passage::Breaks
+    /// Draws the outcome of a message and waits for its delay.
+    async fn transmit(&self, from: usize, to: usize, kind: &str, payload: &[u8]) -> Delivery {
+        let (outcome, delay) = {
+            let mut guard = self.links();
+            let links = &mut *guard;
+            let is_lost = links.loss > 0.0 && links.rng.random_bool(links.loss);
+            let outcome = if !is_lost && !links.cut.contains(&(from, to)) {
+                Delivery::Delivered
+            } else if links.rng.random_bool(0.2) {
+                Delivery::Reset
             } else {
-                Passage::Vanishes
+                Delivery::Dropped
             };
-            let delay = wires.chance.random_range(0..=wires.delay_max_ms);
+            let delay = links.rng.random_range(0..=links.delay_max_ms);
             let head = [
                 u8::try_from(from).unwrap_or(u8::MAX),
                 u8::try_from(to).unwrap_or(u8::MAX),
-                u8::from(matches!(fate, Passage::Passes)),
+                u8::from(matches!(outcome, Delivery::Delivered)),
             ];
-            wires.trace.event(kind, &[&head, what]);
-            (fate, delay)
+            links.trace.event(kind, &[&head, payload]);
+            (outcome, delay)
         };
-        self.awake(from).await;
+        self.wait_until_resumed(from).await;
         if delay > 0 {
             sleep(Duration::from_millis(delay)).await;
         }
-        self.awake(to).await;
-        fate
+        self.wait_until_resumed(to).await;
+        outcome
     }
 
-    fn server(&self, place: usize) -> Option<Arc<dyn Serve>> {
-        self.wires().servers.get(&place).cloned()
+    fn server(&self, slot: usize) -> Option<Arc<dyn RpcHandler>> {
+        self.links().servers.get(&slot).cloned()
     }
 
-    /// Whether a machine that is down says so, as one does whose program alone has ended.
+    /// Draws whether a stopped server refuses the connection, as a host does when only the process
+    /// has died.
     fn is_refused(&self) -> bool {
-        self.wires().chance.random_bool(0.5)
+        self.links().rng.random_bool(0.5)
     }
 
-    /// The way out of a place for the log's messages.
+    /// Returns a slot's Raft transport.
     pub(crate) fn transport(&self, from: usize) -> Arc<dyn Transport> {
-        Arc::new(Outlet { network: self.clone(), from })
+        Arc::new(Endpoint { network: self.clone(), from })
     }
 
-    /// The way out of a place for requests.
-    pub(crate) fn calls(&self, from: usize) -> Arc<dyn Calls> {
-        Arc::new(Outlet { network: self.clone(), from })
+    /// Returns a slot's RPC client.
+    pub(crate) fn calls(&self, from: usize) -> Arc<dyn RpcClient> {
+        Arc::new(Endpoint { network: self.clone(), from })
     }
 }
 
 #[derive(Clone, Debug)]
-struct Outlet {
+struct Endpoint {
     network: Network,
     from: usize,
 }
 
-impl Outlet {
-    /// Delivers a message of the log's. The answer's sender is dropped if the caller is to hear of a failure, and kept
-    /// for ever if not.
+impl Endpoint {
+    /// Delivers a Raft message and sends back the response or the error. `answer` is `None` for a
+    /// duplicate.
     async fn deliver(
         self,
         to: usize,
@@ -269,19 +270,19 @@ impl Outlet {
     ) {
         let Self { network, from } = self;
         let unreachable = || Err(TransportError::Unreachable(String::from("connection lost")));
-        let reply = match network.pass(from, to, "message", &message).await {
-            Passage::Vanishes => return vanish(answer).await,
-            Passage::Breaks => unreachable(),
-            Passage::Passes => match network.server(to) {
+        let reply = match network.transmit(from, to, "message", &message).await {
+            Delivery::Dropped => return hang(answer).await,
+            Delivery::Reset => unreachable(),
+            Delivery::Delivered => match network.server(to) {
                 None if network.is_refused() => unreachable(),
-                None => return vanish(answer).await,
+                None => return hang(answer).await,
                 Some(server) => {
-                    let response = server.log_message(message).await;
+                    let response = server.raft_message(message).await;
                     drop(server);
-                    match network.pass(to, from, "answer", &response).await {
-                        Passage::Passes => Ok(response),
-                        Passage::Breaks => unreachable(),
-                        Passage::Vanishes => return vanish(answer).await,
+                    match network.transmit(to, from, "answer", &response).await {
+                        Delivery::Delivered => Ok(response),
+                        Delivery::Reset => unreachable(),
+                        Delivery::Dropped => return hang(answer).await,
                     }
                 }
             },
@@ -292,7 +293,7 @@ impl Outlet {
         }
     }
 
-    /// Runs a call at the other end, to its end there whether or not its caller still waits.
+    /// Runs a call on the target server. It completes there even if the caller stops waiting.
     async fn call_at<T, C>(
         self,
         server: &ServerAddress,
@@ -302,32 +303,34 @@ impl Outlet {
     ) -> Result<T, CallError>
     where
         T: Send + 'static,
-        C: FnOnce(Arc<dyn Serve>) -> BoxFuture<'static, Result<T, rpc::Refusal>> + Send + 'static,
+        C: FnOnce(Arc<dyn RpcHandler>) -> BoxFuture<'static, Result<T, rpc::ServerError>>
+            + Send
+            + 'static,
     {
         let Self { network, from } = self;
         let address = server.address.to_string();
-        let Some(to) = place_of(&address) else {
+        let Some(to) = slot_of(&address) else {
             return Err(CallError::NotSent(format!("no route to {address}")));
         };
         let (answer, answered) = oneshot::channel();
         tokio::spawn(async move {
-            let reply = match network.pass(from, to, kind, &[]).await {
-                Passage::Vanishes => return vanish(Some(answer)).await,
-                // The sender can't tell how far it came.
-                Passage::Breaks => Err(CallError::Broken(String::from("connection lost"))),
-                Passage::Passes => match network.server(to) {
+            let reply = match network.transmit(from, to, kind, &[]).await {
+                Delivery::Dropped => return hang(Some(answer)).await,
+                // The caller cannot tell whether the request arrived.
+                Delivery::Reset => Err(CallError::OutcomeUnknown(String::from("connection lost"))),
+                Delivery::Delivered => match network.server(to) {
                     None if network.is_refused() => {
                         Err(CallError::NotSent(String::from("connection refused")))
                     }
-                    None => return vanish(Some(answer)).await,
+                    None => return hang(Some(answer)).await,
                     Some(server) => {
                         let reply = call(server).await;
-                        match network.pass(to, from, "reply", &[]).await {
-                            Passage::Passes => reply.map_err(CallError::Refused),
-                            Passage::Breaks => {
-                                Err(CallError::Broken(String::from("connection lost")))
+                        match network.transmit(to, from, "reply", &[]).await {
+                            Delivery::Delivered => reply.map_err(CallError::Server),
+                            Delivery::Reset => {
+                                Err(CallError::OutcomeUnknown(String::from("connection lost")))
                             }
-                            Passage::Vanishes => return vanish(Some(answer)).await,
+                            Delivery::Dropped => return hang(Some(answer)).await,
                         }
                     }
                 },
@@ -336,32 +339,32 @@ impl Outlet {
         });
         match timeout(deadline, answered).await {
             Ok(Ok(reply)) => reply,
-            Ok(Err(_)) => Err(CallError::Broken(String::from("connection lost"))),
-            Err(_) => Err(CallError::Broken(String::from("no answer in time"))),
+            Ok(Err(_)) => Err(CallError::OutcomeUnknown(String::from("connection lost"))),
+            Err(_) => Err(CallError::OutcomeUnknown(String::from("no answer in time"))),
         }
     }
 }
 
 /// Keeps the caller waiting until it gives up, or until the connection has been silent for too long.
-async fn vanish<T>(answer: Option<oneshot::Sender<T>>) {
+async fn hang<T>(answer: Option<oneshot::Sender<T>>) {
     if let Some(mut answer) = answer {
-        // Dropping it then is what tells the caller.
+        // Dropping the sender afterwards reports the failure to the caller.
         let _ = timeout(SILENCE_MAX, answer.closed()).await;
     }
 }
 
-impl Transport for Outlet {
+impl Transport for Endpoint {
     fn call(&self, peer: Peer, message: Bytes) -> TransportFuture {
         let unreachable = || TransportError::Unreachable(String::from("connection lost"));
-        let Some(to) = place_of(&peer.address) else {
+        let Some(to) = slot_of(&peer.address) else {
             return Box::pin(std::future::ready(Err(unreachable())));
         };
-        let is_repeated = {
-            let mut guard = self.network.wires();
-            let wires = &mut *guard;
-            wires.repetition > 0.0 && wires.chance.random_bool(wires.repetition)
+        let is_duplicated = {
+            let mut guard = self.network.links();
+            let links = &mut *guard;
+            links.duplication > 0.0 && links.rng.random_bool(links.duplication)
         };
-        if is_repeated {
+        if is_duplicated {
             tokio::spawn(self.clone().deliver(to, message.clone(), None));
         }
         let (answer, answered) = oneshot::channel();
@@ -370,14 +373,14 @@ impl Transport for Outlet {
     }
 }
 
-impl Calls for Outlet {
+impl RpcClient for Endpoint {
     fn call(
         &self,
         server: &ServerAddress,
         hop: Hop,
         request: Request,
     ) -> BoxFuture<'static, Result<Response, CallError>> {
-        let (outlet, server) = (self.clone(), server.clone());
+        let (endpoint, server) = (self.clone(), server.clone());
         let waits = match &request {
             Request::Read(_, options) if options.index > 0 => options.wait,
             Request::Read(..) | Request::Write(..) | Request::Operate(..) | Request::Ping => {
@@ -385,8 +388,8 @@ impl Calls for Outlet {
             }
         };
         Box::pin(async move {
-            let call = move |server: Arc<dyn Serve>| server.serve(hop, request);
-            outlet.call_at(&server, "request", DEADLINE + waits, call).await
+            let call = move |server: Arc<dyn RpcHandler>| server.handle(hop, request);
+            endpoint.call_at(&server, "request", DEADLINE + waits, call).await
         })
     }
 
@@ -395,11 +398,11 @@ impl Calls for Outlet {
         server: &ServerAddress,
         hop: Hop,
         options: SaveOptions,
-    ) -> BoxFuture<'static, Result<Save, CallError>> {
-        let (outlet, server) = (self.clone(), server.clone());
+    ) -> BoxFuture<'static, Result<SnapshotStream, CallError>> {
+        let (endpoint, server) = (self.clone(), server.clone());
         Box::pin(async move {
-            let call = move |server: Arc<dyn Serve>| server.save(hop, options);
-            outlet.call_at(&server, "save", DEADLINE, call).await
+            let call = move |server: Arc<dyn RpcHandler>| server.save(hop, options);
+            endpoint.call_at(&server, "save", DEADLINE, call).await
         })
     }
 
@@ -409,12 +412,12 @@ impl Calls for Outlet {
         hop: Hop,
         options: RestoreOptions,
         archive: ByteStream,
-    ) -> BoxFuture<'static, Result<Restored, CallError>> {
-        let (outlet, server) = (self.clone(), server.clone());
+    ) -> BoxFuture<'static, Result<RestoreSummary, CallError>> {
+        let (endpoint, server) = (self.clone(), server.clone());
         Box::pin(async move {
-            let call = move |server: Arc<dyn Serve>| server.restore(hop, options, archive);
-            // A restore takes as long as its archive is large.
-            outlet.call_at(&server, "restore", DEADLINE * 3, call).await
+            let call = move |server: Arc<dyn RpcHandler>| server.restore(hop, options, archive);
+            // A restore takes time in proportion to the archive's size.
+            endpoint.call_at(&server, "restore", DEADLINE * 3, call).await
         })
     }
 }
@@ -424,12 +427,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_places() {
-        for place in [0, 4] {
-            assert_eq!(place_of(&address(place)), Some(place));
+    fn addresses_map_to_slots() {
+        for slot in [0, 4] {
+            assert_eq!(slot_of(&address(slot)), Some(slot));
         }
         for other in ["10.0.0.0:8300", "10.0.1.1:8300", "localhost", ""] {
-            assert_eq!(place_of(other), None, "{other}");
+            assert_eq!(slot_of(other), None, "{other}");
         }
     }
 }

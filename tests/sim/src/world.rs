@@ -1,4 +1,4 @@
-//! What clients share: the servers that are up, and the history they write together.
+//! The state that clients share: the running servers and the history.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -20,64 +20,64 @@ use crate::history::locks::LockHistory;
 use crate::history::{Generation, History, Moment, Pause, SessionNumber};
 use crate::network::Network;
 
-/// How long a client waits for an answer before it gives up.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(12);
+/// Default timeout of a client request.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(12);
 
-/// A server that is up, as clients hold it.
+/// A client's handle to a running server.
 #[derive(Clone)]
-pub(crate) struct Front {
-    pub(crate) place: usize,
-    pub(crate) life: u64,
+pub(crate) struct ServerHandle {
+    pub(crate) slot: usize,
+    pub(crate) incarnation: u64,
     pub(crate) server: Arc<Server>,
     pub(crate) cluster: Cluster,
-    pub(crate) death: Arc<Death>,
+    pub(crate) exit: Arc<ExitSignal>,
 }
 
-/// The end of a server's life.
+/// Signals that a server or an agent has stopped.
 #[derive(Default)]
-pub(crate) struct Death {
-    has_come: AtomicBool,
-    coming: Notify,
+pub(crate) struct ExitSignal {
+    has_fired: AtomicBool,
+    notify: Notify,
 }
 
-impl Death {
-    pub(crate) fn strike(&self) {
-        self.has_come.store(true, Ordering::Release);
-        self.coming.notify_waiters();
+impl ExitSignal {
+    pub(crate) fn fire(&self) {
+        self.has_fired.store(true, Ordering::Release);
+        self.notify.notify_waiters();
     }
 
-    /// Returns when it has come.
-    pub(crate) async fn come(&self) {
-        let coming = self.coming.notified();
-        if !self.has_come.load(Ordering::Acquire) {
-            coming.await;
+    /// Waits until the signal has fired.
+    pub(crate) async fn wait(&self) {
+        let notify = self.notify.notified();
+        if !self.has_fired.load(Ordering::Acquire) {
+            notify.await;
         }
     }
 }
 
-/// What a client was told.
-pub(crate) enum Told<T> {
-    /// The answer.
+/// The outcome of a call, as the client sees it.
+pub(crate) enum CallOutcome<T> {
+    /// The call succeeded.
     Answer(T),
-    /// That nothing was done, and why.
+    /// The call failed and had no effect.
     Refused(Error),
-    /// Nothing that it could rely on.
+    /// The call may or may not have taken effect.
     Unknown,
 }
 
-/// Clones are the same world.
+/// The shared state of a run. Clones refer to the same state.
 #[derive(Clone)]
 pub(crate) struct World {
     state: Arc<Mutex<State>>,
     pub(crate) network: Network,
     pub(crate) trace: Trace,
-    begun: Instant,
-    is_told: bool,
+    started_at: Instant,
+    prints_trace: bool,
 }
 
 #[derive(Default)]
 pub(crate) struct State {
-    pub(crate) fronts: BTreeMap<usize, Front>,
+    pub(crate) handles: BTreeMap<usize, ServerHandle>,
     pub(crate) history: History,
     pub(crate) locks: LockHistory,
     pub(crate) backups: BackupHistory,
@@ -85,20 +85,20 @@ pub(crate) struct State {
     pub(crate) generations: Generation,
     pub(crate) values: u64,
     pub(crate) violation: Option<Violation>,
-    /// No more restores, and then no more of anything.
-    pub(crate) calms: bool,
-    pub(crate) ends: bool,
+    /// Set when faults and restores must stop. `is_stopping` later stops the clients too.
+    pub(crate) faults_are_over: bool,
+    pub(crate) is_stopping: bool,
     pub(crate) saves: u64,
     pub(crate) restores: u64,
 }
 
 impl World {
-    pub(crate) fn new(network: Network, trace: Trace, is_told: bool) -> Self {
-        Self { state: Arc::default(), network, trace, begun: Instant::now(), is_told }
+    pub(crate) fn new(network: Network, trace: Trace, prints_trace: bool) -> Self {
+        Self { state: Arc::default(), network, trace, started_at: Instant::now(), prints_trace }
     }
 
-    pub(crate) fn with<T>(&self, look: impl FnOnce(&mut State) -> T) -> T {
-        look(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(crate) fn with<T>(&self, access: impl FnOnce(&mut State) -> T) -> T {
+        access(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     pub(crate) fn now(&self) -> Moment {
@@ -106,10 +106,10 @@ impl World {
     }
 
     fn moment(&self, at: Instant) -> Moment {
-        u64::try_from((at - self.begun).as_nanos()).unwrap_or(u64::MAX)
+        u64::try_from((at - self.started_at).as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// All that clients know, and when nobody could have told them.
+    /// Takes the history and adds the servers' pauses to it.
     pub(crate) fn take_history(&self) -> History {
         let mut history = self.with(|state| std::mem::take(&mut state.history));
         let pauses = self.network.pauses().into_iter();
@@ -123,17 +123,20 @@ impl World {
         history
     }
 
-    /// Notes an event, and shows it if somebody wants to read along.
-    #[allow(clippy::print_stderr, reason = "the trace is for people")]
-    pub(crate) fn tell(&self, kind: &str, what: impl FnOnce() -> String) {
-        if self.is_told {
+    /// Adds an event to the trace, and prints it if the run is traced.
+    ///
+    /// The kind and the text go into the trace hash, including any `Debug` names and error messages
+    /// in the text.
+    #[allow(clippy::print_stderr, reason = "`--trace` prints each event")]
+    pub(crate) fn record(&self, kind: &str, what: impl FnOnce() -> String) {
+        if self.prints_trace {
             let what = what();
             self.trace.event(kind, &[what.as_bytes()]);
             let mut line = String::new();
             let _ = write!(
                 line,
                 "{:>12.6} {:08x} {kind}: {what}",
-                self.begun.elapsed().as_secs_f64(),
+                self.started_at.elapsed().as_secs_f64(),
                 self.trace.hash().0 >> 32
             );
             eprintln!("{line}");
@@ -142,14 +145,14 @@ impl World {
         }
     }
 
-    /// The first broken promise is the one that counts.
-    pub(crate) fn violate(&self, violation: Violation) {
+    /// Records a violation. Only the first one is kept.
+    pub(crate) fn report_violation(&self, violation: Violation) {
         self.with(|state| {
             state.violation.get_or_insert(violation);
         });
     }
 
-    /// The broken promise, if there is one.
+    /// Takes the recorded violation, if any.
     pub(crate) fn verdict(&self) -> Result<(), Violation> {
         match self.with(|state| state.violation.take()) {
             Some(violation) => Err(violation),
@@ -157,37 +160,37 @@ impl World {
         }
     }
 
-    pub(crate) fn is_broken(&self) -> bool {
+    pub(crate) fn has_violation(&self) -> bool {
         self.with(|state| state.violation.is_some())
     }
 
-    pub(crate) fn ends(&self) -> bool {
-        self.with(|state| state.ends)
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.with(|state| state.is_stopping)
     }
 
-    /// Some server that is up; the draw decides.
-    pub(crate) fn any(&self, draw: u64) -> Option<Front> {
+    /// Picks a running server by the random number `draw`.
+    pub(crate) fn any(&self, draw: u64) -> Option<ServerHandle> {
         self.with(|state| {
-            let count = u64::try_from(state.fronts.len()).unwrap_or(0).max(1);
+            let count = u64::try_from(state.handles.len()).unwrap_or(0).max(1);
             let nth = usize::try_from(draw % count).unwrap_or(0);
-            state.fronts.values().nth(nth).cloned()
+            state.handles.values().nth(nth).cloned()
         })
     }
 
-    /// The server in a place.
-    pub(crate) fn front(&self, place: usize) -> Option<Front> {
-        self.with(|state| state.fronts.get(&place).cloned())
+    /// Returns the server in a slot, if it is running.
+    pub(crate) fn handle(&self, slot: usize) -> Option<ServerHandle> {
+        self.with(|state| state.handles.get(&slot).cloned())
     }
 
-    /// A server that leads, if one does.
-    pub(crate) fn leader(&self) -> Option<Front> {
+    /// Returns a server that considers itself the leader.
+    pub(crate) fn leader(&self) -> Option<ServerHandle> {
         self.with(|state| {
-            let mut fronts = state.fronts.values();
-            fronts.find(|front| front.server.status().is_leader).cloned()
+            let mut handles = state.handles.values();
+            handles.find(|handle| handle.server.status().is_leader).cloned()
         })
     }
 
-    /// A value that nobody has written before.
+    /// Returns a value that has not been written before.
     pub(crate) fn value(&self) -> u64 {
         self.with(|state| {
             state.values += 1;
@@ -195,31 +198,30 @@ impl World {
         })
     }
 
-    /// Asks a server as a client does over a connection: if the server dies, the connection breaks and says nothing
-    /// about what became of the request.
-    pub(crate) async fn ask<T>(
+    /// Calls a server as if over a connection: if the server crashes, the outcome is unknown.
+    pub(crate) async fn call<T>(
         &self,
-        front: &Front,
-        patience: Duration,
+        handle: &ServerHandle,
+        time_limit: Duration,
         call: impl Future<Output = Result<T, Error>>,
-    ) -> Told<T> {
-        let asked = async {
-            self.network.awake(front.place).await;
+    ) -> CallOutcome<T> {
+        let request = async {
+            self.network.wait_until_resumed(handle.slot).await;
             let answer = call.await;
-            self.network.awake(front.place).await;
+            self.network.wait_until_resumed(handle.slot).await;
             answer
         };
-        let told = tokio::select! {
+        let reply = tokio::select! {
             biased;
-            () = front.death.come() => return Told::Unknown,
-            told = timeout(patience, asked) => told,
+            () = handle.exit.wait() => return CallOutcome::Unknown,
+            reply = timeout(time_limit, request) => reply,
         };
-        match told {
-            Err(_) => Told::Unknown,
-            Ok(Ok(answer)) => Told::Answer(answer),
+        match reply {
+            Err(_) => CallOutcome::Unknown,
+            Ok(Ok(answer)) => CallOutcome::Answer(answer),
             Ok(Err(error)) => match error.kind() {
                 Error::OutcomeUnknown | Error::Internal(_) | Error::Restored | Error::Remote(_) => {
-                    Told::Unknown
+                    CallOutcome::Unknown
                 }
                 Error::NoLeader
                 | Error::NoServers
@@ -229,7 +231,7 @@ impl World {
                 | Error::AclNotFound
                 | Error::NotFound(_)
                 | Error::Invalid(_)
-                | Error::Unavailable(_) => Told::Refused(error),
+                | Error::Unavailable(_) => CallOutcome::Refused(error),
             },
         }
     }

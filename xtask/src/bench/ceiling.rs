@@ -1,4 +1,4 @@
-//! What the machine itself can do in the same run: append and sync, and an HTTP server that only echoes.
+//! Upper limits of the machine, measured in the same run: append with fdatasync, and a minimal HTTP server.
 
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Read, Write};
@@ -17,12 +17,12 @@ use super::connection::request;
 use super::load::{Until, run};
 use super::process::cpu_of;
 
-/// The median times, in microseconds, of an append with its fdatasync.
+/// The median times of an append with its fdatasync, in microseconds.
 #[derive(Debug)]
 pub(crate) struct Sync {
-    /// Into space that was allocated and zeroed before, so that only data has to be written: the fastest way there is.
+    /// Into preallocated, zeroed space, so that only data has to be written.
     pub(crate) prepared: f64,
-    /// At the end of a file that grows, so that its new length is written too.
+    /// At the end of a growing file, so that its new length is written too.
     pub(crate) growing: f64,
 }
 
@@ -57,16 +57,16 @@ pub(crate) fn append_and_sync(folder: &Path, count: usize) -> Result<Sync> {
     Ok(Sync { prepared, growing })
 }
 
-/// CPU per request, in microseconds, of a bare echo server under the same load.
+/// Measures the CPU time per request of a minimal HTTP server under the same load, in microseconds.
 pub(crate) fn echo(connections: usize, time: Duration, path: &str, body: usize) -> Result<f64> {
     let echo = Echo::start(body)?;
-    let seen =
+    let report =
         run(echo.address, connections, Until::Time(time), |_, out| request(out, "GET", path, b""));
     let cpu = echo.finish()?;
-    Ok(cpu.as_secs_f64() * 1e6 / seen?.requests as f64)
+    Ok(cpu.as_secs_f64() * 1e6 / report?.requests as f64)
 }
 
-/// An echo server in a thread of its own.
+/// A minimal HTTP server in its own thread.
 struct Echo {
     address: SocketAddr,
     stop: Arc<AtomicBool>,
@@ -84,14 +84,14 @@ impl Echo {
         Ok(Self { address, stop, thread })
     }
 
-    /// Stops it; returns the CPU time it has used.
+    /// Stops the server and returns the CPU time that it has used.
     fn finish(self) -> Result<Duration> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().map_err(|_| anyhow::anyhow!("the echo server panicked"))?
     }
 }
 
-/// Answers every request with the same body until told to stop; returns the time this thread has used.
+/// Answers every request with the same body until `stop` is set, and returns the CPU time of this thread.
 fn serve(listener: &TcpListener, body: usize, stop: &AtomicBool) -> Result<Duration> {
     const LISTENER: u64 = u64::MAX;
     let mut answer = format!(
@@ -125,7 +125,7 @@ fn serve(listener: &TcpListener, body: usize, stop: &AtomicBool) -> Result<Durat
             }
             let slot = &mut streams[usize::try_from(event.data.u64())?];
             let Some(stream) = slot else { continue };
-            // The load generator sends each request in one piece and waits for its answer.
+            // The load generator sends each request in one piece and waits for the response.
             let alive = match stream.read(&mut scratch) {
                 Ok(0) => false,
                 Ok(_) => stream.write_all(&answer).is_ok(),
@@ -147,13 +147,14 @@ mod tests {
     #[test]
     fn the_load_generator_counts_what_the_echo_server_answers() {
         let echo = Echo::start(100).unwrap();
-        let seen = run(echo.address, 8, Until::Count(200), |_, out| request(out, "GET", "/", b""))
-            .unwrap();
+        let report =
+            run(echo.address, 8, Until::Count(200), |_, out| request(out, "GET", "/", b""))
+                .unwrap();
         echo.finish().unwrap();
-        assert_eq!(seen.requests, 200);
-        assert_eq!(seen.latencies.len(), 200);
-        assert!(seen.latencies.is_sorted());
-        assert!(seen.gap <= seen.took);
+        assert_eq!(report.requests, 200);
+        assert_eq!(report.latencies.len(), 200);
+        assert!(report.latencies.is_sorted());
+        assert!(report.gap <= report.took);
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Three servers on this machine: what a request costs all of them together, and what the death of their leader costs
-//! its clients.
+//! A cluster of three servers on this machine: the CPU time of a request on all of them, and the effect of the
+//! leader's death on clients.
 
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -9,63 +9,63 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 
-use super::chance::Chance;
 use super::connection::{Response, once, request, succeed};
 use super::load::{Until, run};
 use super::process::{Agent, Ports};
+use super::random::Rng;
 use super::table::Measure;
-use super::{Line, Setting};
+use super::{Benchmark, Setup};
 
-/// In brackets in each line: what release 0.7.1 of the original takes.
-pub(super) const LINES: &[Line] = &[
-    Line {
+/// The benchmarks of clusters. In the names of measures, the value of Consul 0.7.1 stands in brackets.
+pub(super) const BENCHMARKS: &[Benchmark] = &[
+    Benchmark {
         name: "cluster-put",
         about: "three servers: durable writes through the leader",
         measure: put_at_leader,
     },
-    Line {
-        name: "cluster-pass",
+    Benchmark {
+        name: "cluster-forward",
         about: "three servers: durable writes through a follower",
         measure: put_at_follower,
     },
-    Line {
+    Benchmark {
         name: "cluster-get",
         about: "three servers: default reads through a follower",
         measure: get_at_follower,
     },
-    Line {
-        name: "cluster-sure",
+    Benchmark {
+        name: "cluster-consistent",
         about: "three servers: consistent reads at the leader",
         measure: consistent_get,
     },
-    Line {
+    Benchmark {
         name: "cluster-kill",
-        about: "three servers: what clients see of kill -9 of the leader",
+        about: "three servers: failed requests and delay after kill -9 of the leader",
         measure: kill,
     },
-    Line { name: "cluster-client", about: "memory of an agent that is no server", measure: client },
+    Benchmark { name: "cluster-client", about: "memory of a client agent", measure: client },
 ];
 
 const KEYS: u64 = 1000;
 const CONNECTIONS: usize = 64;
 const WARM_UP: Duration = Duration::from_millis(500);
 
-/// How long a cluster may take to form, or to find another leader.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The longest time for a cluster to form, or to elect another leader.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Three servers that know one another.
-struct Trio {
+/// A cluster of three servers.
+struct Cluster {
     servers: Vec<(Ports, Agent)>,
 }
 
-/// What three servers and their clients are told of each other.
+/// The configuration that all agents of the cluster share.
 fn settings(all: &[Ports]) -> Value {
     let join: Vec<String> = all.iter().map(|ports| ports.serf()).collect();
     json!({"retry_join": join, "retry_interval": "300ms", "performance": {"raft_multiplier": 1}})
 }
 
-impl Trio {
-    fn start(setting: &Setting) -> Result<Self> {
+impl Cluster {
+    fn start(setup: &Setup) -> Result<Self> {
         let all = Ports::free::<3>()?;
         let start = Instant::now();
         let mut settings = settings(&all);
@@ -74,34 +74,36 @@ impl Trio {
         let mut servers = Vec::new();
         for (at, ports) in all.into_iter().enumerate() {
             let name = format!("bench-{at}");
-            let folder = setting.scratch.path();
-            let agent = Agent::launch(&setting.program, folder, &name, ports, &settings)?;
+            let folder = setup.scratch.path();
+            let agent = Agent::launch(&setup.program, folder, &name, ports, &settings)?;
             servers.push((ports, agent));
         }
         for (_, server) in &mut servers {
             server.wait_until_ready(start)?;
         }
-        let trio = Self { servers };
-        trio.wait_until_calm()?;
-        Ok(trio)
+        let cluster = Self { servers };
+        cluster.wait_until_settled()?;
+        Ok(cluster)
     }
 
-    /// Waits until servers and gossip have nothing more to say about the start.
-    fn wait_until_calm(&self) -> Result<()> {
+    /// Waits until all servers know each other and are idle.
+    fn wait_until_settled(&self) -> Result<()> {
         let start = Instant::now();
         loop {
             let counts = self.servers.iter().map(|(_, server)| -> Result<usize> {
-                let members = look(server.address, "/v1/agent/members")?;
+                let members = get_json(server.address, "/v1/agent/members")?;
                 Ok(members.as_array().map_or(0, Vec::len))
             });
-            let nodes = look(self.servers[0].1.address, "/v1/catalog/nodes")?;
+            let nodes = get_json(self.servers[0].1.address, "/v1/catalog/nodes")?;
             let known = nodes.as_array().map_or(0, Vec::len);
             let counts: Vec<usize> = counts.collect::<Result<_>>()?;
             if counts.iter().all(|count| *count == 3) && known == 3 {
                 break;
             }
-            if start.elapsed() > PATIENCE {
-                bail!("the servers know {counts:?} members, and the catalog {known}");
+            if start.elapsed() > TIMEOUT {
+                bail!(
+                    "not all servers have joined: members known to each {counts:?}, nodes in the catalog {known}"
+                );
             }
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -114,32 +116,32 @@ impl Trio {
     fn leader(&self) -> Result<usize> {
         let start = Instant::now();
         loop {
-            let told = look(self.servers[0].1.address, "/v1/status/leader")?;
-            let told = told.as_str().unwrap_or_default();
+            let leader = get_json(self.servers[0].1.address, "/v1/status/leader")?;
+            let leader = leader.as_str().unwrap_or_default();
             let mut servers = self.servers.iter();
-            if let Some(at) = servers.position(|(ports, _)| ports.server() == told) {
+            if let Some(at) = servers.position(|(ports, _)| ports.server() == leader) {
                 return Ok(at);
             }
-            if start.elapsed() > PATIENCE {
-                bail!("{told:?} is named as the leader");
+            if start.elapsed() > TIMEOUT {
+                bail!("no server leads; /v1/status/leader returns {leader:?}");
             }
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// The address of a server that leads, or of one that doesn't.
+    /// Returns the HTTP address of the leader or of a follower.
     fn address(&self, leads: bool) -> Result<SocketAddr> {
         let leader = self.leader()?;
         let at = if leads { leader } else { (leader + 1) % 3 };
         Ok(self.servers[at].1.address)
     }
 
-    /// User and system time of all three so far.
+    /// Returns the user and system time of all servers so far.
     fn cpu(&self) -> Result<Duration> {
         self.servers.iter().map(|(_, server)| server.cpu()).sum()
     }
 
-    /// Microseconds of CPU for each request, over all three, and requests a second.
+    /// Measures the CPU time per request on all servers, in microseconds, and the requests per second.
     fn cost(
         &self,
         address: SocketAddr,
@@ -148,109 +150,109 @@ impl Trio {
     ) -> Result<(f64, f64)> {
         run(address, CONNECTIONS, Until::Time(WARM_UP), &mut build)?;
         let before = self.cpu()?;
-        let seen = run(address, CONNECTIONS, Until::Time(time), build)?;
-        let cpu = (self.cpu()? - before).as_secs_f64() * 1e6 / seen.requests as f64;
-        Ok((cpu, seen.per_second()))
+        let report = run(address, CONNECTIONS, Until::Time(time), build)?;
+        let cpu = (self.cpu()? - before).as_secs_f64() * 1e6 / report.requests as f64;
+        Ok((cpu, report.per_second()))
     }
 
     fn fill(&self) -> Result<()> {
         let address = self.address(true)?;
-        let mut chance = Chance::new(5);
+        let mut rng = Rng::new(5);
         for key in 0..KEYS {
-            succeed(address, "PUT", &format!("/v1/kv/bench/{key}"), &chance.value(64))?;
+            succeed(address, "PUT", &format!("/v1/kv/bench/{key}"), &rng.value(64))?;
         }
         Ok(())
     }
 }
 
-fn look(address: SocketAddr, path: &str) -> Result<Value> {
+fn get_json(address: SocketAddr, path: &str) -> Result<Value> {
     let body = succeed(address, "GET", path, b"")?.into_body()?;
     serde_json::from_slice(&body).with_context(|| format!("JSON of {path}"))
 }
 
-fn put(setting: &Setting, leads: bool) -> Result<(f64, f64)> {
-    let trio = Trio::start(setting)?;
-    let mut chance = Chance::new(6);
-    trio.cost(trio.address(leads)?, setting.time, |_, out| {
-        let key = format!("/v1/kv/bench/{}", chance.below(KEYS));
-        request(out, "PUT", &key, &chance.value(64));
+fn put(setup: &Setup, leads: bool) -> Result<(f64, f64)> {
+    let cluster = Cluster::start(setup)?;
+    let mut rng = Rng::new(6);
+    cluster.cost(cluster.address(leads)?, setup.time, |_, out| {
+        let key = format!("/v1/kv/bench/{}", rng.below(KEYS));
+        request(out, "PUT", &key, &rng.value(64));
     })
 }
 
-fn put_at_leader(setting: &Setting) -> Result<Vec<Measure>> {
-    let (cpu, pace) = put(setting, true)?;
+fn put_at_leader(setup: &Setup) -> Result<Vec<Measure>> {
+    let (cpu, throughput) = put(setup, true)?;
     Ok(vec![
         Measure::at_most("3 servers: PUT, 64 connections, leader: CPU (388)", "µs", cpu, 130.0),
-        Measure::shown("3 servers: PUT, 64 connections, leader: pace", "/s", pace),
+        Measure::info("3 servers: PUT, 64 connections, leader: throughput", "/s", throughput),
     ])
 }
 
-fn put_at_follower(setting: &Setting) -> Result<Vec<Measure>> {
-    let (cpu, pace) = put(setting, false)?;
+fn put_at_follower(setup: &Setup) -> Result<Vec<Measure>> {
+    let (cpu, throughput) = put(setup, false)?;
     Ok(vec![
         Measure::at_most("3 servers: PUT, 64 connections, follower: CPU (525)", "µs", cpu, 180.0),
-        Measure::shown("3 servers: PUT, 64 connections, follower: pace", "/s", pace),
+        Measure::info("3 servers: PUT, 64 connections, follower: throughput", "/s", throughput),
     ])
 }
 
-fn get(setting: &Setting, leads: bool, query: &str) -> Result<(f64, f64)> {
-    let trio = Trio::start(setting)?;
-    trio.fill()?;
-    for (_, server) in &trio.servers {
+fn get(setup: &Setup, leads: bool, query: &str) -> Result<(f64, f64)> {
+    let cluster = Cluster::start(setup)?;
+    cluster.fill()?;
+    for (_, server) in &cluster.servers {
         server.settle()?;
     }
-    let mut chance = Chance::new(7);
-    trio.cost(trio.address(leads)?, setting.time, |_, out| {
-        let key = format!("/v1/kv/bench/{}{query}", chance.below(KEYS));
+    let mut rng = Rng::new(7);
+    cluster.cost(cluster.address(leads)?, setup.time, |_, out| {
+        let key = format!("/v1/kv/bench/{}{query}", rng.below(KEYS));
         request(out, "GET", &key, b"");
     })
 }
 
-fn get_at_follower(setting: &Setting) -> Result<Vec<Measure>> {
-    let (cpu, pace) = get(setting, false, "")?;
+fn get_at_follower(setup: &Setup) -> Result<Vec<Measure>> {
+    let (cpu, throughput) = get(setup, false, "")?;
     Ok(vec![
         Measure::at_most("3 servers: GET, 64 connections, follower: CPU (151)", "µs", cpu, 60.0),
-        Measure::shown("3 servers: GET, 64 connections, follower: pace", "/s", pace),
+        Measure::info("3 servers: GET, 64 connections, follower: throughput", "/s", throughput),
     ])
 }
 
-fn consistent_get(setting: &Setting) -> Result<Vec<Measure>> {
-    let (cpu, pace) = get(setting, true, "?consistent")?;
+fn consistent_get(setup: &Setup) -> Result<Vec<Measure>> {
+    let (cpu, throughput) = get(setup, true, "?consistent")?;
     Ok(vec![
         Measure::at_most("3 servers: GET ?consistent, leader: CPU (111)", "µs", cpu, 35.0),
-        Measure::shown("3 servers: GET ?consistent, leader: pace", "/s", pace),
+        Measure::info("3 servers: GET ?consistent, leader: throughput", "/s", throughput),
     ])
 }
 
-/// What clients of the two servers that live on see, from before the kill until writes go on.
+/// What clients of the two remaining servers observe, from before the kill until writes succeed again.
 #[derive(Default)]
-struct Seen {
-    /// When the first write was acknowledged that was sent after the kill.
+struct Report {
+    /// When the first write that was sent after the kill was acknowledged.
     first: Option<Instant>,
-    /// Answers that no request should have had.
+    /// Responses and connection errors that clients should not have got.
     errors: Vec<String>,
-    /// Writes that were told that their outcome is unknown.
+    /// Writes whose response says that the outcome is unknown.
     unknown: u64,
 }
 
-fn kill(setting: &Setting) -> Result<Vec<Measure>> {
+fn kill(setup: &Setup) -> Result<Vec<Measure>> {
     const WRITERS: usize = 8;
     const READERS: usize = 4;
-    let mut trio = Trio::start(setting)?;
-    trio.fill()?;
-    let leader = trio.leader()?;
+    let mut cluster = Cluster::start(setup)?;
+    cluster.fill()?;
+    let leader = cluster.leader()?;
     let mut addresses = Vec::new();
-    for (at, (_, server)) in trio.servers.iter().enumerate() {
+    for (at, (_, server)) in cluster.servers.iter().enumerate() {
         if at != leader {
             addresses.push(server.address);
         }
     }
-    let victim = &mut trio.servers[leader].1;
-    let seen = Mutex::new(Seen::default());
+    let victim = &mut cluster.servers[leader].1;
+    let report = Mutex::new(Report::default());
     let answered = AtomicU64::new(0);
     let (killed, ends) = (AtomicBool::new(false), AtomicBool::new(false));
-    let lock = || seen.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-    let ask = |client: usize| {
+    let lock = || report.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let send_requests = |client: usize| {
         let writes = client < WRITERS;
         let address = addresses[client % addresses.len()];
         for number in 0_u64.. {
@@ -259,47 +261,47 @@ fn kill(setting: &Setting) -> Result<Vec<Measure>> {
             }
             let was_killed = killed.load(Ordering::Acquire);
             let key = format!("/v1/kv/kill/{client}/{}", number % 100);
-            let told = if writes {
+            let response = if writes {
                 once(address, "PUT", &key, b"value")
             } else {
                 once(address, "GET", "/v1/kv/bench/7", b"")
             };
             answered.fetch_add(1, Ordering::Relaxed);
-            note(&mut lock(), told, writes && was_killed);
+            record(&mut lock(), response, writes && was_killed);
         }
     };
     let took = std::thread::scope(|scope| -> Result<Duration> {
         for client in 0..WRITERS + READERS {
-            let ask = &ask;
-            scope.spawn(move || ask(client));
+            let send_requests = &send_requests;
+            scope.spawn(move || send_requests(client));
         }
         let wait = |what: &str, done: &dyn Fn() -> bool| {
             let start = Instant::now();
             while !done() {
-                if start.elapsed() > PATIENCE {
-                    bail!("{what} within {PATIENCE:?}");
+                if start.elapsed() > TIMEOUT {
+                    bail!("{what} within {TIMEOUT:?}");
                 }
                 std::thread::sleep(Duration::from_millis(1));
             }
             Ok(())
         };
         let outcome = (|| {
-            wait("no load", &|| answered.load(Ordering::Relaxed) > 2_000)?;
+            wait("fewer than 2,000 responses", &|| answered.load(Ordering::Relaxed) > 2_000)?;
             victim.kill();
-            // From here on: what was sent earlier may have been answered by the one that is dead now.
+            // Requests that were sent earlier may have been answered by the killed leader.
             let start = Instant::now();
             killed.store(true, Ordering::Release);
-            wait("no write was accepted", &|| lock().first.is_some())?;
+            wait("no write was acknowledged", &|| lock().first.is_some())?;
             let first = lock().first.unwrap_or(start);
             let goal = answered.load(Ordering::Relaxed) + 2_000;
-            wait("no load", &|| answered.load(Ordering::Relaxed) > goal)?;
+            wait("fewer than 2,000 responses", &|| answered.load(Ordering::Relaxed) > goal)?;
             Ok(first.saturating_duration_since(start))
         })();
         ends.store(true, Ordering::Release);
         outcome
     })?;
-    let seen = lock();
-    for error in seen.errors.iter().take(5) {
+    let report = lock();
+    for error in report.errors.iter().take(5) {
         println!("   {error}");
     }
     Ok(vec![
@@ -310,46 +312,46 @@ fn kill(setting: &Setting) -> Result<Vec<Measure>> {
             1.5,
         ),
         Measure::at_most(
-            "3 servers: kill -9 of the leader: requests that could be held and failed",
+            "3 servers: kill -9 of the leader: failed requests",
             "",
-            seen.errors.len() as f64,
+            report.errors.len() as f64,
             0.0,
         ),
-        Measure::shown(
+        Measure::info(
             "3 servers: kill -9 of the leader: writes of unknown outcome",
             "",
-            seen.unknown as f64,
+            report.unknown as f64,
         ),
     ])
 }
 
-fn note(seen: &mut Seen, told: Result<Response>, is_write_after_kill: bool) {
-    match told {
+fn record(report: &mut Report, response: Result<Response>, is_write_after_kill: bool) {
+    match response {
         Ok(response) if matches!(response.status, 200 | 404) => {
-            if is_write_after_kill && seen.first.is_none() {
-                seen.first = Some(Instant::now());
+            if is_write_after_kill && report.first.is_none() {
+                report.first = Some(Instant::now());
             }
         }
         Ok(response) => {
             let text = response.shown();
             if text.contains("outcome of this write is unknown") {
-                seen.unknown += 1;
+                report.unknown += 1;
             } else {
-                seen.errors.push(text);
+                report.errors.push(text);
             }
         }
-        Err(error) => seen.errors.push(format!("{error:#}")),
+        Err(error) => report.errors.push(format!("{error:#}")),
     }
 }
 
-fn client(setting: &Setting) -> Result<Vec<Measure>> {
-    let trio = Trio::start(setting)?;
+fn client(setup: &Setup) -> Result<Vec<Measure>> {
+    let cluster = Cluster::start(setup)?;
     let [ports] = Ports::free()?;
-    let all: Vec<Ports> = trio.servers.iter().map(|(ports, _)| *ports).collect();
+    let all: Vec<Ports> = cluster.servers.iter().map(|(ports, _)| *ports).collect();
     let start = Instant::now();
     let mut client = Agent::launch(
-        &setting.program,
-        setting.scratch.path(),
+        &setup.program,
+        setup.scratch.path(),
         "bench-client",
         ports,
         &settings(&all),
@@ -357,7 +359,7 @@ fn client(setting: &Setting) -> Result<Vec<Measure>> {
     client.wait_until_ready(start)?;
     client.settle()?;
     Ok(vec![Measure::at_most(
-        "3 servers: client agent at rest: memory",
+        "3 servers: idle client agent: memory",
         "MB",
         client.memory()? / 1e6,
         10.0,

@@ -1,4 +1,4 @@
-//! One keep-alive HTTP/1.1 connection of the load generator, and many of them behind one epoll.
+//! Keep-alive HTTP/1.1 connections of the load generator, polled by one epoll instance.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -22,7 +22,7 @@ pub(crate) fn request(out: &mut Vec<u8>, method: &str, path: &str, body: &[u8]) 
     out.extend_from_slice(body);
 }
 
-/// A response as it arrives.
+/// A response, parsed as it arrives.
 #[derive(Debug, Default)]
 pub(crate) struct Response {
     bytes: Vec<u8>,
@@ -43,17 +43,17 @@ impl Response {
         *self = Self { bytes: std::mem::take(&mut self.bytes), ..Self::default() };
     }
 
-    /// What came so far, for messages.
+    /// Returns the beginning of what was received, for error messages.
     pub(crate) fn shown(&self) -> String {
         String::from_utf8_lossy(&self.bytes).chars().take(300).collect()
     }
 
-    /// The body; still in chunks if it came so.
+    /// Returns the body; with its chunk headers if it is chunked.
     pub(crate) fn body(&self) -> &[u8] {
         self.bytes.get(self.body..).unwrap_or_default()
     }
 
-    /// The body of a complete response, joined if it came in chunks.
+    /// Returns the body of a complete response without chunk headers.
     pub(crate) fn into_body(mut self) -> Result<Vec<u8>> {
         self.bytes.drain(..self.body);
         if !self.chunked {
@@ -70,7 +70,7 @@ impl Response {
         Ok(joined)
     }
 
-    /// Whether the response is complete after these bytes.
+    /// Adds received bytes and returns whether the response is complete.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<bool> {
         self.bytes.extend_from_slice(bytes);
         if self.body == 0 {
@@ -130,11 +130,11 @@ fn find(bytes: &[u8], needle: &[u8], from: usize) -> Option<usize> {
     rest.windows(needle.len()).position(|window| window == needle).map(|at| from + at)
 }
 
-/// A connection with at most one request under way.
+/// A connection with at most one outstanding request.
 #[derive(Debug)]
 pub(crate) struct Connection {
     stream: TcpStream,
-    /// The request; rebuilt in place for each.
+    /// The request; the buffer is reused.
     pub(crate) out: Vec<u8>,
     written: usize,
     pub(crate) response: Response,
@@ -151,11 +151,11 @@ impl Connection {
         Ok(Self { stream, out: Vec::new(), written: 0, response: Response::default(), sent: now })
     }
 
-    /// True when the whole request is written.
+    /// Returns true when the whole request is written.
     fn write(&mut self) -> Result<bool> {
         while self.written < self.out.len() {
             match self.stream.write(&self.out[self.written..]) {
-                Ok(0) => bail!("the connection takes nothing more"),
+                Ok(0) => bail!("the server closed the connection while a request was written"),
                 Ok(n) => self.written += n,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
                 Err(error) => return Err(error).context("writing a request"),
@@ -164,11 +164,11 @@ impl Connection {
         Ok(true)
     }
 
-    /// True when the response is complete.
+    /// Returns true when the response is complete.
     fn read(&mut self, scratch: &mut [u8]) -> Result<bool> {
         loop {
             match self.stream.read(scratch) {
-                Ok(0) => bail!("the server closed a connection"),
+                Ok(0) => bail!("the server closed the connection before its response was complete"),
                 Ok(n) => {
                     if self.response.push(&scratch[..n])? {
                         return Ok(true);
@@ -184,7 +184,7 @@ impl Connection {
     }
 }
 
-/// Many connections to one address, served by one thread.
+/// Connections to one address, served by one thread.
 pub(crate) struct Pool {
     epoll: OwnedFd,
     pub(crate) connections: Vec<Connection>,
@@ -210,7 +210,7 @@ impl Pool {
         })
     }
 
-    /// Sends the request that stands in the connection's `out`.
+    /// Sends the request in the connection's `out`.
     pub(crate) fn send(&mut self, at: usize) -> Result<()> {
         let connection = &mut self.connections[at];
         connection.written = 0;
@@ -223,7 +223,7 @@ impl Pool {
         Ok(())
     }
 
-    /// Waits for at most `timeout` and calls `done` with the number of each connection whose response is complete.
+    /// Waits for at most `timeout` and calls `done` with the index of each connection whose response is complete.
     pub(crate) fn poll(
         &mut self,
         timeout: Duration,
@@ -260,7 +260,7 @@ impl Pool {
     }
 }
 
-/// One request on a connection of its own.
+/// Sends one request on a new connection.
 pub(crate) fn once(address: SocketAddr, method: &str, path: &str, body: &[u8]) -> Result<Response> {
     let mut stream =
         TcpStream::connect(address).with_context(|| format!("connecting to {address}"))?;
@@ -282,7 +282,7 @@ pub(crate) fn once(address: SocketAddr, method: &str, path: &str, body: &[u8]) -
     }
 }
 
-/// Like [`once`], but anything but 200 is an error.
+/// Like [`once`], but any status other than 200 is an error.
 pub(crate) fn succeed(
     address: SocketAddr,
     method: &str,
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_that_is_none_is_an_error() {
+    fn an_invalid_response_is_an_error() {
         assert!(Response::default().push(b"nonsense\r\n\r\n").is_err());
         assert!(
             Response::default()

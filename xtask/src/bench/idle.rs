@@ -1,15 +1,15 @@
-//! What an agent costs that has nothing to do.
+//! The cost of an idle agent: start, memory, size of the binary.
 
 use anyhow::{Context, Result};
 
-use super::Setting;
+use super::Setup;
 use super::table::Measure;
 
-pub(super) fn idle(setting: &Setting) -> Result<Vec<Measure>> {
-    let agent = setting.agent()?;
+pub(super) fn idle(setup: &Setup) -> Result<Vec<Measure>> {
+    let agent = setup.agent()?;
     agent.settle()?;
-    // This profile strips.
-    let binary = std::fs::metadata(&setting.program).context("size of the program")?.len();
+    // The `dist` profile strips symbols.
+    let binary = std::fs::metadata(&setup.program).context("size of the program")?.len();
     Ok(vec![
         Measure::at_most(
             "start to first accepted write, empty data folder",

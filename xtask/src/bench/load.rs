@@ -1,4 +1,4 @@
-//! A closed loop: each connection sends its next request when its last one is answered.
+//! A closed-loop load generator: each connection sends its next request after the response to its last one.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,27 +11,27 @@ use super::connection::Pool;
 /// When a load ends.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Until<'a> {
-    /// After so long; what is under way is still waited for.
+    /// After this time; outstanding requests are still waited for.
     Time(Duration),
-    /// After so many requests.
+    /// After this number of requests.
     Count(u64),
-    /// When somebody says so, and after two minutes at the latest.
-    Told(&'a AtomicBool),
+    /// When the flag is set, and after two minutes at the latest.
+    Stopped(&'a AtomicBool),
 }
 
-/// What a load saw.
+/// The result of a load.
 #[derive(Debug)]
-pub(crate) struct Seen {
+pub(crate) struct Report {
     pub(crate) requests: u64,
     pub(crate) took: Duration,
-    /// Microseconds, in rising order.
+    /// Latencies in microseconds, sorted.
     pub(crate) latencies: Vec<f64>,
-    /// The longest time between two answers, and from the start to the first.
+    /// The longest time between two responses, or from the start to the first.
     pub(crate) gap: Duration,
 }
 
-impl Seen {
-    /// The latency that this part of the requests did not exceed.
+impl Report {
+    /// Returns the latency quantile `part`, from 0 to 1.
     pub(crate) fn latency(&self, part: f64) -> f64 {
         if self.latencies.is_empty() {
             return f64::NAN;
@@ -46,61 +46,62 @@ impl Seen {
     }
 }
 
-/// Runs one load over `connections` connections. `build` writes the n-th request. An answer other than 200 ends it
-/// with an error: figures of requests that failed mean nothing.
+/// Runs a load over `connections` connections. `build` writes the n-th request.
+///
+/// A status other than 200 is an error, because the speed of failed requests means nothing.
 pub(crate) fn run(
     address: SocketAddr,
     connections: usize,
     until: Until<'_>,
     mut build: impl FnMut(u64, &mut Vec<u8>),
-) -> Result<Seen> {
+) -> Result<Report> {
     let mut pool = Pool::open(address, connections)?;
     let start = Instant::now();
     let more = |sent: u64| match until {
         Until::Time(time) => start.elapsed() < time,
         Until::Count(count) => sent < count,
-        Until::Told(stop) => {
+        Until::Stopped(stop) => {
             !stop.load(Ordering::Relaxed) && start.elapsed() < Duration::from_secs(120)
         }
     };
     let mut sent = 0;
-    let mut under_way = 0;
+    let mut outstanding = 0;
     for at in 0..connections {
         if more(sent) {
             build(sent, &mut pool.connections[at].out);
             pool.send(at)?;
             sent += 1;
-            under_way += 1;
+            outstanding += 1;
         }
     }
     let mut latencies = Vec::new();
-    let mut last_answer = start;
+    let mut last_response = start;
     let mut gap = Duration::ZERO;
-    while under_way > 0 {
+    while outstanding > 0 {
         pool.poll(Duration::from_millis(100), |pool, at| {
             let connection = &mut pool.connections[at];
             let now = Instant::now();
-            gap = gap.max(now.duration_since(last_answer));
-            last_answer = now;
+            gap = gap.max(now.duration_since(last_response));
+            last_response = now;
             latencies.push(now.duration_since(connection.sent).as_secs_f64() * 1e6);
             if connection.response.status != 200 {
-                bail!("answered {}", connection.response.shown());
+                bail!("unexpected response: {}", connection.response.shown());
             }
             if more(sent) {
                 build(sent, &mut connection.out);
                 sent += 1;
                 pool.send(at)?;
             } else {
-                under_way -= 1;
+                outstanding -= 1;
             }
             Ok(())
         })?;
-        // Bounded: a server that stops answering must not stop us too.
-        if last_answer.elapsed() > Duration::from_secs(60) {
-            bail!("{under_way} requests without an answer for a minute");
+        // A server that stops responding must not block the benchmark.
+        if last_response.elapsed() > Duration::from_secs(60) {
+            bail!("{outstanding} requests got no response within a minute");
         }
     }
     let took = start.elapsed();
     latencies.sort_by(f64::total_cmp);
-    Ok(Seen { requests: latencies.len() as u64, took, latencies, gap })
+    Ok(Report { requests: latencies.len() as u64, took, latencies, gap })
 }

@@ -1,33 +1,33 @@
-//! A million keys: save, restore, memory.
+//! Snapshot save, snapshot restore and memory with a million keys.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use super::Setting;
-use super::chance::Chance;
+use super::Setup;
 use super::connection::{request, succeed};
 use super::kv::{key, load_keys};
-use super::load::{Seen, Until, run};
+use super::load::{Report, Until, run};
 use super::process::Agent;
+use super::random::Rng;
 use super::table::Measure;
 
 const KEYS: u64 = 1_000_000;
 const SIZE: usize = 256;
 const MEGABYTE: f64 = 1e6;
-/// Enough writers that a pause of the server shows, few enough that they don't fill both cores.
+/// Enough writers to notice a pause of the server, few enough not to use both cores fully.
 const WRITERS: usize = 4;
 
-fn loaded(setting: &Setting) -> Result<Agent> {
-    let agent = setting.agent()?;
+fn loaded(setup: &Setup) -> Result<Agent> {
+    let agent = setup.agent()?;
     load_keys(agent.address, KEYS, SIZE, 5)?;
     agent.settle()?;
     Ok(agent)
 }
 
-pub(super) fn memory(setting: &Setting) -> Result<Vec<Measure>> {
-    let agent = loaded(setting)?;
+pub(super) fn memory(setup: &Setup) -> Result<Vec<Measure>> {
+    let agent = loaded(setup)?;
     let loaded = agent.memory()?;
     for seed in [6, 7] {
         load_keys(agent.address, KEYS, SIZE, seed)?;
@@ -44,16 +44,16 @@ pub(super) fn memory(setting: &Setting) -> Result<Vec<Measure>> {
     ])
 }
 
-pub(super) fn save(setting: &Setting) -> Result<Vec<Measure>> {
-    let agent = loaded(setting)?;
+pub(super) fn save(setup: &Setup) -> Result<Vec<Measure>> {
+    let agent = loaded(setup)?;
     let (_, alone) = save_once(&agent)?;
     agent.settle()?;
 
-    // Again, with writers at work: first their pace by themselves, then during a save.
-    let quiet = overwrite(&agent, Until::Time(setting.time))?;
+    // Again under write load: first the speed of the writes alone, then during a save.
+    let quiet = overwrite(&agent, Until::Time(setup.time))?;
     agent.settle()?;
     let resting = agent.memory()?;
-    agent.forget_peak()?;
+    agent.reset_peak()?;
     let saved = AtomicBool::new(false);
     let (busy, saving) = std::thread::scope(|scope| {
         let saver = scope.spawn(|| {
@@ -61,13 +61,13 @@ pub(super) fn save(setting: &Setting) -> Result<Vec<Measure>> {
             saved.store(true, Ordering::Relaxed);
             result
         });
-        let seen = overwrite(&agent, Until::Told(&saved));
+        let report = overwrite(&agent, Until::Stopped(&saved));
         let (_, took) = saver.join().map_err(|_| anyhow::anyhow!("the saver panicked"))??;
-        Ok::<_, anyhow::Error>((seen?, took))
+        Ok::<_, anyhow::Error>((report?, took))
     })?;
     let above = agent.peak()? - resting;
     let limit = 32.0 * MEGABYTE + 600.0 * busy.requests as f64;
-    let pace = busy.per_second() / quiet.per_second() * 100.0;
+    let throughput = busy.per_second() / quiet.per_second() * 100.0;
     Ok(vec![
         Measure::at_most("save, 1 million keys of 256 B", "s", alone.as_secs_f64(), 5.0),
         Measure::at_most(
@@ -82,21 +82,26 @@ pub(super) fn save(setting: &Setting) -> Result<Vec<Measure>> {
             busy.gap.as_secs_f64() * 1e3,
             50.0,
         )
-        .beside(quiet.gap.as_secs_f64() * 1e3),
-        Measure::at_least("save under writes: pace kept by the writes", "%", pace, 50.0),
-        Measure::shown("save under writes", "s", saving.as_secs_f64()),
+        .with_ceiling(quiet.gap.as_secs_f64() * 1e3),
+        Measure::at_least(
+            "save under writes: speed of the writes, relative to no save",
+            "%",
+            throughput,
+            50.0,
+        ),
+        Measure::info("save under writes", "s", saving.as_secs_f64()),
     ])
 }
 
-/// Overwrites keys at random.
-fn overwrite(agent: &Agent, until: Until) -> Result<Seen> {
-    let mut chance = Chance::new(8);
+/// Overwrites random keys.
+fn overwrite(agent: &Agent, until: Until) -> Result<Report> {
+    let mut rng = Rng::new(8);
     run(agent.address, WRITERS, until, |_, out| {
-        request(out, "PUT", &format!("/v1/kv/{}", key(chance.below(KEYS))), &chance.value(SIZE));
+        request(out, "PUT", &format!("/v1/kv/{}", key(rng.below(KEYS))), &rng.value(SIZE));
     })
 }
 
-/// An archive of the state, and how long it took from the request to its last byte.
+/// Saves a snapshot and returns it with the time from the request to its last byte.
 fn save_once(agent: &Agent) -> Result<(Vec<u8>, Duration)> {
     let start = Instant::now();
     let response = succeed(agent.address, "GET", "/v1/snapshot", b"")?;
@@ -104,13 +109,13 @@ fn save_once(agent: &Agent) -> Result<(Vec<u8>, Duration)> {
     Ok((response.into_body()?, took))
 }
 
-pub(super) fn restore(setting: &Setting) -> Result<Vec<Measure>> {
-    let agent = loaded(setting)?;
+pub(super) fn restore(setup: &Setup) -> Result<Vec<Measure>> {
+    let agent = loaded(setup)?;
     let (archive, _) = save_once(&agent)?;
     agent.put("/v1/kv/after-the-save", b"1")?;
     agent.settle()?;
     let resting = agent.memory()?;
-    agent.forget_peak()?;
+    agent.reset_peak()?;
     let start = Instant::now();
     agent.put("/v1/snapshot", &archive)?;
     let took = start.elapsed();
@@ -129,6 +134,6 @@ pub(super) fn restore(setting: &Setting) -> Result<Vec<Measure>> {
             peak / MEGABYTE,
             2.0 * resting / MEGABYTE,
         ),
-        Measure::shown("restore: memory afterwards", "MB", agent.memory()? / MEGABYTE),
+        Measure::info("restore: memory afterwards", "MB", agent.memory()? / MEGABYTE),
     ])
 }

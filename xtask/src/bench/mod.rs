@@ -1,23 +1,24 @@
-//! The speed table: the real program, driven from outside, each target beside what was measured and what the
-//! machine could do in the same run.
+//! The benchmarks: the release program under load, with the target, the measured value and the limit of the machine in
+//! the same run.
 //!
-//! A line is a function in the file of its subject and an entry in [`LINES`].
-//! CPU per request is user and system time of the server's process divided by requests: the figure that survives a
-//! machine which others use too.
+//! A benchmark is a function in the file of its subject and an entry in [`BENCHMARKS`].
+//! Most measure the CPU time per request (user and system time of the server process), because it depends little on other
+//! load on the machine.
 
-mod access;
-mod bucket;
+mod acl;
 mod ceiling;
-mod chance;
 mod cluster;
 pub(crate) mod connection;
+mod dns;
 mod idle;
 mod kv;
 mod load;
 mod locks;
 mod million;
-mod names;
+
 pub(crate) mod process;
+mod random;
+mod s3;
 mod services;
 mod snapshots;
 mod table;
@@ -35,81 +36,93 @@ use self::table::Measure;
 use crate::arguments::{Arguments, unknown_name};
 use crate::cargo::{cargo, root, run};
 
-/// One line of the table, or a few that come from the same run.
-struct Line {
+/// A benchmark, which yields one or more rows of the table.
+struct Benchmark {
     name: &'static str,
     about: &'static str,
-    measure: fn(&Setting) -> Result<Vec<Measure>>,
+    measure: fn(&Setup) -> Result<Vec<Measure>>,
 }
 
-/// One server alone; [`cluster::LINES`] are those of several.
-const LINES: &[Line] = &[
-    Line { name: "put", about: "durable writes over one connection", measure: kv::put_one },
-    Line { name: "put64", about: "durable writes over 64 connections", measure: kv::put_many },
-    Line { name: "get", about: "reads over 64 connections", measure: kv::get },
-    Line { name: "health", about: "a service of 100 instances", measure: services::health },
-    Line { name: "dns", about: "a name of 3 instances", measure: names::few },
-    Line {
+/// The benchmarks of a single server; [`cluster::BENCHMARKS`] are those of a cluster.
+const BENCHMARKS: &[Benchmark] = &[
+    Benchmark { name: "put", about: "durable writes over one connection", measure: kv::put_one },
+    Benchmark { name: "put64", about: "durable writes over 64 connections", measure: kv::put_many },
+    Benchmark { name: "get", about: "reads over 64 connections", measure: kv::get },
+    Benchmark {
+        name: "health",
+        about: "health of a service with 100 instances",
+        measure: services::health,
+    },
+    Benchmark { name: "dns", about: "DNS lookup of a service with 3 instances", measure: dns::few },
+    Benchmark {
         name: "dns1000",
-        about: "a name of 1,000 instances, asked of a server",
-        measure: names::many,
+        about: "DNS lookup of a service with 1,000 instances",
+        measure: dns::many,
     },
-    Line { name: "dns-srv", about: "ports of 100 instances over TCP", measure: names::ports },
-    Line { name: "dns-query", about: "names of prepared queries", measure: names::queries },
-    Line {
+    Benchmark {
+        name: "dns-srv",
+        about: "SRV records of 100 instances over TCP",
+        measure: dns::ports,
+    },
+    Benchmark { name: "dns-query", about: "DNS lookup of prepared queries", measure: dns::queries },
+    Benchmark {
         name: "rules",
-        about: "reads under a policy of 1,000 rules, and lists of 10,000 keys",
-        measure: access::rules,
+        about: "reads and lists of 10,000 keys with a policy of 1,000 rules",
+        measure: acl::rules,
     },
-    Line { name: "txn", about: "bulk load by transactions of 64", measure: kv::transactions },
-    Line { name: "renew", about: "renewals of 1,000 sessions", measure: locks::renew },
-    Line {
+    Benchmark {
+        name: "txn",
+        about: "bulk load in transactions of 64 keys",
+        measure: kv::transactions,
+    },
+    Benchmark { name: "renew", about: "renewals of 1,000 sessions", measure: locks::renew },
+    Benchmark {
         name: "hand-over",
-        about: "a lock that goes to and fro between two clients",
+        about: "a lock that two clients hold alternately",
         measure: locks::hand_over,
     },
-    Line { name: "watch", about: "9,500 watchers on one key", measure: watchers::one_key },
-    Line {
-        name: "early",
-        about: "5,000 watchers of services while others change",
-        measure: watchers::elsewhere,
+    Benchmark { name: "watch", about: "9,500 watchers on one key", measure: watchers::one_key },
+    Benchmark {
+        name: "watch-unrelated",
+        about: "5,000 watchers of services while another service changes",
+        measure: watchers::unrelated_changes,
     },
-    Line { name: "save", about: "snapshot save of a million keys", measure: million::save },
-    Line {
+    Benchmark { name: "save", about: "snapshot save of a million keys", measure: million::save },
+    Benchmark {
         name: "restore",
         about: "snapshot restore of a million keys",
         measure: million::restore,
     },
-    Line {
+    Benchmark {
         name: "snapshots",
         about: "snapshot verify, diff and redact of a million keys",
         measure: snapshots::snapshots,
     },
-    Line {
-        name: "keeper",
-        about: "memory of a snapshot agent that has saved",
-        measure: snapshots::keeper,
+    Benchmark {
+        name: "snapshot-agent",
+        about: "memory of an idle snapshot agent",
+        measure: snapshots::snapshot_agent,
     },
-    Line {
-        name: "s3-save",
-        about: "snapshot save to an S3 store on loopback",
-        measure: bucket::save,
+    Benchmark { name: "s3-save", about: "snapshot save to a local S3 store", measure: s3::save },
+    Benchmark { name: "memory", about: "memory with a million keys", measure: million::memory },
+    Benchmark {
+        name: "idle",
+        about: "start time, idle memory, size of the binary",
+        measure: idle::idle,
     },
-    Line { name: "memory", about: "memory with a million keys", measure: million::memory },
-    Line { name: "idle", about: "start, memory at rest, size of the binary", measure: idle::idle },
 ];
 
-/// What every line is given.
+/// What every benchmark uses.
 #[derive(Debug)]
-struct Setting {
+struct Setup {
     program: PathBuf,
-    /// On the disk that also holds the build, not in memory: syncs must be real ones.
+    /// On the disk of the build directory, not in memory, so that fsync has its real cost.
     scratch: TempDir,
-    /// How long a load lasts.
+    /// The duration of a load.
     time: Duration,
 }
 
-impl Setting {
+impl Setup {
     fn agent(&self) -> Result<Agent> {
         Agent::start(&self.program, self.scratch.path())
     }
@@ -122,15 +135,15 @@ pub(crate) fn bench(mut arguments: Arguments) -> Result<()> {
     let as_built = arguments.switch("--no-build");
     let only_cluster = arguments.switch("--cluster");
     let named = arguments.operands()?;
-    let alone = if only_cluster { &[] } else { LINES };
-    let lines: Vec<&Line> = alone.iter().chain(cluster::LINES).collect();
+    let single = if only_cluster { &[] } else { BENCHMARKS };
+    let benchmarks: Vec<&Benchmark> = single.iter().chain(cluster::BENCHMARKS).collect();
     if list {
-        for line in lines {
-            println!("{:<15} {}", line.name, line.about);
+        for benchmark in benchmarks {
+            println!("{:<19} {}", benchmark.name, benchmark.about);
         }
         return Ok(());
     }
-    let names: Vec<&str> = lines.iter().map(|line| line.name).collect();
+    let names: Vec<&str> = benchmarks.iter().map(|benchmark| benchmark.name).collect();
     if let Some(name) = named.iter().find(|name| !names.contains(&name.as_str())) {
         return Err(unknown_name(name, &names));
     }
@@ -139,43 +152,43 @@ pub(crate) fn bench(mut arguments: Arguments) -> Result<()> {
         run(&mut cargo(&["build", "--profile", "dist", "-p", "consul", "--locked"]))?;
     }
     let target = root().join("target");
-    let setting = Setting {
+    let setup = Setup {
         program: target.join("dist/consul"),
         scratch: TempDir::with_prefix_in("bench-", &target).context("creating a scratch folder")?,
         time: Duration::from_secs(if quick { 2 } else { 4 }),
     };
     raise_open_files()?;
     let mut rows = Vec::new();
-    let mut broken = Vec::new();
-    for line in lines
+    let mut failed = Vec::new();
+    for benchmark in benchmarks
         .into_iter()
-        .filter(|line| named.is_empty() || named.iter().any(|name| name == line.name))
+        .filter(|benchmark| named.is_empty() || named.iter().any(|name| name == benchmark.name))
     {
-        println!("== {}: {}", line.name, line.about);
-        match measure(line, &setting, runs) {
+        println!("== {}: {}", benchmark.name, benchmark.about);
+        match measure(benchmark, &setup, runs) {
             Ok(measured) => rows.extend(measured),
             Err(error) => {
                 println!("{error:#}");
-                broken.push(line.name);
+                failed.push(benchmark.name);
             }
         }
     }
-    println!("\nmedians of {runs}:\n");
+    println!("\nmedians of {runs} runs:\n");
     print!("{}", table::render(&rows));
-    if !broken.is_empty() {
-        bail!("not measured: {}", broken.join(", "));
+    if !failed.is_empty() {
+        bail!("failed benchmarks: {}", failed.join(", "));
     }
-    match rows.iter().filter(|row| !row.reached()).count() {
+    match rows.iter().filter(|row| !row.is_met()).count() {
         0 => Ok(()),
         n => bail!("{n} of {} targets missed", rows.len()),
     }
 }
 
-fn measure(line: &Line, setting: &Setting, runs: u64) -> Result<Vec<Measure>> {
+fn measure(benchmark: &Benchmark, setup: &Setup, runs: u64) -> Result<Vec<Measure>> {
     let mut all = Vec::new();
     for number in 1..=runs {
-        let measures =
-            (line.measure)(setting).with_context(|| format!("{} in run {number}", line.name))?;
+        let measures = (benchmark.measure)(setup)
+            .with_context(|| format!("{}, run {number}", benchmark.name))?;
         for measure in &measures {
             println!("   {number}: {measure}");
         }
@@ -184,7 +197,7 @@ fn measure(line: &Line, setting: &Setting, runs: u64) -> Result<Vec<Measure>> {
     Ok(table::medians(&all))
 }
 
-/// Ten thousand watchers need as many descriptors, here and in the server, which inherits the limit.
+/// Raises the limit of open files: 10,000 watchers need as many descriptors, here and in the server, which inherits it.
 fn raise_open_files() -> Result<()> {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };

@@ -1,4 +1,4 @@
-//! The server under measurement, as a process of its own, and what the kernel says about it.
+//! The measured agent as a child process, and its CPU time and memory from `/proc`.
 
 use std::fs::File;
 use std::io::Write;
@@ -13,12 +13,12 @@ use tempfile::TempDir;
 
 use super::connection::{once, succeed};
 
-/// A running agent with a data folder of its own. Killed when dropped.
+/// A running agent with its own data directory. Killed when dropped.
 #[derive(Debug)]
 pub(crate) struct Agent {
     child: Child,
     pub(crate) address: SocketAddr,
-    /// From the start of the process to its first accepted write.
+    /// The time from the start of the process to its first accepted write.
     pub(crate) ready_after: Duration,
     folder: TempDir,
 }
@@ -33,7 +33,7 @@ pub(crate) struct Ports {
 }
 
 impl Ports {
-    /// Those of so many agents, all free a moment ago.
+    /// Finds free ports for N agents.
     pub(crate) fn free<const N: usize>() -> Result<[Self; N]> {
         let mut ports = [const { [0; 4] }; N];
         let found = free_ports(N * 4)?;
@@ -43,19 +43,19 @@ impl Ports {
         Ok(ports.map(|[http, server, serf, wan]| Self { http, server, serf, wan }))
     }
 
-    /// Where gossip is heard.
+    /// Returns the address of LAN gossip.
     pub(crate) fn serf(self) -> String {
         format!("{}:{}", Ipv4Addr::LOCALHOST, self.serf)
     }
 
-    /// How `/v1/status/leader` names this agent.
+    /// Returns the address of server RPC, as `/v1/status/leader` shows it.
     pub(crate) fn server(self) -> String {
         format!("{}:{}", Ipv4Addr::LOCALHOST, self.server)
     }
 }
 
 impl Agent {
-    /// Starts a server with an empty data folder under `scratch`, and waits for its first accepted write.
+    /// Starts a server with an empty data directory under `scratch`, and waits for its first accepted write.
     pub(crate) fn start(program: &Path, scratch: &Path) -> Result<Self> {
         let [ports] = Ports::free()?;
         let settings = json!({"server": true, "bootstrap": true});
@@ -66,11 +66,11 @@ impl Agent {
         Ok(agent)
     }
 
-    /// The same, and where it answers DNS.
-    pub(crate) fn start_with_names(program: &Path, scratch: &Path) -> Result<(Self, SocketAddr)> {
+    /// Like [`Self::start`], with a DNS server, whose address is returned too.
+    pub(crate) fn start_with_dns(program: &Path, scratch: &Path) -> Result<(Self, SocketAddr)> {
         let [ports] = Ports::free()?;
         let [names] = free_ports(1)?[..] else {
-            bail!("no port is free");
+            bail!("found no free port");
         };
         let settings = json!({"server": true, "bootstrap": true, "ports": {"dns": names}});
         let start = Instant::now();
@@ -79,7 +79,7 @@ impl Agent {
         Ok((agent, SocketAddr::from((Ipv4Addr::LOCALHOST, names))))
     }
 
-    /// Starts an agent with an empty data folder under `scratch` and these settings; it is not waited for.
+    /// Starts an agent with an empty data directory under `scratch` and these settings, without waiting for it.
     pub(crate) fn launch(
         program: &Path,
         scratch: &Path,
@@ -88,7 +88,7 @@ impl Agent {
         settings: &Value,
     ) -> Result<Self> {
         let folder =
-            TempDir::with_prefix_in("agent-", scratch).context("creating a data folder")?;
+            TempDir::with_prefix_in("agent-", scratch).context("creating a data directory")?;
         let Ports { http, server, serf, wan } = ports;
         let mut all = json!({
             "node_name": name,
@@ -132,18 +132,18 @@ impl Agent {
                 return Ok(());
             }
             if let Some(status) = self.child.try_wait()? {
-                bail!("the agent ended with {status}: {}", self.log());
+                bail!("the agent exited early with {status}: {}", self.log());
             }
             if start.elapsed() > Duration::from_secs(30) {
-                bail!("the agent accepts no write after 30 s: {}", self.log());
+                bail!("the agent accepted no write within 30 s: {}", self.log());
             }
             std::thread::sleep(Duration::from_millis(1));
         }
     }
 
-    /// `kill -9`.
+    /// Kills the process with SIGKILL.
     pub(crate) fn kill(&mut self) {
-        // It may have ended by itself; then there is nothing to kill or to wait for.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -152,22 +152,22 @@ impl Agent {
         std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
     }
 
-    /// User and system time so far.
+    /// Returns the user and system time so far.
     pub(crate) fn cpu(&self) -> Result<Duration> {
         cpu_of(&format!("/proc/{}/stat", self.child.id()))
     }
 
-    /// Resident memory in bytes.
+    /// Returns the resident memory in bytes.
     pub(crate) fn memory(&self) -> Result<f64> {
         self.status("VmRSS:")
     }
 
-    /// The most resident memory since [`Self::forget_peak`].
+    /// Returns the peak of the resident memory since [`Self::reset_peak`], in bytes.
     pub(crate) fn peak(&self) -> Result<f64> {
         self.status("VmHWM:")
     }
 
-    pub(crate) fn forget_peak(&self) -> Result<()> {
+    pub(crate) fn reset_peak(&self) -> Result<()> {
         let path = format!("/proc/{}/clear_refs", self.child.id());
         let mut file =
             File::options().write(true).open(&path).with_context(|| format!("opening {path}"))?;
@@ -179,8 +179,8 @@ impl Agent {
         status_of(self.child.id(), name)
     }
 
-    /// Waits until the server has used less than two percent of a core for a second: what it does in the
-    /// background, such as a checkpoint, is not part of what is measured next.
+    /// Waits until the server has used less than two percent of a core for a second, so that background work such as a
+    /// checkpoint doesn't count in the next measurement.
     pub(crate) fn settle(&self) -> Result<()> {
         let start = Instant::now();
         let mut before = self.cpu()?;
@@ -206,7 +206,7 @@ impl Drop for Agent {
     }
 }
 
-/// A size in the status of a process, in bytes.
+/// Reads a size from the status file of a process, in bytes.
 pub(crate) fn status_of(process: u32, name: &str) -> Result<f64> {
     let path = format!("/proc/{process}/status");
     let text = std::fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
@@ -217,10 +217,10 @@ pub(crate) fn status_of(process: u32, name: &str) -> Result<f64> {
     Ok(kilobytes * 1024.0)
 }
 
-/// User and system time in a `stat` file of a process or of one of its threads.
+/// Reads user and system time from the `stat` file of a process or thread.
 pub(crate) fn cpu_of(path: &str) -> Result<Duration> {
     let text = std::fs::read_to_string(path).with_context(|| format!("reading {path}"))?;
-    // The name in parentheses may hold anything; what follows the last of them is numbers.
+    // The name in parentheses may contain spaces and parentheses; only numbers follow it.
     let (_, numbers) = text.rsplit_once(')').context("a stat file")?;
     let mut numbers = numbers.split_whitespace().skip(11);
     let mut ticks = 0;
@@ -231,9 +231,9 @@ pub(crate) fn cpu_of(path: &str) -> Result<Duration> {
     Ok(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
 }
 
-/// Ports that were free a moment ago.
+/// Finds ports that are free now.
 fn free_ports(count: usize) -> Result<Vec<u16>> {
-    // All are held until the last is found, so that no two are the same.
+    // All listeners stay open until the last port is found, so that no two ports are the same.
     let mut held = Vec::with_capacity(count);
     let mut ports = Vec::with_capacity(count);
     while ports.len() < count {
@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn our_own_time_can_be_read() {
+    fn the_cpu_time_of_this_process_is_readable() {
         cpu_of("/proc/self/stat").unwrap();
         assert!(cpu_of("/proc/self/comm").is_err());
     }

@@ -1,15 +1,15 @@
-//! Services and their health.
+//! Health queries of a service.
 
 use std::net::SocketAddr;
 
 use anyhow::Result;
 
-use super::Setting;
+use super::Setup;
 use super::connection::{request, succeed};
 use super::load::{Until, run};
 use super::table::Measure;
 
-/// Registers an instance of a service, with a passing check, on a node of its own.
+/// Registers an instance of a service with a passing check on `node`.
 pub(super) fn register(address: SocketAddr, node: &str, service: &str, output: &str) -> Result<()> {
     succeed(address, "PUT", "/v1/catalog/register", registration(node, service, output).as_bytes())
         .map(drop)
@@ -24,8 +24,8 @@ pub(super) fn registration(node: &str, service: &str, output: &str) -> String {
     )
 }
 
-pub(super) fn health(setting: &Setting) -> Result<Vec<Measure>> {
-    let agent = setting.agent()?;
+pub(super) fn health(setup: &Setup) -> Result<Vec<Measure>> {
+    let agent = setup.agent()?;
     for at in 0..100 {
         register(
             agent.address,
@@ -36,15 +36,15 @@ pub(super) fn health(setting: &Setting) -> Result<Vec<Measure>> {
     }
     let path = "/v1/health/service/web?passing";
     let size = succeed(agent.address, "GET", path, b"")?.body().len();
-    let ceiling = super::ceiling::echo(16, setting.time / 2, path, size)?;
+    let ceiling = super::ceiling::echo(16, setup.time / 2, path, size)?;
     let load =
         |time| run(agent.address, 16, Until::Time(time), |_, out| request(out, "GET", path, b""));
-    load(setting.time / 8)?;
+    load(setup.time / 8)?;
     let before = agent.cpu()?;
-    let seen = load(setting.time)?;
-    let cpu = (agent.cpu()? - before).as_secs_f64() * 1e6 / seen.requests as f64;
+    let report = load(setup.time)?;
+    let cpu = (agent.cpu()? - before).as_secs_f64() * 1e6 / report.requests as f64;
     Ok(vec![
         Measure::at_most("GET /v1/health/service/web?passing, 100 instances: CPU", "µs", cpu, 50.0)
-            .beside(ceiling),
+            .with_ceiling(ceiling),
     ])
 }

@@ -1,15 +1,15 @@
-//! Measures, their medians over runs, and the table.
+//! Measured values, their medians over runs, and the table.
 
 use std::fmt;
 
-/// One figure of one run.
+/// A measured value with its target.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Measure {
-    pub(crate) work: &'static str,
+    pub(crate) name: &'static str,
     pub(crate) unit: &'static str,
     pub(crate) value: f64,
     pub(crate) limit: Limit,
-    /// What the machine itself could do in the same run.
+    /// What the machine could do at best in the same run.
     pub(crate) ceiling: Option<f64>,
 }
 
@@ -17,30 +17,30 @@ pub(crate) struct Measure {
 pub(crate) enum Limit {
     AtMost(f64),
     AtLeast(f64),
-    /// Shown because it explains another figure.
+    /// No target: the value only explains others.
     None,
 }
 
 impl Measure {
-    pub(crate) fn at_most(work: &'static str, unit: &'static str, value: f64, limit: f64) -> Self {
-        Self { work, unit, value, limit: Limit::AtMost(limit), ceiling: None }
+    pub(crate) fn at_most(name: &'static str, unit: &'static str, value: f64, limit: f64) -> Self {
+        Self { name, unit, value, limit: Limit::AtMost(limit), ceiling: None }
     }
 
-    pub(crate) fn at_least(work: &'static str, unit: &'static str, value: f64, limit: f64) -> Self {
-        Self { work, unit, value, limit: Limit::AtLeast(limit), ceiling: None }
+    pub(crate) fn at_least(name: &'static str, unit: &'static str, value: f64, limit: f64) -> Self {
+        Self { name, unit, value, limit: Limit::AtLeast(limit), ceiling: None }
     }
 
-    pub(crate) fn shown(work: &'static str, unit: &'static str, value: f64) -> Self {
-        Self { work, unit, value, limit: Limit::None, ceiling: None }
+    pub(crate) fn info(name: &'static str, unit: &'static str, value: f64) -> Self {
+        Self { name, unit, value, limit: Limit::None, ceiling: None }
     }
 
-    pub(crate) fn beside(mut self, ceiling: f64) -> Self {
+    pub(crate) fn with_ceiling(mut self, ceiling: f64) -> Self {
         self.ceiling = Some(ceiling);
         self
     }
 
-    /// A figure that isn't a number reaches nothing.
-    pub(crate) fn reached(&self) -> bool {
+    /// Returns whether the target is met; NaN meets none.
+    pub(crate) fn is_met(&self) -> bool {
         match self.limit {
             Limit::AtMost(limit) => self.value <= limit,
             Limit::AtLeast(limit) => self.value >= limit,
@@ -63,7 +63,7 @@ impl Measure {
     fn mark(&self) -> &'static str {
         match self.limit {
             Limit::None => "",
-            _ if self.reached() => "ok",
+            _ if self.is_met() => "ok",
             _ => "MISSED",
         }
     }
@@ -71,11 +71,11 @@ impl Measure {
 
 impl fmt::Display for Measure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {} (target {})", self.work, self.measured(), self.target())
+        write!(f, "{}: {} (target {})", self.name, self.measured(), self.target())
     }
 }
 
-/// The median of each measure over all runs; every run has the same measures in the same order.
+/// Returns the median of each measure over all runs. Every run has the same measures in the same order.
 pub(crate) fn medians(runs: &[Vec<Measure>]) -> Vec<Measure> {
     let Some(first) = runs.first() else {
         return Vec::new();
@@ -88,7 +88,7 @@ pub(crate) fn medians(runs: &[Vec<Measure>]) -> Vec<Measure> {
         measure.value = over(at, &|measure| measure.value);
         measure.ceiling =
             measure.ceiling.map(|_| over(at, &|measure| measure.ceiling.unwrap_or(f64::NAN)));
-        // A limit may follow from the ceiling of its run.
+        // A limit may depend on the ceiling of its run.
         let limit = over(at, &|measure| match measure.limit {
             Limit::AtMost(limit) | Limit::AtLeast(limit) => limit,
             Limit::None => f64::NAN,
@@ -111,14 +111,14 @@ fn median(mut values: Vec<f64>) -> f64 {
     }
 }
 
-/// The table in the form in which documents have it.
+/// Renders the measures as a Markdown table.
 pub(crate) fn render(measures: &[Measure]) -> String {
-    let mut rows = vec![["work", "target", "measured", "ceiling of the run", ""].map(String::from)];
+    let mut rows = vec![["name", "target", "measured", "ceiling of the run", ""].map(String::from)];
     for measure in measures {
         let ceiling =
             measure.ceiling.map(|ceiling| format!("{} {}", number(ceiling), measure.unit));
         rows.push([
-            measure.work.to_owned(),
+            measure.name.to_owned(),
             measure.target(),
             measure.measured(),
             ceiling.unwrap_or_default(),
@@ -144,7 +144,7 @@ pub(crate) fn render(measures: &[Measure]) -> String {
     text
 }
 
-/// Three digits that count, thousands set apart.
+/// Formats a value with about three significant digits and thousands separators.
 fn number(value: f64) -> String {
     if !value.is_finite() {
         return "?".to_owned();
@@ -175,24 +175,24 @@ mod tests {
     #[test]
     fn medians_are_taken_of_value_ceiling_and_limit() {
         let run = |value, ceiling| {
-            vec![Measure::at_most("w", "µs", value, ceiling + 150.0).beside(ceiling)]
+            vec![Measure::at_most("w", "µs", value, ceiling + 150.0).with_ceiling(ceiling)]
         };
         let rows = medians(&[run(3.0, 1.0), run(500.0, 2.0), run(4.0, 100.0)]);
-        assert_eq!(rows, [Measure::at_most("w", "µs", 4.0, 152.0).beside(2.0)]);
-        assert!(rows[0].reached());
+        assert_eq!(rows, [Measure::at_most("w", "µs", 4.0, 152.0).with_ceiling(2.0)]);
+        assert!(rows[0].is_met());
         assert_eq!(median(vec![1.0, 3.0]), 2.0);
     }
 
     #[test]
-    fn what_could_not_be_measured_is_not_reached() {
-        assert!(!Measure::at_most("w", "s", f64::NAN, 1.0).reached());
-        assert!(!Measure::at_least("w", "s", f64::NAN, 1.0).reached());
-        assert!(Measure::at_least("w", "s", 1.0, 1.0).reached());
-        assert!(Measure::shown("w", "s", 1.0).reached());
+    fn nan_meets_no_target() {
+        assert!(!Measure::at_most("w", "s", f64::NAN, 1.0).is_met());
+        assert!(!Measure::at_least("w", "s", f64::NAN, 1.0).is_met());
+        assert!(Measure::at_least("w", "s", 1.0, 1.0).is_met());
+        assert!(Measure::info("w", "s", 1.0).is_met());
     }
 
     #[test]
-    fn numbers_read_well() {
+    fn numbers_are_rounded_and_grouped() {
         for (value, text) in [
             (0.0, "0"),
             (1.234, "1.23"),
@@ -206,10 +206,10 @@ mod tests {
     }
 
     #[test]
-    fn the_table_says_what_was_missed() {
+    fn the_table_marks_missed_targets() {
         let text = render(&[
             Measure::at_most("a", "s", 2.0, 1.0),
-            Measure::at_least("b", "/s", 2.0, 1.0).beside(3.0),
+            Measure::at_least("b", "/s", 2.0, 1.0).with_ceiling(3.0),
         ]);
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[2].contains("MISSED") && lines[2].contains("≤ 1 s"), "{text}");

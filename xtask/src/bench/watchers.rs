@@ -1,10 +1,11 @@
-//! Clients that wait: what each costs, how soon the last is told, and that nobody is told of what it didn't ask.
+//! Blocking queries: memory and CPU time of each, the time until the last one returns after a change, and that unrelated
+//! changes wake none.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-use super::Setting;
+use super::Setup;
 use super::connection::{Connection, Pool, request};
 use super::process::Agent;
 use super::services::{register, registration};
@@ -15,9 +16,9 @@ const SERVICE_WATCHERS: usize = 5_000;
 const SERVICES: usize = 50;
 const WAKES: usize = 5;
 
-/// Sends a plain request on every connection and waits for all answers: afterwards each knows an index.
-fn ask_all(pool: &mut Pool, path: impl Fn(usize) -> String) -> Result<()> {
-    // In portions, so that neither side's queue of unread answers grows without need.
+/// Sends a plain request on every connection and waits for all responses, from which each takes its index.
+fn query_all(pool: &mut Pool, path: impl Fn(usize) -> String) -> Result<()> {
+    // In batches, to bound the unread responses on both sides.
     let count = pool.connections.len();
     for start in (0..count).step_by(256) {
         let end = (start + 256).min(count);
@@ -32,15 +33,15 @@ fn ask_all(pool: &mut Pool, path: impl Fn(usize) -> String) -> Result<()> {
                 expect_success(&pool.connections[at])
             })?;
             if begin.elapsed() > Duration::from_secs(60) {
-                bail!("{left} requests without an answer for a minute");
+                bail!("{left} requests got no response within a minute");
             }
         }
     }
     Ok(())
 }
 
-/// Waits from the index of the connection's last answer on.
-fn arm(pool: &mut Pool, at: usize, path: &str) -> Result<()> {
+/// Sends a blocking query with the index of the connection's last response.
+fn watch(pool: &mut Pool, at: usize, path: &str) -> Result<()> {
     let connection = &mut pool.connections[at];
     let separator = if path.contains('?') { '&' } else { '?' };
     let path = format!("{path}{separator}wait=10m&index={}", connection.response.index);
@@ -50,21 +51,21 @@ fn arm(pool: &mut Pool, at: usize, path: &str) -> Result<()> {
 
 fn expect_success(connection: &Connection) -> Result<()> {
     if connection.response.status != 200 {
-        bail!("a watcher was answered {}", connection.response.shown());
+        bail!("unexpected response to a watcher: {}", connection.response.shown());
     }
     Ok(())
 }
 
-pub(super) fn one_key(setting: &Setting) -> Result<Vec<Measure>> {
+pub(super) fn one_key(setup: &Setup) -> Result<Vec<Measure>> {
     const KEY: &str = "/v1/kv/watched/one";
-    let agent = setting.agent()?;
+    let agent = setup.agent()?;
     agent.put(KEY, b"0")?;
     agent.settle()?;
     let memory = agent.memory()?;
     let mut pool = Pool::open(agent.address, WATCHERS)?;
-    ask_all(&mut pool, |_| KEY.to_owned())?;
+    query_all(&mut pool, |_| KEY.to_owned())?;
     for at in 0..WATCHERS {
-        arm(&mut pool, at, KEY)?;
+        watch(&mut pool, at, KEY)?;
     }
     agent.settle()?;
     let each = (agent.memory()? - memory) / WATCHERS as f64;
@@ -72,15 +73,15 @@ pub(super) fn one_key(setting: &Setting) -> Result<Vec<Measure>> {
     let mut cpu = Duration::ZERO;
     for wake in 0..WAKES {
         let before = agent.cpu()?;
-        let (told, all) = wake_all(&agent, &mut pool, KEY, wake)?;
-        if all != WATCHERS {
-            bail!("{all} of {WATCHERS} watchers were told");
+        let (time, woken) = wake_all(&agent, &mut pool, KEY, wake)?;
+        if woken != WATCHERS {
+            bail!("only {woken} of {WATCHERS} watchers were woken");
         }
-        last.push(told.as_secs_f64() * 1e3);
+        last.push(time.as_secs_f64() * 1e3);
         agent.settle()?;
         cpu += agent.cpu()? - before;
         for at in 0..WATCHERS {
-            arm(&mut pool, at, KEY)?;
+            watch(&mut pool, at, KEY)?;
         }
         agent.settle()?;
     }
@@ -89,7 +90,7 @@ pub(super) fn one_key(setting: &Setting) -> Result<Vec<Measure>> {
     Ok(vec![
         Measure::at_most("9,500 watchers on one key: memory each", "kB", each / 1e3, 4.0),
         Measure::at_most(
-            "9,500 watchers on one key: last one told",
+            "9,500 watchers on one key: last one woken",
             "ms",
             last[last.len() / 2],
             150.0,
@@ -98,27 +99,27 @@ pub(super) fn one_key(setting: &Setting) -> Result<Vec<Measure>> {
     ])
 }
 
-/// Writes the key; returns after how long the last watcher was told, and how many were.
+/// Writes the key; returns the time until the last watcher got its response, and how many did.
 fn wake_all(agent: &Agent, pool: &mut Pool, key: &str, value: usize) -> Result<(Duration, usize)> {
     let start = Instant::now();
     std::thread::scope(|scope| {
-        // The writer waits for its own answer, which comes while watchers are told.
+        // The write returns while watchers are still being woken.
         let writer = scope.spawn(|| agent.put(key, value.to_string().as_bytes()));
-        let mut told = 0;
+        let mut woken = 0;
         let mut last = start;
-        while told < WATCHERS && start.elapsed() < Duration::from_secs(20) {
-            told += pool.poll(Duration::from_millis(50), |pool, at| {
+        while woken < WATCHERS && start.elapsed() < Duration::from_secs(20) {
+            woken += pool.poll(Duration::from_millis(50), |pool, at| {
                 last = Instant::now();
                 expect_success(&pool.connections[at])
             })?;
         }
         writer.join().map_err(|_| anyhow::anyhow!("the writer panicked"))??;
-        Ok((last.duration_since(start), told))
+        Ok((last.duration_since(start), woken))
     })
 }
 
-pub(super) fn elsewhere(setting: &Setting) -> Result<Vec<Measure>> {
-    let agent = setting.agent()?;
+pub(super) fn unrelated_changes(setup: &Setup) -> Result<Vec<Measure>> {
+    let agent = setup.agent()?;
     let name = |at: usize| format!("watched-{}", at % SERVICES);
     let path = |at: usize| format!("/v1/health/service/{}", name(at));
     for at in 0..SERVICES {
@@ -126,35 +127,34 @@ pub(super) fn elsewhere(setting: &Setting) -> Result<Vec<Measure>> {
     }
     register(agent.address, "elsewhere", "other", "fine")?;
     let mut pool = Pool::open(agent.address, SERVICE_WATCHERS)?;
-    ask_all(&mut pool, path)?;
+    query_all(&mut pool, path)?;
     for at in 0..SERVICE_WATCHERS {
-        arm(&mut pool, at, &path(at))?;
+        watch(&mut pool, at, &path(at))?;
     }
     agent.settle()?;
-    let (early, changes) = change_elsewhere(&agent, &mut pool, setting.time * 2, path)?;
-    // The same watchers, when it is their service: otherwise a server that never wakes anybody would do best.
+    let (early, changes) = change_unwatched(&agent, &mut pool, setup.time * 2, path)?;
+    // A change of their own service must wake them; otherwise a server that never wakes watchers would pass.
     register(agent.address, "node-0", &name(0), "changed")?;
-    let mut told = 0;
+    let mut woken = 0;
     let start = Instant::now();
-    while told < SERVICE_WATCHERS / SERVICES && start.elapsed() < Duration::from_secs(10) {
-        told +=
+    while woken < SERVICE_WATCHERS / SERVICES && start.elapsed() < Duration::from_secs(10) {
+        woken +=
             pool.poll(Duration::from_millis(50), |pool, at| expect_success(&pool.connections[at]))?;
     }
     Ok(vec![
         Measure::at_most(
-            "5,000 service watchers, 100 changes/s elsewhere: answered early",
+            "5,000 service watchers, 100 unrelated changes/s: woken",
             "",
             early as f64,
             0.0,
         ),
-        Measure::at_least("5,000 service watchers: changes elsewhere", "/s", changes, 90.0),
-        Measure::at_least("5,000 service watchers: told of their own", "", told as f64, 100.0),
+        Measure::at_least("5,000 service watchers: unrelated changes", "/s", changes, 90.0),
+        Measure::at_least("100 watchers of a changed service: woken", "", woken as f64, 100.0),
     ])
 }
 
-/// Changes a service nobody watches, a hundred times a second; returns how many watchers were answered and the pace
-/// that was held.
-fn change_elsewhere(
+/// Changes an unwatched service a hundred times a second; returns how many watchers were woken and the changes per second.
+fn change_unwatched(
     agent: &Agent,
     pool: &mut Pool,
     time: Duration,
@@ -178,7 +178,7 @@ fn change_elsewhere(
             == 0
         {
             if start.elapsed() > time + Duration::from_secs(30) {
-                bail!("a change without an answer");
+                bail!("no response to a registration within 30 s");
             }
         }
         changes += 1;
@@ -187,7 +187,7 @@ fn change_elsewhere(
             pool.poll(left, |pool, at| {
                 early += 1;
                 expect_success(&pool.connections[at])?;
-                arm(pool, at, &path(at))
+                watch(pool, at, &path(at))
             })?;
             if left.is_zero() {
                 break;

@@ -1,5 +1,6 @@
-//! Upgrades a running cluster from an older program to the one that is built here, one agent after the other, and takes one
-//! of them back. Meanwhile a client writes, and every endpoint is asked through old and new agents.
+//! The command `rolling`: upgrades a running cluster from an older program to the one built here, agent by agent, and then
+//! downgrades a server and a client agent. Meanwhile a client writes, and the responses of every endpoint are compared
+//! between old and new agents.
 
 mod requests;
 
@@ -17,29 +18,29 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use self::requests::{Exchange, ask_all};
-use crate::arguments::{Arguments, Misuse};
+use self::requests::{Exchange, send_all};
+use crate::arguments::{Arguments, UsageError};
 use crate::bench::connection::{once, succeed};
 use crate::cargo::{cargo, root, run};
 
-/// How long the cluster may take until all agents are healthy again.
-const PATIENCE: Duration = Duration::from_secs(90);
+/// The longest time until all agents are healthy again.
+const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// How long an answer that differs is asked for again.
+/// How long a request whose response differs is repeated.
 const SETTLING: Duration = Duration::from_secs(5);
 
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Set in the process that has a network of its own.
+/// The variable that marks the process inside of the new network namespace.
 const INSIDE: &str = "ROLLING_INSIDE";
 
-/// `cargo xtask rolling OLD_BINARY`.
+/// Runs `cargo xtask rolling OLD_BINARY`.
 pub(crate) fn rolling(mut arguments: Arguments) -> Result<()> {
     let builds = !arguments.switch("--no-build");
     let is_release = arguments.switch("--release");
     let operands = arguments.operands()?;
     let [old] = &operands[..] else {
-        return Err(Misuse::new("one older program is needed").into());
+        return Err(UsageError::new("exactly one older binary is required").into());
     };
     let folder = if is_release { "release" } else { "debug" };
     let new = root().join("target").join(folder).join("consul");
@@ -51,7 +52,7 @@ pub(crate) fn rolling(mut arguments: Arguments) -> Result<()> {
         let mut command = cargo(&["build", "-p", "consul", "--locked"]);
         run(command.args(is_release.then_some("--release")))?;
     }
-    // The agents have the usual ports at addresses of their own.
+    // All agents use the default ports on their own loopback addresses, so they need their own network namespace.
     let this = std::env::current_exe().context("finding this program")?;
     let mut inside = Command::new("unshare");
     inside.args(["--map-root-user", "--net"]).arg(this).arg("rolling");
@@ -59,7 +60,7 @@ pub(crate) fn rolling(mut arguments: Arguments) -> Result<()> {
     run(inside.env(INSIDE, "1"))
 }
 
-/// An agent that is stopped and started again in its place.
+/// An agent process that can be stopped and restarted.
 struct Agent {
     name: String,
     is_server: bool,
@@ -79,7 +80,7 @@ impl Agent {
             .create(true)
             .append(true)
             .open(self.folder.join(format!("{}.log", self.name)))?;
-        // Ends with this program, however that ends.
+        // The agent is killed when this program ends, even if that is killed.
         let child = Command::new("setpriv")
             .args(["--pdeathsig", "KILL", "--"])
             .arg(program)
@@ -96,21 +97,21 @@ impl Agent {
         Ok(())
     }
 
-    /// As a service manager does it.
+    /// Stops the agent with SIGTERM, as a service manager does.
     fn stop(&mut self) -> Result<()> {
         let Some(mut child) = self.process.take() else {
             return Ok(());
         };
         let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-        kill_process(pid.context("the number of a process")?, Signal::TERM)?;
+        kill_process(pid.context("converting the process id")?, Signal::TERM)?;
         let start = Instant::now();
         while child.try_wait()?.is_none() {
-            if start.elapsed() > PATIENCE {
+            if start.elapsed() > TIMEOUT {
                 child.kill()?;
                 child.wait()?;
-                bail!("{} did not stop", self.name);
+                bail!("{} did not stop within {TIMEOUT:?}", self.name);
             }
-            thread::sleep(PAUSE);
+            thread::sleep(RETRY_INTERVAL);
         }
         Ok(())
     }
@@ -119,7 +120,7 @@ impl Agent {
 impl Drop for Agent {
     fn drop(&mut self) {
         if let Some(mut child) = self.process.take() {
-            // It may have ended by itself.
+            // The process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -171,103 +172,110 @@ impl<'a> Cluster<'a> {
         }
         let cluster = Self { old, new, agents };
         cluster.wait_until_healthy()?;
-        // Agents tell their coordinates some seconds later.
+        // Agents send their coordinates some seconds later.
         let start = Instant::now();
-        while look(&cluster.agents[0], "/v1/coordinate/nodes")? == json!([]) {
-            ensure!(start.elapsed() < PATIENCE, "no agent tells its coordinate");
-            thread::sleep(PAUSE);
+        while get_json(&cluster.agents[0], "/v1/coordinate/nodes")? == json!([]) {
+            ensure!(start.elapsed() < TIMEOUT, "the catalog has no coordinates after {TIMEOUT:?}");
+            thread::sleep(RETRY_INTERVAL);
         }
         Ok(cluster)
     }
 
-    /// Waits until every agent sees all of them healthy, and the same leader.
+    /// Waits until every agent sees all agents as healthy, and the servers agree on the leader.
     fn wait_until_healthy(&self) -> Result<()> {
         let start = Instant::now();
-        let sees = |agent: &Agent| {
-            let passing = look(agent, "/v1/health/state/passing").unwrap_or_default();
+        let sees_all_healthy = |agent: &Agent| {
+            let passing = get_json(agent, "/v1/health/state/passing").unwrap_or_default();
             let passing = passing.as_array().map_or(&[][..], Vec::as_slice);
             let members = passing.iter().filter(|check| check["CheckID"] == "serfHealth");
             members.count() == self.agents.len()
         };
         loop {
-            let missing = self.agents.iter().find(|agent| !sees(agent));
+            let missing = self.agents.iter().find(|agent| !sees_all_healthy(agent));
             if missing.is_none() && self.leader().is_ok() {
                 return Ok(());
             }
-            if start.elapsed() > PATIENCE {
-                let name = missing.map_or("nobody", |agent| agent.name.as_str());
-                bail!("not all agents are healthy after {PATIENCE:?}, as {name} sees it");
+            if start.elapsed() > TIMEOUT {
+                match missing {
+                    Some(agent) => {
+                        bail!("{} doesn't see all agents as healthy after {TIMEOUT:?}", agent.name)
+                    }
+                    None => bail!("the servers don't agree on a leader after {TIMEOUT:?}"),
+                }
             }
-            thread::sleep(PAUSE);
+            thread::sleep(RETRY_INTERVAL);
         }
     }
 
-    /// The place of the server that leads.
+    /// Returns the index of the leader.
     fn leader(&self) -> Result<usize> {
-        let told = self.agents.iter().filter(|agent| agent.is_server);
-        let told: Vec<Value> =
-            told.map(|agent| look(agent, "/v1/status/leader")).collect::<Result<_>>()?;
-        ensure!(told.iter().all(|other| *other == told[0]), "the servers name several leaders");
-        let is_it = |agent: &Agent| told[0] == format!("{}:8300", agent.ip);
-        self.agents.iter().position(is_it).context("no server leads")
+        let servers = self.agents.iter().filter(|agent| agent.is_server);
+        let leaders: Vec<Value> =
+            servers.map(|agent| get_json(agent, "/v1/status/leader")).collect::<Result<_>>()?;
+        ensure!(
+            leaders.iter().all(|other| *other == leaders[0]),
+            "the servers report different leaders"
+        );
+        let is_leader = |agent: &Agent| leaders[0] == format!("{}:8300", agent.ip);
+        self.agents.iter().position(is_leader).context("there is no leader")
     }
 
-    /// The first agent that is so.
-    fn find(&self, is_so: impl Fn(usize, &Agent) -> bool) -> Result<usize> {
+    /// Returns the index of the first agent that matches.
+    fn find(&self, matches: impl Fn(usize, &Agent) -> bool) -> Result<usize> {
         let mut agents = self.agents.iter().enumerate();
-        let found = agents.find(|(at, agent)| is_so(*at, agent));
-        found.map(|(at, _)| at).context("there is no such agent")
+        let found = agents.find(|(at, agent)| matches(*at, agent));
+        found.map(|(at, _)| at).context("no agent matches")
     }
 
-    /// Stops an agent and starts it with one of the two programs.
+    /// Restarts an agent with the old or the new program.
     fn replace(&mut self, at: usize, is_new: bool) -> Result<()> {
         let program = if is_new { self.new } else { self.old };
         let agent = &mut self.agents[at];
-        println!("{} is started with the {} program", agent.name, age(is_new));
+        println!("restarting {} with the {} program", agent.name, age(is_new));
         agent.stop()?;
         agent.start(program, is_new)?;
         self.wait_until_healthy()
     }
 
-    /// Stops a leader until another server leads: one that is back at once goes on leading.
+    /// Stops a leader until another server is elected: a leader that restarts at once may stay the leader.
     fn depose(&mut self, at: usize) -> Result<()> {
-        println!("{} stops until another server leads", self.agents[at].name);
+        println!("stopping {} until another server leads", self.agents[at].name);
         let before = json!(format!("{}:8300", self.agents[at].ip));
         self.agents[at].stop()?;
         let other = self.find(|other, agent| agent.is_server && other != at)?;
         let start = Instant::now();
         loop {
-            let leader = look(&self.agents[other], "/v1/status/leader").unwrap_or_default();
+            let leader = get_json(&self.agents[other], "/v1/status/leader").unwrap_or_default();
             if leader != before && leader.as_str().is_some_and(|leader| !leader.is_empty()) {
                 break;
             }
-            ensure!(start.elapsed() < PATIENCE, "no other server leads");
-            thread::sleep(PAUSE);
+            ensure!(start.elapsed() < TIMEOUT, "no other server leads after {TIMEOUT:?}");
+            thread::sleep(RETRY_INTERVAL);
         }
         let is_new = self.agents[at].is_new;
         self.replace(at, is_new)
     }
 
-    /// What followers and client agents answer; `[0]` is a follower's, `[1]` a client agent's.
-    fn answers(&self) -> Result<[Vec<Exchange>; 2]> {
+    /// Returns the responses of a follower (`[0]`) and of a client agent (`[1]`).
+    fn responses(&self) -> Result<[Vec<Exchange>; 2]> {
         let leader = self.leader()?;
         let follower = self.find(|at, agent| agent.is_server && at != leader)?;
         let client = self.find(|_, agent| !agent.is_server)?;
-        let ask = |at: usize| {
+        let send = |at: usize| {
             let agent = &self.agents[at];
-            // Twice, for what the first time leaves behind is there in all later ones.
-            let first = ask_all(&agent.name, agent.http(), &[], || false)?;
-            ask_all(&agent.name, agent.http(), &first, patience())
+            // Sent twice, because what the first pass creates also exists in all later passes.
+            let first = send_all(&agent.name, agent.http(), &[], || false)?;
+            send_all(&agent.name, agent.http(), &first, retries())
         };
-        Ok([ask(follower)?, ask(client)?])
+        Ok([send(follower)?, send(client)?])
     }
 }
 
-/// Allows another try for a while.
-fn patience() -> impl FnMut() -> bool {
-    let mut left = SETTLING.as_millis() / PAUSE.as_millis();
+/// Returns a function that waits between retries and returns false after [`SETTLING`].
+fn retries() -> impl FnMut() -> bool {
+    let mut left = SETTLING.as_millis() / RETRY_INTERVAL.as_millis();
     move || {
-        thread::sleep(PAUSE);
+        thread::sleep(RETRY_INTERVAL);
         left = left.saturating_sub(1);
         left > 0
     }
@@ -277,48 +285,48 @@ fn age(is_new: bool) -> &'static str {
     if is_new { "new" } else { "old" }
 }
 
-fn look(agent: &Agent, path: &str) -> Result<Value> {
+fn get_json(agent: &Agent, path: &str) -> Result<Value> {
     let body = succeed(agent.http(), "GET", path, b"")?.into_body()?;
     serde_json::from_slice(&body).with_context(|| format!("JSON of {path}"))
 }
 
-/// An answer that was not the old cluster's.
+/// A response that differs from that of the old cluster.
 struct Difference {
-    who: String,
-    /// The place in the answers of followers or of client agents.
-    place: (usize, usize),
-    found: Exchange,
+    agent: String,
+    /// The kind of agent (0 for followers, 1 for client agents) and the index of the request.
+    position: (usize, usize),
+    exchange: Exchange,
 }
 
-/// Asks every endpoint through each agent but the leader, and returns what differs.
+/// Sends all requests to each agent except the leader, and returns the responses that differ.
 fn compare(cluster: &Cluster<'_>, expected: &[Vec<Exchange>; 2]) -> Result<Vec<Difference>> {
     let leader = cluster.leader()?;
     let mut differences = Vec::new();
     for (_, agent) in cluster.agents.iter().enumerate().filter(|(at, _)| *at != leader) {
         let kind = usize::from(!agent.is_server);
-        let who = format!(
+        let description = format!(
             "the {} {} {} with the {} leader",
             age(agent.is_new),
             ["follower", "client agent"][kind],
             agent.name,
             age(cluster.agents[leader].is_new),
         );
-        println!("every endpoint through {who}");
-        let found = ask_all(&agent.name, agent.http(), &expected[kind], patience())?;
-        for (at, found) in found.into_iter().enumerate() {
-            if found != expected[kind][at] {
-                let (who, place) = (who.clone(), (kind, at));
-                differences.push(Difference { who, place, found });
+        println!("comparing every endpoint through {description}");
+        let exchanges = send_all(&agent.name, agent.http(), &expected[kind], retries())?;
+        for (at, exchange) in exchanges.into_iter().enumerate() {
+            if exchange != expected[kind][at] {
+                let (agent, position) = (description.clone(), (kind, at));
+                differences.push(Difference { agent, position, exchange });
             }
         }
     }
     Ok(differences)
 }
 
-/// Writes numbered keys until it is told to stop; returns those that were acknowledged, and how many were not.
+/// Writes numbered keys until `stop` is set; returns the acknowledged ones and the number of failed writes.
 fn write(address: SocketAddr, stop: Arc<AtomicBool>) -> JoinHandle<(Vec<u64>, u64)> {
     thread::spawn(move || {
-        let (mut acknowledged, mut refused) = (Vec::new(), 0);
+        let (mut acknowledged, mut failed) = (Vec::new(), 0);
         for number in 0.. {
             if stop.load(Ordering::Relaxed) {
                 break;
@@ -327,29 +335,29 @@ fn write(address: SocketAddr, stop: Arc<AtomicBool>) -> JoinHandle<(Vec<u64>, u6
             let written = once(address, "PUT", &format!("/v1/kv/w/{number}"), value.as_bytes());
             match written {
                 Ok(response) if response.status == 200 => acknowledged.push(number),
-                Ok(_) | Err(_) => refused += 1,
+                Ok(_) | Err(_) => failed += 1,
             }
             thread::sleep(Duration::from_millis(10));
         }
-        (acknowledged, refused)
+        (acknowledged, failed)
     })
 }
 
-/// Hands the lead over. While a server is older than this request, the refusal names it.
+/// Transfers leadership. While an older server doesn't know the request, the error must name that server.
 fn transfer(cluster: &Cluster<'_>) -> Result<()> {
-    let asked = cluster.find(|_, agent| !agent.is_server && agent.is_new)?;
+    let client = cluster.find(|_, agent| !agent.is_server && agent.is_new)?;
     let path = "/v1/operator/raft/transfer-leader?token=root";
-    let response = once(cluster.agents[asked].http(), "POST", path, b"")?;
-    println!("transfer of the lead: {}", String::from_utf8_lossy(response.body()));
+    let response = once(cluster.agents[client].http(), "POST", path, b"")?;
+    println!("leadership transfer: {}", String::from_utf8_lossy(response.body()));
     let mut servers = cluster.agents.iter().filter(|agent| agent.is_server);
-    let told = String::from_utf8_lossy(response.body()).into_owned();
-    let is_right = match servers.find(|agent| !agent.is_new) {
+    let body = String::from_utf8_lossy(response.body()).into_owned();
+    let is_expected = match servers.find(|agent| !agent.is_new) {
         Some(older) => {
-            response.status == 200 || told.contains(&format!("; {} is older", older.name))
+            response.status == 200 || body.contains(&format!("; {} is older", older.name))
         }
         None => response.status == 200,
     };
-    ensure!(is_right, "transfer of the lead: {}", response.shown());
+    ensure!(is_expected, "leadership transfer: {}", response.shown());
     cluster.wait_until_healthy()
 }
 
@@ -357,7 +365,7 @@ fn upgrade(old: &Path, new: &Path) -> Result<()> {
     let folder = TempDir::with_prefix("rolling-").context("creating a folder")?;
     let result = upgrade_in(old, new, folder.path());
     if result.is_err() {
-        println!("the agents' logs are in {}", folder.keep().display());
+        println!("the logs of the agents are in {}", folder.keep().display());
     }
     result
 }
@@ -365,7 +373,7 @@ fn upgrade(old: &Path, new: &Path) -> Result<()> {
 fn upgrade_in(old: &Path, new: &Path, folder: &Path) -> Result<()> {
     let mut cluster = Cluster::start(old, new, folder)?;
     println!("three servers and two client agents run the old program");
-    let before = cluster.answers()?;
+    let before = cluster.responses()?;
     let stop = Arc::new(AtomicBool::new(false));
     let writer = write(cluster.agents[3].http(), Arc::clone(&stop));
 
@@ -380,7 +388,7 @@ fn upgrade_in(old: &Path, new: &Path, folder: &Path) -> Result<()> {
     let mut differences = compare(&cluster, &before)?;
     transfer(&cluster)?;
 
-    // The same with a new leader.
+    // The same requests with a new leader.
     let leader = cluster.leader()?;
     cluster.replace(leader, true)?;
     let leader = cluster.leader()?;
@@ -394,9 +402,9 @@ fn upgrade_in(old: &Path, new: &Path, folder: &Path) -> Result<()> {
         cluster.replace(at, true)?;
     }
     transfer(&cluster)?;
-    let after = cluster.answers()?;
+    let after = cluster.responses()?;
 
-    // One server and one client agent go back.
+    // A downgrade of one server and one client agent.
     let leader = cluster.leader()?;
     let back = cluster.find(|at, agent| agent.is_server && at != leader)?;
     cluster.replace(back, false)?;
@@ -404,8 +412,8 @@ fn upgrade_in(old: &Path, new: &Path, folder: &Path) -> Result<()> {
     differences.extend(compare(&cluster, &before)?);
 
     stop.store(true, Ordering::Relaxed);
-    let (acknowledged, refused) =
-        writer.join().map_err(|_| anyhow::anyhow!("the writer failed"))?;
+    let (acknowledged, failed) =
+        writer.join().map_err(|_| anyhow::anyhow!("the writer panicked"))?;
     let mut lost = 0;
     for agent in &cluster.agents {
         for number in &acknowledged {
@@ -414,18 +422,22 @@ fn upgrade_in(old: &Path, new: &Path, folder: &Path) -> Result<()> {
         }
     }
     println!(
-        "{} writes acknowledged, {refused} refused while agents were replaced, {lost} lost",
+        "{} writes acknowledged, {failed} failed while agents restarted, {lost} lost",
         acknowledged.len()
     );
-    // What a whole cluster of the new program answers as well is a change of the program.
-    differences.retain(|Difference { place: (kind, at), found, .. }| after[*kind][*at] != *found);
-    for Difference { who, place: (kind, at), found } in &differences {
+    // A response that a whole cluster of the new program gives too is a change of the program, not of mixed versions.
+    differences
+        .retain(|Difference { position: (kind, at), exchange, .. }| after[*kind][*at] != *exchange);
+    for Difference { agent, position: (kind, at), exchange } in &differences {
         println!(
-            "{}\n  through {who}: {}\n  with the old program: {}\n  with the new program: {}",
-            found.request, found.answer, before[*kind][*at].answer, after[*kind][*at].answer
+            "{}\n  through {agent}: {}\n  with the old program: {}\n  with the new program: {}",
+            exchange.request,
+            exchange.response,
+            before[*kind][*at].response,
+            after[*kind][*at].response
         );
     }
     ensure!(lost == 0 && !acknowledged.is_empty(), "writes were lost");
-    ensure!(differences.is_empty(), "{} answers differ", differences.len());
+    ensure!(differences.is_empty(), "{} responses differ", differences.len());
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What is asked of each agent, and how answers of two clusters are compared.
+//! The requests that are sent to each agent, and the normalization of responses for comparison.
 
 use std::net::SocketAddr;
 
@@ -7,11 +7,10 @@ use serde_json::Value;
 
 use crate::bench::connection::once;
 
-/// Method, path and body. `{me}` is the name of the asked agent, `{id}` the last `ID` that was answered; `{archive}` is the
-/// body of the last answer that was no JSON.
+/// Method, path and body. `{me}` is the agent's name, `{id}` the last returned `ID`, and `{archive}` the last snapshot.
 ///
-/// Left out are the requests that end an agent or never end, and `/v1/snapshot` without a part, which would take back
-/// the writes that go on meanwhile.
+/// Requests that stop an agent or never end are left out, and so is a restore of the whole state, which would undo the
+/// concurrent writes.
 const REQUESTS: &[(&str, &str, &str)] = &[
     ("GET", "/v1/status/leader", ""),
     ("GET", "/v1/status/peers", ""),
@@ -113,7 +112,7 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("DELETE", "/v1/operator/keyring?token=root", r#"{"Key":"AAAAAAAAAAAAAAAAAAAAAA=="}"#),
 ];
 
-/// Fields that differ from one moment to the next.
+/// Fields whose values change over time.
 const CHANGING: &[&str] = &[
     "CreateIndex",
     "ModifyIndex",
@@ -134,18 +133,18 @@ const CHANGING: &[&str] = &[
     "Samples",
 ];
 
-/// A request and what was answered, without what differs between agents and moments.
+/// A request and its normalized response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Exchange {
     pub(super) request: String,
-    pub(super) answer: String,
+    pub(super) response: String,
 }
 
-/// Asks an agent everything.
+/// Sends all requests to an agent.
 ///
-/// An answer that is not the `expected` one is asked for again for a while, as long as the request changes nothing: the
-/// catalog follows an agent a little later.
-pub(super) fn ask_all(
+/// A GET whose response isn't the `expected` one is repeated while `pause` returns true, because the catalog follows an
+/// agent's changes with a delay.
+pub(super) fn send_all(
     name: &str,
     address: SocketAddr,
     expected: &[Exchange],
@@ -158,89 +157,88 @@ pub(super) fn ask_all(
         let (path, text) = (fill(path), fill(body));
         let sent = if *body == "{archive}" { &archive } else { text.as_bytes() };
         let expected = expected.get(at);
-        let (status, answer) = loop {
+        let (status, body) = loop {
             let response = once(address, method, &path, sent)?;
             let status = response.status;
-            let answer = response.into_body().with_context(|| format!("{method} {path}"))?;
-            let shown = show(status, &answer);
-            let is_expected = expected.is_none_or(|expected| expected.answer == shown);
+            let body = response.into_body().with_context(|| format!("{method} {path}"))?;
+            let normalized = normalize_response(status, &body);
+            let is_expected = expected.is_none_or(|expected| expected.response == normalized);
             if is_expected || *method != "GET" || !pause() {
-                break (status, answer);
+                break (status, body);
             }
         };
-        match serde_json::from_slice::<Value>(&answer) {
+        match serde_json::from_slice::<Value>(&body) {
             Ok(value) => {
                 let found = value["ID"].as_str().or_else(|| value[0]["ID"].as_str());
                 if let Some(found) = found.filter(|_| *method != "GET") {
                     found.clone_into(&mut id);
                 }
             }
-            Err(_) if path.starts_with("/v1/snapshot?") => archive.clone_from(&answer),
+            Err(_) if path.starts_with("/v1/snapshot?") => archive.clone_from(&body),
             Err(_) => {}
         }
         let (_, request, _) = REQUESTS[at];
         exchanges.push(Exchange {
             request: format!("{method} {request}"),
-            answer: show(status, &answer),
+            response: normalize_response(status, &body),
         });
     }
     Ok(exchanges)
 }
 
-/// An answer as all agents of a kind give it: without ids, times and the numbers in names and addresses, lists in one order
-/// and without repetitions.
-fn show(status: u16, body: &[u8]) -> String {
+/// Removes ids, changing fields and the numbers in names and addresses, and sorts and deduplicates lists.
+fn normalize_response(status: u16, body: &[u8]) -> String {
     let body = match serde_json::from_slice::<Value>(body) {
-        Ok(value) => steady(value).to_string(),
+        Ok(value) => normalize(value).to_string(),
         Err(_) if body.starts_with(&[0x1f, 0x8b]) => "an archive".to_owned(),
-        Err(_) => steady_text(&String::from_utf8_lossy(body)),
+        Err(_) => normalize_text(&String::from_utf8_lossy(body)),
     };
     format!("{status} {body}")
 }
 
-fn steady(value: Value) -> Value {
+fn normalize(value: Value) -> Value {
     match value {
         Value::Object(fields) => {
-            // Nodes tell their coordinates one by one.
+            // Nodes send their coordinates at different times.
             let is_coordinate = fields.contains_key("Coord");
             let fields = fields.into_iter().map(|(key, value)| {
                 let is_changing =
                     CHANGING.contains(&key.as_str()) || (is_coordinate && key == "Node");
-                let value = if is_changing { Value::Null } else { steady(value) };
-                (steady_text(&key), value)
+                let value = if is_changing { Value::Null } else { normalize(value) };
+                (normalize_text(&key), value)
             });
             Value::Object(fields.collect())
         }
         Value::Array(values) => {
-            let mut values: Vec<Value> = values.into_iter().map(steady).collect();
+            let mut values: Vec<Value> = values.into_iter().map(normalize).collect();
             values.sort_by_key(Value::to_string);
             values.dedup();
             Value::Array(values)
         }
-        Value::String(text) => Value::String(steady_text(&text)),
+        Value::String(text) => Value::String(normalize_text(&text)),
         other => other,
     }
 }
 
-/// Without ids, and without the numbers of agents, addresses and indexes.
-fn steady_text(text: &str) -> String {
+/// Removes ids and the numbers of agents, addresses and indexes.
+fn normalize_text(text: &str) -> String {
     let words = text.split_inclusive(|c: char| !c.is_ascii_hexdigit() && c != '-');
     let words = words.map(|word| {
         let hyphens = word.match_indices('-').map(|(at, _)| at);
         let is_id = word.len() >= 36 && hyphens.eq([8, 13, 18, 23]);
         if is_id { "<id>" } else { word }
     });
-    // One for each hop, and a client agent may ask the leader or another server.
+    // Each hop adds this prefix, and a client agent may send its request to the leader or to a follower.
     let text = words.collect::<String>();
     let mut text = text.replace("rpc error: rpc error: ", "rpc error: ");
     for before in ["server-", "client-", "127.0.0.", "modify index "] {
         let mut parts = text.split(before);
-        let mut steady = parts.next().unwrap_or_default().to_owned();
+        let mut normalized = parts.next().unwrap_or_default().to_owned();
         for part in parts {
-            steady.push_str(before);
-            steady.push_str(part.trim_start_matches(|c: char| c.is_ascii_digit()));
+            normalized.push_str(before);
+            normalized.push_str(part.trim_start_matches(|c: char| c.is_ascii_digit()));
         }
-        text = steady;
+        text = normalized;
     }
     text
 }
@@ -250,15 +248,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_of_two_agents_are_the_same_but_for_what_always_differs() {
-        let show = |id: u32, number: u32, value: &str| {
+    fn responses_of_two_agents_are_equal_after_normalization() {
+        let response = |id: u32, number: u32, value: &str| {
             let body = format!(
                 r#"[{{"ID":"{id:08}-f2ab-4d0a-9d5b-2f7e7c8a1b02","Index":{number},"Node":"server-{number}"}},{{"Value":"{value}"}}]"#
             );
-            show(200, body.as_bytes())
+            normalize_response(200, body.as_bytes())
         };
-        assert_eq!(show(1, 3, "a"), show(2, 4, "a"));
-        assert_ne!(show(1, 3, "a"), show(1, 3, "b"));
-        assert_eq!(steady_text("from 127.0.0.3:8300, a-b"), "from 127.0.0.:8300, a-b");
+        assert_eq!(response(1, 3, "a"), response(2, 4, "a"));
+        assert_ne!(response(1, 3, "a"), response(1, 3, "b"));
+        assert_eq!(normalize_text("from 127.0.0.3:8300, a-b"), "from 127.0.0.:8300, a-b");
     }
 }

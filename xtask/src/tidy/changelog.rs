@@ -1,4 +1,4 @@
-//! The form of the change log: releases, kinds of change, sentences.
+//! Checks the form of the change log: releases, kinds of change, sentences.
 
 use super::{Finding, Tree};
 
@@ -14,7 +14,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let mut find = |line: usize, what: String| findings.push(Finding::new(PATH, line, what));
     let mut releases = 0;
     let mut kind = None;
-    // An entry may go on over indented lines; it is judged by where it ends.
+    // An entry may continue on indented lines; its last line is checked.
     let mut entry: Option<(usize, &str)> = None;
     let lines = text.lines().enumerate().map(|(at, line)| (at + 1, line));
     for (at, line) in lines.chain([(0, "")]) {
@@ -50,12 +50,12 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
         }
     }
     if releases == 0 {
-        find(0, "no section for what is unreleased".to_owned());
+        find(0, "no section `## Unreleased`".to_owned());
     }
     findings
 }
 
-/// `1.2.3 – 2026-01-31`
+/// Returns whether a heading has the form `1.2.3 – 2026-01-31`.
 fn is_release(name: &str) -> bool {
     let Some((version, date)) = name.split_once(" – ") else {
         return false;
@@ -77,13 +77,13 @@ mod tests {
     }
 
     #[test]
-    fn the_form_passes() {
+    fn a_valid_change_log_passes() {
         let text = "# Change log\n\nWhat changed.\n\n## Unreleased\n\n### Added\n\n- One thing,\n  over two lines.\n- Another.\n\n## 1.0.0 – 2026-01-31\n\n### Fixed\n\n- A fix.\n";
         assert_eq!(lines(text), Vec::<usize>::new());
     }
 
     #[test]
-    fn what_is_off_is_found_by_its_line() {
+    fn errors_are_reported_with_their_lines() {
         let cases: &[(&str, &[usize])] = &[
             ("# Change log\n", &[0]),
             ("## 1.0.0 – 2026-01-31\n", &[1]),

@@ -1,4 +1,4 @@
-//! Documents: one first-level heading each, and what they name exists.
+//! Checks that documents have one first-level heading each, and that the files that they name exist.
 
 use super::{Finding, Tree};
 
@@ -16,7 +16,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
                 findings.push(Finding::new(
                     &file.path,
                     line,
-                    format!("the link to {target} leads nowhere"),
+                    format!("the link target {target} does not exist"),
                 ));
             }
         }
@@ -34,7 +34,7 @@ fn headings(path: &str, text: &str) -> Option<Finding> {
     }
 }
 
-/// Lines outside of code blocks, counted from 1.
+/// Returns the lines outside of code blocks with their numbers, from 1.
 fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut in_code = false;
     text.lines().enumerate().filter_map(move |(at, line)| {
@@ -51,7 +51,7 @@ fn quoted(text: &str) -> impl Iterator<Item = (usize, &str)> {
         .flat_map(|(at, line)| line.split('`').skip(1).step_by(2).map(move |name| (at, name)))
 }
 
-/// Targets of links that stay in the project.
+/// Returns the targets of links to files, without URLs.
 fn links(text: &str) -> impl Iterator<Item = (usize, &str)> {
     prose(text).flat_map(|(at, line)| {
         line.split("](").skip(1).filter_map(move |rest| {
@@ -62,8 +62,8 @@ fn links(text: &str) -> impl Iterator<Item = (usize, &str)> {
     })
 }
 
-/// Whether a quoted text is meant as a file or folder of this project, and not as a URL, a type or a file on
-/// somebody's server: it begins in a folder that we have, or it ends as our sources and documents do.
+/// Returns whether a quoted text names a file or folder of this project, and not a URL path, a type or a file on a user's
+/// machine: it begins with an existing folder, or has the extension of a source or document.
 fn looks_like_a_path(tree: &Tree, name: &str) -> bool {
     let odd = |c: char| c.is_whitespace() || "<>*{}$=?,;:|\"'()…[]&#!%".contains(c);
     if name.is_empty()
@@ -85,29 +85,36 @@ fn looks_like_a_path(tree: &Tree, name: &str) -> bool {
     }
 }
 
-/// Paths count from the root, from the document, or from a crate's name (`store/src/lib.rs`); a bare file name
-/// stands for any file of that name, as in "`kv.rs` on every floor".
+/// Returns whether a path exists. It may be relative to the root, to the document or to `crates`; a bare file name stands
+/// for any file of that name.
 fn exists(tree: &Tree, document: &str, name: &str) -> bool {
     let name = name.trim_start_matches("./").trim_end_matches('/');
-    let beside = match document.rsplit_once('/') {
-        Some((folder, _)) => format!("{folder}/{name}"),
-        None => name.to_owned(),
-    };
+    let beside = resolve(document, name);
     if tree.has(name) || tree.has(&beside) || tree.has(&format!("crates/{name}")) {
         return true;
     }
-    if let Some(rest) = name.strip_prefix("../") {
-        return tree.has(rest);
-    }
     let ending = format!("/{name}");
     !name.contains('/') && tree.files.iter().any(|file| file.path.ends_with(&ending))
+}
+
+/// Returns the path from the root for a path that is relative to `document`.
+fn resolve(document: &str, mut name: &str) -> String {
+    let mut parts: Vec<&str> = document.split('/').collect();
+    parts.pop();
+    while let Some(rest) = name.strip_prefix("../")
+        && parts.pop().is_some()
+    {
+        name = rest;
+    }
+    parts.push(name);
+    parts.join("/")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn whats(document: &str) -> Vec<String> {
+    fn findings(document: &str) -> Vec<String> {
         let tree = Tree::of(&[
             ("README.md", document),
             ("deny.toml", ""),
@@ -119,36 +126,43 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_path_of_ours_is_left_alone() {
+    fn texts_that_are_no_project_paths_are_ignored() {
         let document = "# A\n`/v1/kv/foo` `application/json` `data/raft` `meta.json` `a.b::c` `x/<name>.rs` `--out x.rs`\n[site](https://example.com) [below](#part)\n";
-        assert_eq!(whats(document), Vec::<String>::new());
+        assert_eq!(findings(document), Vec::<String>::new());
     }
 
     #[test]
     fn paths_are_found_from_the_root_from_a_crate_and_by_bare_name() {
         let document = "# A\n`deny.toml` `docs/log.md` `docs/` `store/src/tables/` `crates/store` `kv.rs` [log](docs/log.md#part)\n";
-        assert_eq!(whats(document), Vec::<String>::new());
+        assert_eq!(findings(document), Vec::<String>::new());
     }
 
     #[test]
-    fn what_is_named_and_missing_is_found() {
+    fn links_are_resolved_from_the_folder_of_the_document() {
+        assert_eq!(resolve("docs/internals/a.md", "../b.md"), "docs/b.md");
+        assert_eq!(resolve("docs/internals/a.md", "../../b.md"), "b.md");
+        assert_eq!(resolve("a.md", "../b.md"), "../b.md");
+    }
+
+    #[test]
+    fn missing_files_are_reported() {
         let document =
             "# A\n`store/src/none.rs`\n`docs/none`\n`none.toml`\n[there](docs/none.md)\n";
         assert_eq!(
-            whats(document),
+            findings(document),
             [
                 "README.md:2: store/src/none.rs does not exist",
                 "README.md:3: docs/none does not exist",
                 "README.md:4: none.toml does not exist",
-                "README.md:5: the link to docs/none.md leads nowhere",
+                "README.md:5: the link target docs/none.md does not exist",
             ],
         );
     }
 
     #[test]
-    fn headings_in_code_do_not_count() {
-        assert_eq!(whats("# A\n```\n# not a heading, `docs/none`\n```\n"), Vec::<String>::new());
-        assert_eq!(whats("# A\n\n# B\n"), ["README.md:3: a second first-level heading"]);
-        assert_eq!(whats("## A\n"), ["README.md: no first-level heading"]);
+    fn headings_in_code_blocks_do_not_count() {
+        assert_eq!(findings("# A\n```\n# not a heading, `docs/none`\n```\n"), Vec::<String>::new());
+        assert_eq!(findings("# A\n\n# B\n"), ["README.md:3: a second first-level heading"]);
+        assert_eq!(findings("## A\n"), ["README.md: no first-level heading"]);
     }
 }

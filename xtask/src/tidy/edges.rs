@@ -1,4 +1,4 @@
-//! Who may import whom: the table in `ARCHITECTURE.md` against the manifests.
+//! Compares the dependencies between crates with the table of allowed edges in `ARCHITECTURE.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,17 +10,17 @@ use super::{Finding, Tree};
 const MAP: &str = "ARCHITECTURE.md";
 const HEADING: &str = "## Allowed edges";
 
-/// A crate of the workspace and which others its manifest names.
+/// A crate of the workspace and its dependencies on other members.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) name: String,
-    /// Where its manifest lies, from the root.
+    /// The path of its manifest, relative to the root.
     pub(crate) manifest: String,
     pub(crate) imports: BTreeSet<String>,
     pub(crate) imports_in_tests: BTreeSet<String>,
 }
 
-/// The members that `cargo metadata --no-deps` lists.
+/// Parses the members from the output of `cargo metadata --no-deps`.
 pub(crate) fn members(metadata: &str) -> Result<Vec<Member>> {
     let metadata: Value = serde_json::from_str(metadata).context("reading cargo metadata")?;
     let root = metadata["workspace_root"].as_str().context("cargo metadata without a root")?;
@@ -35,8 +35,8 @@ pub(crate) fn members(metadata: &str) -> Result<Vec<Member>> {
             Member { name: name_of(package), manifest: manifest.to_owned(), ..Member::default() };
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
             let name = name_of(dependency);
-            // A crate of the registry may carry the name of one of ours; ours have a path.
-            // Tests may ask for their own crate with another feature; that is no edge.
+            // A crate of the registry may have the name of a member, but only members have a path.
+            // A crate may depend on itself in tests to enable a feature; that is no edge.
             if !names.contains(&name) || dependency["path"].is_null() || name == member.name {
                 continue;
             }
@@ -88,7 +88,7 @@ pub(super) fn check(tree: &Tree, members: &[Member]) -> Vec<Finding> {
             }
         }
         if tree.text(manifest).is_some_and(|text| !text.contains("[lints]\nworkspace = true")) {
-            findings.push(Finding::new(manifest, 0, "the workspace's lints are not taken over"));
+            findings.push(Finding::new(manifest, 0, "`[lints] workspace = true` is missing"));
         }
     }
     for (name, row) in &allowed {
@@ -110,7 +110,7 @@ struct Row {
     imports_in_tests: BTreeSet<String>,
 }
 
-/// Rows of `| crate | may import | and in tests |`, names in backticks.
+/// Parses rows of the form `| crate | may import | and in tests |`, with names in backticks.
 fn table(map: &str) -> (BTreeMap<String, Row>, Vec<Finding>) {
     let mut rows = BTreeMap::new();
     let mut findings = Vec::new();
@@ -139,7 +139,7 @@ fn table(map: &str) -> (BTreeMap<String, Row>, Vec<Finding>) {
                 findings.push(Finding::new(
                     MAP,
                     at + 1,
-                    format!("{name} stands twice in the edge table"),
+                    format!("{name} is twice in the edge table"),
                 ));
             }
         }
@@ -147,7 +147,7 @@ fn table(map: &str) -> (BTreeMap<String, Row>, Vec<Finding>) {
     (rows, findings)
 }
 
-/// What stands between backticks.
+/// Returns the texts in backticks.
 fn quoted(cell: &str) -> impl Iterator<Item = String> {
     cell.split('`').skip(1).step_by(2).map(String::from)
 }
@@ -168,22 +168,22 @@ mod tests {
         }
     }
 
-    fn whats(members: &[Member]) -> Vec<String> {
+    fn findings(members: &[Member]) -> Vec<String> {
         check(&Tree::of(&[(MAP, TABLE)]), members).into_iter().map(|finding| finding.what).collect()
     }
 
     #[test]
-    fn what_the_table_allows_passes() {
+    fn allowed_imports_pass() {
         let members =
             [member("model", &[], &[]), member("store", &["model"], &["testkit", "wire"])];
-        assert_eq!(whats(&members), Vec::<String>::new());
+        assert_eq!(findings(&members), Vec::<String>::new());
     }
 
     #[test]
-    fn what_it_does_not_allow_is_named() {
+    fn forbidden_imports_are_reported() {
         let members = [member("model", &["wire"], &["store"]), member("store", &["testkit"], &[])];
         assert_eq!(
-            whats(&members),
+            findings(&members),
             [
                 "model may not import wire",
                 "the tests of model may not import store",
@@ -193,10 +193,10 @@ mod tests {
     }
 
     #[test]
-    fn table_and_workspace_name_the_same_crates() {
+    fn table_and_workspace_must_have_the_same_crates() {
         let members = [member("model", &[], &[]), member("extra", &[], &[])];
         assert_eq!(
-            whats(&members),
+            findings(&members),
             [
                 "crate extra is not in the table of allowed edges",
                 "store is not a crate of the workspace"
@@ -205,14 +205,14 @@ mod tests {
     }
 
     #[test]
-    fn a_map_without_the_table_does_not_pass() {
+    fn a_missing_table_is_reported() {
         let tree = Tree::of(&[(MAP, "# Map\n")]);
         assert_eq!(check(&tree, &[]).len(), 1);
         assert_eq!(check(&Tree::default(), &[]).len(), 1);
     }
 
     #[test]
-    fn metadata_tells_tests_from_the_rest_and_ours_from_the_registry() {
+    fn only_dependencies_on_members_are_edges() {
         let metadata = r#"{"workspace_root": "/x", "packages": [
             {"name": "store", "manifest_path": "/x/crates/store/Cargo.toml", "dependencies": [
                 {"name": "model", "kind": null, "path": "/x/model"},

@@ -1,9 +1,10 @@
-//! The house rules that a compiler can't see.
+//! The project's own rules, which neither the compiler nor clippy checks.
 //!
-//! A rule is a pure function from the tree to findings, and has a file of its own with the others of its subject.
-//! A new rule is a function there and a line in [`findings`].
+//! A rule is a function from the tree to findings. To add one, write it in the file of its subject and call it in
+//! [`findings`].
 
 mod changelog;
+mod commits;
 mod documents;
 mod edges;
 mod fuzzing;
@@ -17,11 +18,11 @@ use anyhow::{Context, Result};
 
 pub(crate) use edges::{Member, members};
 
-/// A broken rule and where.
+/// A violation of a rule.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     pub(crate) path: String,
-    /// Counted from 1; 0 when it is about the file as a whole.
+    /// The line number from 1, or 0 for the whole file.
     pub(crate) line: usize,
     pub(crate) what: String,
 }
@@ -41,7 +42,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Everything that breaks a rule.
+/// Runs all rules.
 pub(crate) fn findings(tree: &Tree, members: &[Member]) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.extend(edges::check(tree, members));
@@ -49,6 +50,8 @@ pub(crate) fn findings(tree: &Tree, members: &[Member]) -> Vec<Finding> {
     findings.extend(changelog::check(tree));
     findings.extend(sources::check(tree));
     findings.extend(fuzzing::check(tree));
+    findings.extend(commits::planted(tree));
+    findings.extend(commits::check());
     findings
 }
 
@@ -59,7 +62,7 @@ pub(crate) struct Tree {
     folders: BTreeSet<String>,
 }
 
-/// One file; its text only where rules read it.
+/// A file, with its text if rules read it.
 #[derive(Debug)]
 struct File {
     path: String,
@@ -67,7 +70,7 @@ struct File {
 }
 
 impl Tree {
-    /// Reads what belongs to the project: everything but what `.gitignore` names.
+    /// Reads all files that `.gitignore` doesn't exclude.
     pub(crate) fn read(root: &Path) -> Result<Self> {
         let ignore =
             std::fs::read_to_string(root.join(".gitignore")).context("reading .gitignore")?;
@@ -93,13 +96,13 @@ impl Tree {
             if name == ".git" || ignored.contains(path.as_str()) {
                 continue;
             }
-            // Of a symbolic link this is the link itself: what it points to is not followed.
+            // Symbolic links are not followed.
             let kind = entry.file_type()?;
             if kind.is_dir() {
                 self.read_folder(root, &path, ignored)?;
                 self.folders.insert(path);
             } else if kind.is_file() {
-                // A file that goes away while we look is somebody's temporary one.
+                // A file that disappears meanwhile was a temporary one.
                 let text = if is_read(&path) {
                     std::fs::read(entry.path())
                         .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
@@ -140,7 +143,7 @@ impl Tree {
     }
 }
 
-/// Test data is not ours to judge, and a lock file is cargo's.
+/// Returns whether rules apply to the text of a file: not to test data and lock files.
 fn is_read(path: &str) -> bool {
     let data = path.starts_with("fixtures/")
         || path.starts_with("fuzz/corpus/")

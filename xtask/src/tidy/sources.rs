@@ -1,18 +1,21 @@
-//! Sources: nothing unfinished, nothing ignored, no names that say nothing, no waiting by the clock in tests.
+//! Checks sources for unfinished code, ignored tests, meaningless names, and sleeps and fixed ports in tests.
 
 use super::{File, Finding, Tree};
 
-/// Module names that say nothing about what is inside.
+/// Module names that don't describe their content.
 const EMPTY_NAMES: &[&str] = &["util", "utils", "common", "helper", "helpers", "misc", "types"];
 
-/// What may not stand in a source. Written in two halves, so that this file doesn't break its own rule.
+/// Forbidden texts. They are concatenated so that this file passes its own rule.
 const UNFINISHED: &[(&str, &str)] = &[
     (concat!("to", "do!("), "unfinished"),
     (concat!("unimple", "mented!("), "unfinished"),
-    (concat!("#[ig", "nore"), "an ignored test; assert what it does now and say what is wrong"),
+    (
+        concat!("#[ig", "nore"),
+        "an ignored test; assert the present behaviour and describe the bug in a comment",
+    ),
 ];
 
-/// Folders that only one machine has.
+/// Folders that exist on one machine only.
 const MACHINE_PATHS: &[&str] = &[
     concat!("/wo", "rk/"),
     concat!("/fa", "rm/"),
@@ -43,10 +46,10 @@ fn name(file: &File) -> Option<Finding> {
         return Some(Finding::new(
             &file.path,
             0,
-            format!("the name {part} says nothing about what is inside"),
+            format!("the name {part} doesn't describe the content"),
         ));
     }
-    // `crates/<name>/tests/<file>.rs` is a binary of its own and links the crate once more.
+    // Each `crates/<name>/tests/<file>.rs` would be another binary that links the crate.
     (parts.len() == 4 && parts[0] == "crates" && parts[2] == "tests")
         .then(|| Finding::new(&file.path, 0, "integration tests are modules of tests/it/main.rs"))
 }
@@ -64,7 +67,7 @@ fn machine_paths(file: &File) -> impl Iterator<Item = Finding> {
     lines(&file.text).filter_map(move |(at, line)| {
         let path = MACHINE_PATHS.iter().find(|path| {
             line.match_indices(**path).any(|(start, _)| {
-                // `/v1/work/` and `network/` are not folders of a machine.
+                // URL paths and longer names, such as `/v1/work/` and `network/`, don't match.
                 let before = line[..start].chars().next_back();
                 !before.is_some_and(|c| c.is_alphanumeric() || "_.-/{}".contains(c))
             })
@@ -73,7 +76,7 @@ fn machine_paths(file: &File) -> impl Iterator<Item = Finding> {
     })
 }
 
-/// Every `allow` and `expect` of a lint says why.
+/// Checks that every `allow` and `expect` of a lint has a reason.
 fn reasons(file: &File) -> Vec<Finding> {
     let mut findings = Vec::new();
     for word in [concat!("al", "low("), concat!("ex", "pect(")] {
@@ -95,7 +98,7 @@ fn reasons(file: &File) -> Vec<Finding> {
     findings
 }
 
-/// Tests wait for a condition with a deadline, or on paused time.
+/// Checks that tests don't sleep, except with paused time, and use no fixed port.
 fn waiting_in_tests(file: &File) -> Vec<Finding> {
     let paused = ["start_paused", "time::pause(", "testkit::sim"]
         .iter()
@@ -111,7 +114,7 @@ fn waiting_in_tests(file: &File) -> Vec<Finding> {
             findings.push(Finding::new(
                 &file.path,
                 at,
-                "a test that sleeps; wait for a condition with a deadline",
+                "a sleep in a test; wait for a condition with a deadline",
             ));
         }
         if let Some((_, address)) = line.split_once("bind(\"")
@@ -124,10 +127,10 @@ fn waiting_in_tests(file: &File) -> Vec<Finding> {
     findings
 }
 
-/// The lines of a file that are test code.
+/// Returns the lines of a file that are test code.
 fn tests_of(file: &File) -> impl Iterator<Item = (usize, &str)> {
     let whole = file.path.contains("/tests/") || file.path.ends_with("/tests.rs");
-    // The module of tests stands last in its file.
+    // The module of tests is the last item of its file.
     let start = file
         .text
         .find("#[cfg(test)]\nmod tests {")
@@ -151,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_say_nothing_are_found() {
+    fn meaningless_names_are_found() {
         for path in
             ["crates/store/src/util.rs", "crates/api/src/common/mod.rs", "xtask/src/helpers.rs"]
         {
@@ -202,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_do_not_wait_by_the_clock() {
+    fn sleeps_in_tests_are_found() {
         let (thread, task) =
             (concat!("thread::sl", "eep(x)"), concat!("tokio::time::sl", "eep(x)"));
         for line in [thread, task] {
@@ -218,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_in_tests_are_free_ones() {
+    fn fixed_ports_in_tests_are_found() {
         let bind = |port: &str| format!("{}127.0.0.1:{port}\")", concat!("bind", "(\""));
         assert_eq!(found("crates/a/tests/it/main.rs", &bind("8500")).len(), 1);
         assert_eq!(found("crates/a/tests/it/main.rs", &bind("0")), Vec::<String>::new());

@@ -1,4 +1,5 @@
-//! From `host:port` to a connection: names, both families of addresses, zones, and which addresses are this machine's.
+//! Resolves names and opens connections: both address families, IPv6 zones, and the addresses of
+//! this machine.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, ToSocketAddrs};
@@ -13,51 +14,52 @@ use tokio::time::sleep;
 
 use super::metadata;
 
-/// After this long without an answer the next address is tried beside the first.
-const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(300);
+/// The delay after which the next address is tried in parallel (RFC 8305, section 5).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 
-/// A name may have this many addresses; the others are not tried.
+/// The number of addresses of a name that are tried.
 const ADDRESSES_MAX: usize = 16;
 
-/// So many names are looked up at once: the system's resolver blocks a thread for each, for as long as it likes.
-/// Whoever comes then waits, within its own time.
+/// The number of concurrent lookups, because the system's resolver blocks a thread for each.
+/// Further lookups wait, within the timeout of their check.
 const LOOKUPS_MAX: usize = 8;
 
-/// What knows the addresses of a name; it may block.
-pub(super) type Resolver = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
+/// Resolves a name to addresses. It may block.
+pub(super) type LookupFn = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
 
-/// Says what an address is if HTTP checks must not ask it; see `metadata::refusal`.
-pub(super) type Guard = fn(IpAddr) -> Option<String>;
+/// Returns why HTTP checks must not connect to an address; see `metadata::block_reason`.
+pub(super) type AddressFilter = fn(IpAddr) -> Option<String>;
 
-/// The names, for all checks together.
+/// Resolves names for all checks.
 #[derive(Debug)]
-pub(super) struct Names {
-    resolver: Resolver,
-    guard: Guard,
+pub(super) struct HostResolver {
+    lookup: LookupFn,
+    filter: AddressFilter,
     lookups: Arc<Semaphore>,
 }
 
-impl Default for Names {
-    /// The system's.
+impl Default for HostResolver {
+    /// The system's resolver.
     fn default() -> Self {
-        let system: Resolver = |name, port| {
+        let system: LookupFn = |name, port| {
             let found = (name, port).to_socket_addrs()?;
             Ok(found.take(ADDRESSES_MAX).collect())
         };
-        Self::of(system, metadata::refusal)
+        Self::new(system, metadata::block_reason)
     }
 }
 
-impl Names {
-    /// The names that `resolver` knows, where `guard` says which addresses HTTP checks must not ask.
-    pub(super) fn of(resolver: Resolver, guard: Guard) -> Self {
-        Self { resolver, guard, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)) }
+impl HostResolver {
+    /// Creates a resolver from a lookup function and a filter for the addresses of HTTP checks.
+    pub(super) fn new(resolver: LookupFn, guard: AddressFilter) -> Self {
+        Self { lookup: resolver, filter: guard, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)) }
     }
 
-    /// The addresses of `host`, which may be one itself; at least one.
+    /// Resolves `host`, which may be an IP address, to at least one address.
     pub(super) async fn addresses(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         if host.is_empty() || host.eq_ignore_ascii_case("localhost") {
-            // This machine, as in the original; and its name is the last that should wait for the turns of others.
+            // An empty name is this machine, as in the original. `localhost` must not wait for slow
+            // lookups.
             return Ok(vec![
                 SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
                 SocketAddr::from((Ipv6Addr::LOCALHOST, port)),
@@ -72,12 +74,12 @@ impl Names {
             let address = SocketAddrV6::new(address, port, 0, zone_index(zone)?);
             return Ok(vec![address.into()]);
         }
-        let turn = Arc::clone(&self.lookups).acquire_owned().await;
+        let permit = Arc::clone(&self.lookups).acquire_owned().await;
         let name = host.to_owned();
-        let resolver = self.resolver;
+        let resolver = self.lookup;
         let lookup = tokio::task::spawn_blocking(move || {
-            // The turn ends with the lookup, not with whoever asked for it and may have given up.
-            let _turn = turn;
+            // The permit is held until the lookup ends, even if its requester has given up.
+            let _permit = permit;
             resolver(&name, port)
         });
         let found = lookup.await.map_err(io::Error::other)??;
@@ -87,28 +89,31 @@ impl Names {
         Ok(found)
     }
 
-    /// Those of `addresses` that HTTP checks may ask; one at least.
+    /// Returns the addresses that HTTP checks may connect to; at least one.
     ///
     /// # Errors
-    /// When there is none; the text says what the first one is.
+    /// If all are blocked; the message names the first one.
     pub(super) fn permitted(&self, addresses: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, String> {
-        permitted(addresses, self.guard)
+        permitted(addresses, self.filter)
     }
 }
 
-/// Those of `addresses` that may be asked; if there are none, the error says what the first one is.
-fn permitted(mut addresses: Vec<SocketAddr>, guard: Guard) -> Result<Vec<SocketAddr>, String> {
+/// Removes the blocked addresses. If none remains, the error names the first one.
+fn permitted(
+    mut addresses: Vec<SocketAddr>,
+    guard: AddressFilter,
+) -> Result<Vec<SocketAddr>, String> {
     let first = addresses.first().map(SocketAddr::ip);
     addresses.retain(|address| guard(address.ip()).is_none());
     match first.and_then(|first| guard(first).map(|what| (first, what))) {
         Some((first, what)) if addresses.is_empty() => {
-            Err(format!("{first} is {what}, and asked only where enable_link_local_checks is set"))
+            Err(format!("{first} is {what}; set enable_link_local_checks to allow it"))
         }
         Some(_) | None => Ok(addresses),
     }
 }
 
-/// The number of a zone (RFC 4007, section 11.2), which is a network interface by its name or number.
+/// Resolves a zone (RFC 4007, section 11.2), which is the name or index of a network interface.
 fn zone_index(zone: &str) -> io::Result<u32> {
     if let Ok(index) = zone.parse() {
         return Ok(index);
@@ -116,38 +121,42 @@ fn zone_index(zone: &str) -> io::Result<u32> {
     let interfaces = if_addrs::get_if_addrs()?;
     let named = interfaces.into_iter().find(|interface| interface.name == zone);
     named.and_then(|interface| interface.index).ok_or_else(|| {
-        let why = format!("no network interface {zone:?} with an address");
-        io::Error::new(io::ErrorKind::NotFound, why)
+        let error = format!("no network interface {zone:?} with an address");
+        io::Error::new(io::ErrorKind::NotFound, error)
     })
 }
 
-/// Whether an address leads back to this machine: loopback, and the addresses of its network interfaces.
+/// The addresses of this machine: loopback and those of its network interfaces.
 #[derive(Debug)]
-pub(super) struct ThisMachine(Vec<IpAddr>);
+pub(super) struct LocalAddresses(Vec<IpAddr>);
 
-impl ThisMachine {
-    /// With the addresses that it has at the moment.
+impl LocalAddresses {
+    /// Reads the current addresses.
     pub(super) fn now() -> Self {
         let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
         let addresses = interfaces.iter().map(if_addrs::Interface::ip);
         Self(addresses.collect())
     }
 
-    /// Those of `addresses` that are on the same host as `peer` because both are this machine.
-    pub(super) fn within(&self, peer: IpAddr, mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
-        addresses.retain(|address| self.has(peer) && self.has(address.ip()));
+    /// Returns those of `addresses` that belong to this machine, provided that `peer` does, too.
+    pub(super) fn on_same_host(
+        &self,
+        peer: IpAddr,
+        mut addresses: Vec<SocketAddr>,
+    ) -> Vec<SocketAddr> {
+        addresses.retain(|address| self.contains(peer) && self.contains(address.ip()));
         addresses
     }
 
-    fn has(&self, address: IpAddr) -> bool {
+    fn contains(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         address.is_loopback() || address.is_unspecified() || self.0.contains(&address)
     }
 }
 
-/// Host and port of `address`, the host without its brackets.
-pub(super) fn split(address: &str) -> Result<(&str, u16), String> {
-    let unusable = |why: &str| format!("{why} {address}");
+/// Splits `address` into host and port, and removes the brackets around the host.
+pub(super) fn split_host_port(address: &str) -> Result<(&str, u16), String> {
+    let unusable = |error: &str| format!("{error} {address}");
     let (host, port) = address
         .rsplit_once(':')
         .filter(|(_, port)| !port.ends_with(']'))
@@ -161,34 +170,34 @@ pub(super) fn split(address: &str) -> Result<(&str, u16), String> {
     Ok((host, port))
 }
 
-/// A connection to the first of `addresses` that answers.
+/// Connects to the first address that accepts.
 ///
-/// They are tried in the order that the resolver gave them, the families by turns, each beside those that are still silent.
-/// If none answers, the first error tells why.
+/// Addresses are tried in the resolver's order, alternating between the families (RFC 8305). An
+/// attempt goes on while the next ones start. If all fail, the first error is returned.
 pub(super) async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
-    let mut waiting = by_turns(addresses).into_iter();
-    let mut trying = FuturesUnordered::new();
+    let mut waiting = interleaved(addresses).into_iter();
+    let mut attempts = FuturesUnordered::new();
     let mut first_error = None;
-    trying.extend(waiting.next().map(TcpStream::connect));
-    while !trying.is_empty() {
+    attempts.extend(waiting.next().map(TcpStream::connect));
+    while !attempts.is_empty() {
         tokio::select! { biased;
-            Some(tried) = trying.next() => match tried {
+            Some(tried) = attempts.next() => match tried {
                 Ok(connection) => return Ok(connection),
-                Err(why) => {
-                    first_error.get_or_insert(why);
-                    trying.extend(waiting.next().map(TcpStream::connect));
+                Err(error) => {
+                    first_error.get_or_insert(error);
+                    attempts.extend(waiting.next().map(TcpStream::connect));
                 }
             },
-            () = sleep(NEXT_ADDRESS_AFTER), if waiting.len() > 0 => {
-                trying.extend(waiting.next().map(TcpStream::connect));
+            () = sleep(ATTEMPT_DELAY), if waiting.len() > 0 => {
+                attempts.extend(waiting.next().map(TcpStream::connect));
             }
         }
     }
     Err(first_error.unwrap_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no addresses")))
 }
 
-/// The first, the first of the other family, the second, and so on.
-fn by_turns(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
+/// Orders the addresses so that the families alternate, beginning with that of the first one.
+fn interleaved(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     let Some(first) = addresses.first() else {
         return Vec::new();
     };
@@ -207,15 +216,15 @@ fn by_turns(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     ordered
 }
 
-/// What stops a connection, as people say it.
-pub(super) fn reason(why: &io::Error) -> String {
-    match why.kind() {
+/// Describes a connection error; common ones without the system's error number.
+pub(super) fn error_text(error: &io::Error) -> String {
+    match error.kind() {
         io::ErrorKind::ConnectionRefused
         | io::ErrorKind::ConnectionReset
         | io::ErrorKind::HostUnreachable
         | io::ErrorKind::NetworkUnreachable
-        | io::ErrorKind::TimedOut => why.kind().to_string(),
-        _ => why.to_string(),
+        | io::ErrorKind::TimedOut => error.kind().to_string(),
+        _ => error.to_string(),
     }
 }
 
@@ -223,27 +232,27 @@ pub(super) fn reason(why: &io::Error) -> String {
 mod tests {
     use super::*;
 
-    /// As a table of addresses, since nothing may be sent to one of these.
+    /// Tests the addresses as data, because no test may connect to them.
     #[test]
     fn metadata_services_are_not_permitted() {
         let at = |address: &str| SocketAddr::new(address.parse().unwrap(), 80);
         let (here, metadata) = (at("127.0.0.1"), at("169.254.169.254"));
-        let permitted = |addresses: &[_]| permitted(addresses.to_vec(), metadata::refusal);
+        let permitted = |addresses: &[_]| permitted(addresses.to_vec(), metadata::block_reason);
         assert_eq!(permitted(&[metadata, here]), Ok(vec![here]));
         assert_eq!(permitted(&[here]), Ok(vec![here]));
         for (address, what) in [
             (metadata, "169.254.169.254 is link-local"),
             (at("100.100.100.200"), "100.100.100.200 is the metadata service of Alibaba Cloud"),
         ] {
-            let why = format!("{what}, and asked only where enable_link_local_checks is set");
-            assert_eq!(permitted(&[address]), Err(why));
+            let error = format!("{what}; set enable_link_local_checks to allow it");
+            assert_eq!(permitted(&[address]), Err(error));
         }
     }
 
     #[test]
     fn addresses_of_this_machine() {
-        let here = ThisMachine(vec![[192, 0, 2, 7].into()]);
-        for (address, is_here) in [
+        let here = LocalAddresses(vec![[192, 0, 2, 7].into()]);
+        for (address, is_local) in [
             ("127.0.0.1", true),
             ("127.1.2.3", true),
             ("::1", true),
@@ -254,20 +263,20 @@ mod tests {
             ("fe80::1", false),
         ] {
             let address = address.parse().unwrap();
-            assert_eq!(here.has(address), is_here, "{address}");
+            assert_eq!(here.contains(address), is_local, "{address}");
             let peer = IpAddr::from(Ipv4Addr::LOCALHOST);
             let [at, peer_at] = [address, peer].map(|ip| SocketAddr::new(ip, 80));
-            let expected = if is_here { vec![at, peer_at] } else { vec![peer_at] };
-            assert_eq!(here.within(peer, vec![at, peer_at]), expected);
-            // Another host doesn't get to this machine.
-            let expected = if is_here { vec![peer_at] } else { vec![] };
-            assert_eq!(here.within(address, vec![peer_at]), expected);
+            let expected = if is_local { vec![at, peer_at] } else { vec![peer_at] };
+            assert_eq!(here.on_same_host(peer, vec![at, peer_at]), expected);
+            // A redirect from another host to this machine is not permitted.
+            let expected = if is_local { vec![peer_at] } else { vec![] };
+            assert_eq!(here.on_same_host(address, vec![peer_at]), expected);
         }
     }
 
     #[tokio::test]
     async fn zones_are_interfaces() {
-        let names = Names::default();
+        let names = HostResolver::default();
         let index = match names.addresses("::1%lo", 80).await.unwrap()[..] {
             [SocketAddr::V6(address)] => address.scope_id(),
             ref other => panic!("{other:?}"),
@@ -275,8 +284,8 @@ mod tests {
         assert_ne!(index, 0);
         let numbered = names.addresses(&format!("::1%{index}"), 80).await.unwrap();
         assert_eq!(numbered, names.addresses("::1%lo", 80).await.unwrap());
-        let why = names.addresses("::1%none", 80).await.unwrap_err();
-        assert_eq!(why.to_string(), "no network interface \"none\" with an address");
+        let error = names.addresses("::1%none", 80).await.unwrap_err();
+        assert_eq!(error.to_string(), "no network interface \"none\" with an address");
     }
 
     #[test]
@@ -293,15 +302,15 @@ mod tests {
             ("a:65536", Err("not a port number in address a:65536")),
             ("", Err("missing port in address ")),
         ] {
-            assert_eq!(split(address), split_up.map_err(str::to_owned), "{address}");
+            assert_eq!(split_host_port(address), split_up.map_err(str::to_owned), "{address}");
         }
     }
 
     #[test]
-    fn families_take_turns() {
+    fn address_families_alternate() {
         let addresses = ["[::1]:1", "[::2]:1", "[::3]:1", "1.0.0.1:1"].map(|a| a.parse().unwrap());
         let ordered = ["[::1]:1", "1.0.0.1:1", "[::2]:1", "[::3]:1"].map(|a| a.parse().unwrap());
-        assert_eq!(by_turns(&addresses), ordered);
-        assert_eq!(by_turns(&[]), []);
+        assert_eq!(interleaved(&addresses), ordered);
+        assert_eq!(interleaved(&[]), []);
     }
 }

@@ -1,4 +1,5 @@
-//! One request over one connection, which is closed afterwards: nothing of it stays in memory between two questions.
+//! Sends one HTTP request over one connection and closes it, so that no memory is used between two
+//! runs of a check.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -18,88 +19,88 @@ use tokio::time::sleep;
 
 use super::dial;
 
-/// The largest head of an answer.
+/// The largest head of a response.
 const HEAD_SIZE_MAX: usize = 32 << 10;
 
-/// After so many bytes the reading pauses, so that a flood leaves this thread to others.
-const BREATH: u64 = 1 << 20;
+/// The number of bytes after which reading pauses, to leave the thread to other tasks.
+const YIELD_AFTER: u64 = 1 << 20;
 
-/// What carries bytes both ways.
+/// A bidirectional byte stream.
 pub(super) trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
-/// Why there is no answer, or not all of it.
+/// Why a response is missing or incomplete.
 #[derive(Debug)]
-pub(super) struct Broken(String);
+pub(super) struct ExchangeError(String);
 
-impl From<hyper::Error> for Broken {
-    fn from(why: hyper::Error) -> Self {
-        let mut cause: &(dyn Error + 'static) = &why;
-        while let Some(deeper) = cause.source() {
-            cause = deeper;
+impl From<hyper::Error> for ExchangeError {
+    fn from(error: hyper::Error) -> Self {
+        let mut cause: &(dyn Error + 'static) = &error;
+        while let Some(source) = cause.source() {
+            cause = source;
         }
         let cause = match cause.downcast_ref::<io::Error>() {
-            Some(why) => dial::reason(why),
+            Some(error) => dial::error_text(error),
             None => cause.to_string(),
         };
         Self(cause)
     }
 }
 
-impl From<Infallible> for Broken {
+impl From<Infallible> for ExchangeError {
     fn from(never: Infallible) -> Self {
         match never {}
     }
 }
 
-impl fmt::Display for Broken {
+impl fmt::Display for ExchangeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-/// Sends `request` and gives what comes back to `answered`, while the connection is there.
-pub(super) async fn ask<T>(
+/// Sends `request` and passes the response to `on_response` while the connection is open.
+pub(super) async fn send<T>(
     connection: impl Connection,
     request: Request<String>,
-    answered: impl AsyncFnOnce(Response<Incoming>) -> T,
-) -> Result<T, Broken> {
+    on_response: impl AsyncFnOnce(Response<Incoming>) -> T,
+) -> Result<T, ExchangeError> {
     let (mut sender, driver) = http1::Builder::new()
         .max_buf_size(HEAD_SIZE_MAX)
         .handshake(TokioIo::new(connection))
         .await?;
     let mut exchange = pin!(async {
         let response = sender.send_request(request).await?;
-        Ok(answered(response).await)
+        Ok(on_response(response).await)
     });
     tokio::select! { biased;
         done = &mut exchange => done,
-        // What went wrong there is told to whoever waits for the answer.
+        // The request's future returns the error of the connection.
         _ = driver => exchange.await,
     }
 }
 
-/// Gives `body` to `take` piece by piece, until it ends or `take` has had enough.
-pub(super) async fn read<B>(
+/// Passes `body` to `take` in chunks, until it ends or `take` breaks.
+pub(super) async fn read_body<B>(
     body: &mut B,
     mut take: impl FnMut(&[u8]) -> ControlFlow<()>,
-) -> Result<(), Broken>
+) -> Result<(), ExchangeError>
 where
     B: Body<Data: AsRef<[u8]>> + Unpin,
-    Broken: From<B::Error>,
+    ExchangeError: From<B::Error>,
 {
     let mut taken = 0;
     while let Some(frame) = poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await {
-        let Ok(piece) = frame?.into_data() else {
+        let Ok(chunk) = frame?.into_data() else {
             continue;
         };
-        let piece = piece.as_ref();
-        if take(piece).is_break() {
+        let chunk = chunk.as_ref();
+        if take(chunk).is_break() {
             return Ok(());
         }
-        taken += piece.len() as u64;
-        if taken >= BREATH {
+        taken += chunk.len() as u64;
+        if taken >= YIELD_AFTER {
             taken = 0;
             sleep(Duration::from_millis(1)).await;
         }

@@ -1,17 +1,23 @@
-//! Checks that ask for a page: 2xx is passing, 429 warning, everything else critical, no answer too.
+//! HTTP checks: send a GET request. A 2xx status is passing, 429 is warning, every other status and
+//! a missing response are critical.
 //!
-//! Of the page as much is read as the output keeps, and no further; if the page breaks off or its time is up after its head has
-//! come, then the head decides.
-//! The time of the whole, redirects included, is the check's own if that is shorter than the interval, else the interval, at most 10 s.
+//! The body is read up to the size of the stored output. If it is incomplete, or the timeout
+//! elapses after the response's head has arrived, then the status code still decides. The timeout
+//! covers the whole run with all redirects: the configured one if it is shorter than the interval,
+//! else the interval, at most 10 s.
 //!
-//! A redirect is followed up to ten times and only to the same host, whatever the port, unless the configuration allows others;
-//! one that isn't followed is an answer like any other.
-//! All names and addresses of this machine are the same host: many applications redirect to their canonical name.
-//! Clouds hand out credentials to whoever asks from inside (`metadata.rs`), so there is asked only where the configuration allows it.
-//! Both are judged by the addresses that the connection is then made to, for every connection anew: a name can change what it stands for.
+//! Up to ten redirects are followed, and only to the same host (on any port), unless the
+//! configuration allows others. A redirect that is not followed counts as the final response. All
+//! names and addresses of this machine are the same host, because many applications redirect to
+//! their canonical name.
 //!
-//! Proxies of the environment are not used, unlike in the original: a proxy would answer in the place of the service that is asked
-//! for its health, and would look up names itself, where no address could be judged.
+//! Cloud metadata services (`metadata.rs`) hand out credentials to any process on the machine, so
+//! checks don't connect to them unless the configuration allows it. Both rules apply to the
+//! resolved addresses of each connection, because a name can change its addresses.
+//!
+//! Unlike the original, checks ignore the proxies of the environment. A proxy would respond in
+//! place of the service whose health is checked, and would resolve names itself, so that no address
+//! could be verified.
 
 use std::net::{IpAddr, SocketAddr};
 use std::ops::ControlFlow;
@@ -28,49 +34,53 @@ use rustls::ClientConfig;
 use tokio::time::timeout;
 
 use super::exchange::Connection;
-use super::tls::Trust;
+use super::tls::Verification;
 use super::url::{self, Scheme, Url};
-use super::{Config, Probe, Shared, Verdict, dial, exchange, question_time, tls};
-use crate::definition::{Every, Status};
+use super::{Config, Probe, ProbeResult, Shared, dial, exchange, network_timeout, tls};
+use crate::definition::{Status, Timing};
 
-/// Redirects that are followed.
+/// The number of redirects that are followed.
 const REDIRECTS_MAX: usize = 10;
 
-/// How much of the server's own words for a status is shown.
+/// The length of the reason phrase that is shown.
 const REASON_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Http {
-    /// Where to ask; or why nobody can.
+    /// The URL, or why it is invalid.
     url: Result<Url, String>,
-    /// What people see of it: without the password.
-    shown: String,
-    trust: Trust,
-    time: Duration,
+    /// The URL without its password, for output.
+    redacted_url: String,
+    verification: Verification,
+    timeout: Duration,
     user_agent: HeaderValue,
     output_max: usize,
     allow_link_local: bool,
     follow_redirects: bool,
     shared: Arc<Shared>,
-    /// From the first time that it is needed.
+    /// Created when first needed.
     tls: OnceLock<Arc<ClientConfig>>,
 }
 
-/// What has come so far.
+/// The part of a response that has been received so far.
 #[derive(Debug, Default)]
-struct Page {
-    /// The status, once a head has come that is the answer.
+struct PartialResponse {
+    /// Status code and text, once the head of the final response has been received.
     status: Option<(u16, String)>,
     body: Vec<u8>,
 }
 
 impl Http {
-    pub(super) fn new(url: &str, skip_verify: bool, every: &Every, config: &Config) -> Self {
+    pub(super) fn new(url: &str, skip_verify: bool, timing: &Timing, config: &Config) -> Self {
         Self {
             url: Url::parse(url),
-            shown: url::shown(url).into_owned(),
-            trust: if skip_verify { Trust::Anyone } else { Trust::Authorities },
-            time: question_time(every),
+            redacted_url: url::redacted(url).into_owned(),
+            verification: if skip_verify {
+                Verification::Disabled
+            } else {
+                Verification::SystemRoots
+            },
+            timeout: network_timeout(timing),
             user_agent: HeaderValue::from_str(&config.user_agent)
                 .unwrap_or_else(|_| HeaderValue::from_static("Consul Health Check")),
             output_max: config.output_max,
@@ -81,16 +91,16 @@ impl Http {
         }
     }
 
-    async fn run(&self) -> Verdict {
-        let mut page = Page::default();
-        let why = match timeout(self.time, self.fetch(&mut page)).await {
+    async fn run(&self) -> ProbeResult {
+        let mut page = PartialResponse::default();
+        let error = match timeout(self.timeout, self.fetch(&mut page)).await {
             Ok(Ok(())) => String::new(),
-            Ok(Err(why)) => why,
-            Err(_) => format!("no answer within {:?}", self.time),
+            Ok(Err(error)) => error,
+            Err(_) => format!("no response within {:?}", self.timeout),
         };
-        let shown = &self.shown;
+        let shown = &self.redacted_url;
         let Some((code, text)) = page.status else {
-            return Verdict::critical(format!("Get {shown}: {why}"));
+            return ProbeResult::critical(format!("Get {shown}: {error}"));
         };
         let status = match code {
             200..300 => Status::Passing,
@@ -99,39 +109,39 @@ impl Http {
         };
         let mut output = format!("HTTP GET {shown}: {text} Output: ").into_bytes();
         output.extend_from_slice(&page.body);
-        Verdict { status, output }
+        ProbeResult { status, output }
     }
 
-    async fn fetch(&self, page: &mut Page) -> Result<(), String> {
+    async fn fetch(&self, page: &mut PartialResponse) -> Result<(), String> {
         let url = self.url.clone()?;
         let addresses = self.addresses(&url).await?;
-        let mut place = Place { url, addresses };
+        let mut endpoint = Endpoint { url, addresses };
         for _ in 0..=REDIRECTS_MAX {
-            let (connection, peer) = self.connect(&place).await?;
-            let request = self.request(&place.url)?;
-            let answered = exchange::ask(connection, request, async |response| {
-                self.take(&place.url, peer, response, page).await
+            let (connection, peer) = self.connect(&endpoint).await?;
+            let request = self.request(&endpoint.url)?;
+            let answered = exchange::send(connection, request, async |response| {
+                self.handle_response(&endpoint.url, peer, response, page).await
             });
-            match answered.await.map_err(|why| why.to_string())? {
-                Some(next) => place = next,
+            match answered.await.map_err(|error| error.to_string())? {
+                Some(next) => endpoint = next,
                 None => return Ok(()),
             }
         }
         Err(format!("stopped after {REDIRECTS_MAX} redirects"))
     }
 
-    /// The addresses of a page's host that may be asked.
+    /// Resolves the host of a URL to the addresses that may be contacted.
     async fn addresses(&self, url: &Url) -> Result<Vec<SocketAddr>, String> {
-        let names = &self.shared.names;
+        let names = &self.shared.resolver;
         let found = names.addresses(&url.host, url.port).await;
-        let found = found.map_err(|why| dial_error(url, &why))?;
+        let found = found.map_err(|error| dial_error(url, &error))?;
         if self.allow_link_local { Ok(found) } else { names.permitted(found) }
     }
 
-    /// A connection to one of these addresses, and to which.
-    async fn connect(&self, place: &Place) -> Result<(Box<dyn Connection>, IpAddr), String> {
-        let Place { url, addresses } = place;
-        let dial = |why| dial_error(url, &why);
+    /// Connects to one of the addresses, and returns the connection and that address.
+    async fn connect(&self, endpoint: &Endpoint) -> Result<(Box<dyn Connection>, IpAddr), String> {
+        let Endpoint { url, addresses } = endpoint;
+        let dial = |error| dial_error(url, &error);
         let connection = dial::connect(addresses).await.map_err(dial)?;
         let peer = connection.peer_addr().map_err(dial)?.ip();
         if url.scheme == Scheme::Http {
@@ -140,11 +150,11 @@ impl Http {
         let config = match self.tls.get() {
             Some(config) => Arc::clone(config),
             None => {
-                let config = self.shared.tls.config(self.trust)?;
+                let config = self.shared.tls.config(self.verification)?;
                 Arc::clone(self.tls.get_or_init(|| config))
             }
         };
-        let host = match url.name() {
+        let host = match url.server_name() {
             "" => "localhost",
             name => name,
         };
@@ -161,97 +171,101 @@ impl Http {
         if let Some((user, password)) = &url.credentials {
             request = request.header(AUTHORIZATION, authorization(user, password));
         }
-        request.body(String::new()).map_err(|why| why.to_string())
+        request.body(String::new()).map_err(|error| error.to_string())
     }
 
-    /// Where to ask instead; or nothing, if this is the answer.
-    async fn take(
+    /// Stores the response, or returns the endpoint of a redirect that is followed.
+    async fn handle_response(
         &self,
         url: &Url,
         peer: IpAddr,
         mut response: Response<Incoming>,
-        page: &mut Page,
-    ) -> Option<Place> {
+        page: &mut PartialResponse,
+    ) -> Option<Endpoint> {
         let code = response.status();
         let location = match code.as_u16() {
             301 | 302 | 303 | 307 | 308 => response.headers().get(LOCATION),
             _ => None,
         };
         let next = match location {
-            Some(location) => Some(self.redirected(url, peer, location.as_bytes()).await),
+            Some(location) => Some(self.redirect_target(url, peer, location.as_bytes()).await),
             None => None,
         };
         let not_followed = match next {
             Some(Ok(next)) => return Some(next),
-            Some(Err(why)) => Some(why),
+            Some(Err(error)) => Some(error),
             None => None,
         };
-        let words = match response.extensions().get::<ReasonPhrase>() {
+        let phrase = match response.extensions().get::<ReasonPhrase>() {
             Some(reason) => String::from_utf8_lossy(reason.as_bytes()).into_owned(),
             None => code.canonical_reason().unwrap_or_default().to_owned(),
         };
-        let words: String = words.chars().take(REASON_MAX).collect();
-        let text = format!("{} {words}", code.as_u16());
+        let phrase: String = phrase.chars().take(REASON_MAX).collect();
+        let text = format!("{} {phrase}", code.as_u16());
         page.status = Some((code.as_u16(), text.trim_end().to_owned()));
-        if let Some(why) = not_followed {
-            page.body = why.into_bytes();
+        if let Some(error) = not_followed {
+            page.body = error.into_bytes();
             page.body.truncate(self.output_max);
             return None;
         }
         let body = &mut page.body;
         let max = self.output_max;
-        let read = exchange::read(response.body_mut(), |piece| {
-            let room = max - body.len();
-            body.extend_from_slice(&piece[..piece.len().min(room)]);
+        let read = exchange::read_body(response.body_mut(), |chunk| {
+            let remaining = max - body.len();
+            body.extend_from_slice(&chunk[..chunk.len().min(remaining)]);
             if body.len() < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
-        if let Err(why) = read.await {
-            // The head has come, and it decides.
-            tracing::debug!("{}: the page broke off: {why}", self.shown);
+        if let Err(error) = read.await {
+            // The status has been received, and it decides.
+            tracing::debug!("{}: incomplete response body: {error}", self.redacted_url);
         }
         None
     }
 
-    /// Where `location` leads from `url`, which `peer` has answered; or why it isn't followed.
-    async fn redirected(&self, url: &Url, peer: IpAddr, location: &[u8]) -> Result<Place, String> {
+    /// Returns the endpoint of a redirect from `url`, to which `peer` responded; or why it is not
+    /// followed.
+    async fn redirect_target(
+        &self,
+        url: &Url,
+        peer: IpAddr,
+        location: &[u8],
+    ) -> Result<Endpoint, String> {
         let shown = String::from_utf8_lossy(location);
-        let not = |why: &str| format!("redirect to {shown} is not followed: {why}");
-        let location = str::from_utf8(location).map_err(|_| not("it is no text"))?;
-        let next = url.join(location).map_err(|why| not(&why))?;
-        let addresses = self.addresses(&next).await.map_err(|why| not(&why))?;
+        let not = |error: &str| format!("redirect to {shown} is not followed: {error}");
+        let location = str::from_utf8(location).map_err(|_| not("invalid UTF-8"))?;
+        let next = url.join(location).map_err(|error| not(&error))?;
+        let addresses = self.addresses(&next).await.map_err(|error| not(&error))?;
         let is_same_name = next.host.eq_ignore_ascii_case(&url.host);
         let addresses = if is_same_name || self.follow_redirects {
             addresses
         } else {
-            dial::ThisMachine::now().within(peer, addresses)
+            dial::LocalAddresses::now().on_same_host(peer, addresses)
         };
         if addresses.is_empty() {
-            return Err(not(
-                "it is another host, which is asked only where follow_redirects is set",
-            ));
+            return Err(not("it leads to another host; set follow_redirects to allow it"));
         }
-        Ok(Place { url: next, addresses })
+        Ok(Endpoint { url: next, addresses })
     }
 }
 
-/// A page, and the addresses at which it may be asked for.
+/// A URL and the addresses to which its request may be sent.
 #[derive(Debug)]
-struct Place {
+struct Endpoint {
     url: Url,
     addresses: Vec<SocketAddr>,
 }
 
 impl Probe for Http {
-    fn ask(&self) -> BoxFuture<'_, Verdict> {
+    fn check(&self) -> BoxFuture<'_, ProbeResult> {
         self.run().boxed()
     }
 }
 
-fn dial_error(url: &Url, why: &std::io::Error) -> String {
-    format!("dial tcp {}:{}: {}", url.host, url.port, dial::reason(why))
+fn dial_error(url: &Url, error: &std::io::Error) -> String {
+    format!("dial tcp {}:{}: {}", url.host, url.port, dial::error_text(error))
 }
 
-/// User and password as a header that is not shown.
+/// Creates the header for basic authentication, marked as sensitive.
 fn authorization(user: &[u8], password: &[u8]) -> HeaderValue {
     let pair = [user, b":", password].concat();
     let encoded = base64_simd::STANDARD.encode_to_string(&pair);

@@ -1,7 +1,9 @@
-//! Addresses at which clouds hand out credentials to whoever asks from inside a machine. HTTP checks don't read them.
+//! Addresses of cloud metadata services, which hand out credentials to any process on a machine.
+//! HTTP checks must not read them.
 //!
-//! The output of a check is in the catalog for everybody to read, and a check may come over the API.
-//! This is the only list of them: every link-local address, since most clouds use one, and those of [`METADATA`].
+//! The output of a check is readable in the catalog, and a check may be registered over the HTTP
+//! API. The block list consists of all link-local addresses, which most clouds use, and of
+//! [`METADATA`].
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -42,8 +44,9 @@ const fn v6([a, b, c, d, e, f, g, h]: [u16; 8]) -> IpAddr {
     IpAddr::V6(Ipv6Addr::new(a, b, c, d, e, f, g, h))
 }
 
-/// What `address` is if HTTP checks must not read it, in any spelling that still leads there: `link-local`, for example.
-pub(super) fn refusal(address: IpAddr) -> Option<String> {
+/// Returns why HTTP checks must not connect to `address`, such as `link-local`; `None` if they may.
+/// Considers all encodings of an IPv4 address in IPv6.
+pub(super) fn block_reason(address: IpAddr) -> Option<String> {
     let is_link_local = match address {
         IpAddr::V4(address) => address.is_link_local(),
         IpAddr::V6(address) => address.is_unicast_link_local(),
@@ -57,20 +60,21 @@ pub(super) fn refusal(address: IpAddr) -> Option<String> {
     }
     match address {
         IpAddr::V4(_) => None,
-        IpAddr::V6(address) => refusal(IpAddr::V4(embedded(address)?)),
+        IpAddr::V6(address) => block_reason(IpAddr::V4(embedded_ipv4(address)?)),
     }
 }
 
-/// The IPv4 address that an IPv6 address stands for: mapped, its deprecated forerunners, and the prefixes of translators and of 6to4.
-fn embedded(address: Ipv6Addr) -> Option<Ipv4Addr> {
-    let carried = match address.segments() {
+/// Returns the IPv4 address that is embedded in an IPv6 address: IPv4-mapped, its deprecated
+/// predecessors, and the prefixes of NAT64 and 6to4.
+fn embedded_ipv4(address: Ipv6Addr) -> Option<Ipv4Addr> {
+    let embedded = match address.segments() {
         [0, 0, 0, 0, 0, 0xffff | 0, high, low]
         | [0, 0, 0, 0, 0xffff, 0, high, low]
         | [0x64, 0xff9b, 0 | 1, .., high, low]
         | [0x2002, high, low, ..] => Some((high, low)),
         _ => None,
     };
-    let (high, low) = carried?;
+    let (high, low) = embedded?;
     let [a, b] = high.to_be_bytes();
     let [c, d] = low.to_be_bytes();
     Some(Ipv4Addr::new(a, b, c, d))
@@ -81,7 +85,7 @@ mod tests {
     use super::*;
 
     fn refused(address: &str) -> Option<String> {
-        refusal(address.parse().unwrap())
+        block_reason(address.parse().unwrap())
     }
 
     #[test]
@@ -129,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_may_be_asked() {
+    fn other_addresses_are_allowed() {
         for address in [
             "127.0.0.1",
             "169.253.255.255",

@@ -1,13 +1,16 @@
-//! Asking again and again whether something is well: what the checks of this node run.
+//! Runs the health checks of this node periodically.
 //!
-//! `start` gives a check its `Runner`, which asks after a random part of the interval, and from then on an interval after each answer.
-//! Each answer is a `Report`; what becomes of it is decided where local state is kept.
+//! `start` starts a `Runner` for a check. The first run follows after a random part of the
+//! interval, each further one an interval after the previous one has ended. The result is sent as a
+//! `Report`; the local state decides what follows from it.
 //!
-//! A further kind of check is a file here with a `Probe` in it, and its line in `probe`.
-//! Its head says what the kind promises; what the kinds share is in `dial` (names and connections), `exchange` (one request over one
-//! connection), `tls` and `tail` (the end of an output).
+//! Each kind of check is a file with an implementation of `Probe`, and a line in `new_probe`. Its
+//! module documentation describes the behaviour. Shared code is in `dial` (name resolution and
+//! connections), `exchange` (one HTTP request over one connection), `tls`, and `tail` (the end of
+//! an output).
 //!
-//! At rest a check is a timer and its definition: buffers, connections and configurations of TLS exist only while somebody asks.
+//! Between two runs a check consists of a timer and its definition. Buffers, connections and TLS
+//! configurations exist only during a run.
 
 mod dial;
 mod docker;
@@ -31,59 +34,63 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::definition::{CheckKind, Every, Status};
+use crate::definition::{CheckKind, Status, Timing};
 
-pub use docker::Engine;
+pub use docker::DockerHost;
 pub(crate) use docker::fuzz as fuzz_docker;
 pub use tail::Tail;
 
-/// Nothing is asked more often than this, whatever its definition says.
+/// The shortest interval of a check, whatever its definition says.
 pub(crate) const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// How long a question over the network may take if nobody says otherwise.
-const QUESTION_TIME_MAX: Duration = Duration::from_secs(10);
+/// The default timeout of HTTP and TCP checks.
+const NETWORK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a script may take if nobody says otherwise.
-const SCRIPT_TIME_MAX: Duration = Duration::from_secs(30);
+/// The default timeout of scripts.
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How much of what is said of a check is kept; the original does the same.
+/// The size of a check's output that is stored, as in the original.
 const OUTPUT_BYTES_MAX: usize = 4096;
 
-/// By how much a report may exceed that: before an output that it has cut, a runner puts what it asked and how that went.
+/// How much a report may exceed that limit, because a runner puts a description of the request
+/// before the truncated output.
 const REPORT_SLACK: usize = 4096;
 
-/// What all checks of an agent have in common.
+/// The configuration shared by all checks of an agent.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// What runs a script that is a line, and Docker's scripts that name no shell: `$SHELL`, else `/bin/sh`.
+    /// The shell for scripts given as a command line, and for Docker checks without a shell of
+    /// their own: `$SHELL`, else `/bin/sh`.
     pub shell: String,
-    /// Where Docker is reached: what `DOCKER_HOST` and its kin say, else its socket on this machine.
-    pub engine: Engine,
-    /// Whether HTTP checks may ask link-local addresses and others where clouds keep their metadata; `false` unless set.
+    /// The address of the Docker engine, from `DOCKER_HOST` and related variables, else the default
+    /// socket.
+    pub docker_host: DockerHost,
+    /// Whether HTTP checks may connect to link-local addresses and other metadata services of
+    /// clouds. Default: no.
     pub allow_link_local: bool,
-    /// Whether HTTP checks follow redirects to other hosts as well; `false` unless set.
+    /// Whether HTTP checks follow redirects to other hosts. Default: no.
     pub follow_redirects: bool,
-    /// What HTTP checks call themselves.
+    /// The `User-Agent` header of HTTP checks.
     pub user_agent: String,
-    /// How many bytes of a check's output are kept.
+    /// The number of bytes of a check's output that is stored.
     pub output_max: usize,
     shared: Arc<Shared>,
 }
 
-/// What runners share; each part is made when one needs it.
+/// State shared by all runners, created when first used.
 #[derive(Debug, Default)]
 struct Shared {
-    names: dial::Names,
-    tls: tls::Authorities,
+    resolver: dial::HostResolver,
+    tls: tls::TlsConfigs,
 }
 
 impl Config {
-    /// The defaults, with what `environment` says of shells and of Docker.
+    /// The default configuration, with the shell and the Docker host from the environment.
     pub fn new(environment: impl Fn(&str) -> Option<String>) -> Self {
         let environment = |name: &str| environment(name).filter(|value| !value.is_empty());
         Self {
             shell: environment("SHELL").unwrap_or_else(|| "/bin/sh".to_owned()),
-            engine: Engine::named(environment),
+            docker_host: DockerHost::from_env(environment),
             allow_link_local: false,
             follow_redirects: false,
             user_agent: "Consul Health Check".to_owned(),
@@ -94,26 +101,26 @@ impl Config {
 }
 
 impl Default for Config {
-    /// As in an empty environment.
+    /// The configuration for an empty environment.
     fn default() -> Self {
         Self::new(|_| None)
     }
 }
 
-/// One answer of a check.
+/// The result of one run of a check.
 #[derive(Debug)]
 pub(crate) struct Report {
-    /// Which check.
+    /// The id of the check.
     pub(crate) id: Text,
-    /// Which runner of this check, as it was told.
+    /// The generation of the runner, to tell its reports from those of earlier runners.
     pub(crate) generation: u64,
-    /// The verdict.
+    /// The status.
     pub(crate) status: Status,
-    /// What goes with it, cut to its limit.
+    /// The output, truncated to its limit.
     pub(crate) output: Text,
 }
 
-/// A check that is being run; dropping it ends that, and kills what it has started.
+/// A running check. Dropping it stops the check and kills the processes that it started.
 #[derive(Debug)]
 #[must_use = "dropping it stops the check"]
 pub(crate) struct Runner {
@@ -128,33 +135,33 @@ impl Drop for Runner {
     }
 }
 
-/// Starts what asks again and again; a TTL asks nobody, so its runner does nothing.
+/// Starts running a check. The runner of a TTL check does nothing.
 ///
-/// `chance` decides how long the first run is put off, so that the checks of many agents don't march in step.
-/// When nobody takes the reports, the runner waits with its next question.
+/// `random` determines the delay of the first run, so that the checks of many agents are spread.
+/// The next run waits until the previous report has been received.
 pub(crate) fn start(
     id: Text,
     generation: u64,
     kind: &CheckKind,
     config: &Config,
     reports: mpsc::Sender<Report>,
-    chance: u64,
+    random: u64,
 ) -> Runner {
-    let Some((every, probe)) = probe(kind, config) else {
+    let Some((timing, probe)) = new_probe(kind, config) else {
         return Runner { task: None };
     };
-    let interval = every.interval.max(INTERVAL_MIN);
+    let interval = timing.interval.max(INTERVAL_MIN);
     let task = tokio::spawn(async move {
-        sleep(part(interval, chance)).await;
+        sleep(fraction(interval, random)).await;
         loop {
-            let Verdict { status, output } = probe.ask().await;
-            say(&id, status);
+            let ProbeResult { status, output } = probe.check().await;
+            log_status(&id, status);
             let report = Report {
                 id: id.clone(),
                 generation,
                 status,
-                // What was asked may be as long as a definition, and reports wait for somebody to take them.
-                output: shortened(output.into(), REPORT_SLACK),
+                // The output may repeat a long definition, and reports wait in a queue.
+                output: truncated(output.into(), REPORT_SLACK),
             };
             if reports.send(report).await.is_err() {
                 return;
@@ -165,49 +172,49 @@ pub(crate) fn start(
     Runner { task: Some(task) }
 }
 
-/// What asks for a check of this kind, and how often.
-fn probe(kind: &CheckKind, config: &Config) -> Option<(Every, Box<dyn Probe>)> {
+/// Creates the probe for a kind of check, and returns it with its timing.
+fn new_probe(kind: &CheckKind, config: &Config) -> Option<(Timing, Box<dyn Probe>)> {
     Some(match kind {
         CheckKind::Ttl(_) => return None,
-        CheckKind::Script { script, every } => {
-            (*every, Box::new(script::Script::new(script, every, config)))
+        CheckKind::Script { script, timing } => {
+            (*timing, Box::new(script::Script::new(script, timing, config)))
         }
-        CheckKind::Http { url, tls_skip_verify, every } => {
-            (*every, Box::new(http::Http::new(url, *tls_skip_verify, every, config)))
+        CheckKind::Http { url, tls_skip_verify, timing } => {
+            (*timing, Box::new(http::Http::new(url, *tls_skip_verify, timing, config)))
         }
-        CheckKind::Tcp { address, every } => {
-            (*every, Box::new(tcp::Tcp::new(address, every, config)))
+        CheckKind::Tcp { address, timing } => {
+            (*timing, Box::new(tcp::Tcp::new(address, timing, config)))
         }
-        CheckKind::Docker { container, shell, script, every } => {
+        CheckKind::Docker { container, shell, script, timing } => {
             let command = docker::command(script, shell, config);
-            let docker = docker::Docker::new(container, command, every, config);
-            (*every, Box::new(docker))
+            let docker = docker::Docker::new(container, command, timing, config);
+            (*timing, Box::new(docker))
         }
     })
 }
 
-/// Asks once.
+/// Runs a check once.
 ///
-/// It must end by itself, within the time that its definition grants; it must not panic, whatever it meets; and dropping
-/// the future must leave nothing behind that still runs.
+/// The future must end within the timeout of the definition. It must not panic. Dropping it must
+/// stop everything that it started.
 trait Probe: Send + Sync {
-    fn ask(&self) -> BoxFuture<'_, Verdict>;
+    fn check(&self) -> BoxFuture<'_, ProbeResult>;
 }
 
-/// What came of asking once.
+/// The result of a probe.
 #[derive(Debug, PartialEq, Eq)]
-struct Verdict {
+struct ProbeResult {
     status: Status,
     output: Vec<u8>,
 }
 
-impl Verdict {
+impl ProbeResult {
     fn critical(output: impl Into<Vec<u8>>) -> Self {
         Self { status: Status::Critical, output: output.into() }
     }
 }
 
-/// What the exit of a program says, here or in a container.
+/// Converts the exit code of a program, run on this machine or in a container.
 fn exit_status(code: Option<i64>) -> Status {
     match code {
         Some(0) => Status::Passing,
@@ -216,30 +223,32 @@ fn exit_status(code: Option<i64>) -> Status {
     }
 }
 
-/// How long a question over the network may take: a time of its own counts only if it is shorter than the interval.
-fn question_time(every: &Every) -> Duration {
-    let interval = every.interval.max(INTERVAL_MIN);
-    if every.timeout > Duration::ZERO && every.timeout < interval {
-        every.timeout
+/// The timeout of an HTTP or TCP check. A configured one applies only if it is shorter than the
+/// interval.
+fn network_timeout(timing: &Timing) -> Duration {
+    let interval = timing.interval.max(INTERVAL_MIN);
+    if timing.timeout > Duration::ZERO && timing.timeout < interval {
+        timing.timeout
     } else {
-        interval.min(QUESTION_TIME_MAX)
+        interval.min(NETWORK_TIMEOUT)
     }
 }
 
-/// How long a script may take.
-fn script_time(every: &Every) -> Duration {
-    if every.timeout > Duration::ZERO { every.timeout } else { SCRIPT_TIME_MAX }
+/// The timeout of a script.
+fn script_timeout(timing: &Timing) -> Duration {
+    if timing.timeout > Duration::ZERO { timing.timeout } else { SCRIPT_TIMEOUT }
 }
 
-/// A part of `whole`: none of it for a chance of 0, nearly all for the greatest.
-fn part(whole: Duration, chance: u64) -> Duration {
-    // The upper half of the chance is plenty, and a factor below 1 can't overflow.
-    let upper = u32::try_from(chance >> 32).unwrap_or(u32::MAX);
+/// Returns a fraction of `whole`: zero for 0, almost all of it for the largest number.
+fn fraction(whole: Duration, random: u64) -> Duration {
+    // 32 bits are precise enough, and a factor below 1 cannot overflow.
+    let upper = u32::try_from(random >> 32).unwrap_or(u32::MAX);
     whole.mul_f64(f64::from(upper) / (f64::from(u32::MAX) + 1.0))
 }
 
-/// The output as far as it is kept; what is cut off is counted, in the original's words.
-pub(crate) fn shortened(output: Text, slack: usize) -> Text {
+/// Truncates an output to the stored size. A note with the original's wording states how much was
+/// cut off.
+pub(crate) fn truncated(output: Text, slack: usize) -> Text {
     if output.len() <= OUTPUT_BYTES_MAX + slack {
         return output;
     }
@@ -247,7 +256,7 @@ pub(crate) fn shortened(output: Text, slack: usize) -> Text {
     Text::from([&output[..OUTPUT_BYTES_MAX], end.as_bytes()].concat())
 }
 
-fn say(id: &Text, status: Status) {
+fn log_status(id: &Text, status: Status) {
     match status {
         Status::Passing => tracing::debug!("Check '{id}' is passing"),
         Status::Warning => tracing::warn!("Check '{id}' is now warning"),

@@ -1,41 +1,41 @@
-//! The end of an output, however long it is.
+//! Keeps the end of an output of any length.
 
-/// Takes everything and keeps the last of it.
+/// A buffer for the last bytes of an output.
 #[derive(Debug)]
 pub struct Tail {
-    kept: Vec<u8>,
+    buffer: Vec<u8>,
     max: usize,
-    taken: u64,
+    total: u64,
 }
 
 impl Tail {
-    /// One that keeps up to `max` bytes.
+    /// Creates a buffer for up to `max` bytes.
     pub fn new(max: usize) -> Self {
-        Self { kept: Vec::new(), max, taken: 0 }
+        Self { buffer: Vec::new(), max, total: 0 }
     }
 
-    /// Takes `bytes`, of which only as many as it keeps anyway cost anything.
+    /// Appends `bytes`, and drops what exceeds the limit.
     pub fn push(&mut self, bytes: &[u8]) {
-        self.taken = self.taken.saturating_add(bytes.len() as u64);
+        self.total = self.total.saturating_add(bytes.len() as u64);
         let new = &bytes[bytes.len().saturating_sub(self.max)..];
-        let surplus = (self.kept.len() + new.len()).saturating_sub(self.max);
-        self.kept.drain(..surplus);
-        self.kept.extend_from_slice(new);
+        let surplus = (self.buffer.len() + new.len()).saturating_sub(self.max);
+        self.buffer.drain(..surplus);
+        self.buffer.extend_from_slice(new);
     }
 
-    /// How many bytes it has taken.
-    pub fn taken(&self) -> u64 {
-        self.taken
+    /// The total number of bytes appended.
+    pub fn total(&self) -> u64 {
+        self.total
     }
 
-    /// What it kept, below a line that says so if that isn't all.
+    /// Returns the kept bytes. If some were dropped, a line before them says so.
     pub fn into_text(self) -> Vec<u8> {
-        let size = self.kept.len();
-        if self.taken == size as u64 {
-            return self.kept;
+        let size = self.buffer.len();
+        if self.total == size as u64 {
+            return self.buffer;
         }
-        let mut text = format!("Captured {size} of {} bytes\n...\n", self.taken).into_bytes();
-        text.extend_from_slice(&self.kept);
+        let mut text = format!("Captured {size} of {} bytes\n...\n", self.total).into_bytes();
+        text.extend_from_slice(&self.buffer);
         text
     }
 }
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keeps_the_last() {
+    fn keeps_the_last_bytes() {
         let cases: [(usize, &[&str], &str); 8] = [
             (4, &[], ""),
             (4, &["ab", "cd"], "abcd"),
@@ -60,7 +60,7 @@ mod tests {
             let mut tail = Tail::new(max);
             for part in pushed {
                 tail.push(part.as_bytes());
-                assert!(tail.kept.len() <= max);
+                assert!(tail.buffer.len() <= max);
             }
             assert_eq!(tail.into_text(), text.as_bytes(), "{pushed:?}");
         }

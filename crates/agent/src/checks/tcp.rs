@@ -1,7 +1,8 @@
-//! Checks that make a connection and close it: passing if it stands, else critical, never warning.
+//! TCP checks: open a connection and close it. The status is passing if it succeeds, else critical,
+//! and never warning.
 //!
-//! Both families of addresses are tried.
-//! Where no time is set it is the interval, at most 10 s.
+//! Both IPv4 and IPv6 addresses are tried. Without a configured timeout it is the interval, at most
+//! 10 s.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,52 +11,52 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
-use super::{Config, Probe, Shared, Verdict, dial, question_time};
-use crate::definition::{Every, Status};
+use super::{Config, Probe, ProbeResult, Shared, dial, network_timeout};
+use crate::definition::{Status, Timing};
 
 #[derive(Debug)]
 pub(super) struct Tcp {
     address: String,
-    time: Duration,
+    timeout: Duration,
     shared: Arc<Shared>,
 }
 
 impl Tcp {
-    pub(super) fn new(address: &str, every: &Every, config: &Config) -> Self {
+    pub(super) fn new(address: &str, timing: &Timing, config: &Config) -> Self {
         Self {
             address: address.to_owned(),
-            time: question_time(every),
+            timeout: network_timeout(timing),
             shared: Arc::clone(&config.shared),
         }
     }
 
     async fn connect(&self) -> Result<(), String> {
-        let (host, port) = dial::split(&self.address)?;
-        let reason = |why| format!("{}: {}", self.address, dial::reason(&why));
-        let addresses = self.shared.names.addresses(host, port).await;
+        let (host, port) = dial::split_host_port(&self.address)?;
+        let reason = |error| format!("{}: {}", self.address, dial::error_text(&error));
+        let addresses = self.shared.resolver.addresses(host, port).await;
         let addresses = addresses.map_err(reason)?;
         dial::connect(&addresses).await.map_err(reason)?;
         Ok(())
     }
 
-    async fn run(&self) -> Verdict {
+    async fn run(&self) -> ProbeResult {
         let address = &self.address;
-        match timeout(self.time, self.connect()).await {
-            Ok(Ok(())) => Verdict {
+        match timeout(self.timeout, self.connect()).await {
+            Ok(Ok(())) => ProbeResult {
                 status: Status::Passing,
                 output: format!("TCP connect {address}: Success").into_bytes(),
             },
-            Ok(Err(why)) => Verdict::critical(format!("dial tcp {why}")),
-            Err(_) => Verdict::critical(format!(
+            Ok(Err(error)) => ProbeResult::critical(format!("dial tcp {error}")),
+            Err(_) => ProbeResult::critical(format!(
                 "dial tcp {address}: no connection within {:?}",
-                self.time
+                self.timeout
             )),
         }
     }
 }
 
 impl Probe for Tcp {
-    fn ask(&self) -> BoxFuture<'_, Verdict> {
+    fn check(&self) -> BoxFuture<'_, ProbeResult> {
         self.run().boxed()
     }
 }

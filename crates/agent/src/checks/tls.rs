@@ -1,4 +1,4 @@
-//! Whom HTTPS checks believe, and Docker's certificates.
+//! TLS configurations of HTTPS checks and of connections to the Docker engine.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -13,100 +13,102 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use x509::{AnyServer, ExpectedName, ServerVerifier};
+use x509::{ExpectedName, InsecureServerVerifier, ServerVerifier};
 
 use super::dial;
 
-/// The largest file of certificates that is read.
+/// The largest certificate file that is read.
 const FILE_SIZE_MAX: u64 = 1 << 20;
 
-/// Whether the other side has to prove who it is.
+/// How the server's certificate is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Trust {
-    /// By a certificate of the system's authorities.
-    Authorities,
-    /// Anyone will do.
-    Anyone,
+pub(super) enum Verification {
+    /// It must be signed by one of the system's authorities.
+    SystemRoots,
+    /// It is not verified.
+    Disabled,
 }
 
-/// One configuration for all checks of a kind, for as long as there is one: the last to go takes the system's authorities along,
-/// and the next to come reads them anew.
+/// One shared TLS configuration for each way of verification. It is dropped with the last check
+/// that uses it, and the system's authorities are read again for the next one.
 #[derive(Debug, Default)]
-pub(super) struct Authorities {
+pub(super) struct TlsConfigs {
     verified: Mutex<Weak<ClientConfig>>,
     unverified: Mutex<Weak<ClientConfig>>,
 }
 
-impl Authorities {
-    /// The configuration for `trust`; whoever means to use it again holds on to it.
-    pub(super) fn config(&self, trust: Trust) -> Result<Arc<ClientConfig>, String> {
-        let kept = match trust {
-            Trust::Authorities => &self.verified,
-            Trust::Anyone => &self.unverified,
+impl TlsConfigs {
+    /// Returns the configuration. Callers keep the reference as long as they need it.
+    pub(super) fn config(&self, trust: Verification) -> Result<Arc<ClientConfig>, String> {
+        let cached = match trust {
+            Verification::SystemRoots => &self.verified,
+            Verification::Disabled => &self.unverified,
         };
-        let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(config) = kept.upgrade() {
+        let mut cached = cached.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(config) = cached.upgrade() {
             return Ok(config);
         }
         let verifier: Arc<dyn ServerCertVerifier> = match trust {
-            Trust::Authorities => Arc::new(ServerVerifier::of_system()?),
-            Trust::Anyone => Arc::new(AnyServer::new()),
+            Verification::SystemRoots => Arc::new(ServerVerifier::from_system()?),
+            Verification::Disabled => Arc::new(InsecureServerVerifier::new()),
         };
         let config =
             builder()?.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
-        let config = Arc::new(quiet(config));
-        *kept = Arc::downgrade(&config);
+        let config = Arc::new(without_resumption(config));
+        *cached = Arc::downgrade(&config);
         Ok(config)
     }
 }
 
-/// What Docker's own tools read from a directory: `ca.pem`, `cert.pem` and `key.pem`.
-pub(super) fn docker(directory: &Path) -> Result<Arc<ClientConfig>, String> {
+/// Reads `ca.pem`, `cert.pem` and `key.pem` from a directory, as Docker's own tools do.
+pub(super) fn docker_config(directory: &Path) -> Result<Arc<ClientConfig>, String> {
     let file = |name: &str| {
         let path = directory.join(name);
-        read(&path).map_err(|why| format!("{}: {why}", path.display()))
+        read(&path).map_err(|error| format!("{}: {error}", path.display()))
     };
     let certificates = |name: &str| {
         let bytes = file(name)?;
         let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
-        found.map_err(|why| format!("{}: {why}", directory.join(name).display()))
+        found.map_err(|error| format!("{}: {error}", directory.join(name).display()))
     };
     let key = PrivateKeyDer::from_pem_slice(&file("key.pem")?)
-        .map_err(|why| format!("{}: {why}", directory.join("key.pem").display()))?;
+        .map_err(|error| format!("{}: {error}", directory.join("key.pem").display()))?;
     let path = directory.join("ca.pem");
     let mut authorities = x509::Authorities::new(format!("the authorities of {}", path.display()));
     for authority in certificates("ca.pem")? {
-        authorities.add(authority).map_err(|why| format!("{}: {why}", path.display()))?;
+        authorities.add(authority).map_err(|error| format!("{}: {error}", path.display()))?;
     }
     let verifier = ServerVerifier::new(authorities, ExpectedName::Dialled);
     let config = builder()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_client_auth_cert(certificates("cert.pem")?, key)
-        .map_err(|why| why.to_string())?;
-    Ok(Arc::new(quiet(config)))
+        .map_err(|error| error.to_string())?;
+    Ok(Arc::new(without_resumption(config)))
 }
 
-/// `connection`, encrypted, to whoever proves to be `host`.
+/// Performs the TLS handshake with `host`.
 pub(super) async fn encrypt(
     connection: TcpStream,
     host: &str,
     config: Arc<ClientConfig>,
 ) -> Result<TlsStream<TcpStream>, String> {
     let name = ServerName::try_from(host.to_owned())
-        .map_err(|_| format!("{host:?} can't be the name in a certificate"))?;
+        .map_err(|_| format!("{host:?} is not a valid server name"))?;
     let handshake = TlsConnector::from(config).connect(name, connection);
-    handshake.await.map_err(|why| x509::reason_of(&why).unwrap_or_else(|| dial::reason(&why)))
+    handshake
+        .await
+        .map_err(|error| x509::io_reason(&error).unwrap_or_else(|| dial::error_text(&error)))
 }
 
 fn builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier>, String> {
     ClientConfig::builder_with_provider(x509::provider())
         .with_safe_default_protocol_versions()
-        .map_err(|why| why.to_string())
+        .map_err(|error| error.to_string())
 }
 
-/// Every check shows that a whole handshake works, and no sessions take room.
-fn quiet(mut config: ClientConfig) -> ClientConfig {
+/// Disables session resumption: every run performs a full handshake, and no sessions are stored.
+fn without_resumption(mut config: ClientConfig) -> ClientConfig {
     config.resumption = Resumption::disabled();
     config
 }

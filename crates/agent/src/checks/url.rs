@@ -1,29 +1,31 @@
-//! The addresses of HTTP checks, read as Go's `net/url` reads them: definitions were written for that, and a path arrives as it was written.
+//! Parses the URLs of HTTP checks like Go's `net/url`, for which existing definitions were written.
+//! The path is sent as it was written.
 //!
-//! What a browser would tidy up stays: `//` and `..` in a path, the case of a host, a port that is the protocol's own, brackets
-//! around an IPv4 address. Only what can't stand in a request is escaped.
-//! Where Go refuses and a browser doesn't (blanks around the address, a slash that is missing), it is read as in a browser.
+//! Unlike in a browser, `//` and `..` in a path, the case of the host, the default port and
+//! brackets around an IPv4 address are preserved. Only bytes that are invalid in a request are
+//! escaped. Some URLs that Go rejects (surrounding blanks, a missing slash) are accepted, as
+//! browsers do.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-/// The address of a page.
+/// A parsed HTTP or HTTPS URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Url {
     pub(super) scheme: Scheme,
-    /// User and password before the host, unescaped.
+    /// User and password, percent-decoded.
     pub(super) credentials: Option<(Vec<u8>, Vec<u8>)>,
-    /// A name or an address, without brackets, with the zone after `%`; empty for this machine.
+    /// A name or an IP address without brackets, with the zone after `%`; empty for this machine.
     pub(super) host: String,
     pub(super) port: u16,
-    /// Host and port as they were written, for the `Host` header.
+    /// Host and port as written, for the `Host` header.
     pub(super) authority: String,
-    /// The path, which begins with a slash.
+    /// The path, beginning with a slash.
     path: String,
     query: Option<String>,
 }
 
-/// How a page is asked for.
+/// The supported schemes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scheme {
     Http,
@@ -40,29 +42,29 @@ impl Scheme {
 }
 
 impl Url {
-    /// Reads an address.
+    /// Parses a URL.
     ///
     /// # Errors
-    /// When nobody can be asked there; the text says why.
+    /// Why no request can be sent to it.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let text = without_fragment(text);
         let (scheme, rest) = split_scheme(text)
             .ok_or("no protocol scheme: the address must begin with http:// or https://")?;
-        Self::after_scheme(known(scheme)?, rest)
+        Self::after_scheme(parse_scheme(scheme)?, rest)
     }
 
-    /// Reads what follows `http:`.
+    /// Parses the part after `http:`.
     fn after_scheme(scheme: Scheme, rest: &str) -> Result<Self, String> {
         let (rest, query) = split_query(rest);
         let rest = rest.strip_prefix("//").or_else(|| rest.strip_prefix('/')).unwrap_or(rest);
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let (user, place) = match authority.rsplit_once('@') {
-            Some((user, place)) => (Some(user), place),
+        let (user, host_port) = match authority.rsplit_once('@') {
+            Some((user, host_port)) => (Some(user), host_port),
             None => (None, authority),
         };
-        let (host, port) = split_port(place)?;
-        let (host, shown) = host_of(host)?;
-        if place.is_empty() {
+        let (host, port) = split_port(host_port)?;
+        let (host, shown) = parse_host(host)?;
+        if host_port.is_empty() {
             return Err("no host in address".to_owned());
         }
         let number = match port {
@@ -75,7 +77,7 @@ impl Url {
             scheme,
             credentials: user.map(|user| {
                 let (name, password) = user.split_once(':').unwrap_or((user, ""));
-                (unescaped(name), unescaped(password))
+                (percent_decoded(name), percent_decoded(password))
             }),
             host,
             port: number,
@@ -85,32 +87,32 @@ impl Url {
             },
             path: match path {
                 "" => "/".to_owned(),
-                path => escaped(path, stands_in_path).into_owned(),
+                path => percent_encoded(path, is_path_byte).into_owned(),
             },
             query,
         })
     }
 
-    /// Where a `Location` of this page leads (RFC 3986, section 5.2).
+    /// Resolves a `Location` header relative to this URL (RFC 3986, section 5.2).
     ///
     /// # Errors
-    /// When nobody can be asked there; the text says why.
+    /// Why no request can be sent to it.
     pub(super) fn join(&self, location: &str) -> Result<Self, String> {
         let location = without_fragment(location);
         let mut next = match split_scheme(location) {
-            Some((scheme, rest)) => Self::after_scheme(known(scheme)?, rest)?,
+            Some((scheme, rest)) => Self::after_scheme(parse_scheme(scheme)?, rest)?,
             None if location.starts_with("//") => Self::after_scheme(self.scheme, location)?,
             None => {
                 let (path, query) = split_query(location);
-                let path = escaped(path, stands_in_path);
-                let folder = self.path.rfind('/').map_or(0, |slash| slash + 1);
+                let path = percent_encoded(path, is_path_byte);
+                let directory = self.path.rfind('/').map_or(0, |slash| slash + 1);
                 Self {
                     path: if path.is_empty() {
                         self.path.clone()
                     } else if path.starts_with('/') {
                         path.clone().into_owned()
                     } else {
-                        format!("{}{path}", &self.path[..folder])
+                        format!("{}{path}", &self.path[..directory])
                     },
                     query: query.or_else(|| self.query.clone().filter(|_| path.is_empty())),
                     ..self.clone()
@@ -121,7 +123,7 @@ impl Url {
         Ok(next)
     }
 
-    /// What the request line asks for.
+    /// The request target: path and query.
     pub(super) fn target(&self) -> String {
         match &self.query {
             Some(query) => format!("{}?{query}", self.path),
@@ -129,8 +131,8 @@ impl Url {
         }
     }
 
-    /// The host as certificates and other hosts are compared with it: without the zone of an address.
-    pub(super) fn name(&self) -> &str {
+    /// The host without the zone of an IPv6 address, as certificates contain it.
+    pub(super) fn server_name(&self) -> &str {
         match self.host.split_once('%') {
             Some((address, _)) => address,
             None => &self.host,
@@ -138,15 +140,16 @@ impl Url {
     }
 }
 
-/// `text` as its definition has it, with `xxxxx` in the place of a password.
+/// Returns the URL as written, with `xxxxx` in place of a password.
 ///
-/// Where the host begins can't be told from an address that is none, so there the last `@` counts, and everything before it is hidden.
-pub(super) fn shown(text: &str) -> Cow<'_, str> {
+/// In an invalid URL the start of the host is unknown. There, everything before the last `@` is
+/// redacted.
+pub(super) fn redacted(text: &str) -> Cow<'_, str> {
     let start = text.find("//").map_or(0, |slashes| slashes + 2);
     let (scheme, rest) = text.split_at(start);
     if Url::parse(text).is_err() {
         return match rest.rsplit_once('@') {
-            Some((_, place)) => Cow::Owned(format!("{scheme}xxxxx@{place}")),
+            Some((_, host_port)) => Cow::Owned(format!("{scheme}xxxxx@{host_port}")),
             None => Cow::Borrowed(text),
         };
     }
@@ -158,13 +161,13 @@ pub(super) fn shown(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// The part that is sent, without the blanks around it.
+/// Removes the fragment and surrounding blanks.
 fn without_fragment(text: &str) -> &str {
     let text = text.trim_ascii();
     text.split_once('#').map_or(text, |(sent, _)| sent)
 }
 
-/// The scheme and what follows its colon, if there is one: what begins like `127.0.0.1:80` has none.
+/// Splits off the scheme, if there is one. Text like `127.0.0.1:80` has none.
 fn split_scheme(text: &str) -> Option<(&str, &str)> {
     let (scheme, rest) = text.split_once(':')?;
     let is_scheme = scheme.starts_with(|first: char| first.is_ascii_alphabetic())
@@ -172,7 +175,7 @@ fn split_scheme(text: &str) -> Option<(&str, &str)> {
     is_scheme.then_some((scheme, rest))
 }
 
-fn known(scheme: &str) -> Result<Scheme, String> {
+fn parse_scheme(scheme: &str) -> Result<Scheme, String> {
     match &*scheme.to_ascii_lowercase() {
         "http" => Ok(Scheme::Http),
         "https" => Ok(Scheme::Https),
@@ -180,40 +183,41 @@ fn known(scheme: &str) -> Result<Scheme, String> {
     }
 }
 
-/// A lone `?` is sent as well.
+/// Splits off the query. An empty query is preserved.
 fn split_query(text: &str) -> (&str, Option<String>) {
     match text.split_once('?') {
-        Some((path, query)) => (path, Some(escaped(query, stands_in_query).into_owned())),
+        Some((path, query)) => (path, Some(percent_encoded(query, is_query_byte).into_owned())),
         None => (text, None),
     }
 }
 
-/// The host, in its brackets if it has them, and the port, which is empty if there is none.
-fn split_port(place: &str) -> Result<(&str, &str), String> {
-    if place.starts_with('[') {
-        let end = place.rfind(']').ok_or("missing ']' in host")?;
-        let (host, port) = place.split_at(end + 1);
+/// Splits host and port. The host keeps its brackets, and a missing port is empty.
+fn split_port(host_port: &str) -> Result<(&str, &str), String> {
+    if host_port.starts_with('[') {
+        let end = host_port.rfind(']').ok_or("missing ']' in host")?;
+        let (host, port) = host_port.split_at(end + 1);
         return match port.strip_prefix(':') {
             Some(port) if port.bytes().all(|byte| byte.is_ascii_digit()) => Ok((host, port)),
             None if port.is_empty() => Ok((host, "")),
             Some(_) | None => Err(format!("invalid port {port:?} after host")),
         };
     }
-    match place.rsplit_once(':') {
+    match host_port.rsplit_once(':') {
         Some((host, _)) if host.contains(':') => {
-            Err(format!("too many colons in address {place}: an IPv6 address needs brackets"))
+            Err(format!("too many colons in address {host_port}: an IPv6 address needs brackets"))
         }
         Some(split) => Ok(split),
-        None => Ok((place, "")),
+        None => Ok((host_port, "")),
     }
 }
 
-/// The host to connect to, and the one of the `Host` header, which has no zone (RFC 6874, section 3).
-fn host_of(written: &str) -> Result<(String, String), String> {
+/// Returns the host to connect to, and the one for the `Host` header, which has no zone (RFC 6874,
+/// section 3).
+fn parse_host(written: &str) -> Result<(String, String), String> {
     let bare = written.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     if let Some((address, zone)) = bare.and_then(|bare| bare.split_once('%')) {
         let zone = zone.strip_prefix("25").unwrap_or(zone);
-        let zone = String::from_utf8_lossy(&unescaped(zone)).into_owned();
+        let zone = String::from_utf8_lossy(&percent_decoded(zone)).into_owned();
         return Ok((format!("{address}%{zone}"), format!("[{address}]")));
     }
     let host = bare.unwrap_or(written);
@@ -221,7 +225,7 @@ fn host_of(written: &str) -> Result<(String, String), String> {
     if host.bytes().all(is_plain) {
         return Ok((host.to_owned(), written.to_owned()));
     }
-    // Names in other scripts are asked for in the form that DNS has for them.
+    // Internationalized names are converted to their ASCII form.
     let named = reqwest::Url::parse(&format!("http://{host}/"));
     let named = named.ok().filter(|url| {
         let is_host_alone = url.path() == "/" && url.query().is_none();
@@ -233,43 +237,43 @@ fn host_of(written: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Takes `.` and `..` out of a path as Go does, which leaves empty parts alone.
+/// Removes `.` and `..` from a path like Go, which preserves empty segments.
 fn without_dots(path: &str) -> String {
-    let mut kept = Vec::new();
+    let mut segments = Vec::new();
     let mut ends_in_dots = false;
     for part in path.strip_prefix('/').unwrap_or(path).split('/') {
         ends_in_dots = matches!(part, "." | "..");
         match part {
             "." => {}
             ".." => {
-                kept.pop();
+                segments.pop();
             }
-            part => kept.push(part),
+            part => segments.push(part),
         }
     }
     if ends_in_dots {
-        kept.push("");
+        segments.push("");
     }
-    format!("/{}", kept.join("/"))
+    format!("/{}", segments.join("/"))
 }
 
-fn stands_in_path(byte: u8) -> bool {
+fn is_path_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-_.~!$&'()*+,;=:@[]/%".contains(&byte)
 }
 
-/// Go sends a query as it is; what would break the request line is escaped here.
-fn stands_in_query(byte: u8) -> bool {
+/// Go sends a query unchanged. Here, bytes that would break the request line are escaped.
+fn is_query_byte(byte: u8) -> bool {
     byte.is_ascii_graphic() && !b"\"<>".contains(&byte)
 }
 
-/// `text`, in which every byte that doesn't stand there by itself is escaped.
-fn escaped(text: &str, stands: fn(u8) -> bool) -> Cow<'_, str> {
-    if text.bytes().all(stands) {
+/// Percent-encodes the bytes for which `is_literal` is false.
+fn percent_encoded(text: &str, is_literal: fn(u8) -> bool) -> Cow<'_, str> {
+    if text.bytes().all(is_literal) {
         return Cow::Borrowed(text);
     }
     let mut escaped = String::with_capacity(text.len() + 8);
     for byte in text.bytes() {
-        if stands(byte) {
+        if is_literal(byte) {
             escaped.push(char::from(byte));
         } else {
             let _ = write!(escaped, "%{byte:02X}");
@@ -278,13 +282,13 @@ fn escaped(text: &str, stands: fn(u8) -> bool) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// The bytes that `text` stands for, where `%41` is `A`.
-fn unescaped(text: &str) -> Vec<u8> {
+/// Decodes percent-encoded bytes. Invalid sequences are preserved.
+fn percent_decoded(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((first, after)) = rest.split_first() {
         let pair = after.get(..2).and_then(|pair| str::from_utf8(pair).ok());
-        // Else a sign would do for a digit.
+        // `from_str_radix` would accept a sign as a digit.
         let pair = pair.filter(|pair| pair.bytes().all(|digit| digit.is_ascii_hexdigit()));
         let byte = pair.and_then(|pair| u8::from_str_radix(pair, 16).ok());
         match (first, byte) {
@@ -306,7 +310,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_as_go_reads_them() {
+    fn parses_urls_like_go() {
         // (address, host, port, Host header, target)
         for (text, host, port, authority, target) in [
             ("http://a.example", "a.example", 80, "a.example", "/"),
@@ -327,20 +331,20 @@ mod tests {
             ("http://a/?q= <b>#c?d", "a", 80, "a", "/?q=%20%3Cb%3E"),
             ("http://a#?b", "a", 80, "a", "/"),
             ("http://a/;x=1,2;y/@:!$&'()*+[]~", "a", 80, "a", "/;x=1,2;y/@:!$&'()*+[]~"),
-            // Taken as browsers do.
+            // Accepted as by browsers.
             (" http://a/b \n", "a", 80, "a", "/b"),
             ("http:a/b", "a", 80, "a", "/b"),
             ("http://bücher.example/", "xn--bcher-kva.example", 80, "xn--bcher-kva.example", "/"),
         ] {
-            let url = Url::parse(text).unwrap_or_else(|why| panic!("{text}: {why}"));
+            let url = Url::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
             let found = (&*url.host, url.port, &*url.authority, &*url.target());
             assert_eq!(found, (host, port, authority, target), "{text}");
         }
     }
 
     #[test]
-    fn addresses_of_nobody() {
-        for (text, why) in [
+    fn invalid_urls_are_rejected() {
+        for (text, error) in [
             ("", "no protocol scheme: the address must begin with http:// or https://"),
             ("127.0.0.1:80", "no protocol scheme: the address must begin with http:// or https://"),
             ("localhost:80/health", "unsupported protocol scheme \"localhost\""),
@@ -355,7 +359,7 @@ mod tests {
             ("http://::1:80/", "too many colons in address ::1:80: an IPv6 address needs brackets"),
             ("http://a b/", "invalid character in host name \"a b\""),
         ] {
-            assert_eq!(Url::parse(text), Err(why.to_owned()), "{text}");
+            assert_eq!(Url::parse(text), Err(error.to_owned()), "{text}");
         }
     }
 
@@ -376,7 +380,7 @@ mod tests {
         ] {
             let next = from.join(location).unwrap();
             assert_eq!((&*next.authority, &*next.target()), (host, target), "{location}");
-            // Who is asked elsewhere isn't told the password.
+            // Credentials are not sent to another host.
             assert_eq!(next.credentials.is_some(), host == "a.example:81", "{location}");
         }
         assert_eq!(
@@ -401,9 +405,9 @@ mod tests {
             ("http://", "http://"),
             ("", ""),
         ] {
-            assert_eq!(shown(text), seen);
+            assert_eq!(redacted(text), seen);
         }
-        assert_eq!(unescaped("%4%zz%"), b"%4%zz%");
-        assert_eq!(unescaped("%+1%C3%a4"), b"%+1\xc3\xa4");
+        assert_eq!(percent_decoded("%4%zz%"), b"%4%zz%");
+        assert_eq!(percent_decoded("%+1%C3%a4"), b"%+1\xc3\xa4");
     }
 }

@@ -1,48 +1,50 @@
-//! Instances of Amazon EC2 that carry a tag.
+//! Discovers instances of Amazon EC2 by tag.
 //!
-//! The region comes from the configuration, from the metadata service of the instance, or from the environment.
-//! Credentials come from the configuration, or else from where Amazon's own tools find them ([`cloud::aws`]).
+//! The region comes from the configuration, the instance's metadata service, or the environment.
+//! Credentials come from the configuration, or else from the default chain of Amazon's tools
+//! ([`cloud::aws`]).
 //!
-//! What `DescribeInstances` promises (EC2 API Reference): a page has up to 1000 instances, may have none, and isn't the last
-//! one as long as it has a `nextToken`. Instances in subnets without IPv4 have no `privateIpAddress`. Requests beyond a rate
-//! are refused with `RequestLimitExceeded`, and are to be repeated later.
+//! The EC2 API Reference on `DescribeInstances`: a page has up to 1000 instances and may be empty,
+//! and it is the last one only if it has no `nextToken`. Instances in subnets without IPv4 have no
+//! `privateIpAddress`. Requests above the rate limit fail with `RequestLimitExceeded` and should be
+//! retried later.
 
 use std::net::IpAddr;
 
-use cloud::aws::{self, Credentials, Metadata, Provider, Signer, Source, Sts};
-use cloud::http::{Http, PAGE_MAX, Refusal, send_again};
+use cloud::aws::{self, Credentials, MetadataService, Provider, Signer, Source, Sts};
+use cloud::http::{ErrorDetails, HttpClient, PAGE_SIZE_MAX, send_with_retries};
 use cloud::{Error, Variables, xml};
 use futures::future::BoxFuture;
 
-use super::{Discover, DiscoverError, Options, PERIOD, Secret, search};
+use super::{Discover, DiscoverError, Options, RETRY_PERIOD, Secret, search};
 
 /// The options under `retry_join_ec2`.
 pub(super) const OPTIONS: &[&str] =
     &["access_key_id", "region", "secret_access_key", "tag_key", "tag_value"];
 
-/// The most pages that one search follows; a page holds up to a thousand instances.
+/// The number of pages that a search reads. A page has up to a thousand instances.
 const PAGES_MAX: usize = 100;
 
 const API: &str = "EC2";
 
-/// Which instances to look for, and as whom.
+/// The search criteria and credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// The region; empty for the one that this machine is in.
+    /// The region; empty for that of this machine.
     pub region: String,
-    /// The tag that the instances carry.
+    /// The key of the instances' tag.
     pub tag_key: String,
-    /// The tag's value.
+    /// The value of the instances' tag.
     pub tag_value: String,
-    /// Credentials of the configuration: access key id and secret access key.
+    /// The configured access key id and secret access key.
     pub credentials: Option<(String, Secret)>,
 }
 
 impl Config {
-    /// Reads the options of the configuration.
+    /// Parses the configured options.
     ///
     /// # Errors
-    /// A text for the user, when they don't go together.
+    /// A message for the user if they are inconsistent.
     pub(super) fn read(options: &Options<'_>) -> Result<Option<super::Config>, String> {
         let option = |name| options.get(name).copied().filter(|text| !text.is_empty());
         let (tag_key, tag_value) = match (option("tag_key"), option("tag_value")) {
@@ -52,19 +54,19 @@ impl Config {
         };
         let region = option("region").unwrap_or_default();
         if !region.is_empty() && !aws::is_region(region) {
-            return Err(format!("retry_join_ec2.region: {region:?} is no region"));
+            return Err(format!("retry_join_ec2.region: invalid region {region:?}"));
         }
         let credentials = match (option("access_key_id"), option("secret_access_key")) {
             (Some(id), Some(secret)) => {
                 if !is_header_text(id) {
-                    return Err("retry_join_ec2.access_key_id is no access key id".to_owned());
+                    return Err("retry_join_ec2.access_key_id: invalid access key id".to_owned());
                 }
                 Some((id.to_owned(), Secret::new(secret)))
             }
             (None, None) => None,
             _ => {
                 return Err(
-                    "retry_join_ec2: access_key_id and secret_access_key are needed together"
+                    "retry_join_ec2: access_key_id and secret_access_key must be set together"
                         .to_owned(),
                 );
             }
@@ -82,7 +84,7 @@ fn is_header_text(text: &str) -> bool {
     !text.is_empty() && text.len() <= 4096 && text.bytes().all(|b| (0x21..0x7f).contains(&b))
 }
 
-/// The search.
+/// The EC2 provider.
 #[derive(Debug)]
 pub struct Ec2 {
     config: Config,
@@ -90,7 +92,8 @@ pub struct Ec2 {
 }
 
 impl Ec2 {
-    /// A search that is ready to be made; `variables` say where services are, and whose credentials to use.
+    /// Creates the provider. `variables` is the environment, with endpoints and default
+    /// credentials.
     pub fn new(config: Config, variables: Variables) -> Self {
         Self { config, variables }
     }
@@ -102,15 +105,15 @@ impl Discover for Ec2 {
     }
 
     fn addresses(&self) -> BoxFuture<'_, Result<Vec<IpAddr>, DiscoverError>> {
-        let search_of_now = async { Search { of: self, http: Http::default() }.run().await };
-        Box::pin(search(self.name(), search_of_now))
+        let attempt = async { Search { of: self, http: HttpClient::default() }.run().await };
+        Box::pin(search(self.name(), attempt))
     }
 }
 
-/// One search, from its credentials to its last page.
+/// A search in progress.
 struct Search<'a> {
     of: &'a Ec2,
-    http: Http,
+    http: HttpClient,
 }
 
 impl Search<'_> {
@@ -130,23 +133,23 @@ impl Search<'_> {
         Err(malformed(format!("more than {PAGES_MAX} pages")).into())
     }
 
-    /// The configured region, the one that this instance is in, or the one of the environment.
+    /// Returns the configured region, that of this instance, or that of the environment.
     async fn region(&self) -> Result<String, Error> {
         if !self.of.config.region.is_empty() {
             return Ok(self.of.config.region.clone());
         }
         let environment = |name: &str| self.of.variables.get(name);
         let named = || aws::region(&environment).filter(|region| aws::is_region(region));
-        match Metadata::of(&environment, None) {
-            Some(metadata) => match metadata.ask(&self.http).region().await {
+        match MetadataService::from_env(&environment, None) {
+            Some(metadata) => match metadata.session(&self.http).region().await {
                 Ok(region) => Ok(region),
-                Err(why) => named().ok_or_else(|| {
-                    why.within("no region is configured, and this machine doesn't know its own")
+                Err(error) => named().ok_or_else(|| {
+                    error.context("no region is configured, and the metadata service returned none")
                 }),
             },
             None => named().ok_or_else(|| {
                 Error::Credentials(
-                    "no region is configured, and AWS_EC2_METADATA_DISABLED forbids to ask this machine for its own"
+                    "no region is configured, and AWS_EC2_METADATA_DISABLED prevents reading it from the metadata service"
                         .to_owned(),
                 )
             }),
@@ -164,12 +167,12 @@ impl Search<'_> {
             }),
             ..aws::Settings::default()
         };
-        let source = Source::find(&settings, &environment)?;
-        let provider = Provider::new(source, Sts::of(region, &environment));
+        let source = Source::resolve(&settings, &environment)?;
+        let provider = Provider::new(source, Sts::for_region(region, &environment));
         Ok(provider.credentials().await?.as_ref().clone())
     }
 
-    /// One page of the instances that run and carry the tag.
+    /// Requests a page of the running instances with the tag.
     async fn page(
         &self,
         region: &str,
@@ -195,24 +198,24 @@ impl Search<'_> {
             fields.push(("NextToken", next));
         }
         let signer = Signer { credentials, region, service: "ec2" };
-        let request = aws::query(&self.http, API, &url, &fields, Some(signer))?;
-        let answer = send_again(API, request, PAGE_MAX, refusal, PERIOD).await?;
+        let request = aws::query_request(&self.http, API, &url, &fields, Some(signer))?;
+        let answer = send_with_retries(API, request, PAGE_SIZE_MAX, refusal, RETRY_PERIOD).await?;
         parse_page(&answer).map_err(malformed)
     }
 }
 
-fn malformed(why: String) -> Error {
-    Error::Malformed { service: API, why }
+fn malformed(error: String) -> Error {
+    Error::Malformed { service: API, reason: error }
 }
 
-/// One answer to `DescribeInstances`.
+/// A response to `DescribeInstances`.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Page {
     addresses: Vec<IpAddr>,
     next: Option<String>,
 }
 
-/// An instance, as far as a page tells of it.
+/// The relevant fields of an instance.
 #[derive(Default)]
 struct Instance {
     id: String,
@@ -222,7 +225,8 @@ struct Instance {
 }
 
 impl Instance {
-    /// Where it is joined, if it runs: at its private address, or at its IPv6 address where it has no other.
+    /// Returns the address to join if the instance runs: its private IPv4 address, or else its IPv6
+    /// address.
     fn address(&self) -> Option<IpAddr> {
         if !self.state.is_empty() && self.state != "running" {
             return None;
@@ -238,7 +242,7 @@ impl Instance {
 fn parse_page(xml: &[u8]) -> Result<Page, String> {
     let mut page = Page::default();
     let mut instance = Instance::default();
-    xml::walk(xml, |path, text| {
+    xml::for_each_element(xml, |path, text| {
         let path: Vec<&str> = path.iter().map(String::as_str).collect();
         match path[..] {
             ["nextToken"] if !text.is_empty() => page.next = Some(text.to_owned()),
@@ -263,12 +267,12 @@ fn parse_page(xml: &[u8]) -> Result<Page, String> {
     Ok(page)
 }
 
-/// Amazon's code for a refusal. Its explanation is left alone: it quotes what was sent.
-fn refusal(body: &[u8]) -> Refusal {
-    (xml::refusal(body).0, String::new())
+/// Returns the error code of a response. The message is dropped, because it may quote the request.
+fn refusal(body: &[u8]) -> ErrorDetails {
+    (xml::error_details(body).0, String::new())
 }
 
-/// Reads the bytes as an answer of Amazon's, for fuzzing.
+/// Fuzzes the parsers of responses.
 pub(crate) fn fuzz(bytes: &[u8]) {
     let _ = parse_page(bytes);
     let _ = refusal(bytes);

@@ -1,16 +1,20 @@
-//! Instances of Google Compute Engine that carry a tag.
+//! Discovers instances of Google Compute Engine by tag.
 //!
-//! The project comes from the configuration or, on an instance, from its metadata service.
-//! Credentials come from the configured file, or else from where Google's own tools find them ([`cloud::google`]).
+//! The project comes from the configuration, or from the instance's metadata service. Credentials
+//! come from the configured file, or else from the default chain of Google's tools
+//! ([`cloud::google`]).
 //!
-//! What the lists promise (Compute Engine API, `zones.list` and `instances.list`): a page has up to 500 entries, may have none,
-//! and isn't the last one as long as it has a `nextPageToken`. Instances in networks without IPv4 have no `networkIP`.
+//! The Compute Engine API on `zones.list` and `instances.list`: a page has up to 500 entries and
+//! may be empty, and it is the last one only if it has no `nextPageToken`. Instances in networks
+//! without IPv4 have no `networkIP`.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use cloud::google::{Identity, Surroundings};
-use cloud::http::{Http, PAGE_MAX, Refusal, escaped, send_again, text};
+use cloud::google::{Environment, TokenSource};
+use cloud::http::{
+    ErrorDetails, HttpClient, PAGE_SIZE_MAX, into_text, percent_encode, send_with_retries,
+};
 use cloud::{Error, Secret, Variables};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _};
@@ -18,34 +22,34 @@ use http::Method;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::{Discover, DiscoverError, Options, PERIOD, search};
+use super::{Discover, DiscoverError, Options, RETRY_PERIOD, search};
 
 /// The options under `retry_join_gce`.
 pub(super) const OPTIONS: &[&str] =
     &["credentials_file", "project_name", "tag_value", "zone_pattern"];
 
-/// The most pages of one list that a search follows; a page holds up to 500 entries.
+/// The number of pages that a search reads of each list. A page has up to 500 entries.
 const PAGES_MAX: usize = 100;
 
-/// How many zones are asked at once; there are more than a hundred.
+/// The number of zones that are queried concurrently. There are more than a hundred.
 const ZONES_AT_ONCE: usize = 8;
 
-/// What we ask to be allowed, and no more.
+/// The OAuth scope, with read access only.
 const SCOPE: &str = "https://www.googleapis.com/auth/compute.readonly";
 
 const API: &str = "GCE";
 const METADATA: &str = "the GCE metadata service";
 
-/// Which instances to look for, and as whom.
+/// The search criteria and credentials.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The project; empty for the one that this machine is in.
+    /// The project; empty for that of this machine.
     pub project_name: String,
-    /// The zones to look in, by name; `None` for all of them.
+    /// The pattern of the zones' names; `None` for all zones.
     pub zone_pattern: Option<regex::Regex>,
-    /// The tag that the instances carry.
+    /// The tag of the instances.
     pub tag_value: String,
-    /// A file of credentials; `None` to look for some in the surroundings.
+    /// The credentials file; `None` for the default credentials.
     pub credentials_file: Option<PathBuf>,
 }
 
@@ -62,10 +66,10 @@ impl PartialEq for Config {
 impl Eq for Config {}
 
 impl Config {
-    /// Reads the options of the configuration.
+    /// Parses the configured options.
     ///
     /// # Errors
-    /// A text for the user, when they make no sense.
+    /// A message for the user if they are invalid.
     pub(super) fn read(options: &Options<'_>) -> Result<Option<super::Config>, String> {
         let option = |name| options.get(name).copied().filter(|text| !text.is_empty());
         let Some(tag_value) = option("tag_value") else {
@@ -73,15 +77,17 @@ impl Config {
         };
         let project_name = option("project_name").unwrap_or_default();
         if !project_name.is_empty() && !is_name(project_name) {
-            return Err(format!("retry_join_gce.project_name: {project_name:?} is no project"));
+            return Err(format!(
+                "retry_join_gce.project_name: invalid project name {project_name:?}"
+            ));
         }
         let zone_pattern = option("zone_pattern").map(|pattern| {
-            // The whole name has to fit.
+            // The pattern must match the whole name.
             regex::RegexBuilder::new(&format!("^(?:{pattern})$"))
                 .size_limit(1 << 20)
                 .build()
                 .map_err(|_| {
-                    format!("retry_join_gce.zone_pattern: {pattern:?} is no regular expression")
+                    format!("retry_join_gce.zone_pattern: invalid regular expression {pattern:?}")
                 })
         });
         Ok(Some(super::Config::Gce(Self {
@@ -93,7 +99,8 @@ impl Config {
     }
 }
 
-/// Names of projects and zones become parts of a path; those of old projects have a domain in front.
+/// Whether a project or zone name is valid as part of a path. Legacy project names contain a
+/// domain.
 fn is_name(text: &str) -> bool {
     (1..=128).contains(&text.len())
         && !text.contains("..")
@@ -102,19 +109,20 @@ fn is_name(text: &str) -> bool {
         })
 }
 
-/// The search.
+/// The GCE provider.
 #[derive(Debug)]
 pub struct Gce {
     config: Config,
     api_url: String,
-    surroundings: Surroundings,
+    environment: Environment,
 }
 
 impl Gce {
-    /// A search that is ready to be made; `variables` say where services are, and whose credentials to use.
+    /// Creates the provider. `variables` is the environment, with endpoints and default
+    /// credentials.
     pub fn new(config: Config, variables: &Variables) -> Self {
         let api_url = variables.get("CLOUDSDK_API_ENDPOINT_OVERRIDES_COMPUTE");
-        // Google's tool names the version too, which we add ourselves.
+        // Google's tools include the version in this URL, and we append it ourselves.
         let api_url = api_url.map(|url| {
             let url = url.trim_end_matches('/');
             url.strip_suffix("/compute/v1").unwrap_or(url).to_owned()
@@ -122,7 +130,7 @@ impl Gce {
         Self {
             config,
             api_url: api_url.unwrap_or_else(|| "https://compute.googleapis.com".to_owned()),
-            surroundings: Surroundings::of(&|name| variables.get(name)),
+            environment: Environment::from_env(&|name| variables.get(name)),
         }
     }
 }
@@ -133,22 +141,22 @@ impl Discover for Gce {
     }
 
     fn addresses(&self) -> BoxFuture<'_, Result<Vec<IpAddr>, DiscoverError>> {
-        let search_of_now = async { Search { of: self, http: Http::default() }.run().await };
-        Box::pin(search(self.name(), search_of_now))
+        let attempt = async { Search { of: self, http: HttpClient::default() }.run().await };
+        Box::pin(search(self.name(), attempt))
     }
 }
 
-/// One search, from its token to the last zone.
+/// A search in progress.
 struct Search<'a> {
     of: &'a Gce,
-    http: Http,
+    http: HttpClient,
 }
 
 impl Search<'_> {
     async fn run(&self) -> Result<Vec<IpAddr>, DiscoverError> {
         let project = self.project().await?;
         let identity =
-            Identity::new(self.of.surroundings.clone(), self.of.config.credentials_file.clone());
+            TokenSource::new(self.of.environment.clone(), self.of.config.credentials_file.clone());
         let token = identity.token(&self.http, SCOPE).await?.value;
         let zones: Vec<Zone> = self.list(&format!("projects/{project}/zones"), &token).await?;
         let wanted =
@@ -164,41 +172,41 @@ impl Search<'_> {
             .buffered(ZONES_AT_ONCE)
             .collect()
             .await;
-        // A zone that fails doesn't hide the others.
+        // The failure of one zone doesn't affect the others.
         let mut addresses = Vec::new();
         let mut failed = None;
         for (zone, found) in answers {
             match found {
                 Ok(found) => addresses.extend(found),
-                Err(why) => failed = Some((zone, why)),
+                Err(error) => failed = Some((zone, error)),
             }
         }
         match failed {
-            Some((_, why)) if addresses.is_empty() => Err(why.into()),
-            Some((zone, why)) => {
-                tracing::warn!("agent: instances in the GCE zone {zone} are not known: {why}");
+            Some((_, error)) if addresses.is_empty() => Err(error.into()),
+            Some((zone, error)) => {
+                tracing::warn!("agent: cannot list the instances in GCE zone {zone}: {error}");
                 Ok(addresses)
             }
             None => Ok(addresses),
         }
     }
 
-    /// The configured project, or the one that this instance is in.
+    /// Returns the configured project, or that of this instance.
     async fn project(&self) -> Result<String, Error> {
         if !self.of.config.project_name.is_empty() {
             return Ok(self.of.config.project_name.clone());
         }
-        let surroundings = &self.of.surroundings;
-        let answer = surroundings.metadata(&self.http, "project/project-id").await?;
-        let project = text(METADATA, answer)?;
+        let environment = &self.of.environment;
+        let answer = environment.metadata(&self.http, "project/project-id").await?;
+        let project = into_text(METADATA, answer)?;
         if is_name(&project) {
             Ok(project)
         } else {
-            Err(Error::Malformed { service: METADATA, why: "it names no project".to_owned() })
+            Err(Error::Malformed { service: METADATA, reason: "invalid project id".to_owned() })
         }
     }
 
-    /// The addresses of the instances in one zone that run and carry the tag.
+    /// Returns the addresses of the running instances with the tag in a zone.
     async fn zone(&self, project: &str, zone: &str, token: &Secret) -> Result<Vec<IpAddr>, Error> {
         let path = format!("projects/{project}/zones/{zone}/instances");
         let instances: Vec<Instance> = self.list(&path, token).await?;
@@ -219,21 +227,22 @@ impl Search<'_> {
         Ok(addresses)
     }
 
-    /// Everything in one list, page by page.
+    /// Requests all pages of a list.
     async fn list<T: DeserializeOwned>(&self, path: &str, token: &Secret) -> Result<Vec<T>, Error> {
         let base = self.of.api_url.trim_end_matches('/');
-        let malformed = |why: String| Error::Malformed { service: API, why };
+        let malformed = |error: String| Error::Malformed { service: API, reason: error };
         let mut items = Vec::new();
         let mut page_token = String::new();
         for _ in 0..PAGES_MAX {
             let mut url = format!("{base}/compute/v1/{path}?maxResults=500");
             if !page_token.is_empty() {
-                url.push_str(&format!("&pageToken={}", escaped(&page_token)));
+                url.push_str(&format!("&pageToken={}", percent_encode(&page_token)));
             }
             let request = self.http.request(API, Method::GET, &url)?.bearer_auth(token.reveal());
-            let answer = send_again(API, request, PAGE_MAX, refusal, PERIOD).await?;
+            let answer =
+                send_with_retries(API, request, PAGE_SIZE_MAX, refusal, RETRY_PERIOD).await?;
             let page: Page<T> =
-                serde_json::from_slice(&answer).map_err(|why| malformed(why.to_string()))?;
+                serde_json::from_slice(&answer).map_err(|error| malformed(error.to_string()))?;
             items.extend(page.items);
             page_token = page.next_page_token;
             if page_token.is_empty() {
@@ -278,8 +287,7 @@ struct Tags {
 }
 
 impl Instance {
-    /// Its address on the first interface, which is the one that the others can count on: of IPv4, or of IPv6 where it has no
-    /// other.
+    /// Returns the internal address of the first interface: IPv4, or IPv6 if it has no other.
     fn address(&self) -> Option<IpAddr> {
         let interface = self.network_interfaces.first()?;
         let mut addresses = [&interface.network_ip, &interface.ipv6_address].into_iter();
@@ -296,8 +304,8 @@ struct Interface {
     ipv6_address: String,
 }
 
-/// Google's code for a refusal, a nested reason or else a status.
-fn refusal(body: &[u8]) -> Refusal {
+/// Returns the error code of a response: the nested reason, or else the status.
+fn refusal(body: &[u8]) -> ErrorDetails {
     let body: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
     let error = &body["error"];
     let code = [&error["errors"][0]["reason"], &error["status"]]

@@ -1,9 +1,9 @@
-//! Finding the agents to join by asking the cloud which machines carry a tag.
+//! Discovers the agents to join: queries a cloud for the machines with a given tag.
 //!
-//! A provider is one file here, a line of [`PROVIDERS`], a variant of [`Config`] and the keys of the configuration
-//! that feed it, `retry_join_<name>.<option>`.
-//! It never keeps anything between two questions: credentials expire, so each attempt begins with fresh ones.
-//! Every answer is bounded in size, every question in time, and no secret appears in an error or in a `Debug` text.
+//! A provider consists of a file here, a line in [`PROVIDERS`], a variant of [`Config`], and its
+//! configuration keys `retry_join_<name>.<option>`. It keeps no state between two searches:
+//! credentials expire, so each attempt begins with new ones. Responses are bounded in size and
+//! requests in time. No secret appears in an error or in `Debug` output.
 
 pub mod ec2;
 pub mod gce;
@@ -17,55 +17,57 @@ pub use cloud::Secret;
 use cloud::Variables;
 use futures::future::BoxFuture;
 
-/// How long one search may take, all its questions together.
-pub const SEARCH_TIME_MAX: Duration = Duration::from_secs(60);
+/// The timeout of a search, with all its requests.
+pub const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The most addresses that one search returns; more are cut off with a line in the log, since any of them will do.
+/// The number of addresses that a search returns. Further ones are dropped and logged, since any of
+/// them will do.
 pub const ADDRESSES_MAX: usize = 10_000;
 
-/// Whoever knows the addresses of agents.
+/// A provider of agents' addresses.
 pub trait Discover: fmt::Debug + Send + Sync {
-    /// What to call it in the log, such as `EC2`.
+    /// The name for log lines, such as `EC2`.
     fn name(&self) -> &'static str;
 
-    /// Asks for the addresses of this moment; an empty list is an answer too.
-    /// It may be asked again at any time, and must then look afresh.
+    /// Searches for the current addresses. An empty list is a valid result. Each call must search
+    /// again.
     fn addresses(&self) -> BoxFuture<'_, Result<Vec<IpAddr>, DiscoverError>>;
 }
 
-/// What the configuration says of one provider: option and value, both without their group.
+/// The configured options of a provider: names and values, without the group.
 pub type Options<'a> = BTreeMap<&'a str, &'a str>;
 
-/// A kind of cloud that can be asked.
+/// A supported provider.
 #[derive(Debug, Clone, Copy)]
 pub struct Provider {
-    /// Its name in the configuration: the group is `retry_join_<name>`.
+    /// The name in the configuration, whose group is `retry_join_<name>`.
     pub name: &'static str,
-    /// The options it knows.
+    /// The supported options.
     pub options: &'static [&'static str],
-    /// Reads the options; `None` when they don't ask for this provider, a text for the user when they make no sense.
+    /// Parses the options. `None` if they don't enable this provider; a message for the user if
+    /// they are invalid.
     pub read: fn(&Options<'_>) -> Result<Option<Config>, String>,
 }
 
-/// Every kind of cloud.
+/// All providers.
 pub const PROVIDERS: &[Provider] = &[
     Provider { name: "ec2", options: ec2::OPTIONS, read: ec2::Config::read },
     Provider { name: "gce", options: gce::OPTIONS, read: gce::Config::read },
 ];
 
-/// A search that was asked for.
+/// The configuration of a search.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Config {
-    /// Among instances of Amazon EC2.
+    /// Searches instances of Amazon EC2.
     Ec2(ec2::Config),
-    /// Among instances of Google Compute Engine.
+    /// Searches instances of Google Compute Engine.
     Gce(gce::Config),
 }
 
 impl Config {
-    /// The search, ready to be made.
+    /// Creates the provider.
     ///
-    /// Where it asks, and with which credentials of the surroundings, follows from this process's environment.
+    /// Endpoints and default credentials come from the environment of this process.
     pub fn open(&self) -> Box<dyn Discover> {
         match self {
             Self::Ec2(config) => Box::new(ec2::Ec2::new(config.clone(), Variables::Process)),
@@ -74,31 +76,31 @@ impl Config {
     }
 }
 
-/// Why a search found out nothing.
+/// Why a search failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DiscoverError {
-    /// The cloud doesn't answer, or not as it should, or there are no credentials for it.
+    /// The cloud does not respond, responds with an error, or there are no credentials for it.
     #[error(transparent)]
     Cloud(#[from] cloud::Error),
-    /// The search as a whole took too long.
-    #[error("no result within {} seconds", SEARCH_TIME_MAX.as_secs())]
-    Overdue,
+    /// The search timed out.
+    #[error("no result within {} seconds", SEARCH_TIMEOUT.as_secs())]
+    Timeout,
 }
 
-/// How long a request is repeated that fails for a moment only. Searches are repeated as well, and what else is to be joined
-/// waits for them.
-const PERIOD: Duration = Duration::from_secs(10);
+/// How long a request is retried after transient errors. Searches are retried as well, and the
+/// other addresses to join wait for them.
+const RETRY_PERIOD: Duration = Duration::from_secs(10);
 
-/// Runs a search within its time, and cuts what it found to size.
+/// Runs a search with its timeout, and limits the number of addresses.
 async fn search(
     name: &'static str,
     questions: impl Future<Output = Result<Vec<IpAddr>, DiscoverError>>,
 ) -> Result<Vec<IpAddr>, DiscoverError> {
-    let found = tokio::time::timeout(SEARCH_TIME_MAX, questions).await;
-    let mut addresses = found.map_err(|_| DiscoverError::Overdue)??;
+    let found = tokio::time::timeout(SEARCH_TIMEOUT, questions).await;
+    let mut addresses = found.map_err(|_| DiscoverError::Timeout)??;
     if addresses.len() > ADDRESSES_MAX {
         tracing::warn!(
-            "agent: {name} knows {} instances; the first {ADDRESSES_MAX} are tried",
+            "agent: {name} returned {} instances; using the first {ADDRESSES_MAX}",
             addresses.len()
         );
         addresses.truncate(ADDRESSES_MAX);
@@ -125,9 +127,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_search_ends() {
+    async fn search_times_out() {
         let endless = search("X", std::future::pending());
-        assert_eq!(endless.await, Err(DiscoverError::Overdue));
+        assert_eq!(endless.await, Err(DiscoverError::Timeout));
         let many = vec![IpAddr::from([10, 0, 0, 1]); ADDRESSES_MAX + 1];
         let cut = search("X", async { Ok(many) }).await.unwrap();
         assert_eq!(cut.len(), ADDRESSES_MAX);

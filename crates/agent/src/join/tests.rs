@@ -15,7 +15,7 @@ fn sockets(texts: &[&str]) -> Vec<SocketAddr> {
     texts.iter().map(|text| text.parse().unwrap()).collect()
 }
 
-/// Names that stand for what the test says; what isn't there is unknown, and `slow` never answers.
+/// A resolver with a fixed table. Other names are unknown, and `slow` never resolves.
 struct Names(BTreeMap<&'static str, Vec<IpAddr>>);
 
 impl Names {
@@ -41,7 +41,7 @@ impl Resolve for Names {
     }
 }
 
-/// A cloud that gives its answers one after the other.
+/// A provider that returns the given results in turn.
 #[derive(Debug)]
 struct Cloud(Mutex<Vec<Result<Vec<IpAddr>, DiscoverError>>>);
 
@@ -100,8 +100,8 @@ fn addresses_in_every_form() {
         "ä",
         &"a".repeat(254),
     ] {
-        let why = JoinAddress::parse(text, 8301).unwrap_err();
-        assert_eq!(why, format!("{text:?} is no address to join"));
+        let error = JoinAddress::parse(text, 8301).unwrap_err();
+        assert_eq!(error, format!("invalid join address {text:?}"));
     }
 }
 
@@ -123,7 +123,7 @@ async fn a_name_gives_all_its_addresses_once() {
     );
     assert_eq!(
         problems,
-        ["none: no such host", "slow: the name servers don't answer", "unknown: name not known"]
+        ["none: no such host", "slow: name resolution timed out", "unknown: name not known"]
     );
 }
 
@@ -134,10 +134,10 @@ async fn the_system_resolves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_attempt_finds_afresh_until_one_works() {
+async fn each_attempt_repeats_discovery() {
     let ip = |last| IpAddr::from([10, 0, 0, last]);
     let providers = [Cloud::boxed(vec![
-        Err(DiscoverError::Overdue),
+        Err(DiscoverError::Timeout),
         Ok(Vec::new()),
         Ok(vec![ip(1)]),
         Ok(vec![ip(2), ip(9)]),
@@ -190,7 +190,7 @@ async fn a_maximum_counts_retries_not_attempts() {
 #[tokio::test(start_paused = true)]
 async fn without_addresses_nothing_is_tried() {
     let names = Names::none();
-    let failing = [Cloud::boxed(vec![Err(DiscoverError::Overdue)])];
+    let failing = [Cloud::boxed(vec![Err(DiscoverError::Timeout)])];
     let unknown = [address("unknown")];
     let none: (&[JoinAddress], &[Box<dyn Discover>]) = (&[], &[]);
     let cases = [
@@ -207,17 +207,18 @@ async fn without_addresses_nothing_is_tried() {
 
 #[tokio::test(start_paused = true)]
 async fn attempts_are_bounded() {
-    let many: Vec<IpAddr> =
-        (0..=u32::try_from(TRIED_MAX).unwrap()).map(|number| IpAddr::V4(number.into())).collect();
+    let many: Vec<IpAddr> = (0..=u32::try_from(ADDRESSES_MAX).unwrap())
+        .map(|number| IpAddr::V4(number.into()))
+        .collect();
     let providers = [Cloud::boxed(vec![Ok(many)])];
     let names = Names::none();
     let sources = Sources { addresses: &[], providers: &providers, port: 1, resolver: &names };
     let join = |addresses: Vec<SocketAddr>| async move { Ok::<_, String>(addresses.len()) };
-    assert_eq!(join_once(&sources, join).await, Ok(TRIED_MAX));
+    assert_eq!(join_once(&sources, join).await, Ok(ADDRESSES_MAX));
 }
 
 #[test]
-fn causes_are_told_in_one_line() {
+fn errors_are_logged_on_one_line() {
     let cause = "1 error(s) occurred:\n\n* Failed to join 10.0.0.1: refused";
     assert_eq!(one_line(cause), "1 error(s) occurred: * Failed to join 10.0.0.1: refused");
 }

@@ -1,14 +1,14 @@
-//! What was registered over the API, on disk, in the original's files.
+//! Persists registrations made over the API, in the original's file format.
 //!
-//! | file below the data directory | holds | synced |
+//! | file in the data directory | content | synced |
 //! | --- | --- | --- |
 //! | `services/<md5 of the id>` | a service and its token | yes |
-//! | `checks/<md5 of the id>` | a check, how it is run, and its token | yes |
-//! | `checks/state/<md5 of the id>` | what was last said of a check that waits to be told, and until when that counts | no |
+//! | `checks/<md5 of the id>` | a check, its definition, and its token | yes |
+//! | `checks/state/<md5 of the id>` | the last status of a TTL check, and when it expires | no |
 //!
-//! A synced file is replaced in one step or not at all; the others are written over, which a crash of this process doesn't tear.
-//! `results.rs` has one more file.
-//! One that can't be read is moved into `damaged/`, with a line in the log, and the agent starts without it.
+//! A synced file is replaced atomically. The others are overwritten in place, which a crash of this
+//! process does not tear. `results.rs` writes one more file. Unreadable files are moved to
+//! `damaged/` and logged, and the agent starts without them.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -26,12 +26,15 @@ use serde::{Deserialize, Serialize};
 
 use super::results::{self, LastResult};
 use super::state::ITEMS_MAX;
-use crate::definition::{CheckDefinition, CheckKind, Script, ServiceDefinition, Status, Ways};
+use crate::definition::{
+    CheckDefinition, CheckFields, CheckKind, Script, ServiceDefinition, Status,
+};
 
-/// No file of ours comes near; what is larger was not written by an agent.
+/// The largest file that is read. The agent writes no file of this size.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// How long a file of what was said may have become before it is cut again; it grows to the longest output, no further.
+/// The size above which a state file is truncated. Below it, a file stays as long as the longest
+/// output.
 const STATE_BYTES_MAX: usize = 64 << 10;
 
 const SERVICES: &str = "services";
@@ -39,145 +42,146 @@ const CHECKS: &str = "checks";
 const STATES: &str = "checks/state";
 const DAMAGED: &str = "damaged";
 
-/// A change of what is kept.
+/// A change to the persisted files.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) enum Edit {
-    /// A service is kept.
+pub(super) enum FileChange {
+    /// Writes a service.
     Service { service: Arc<Service>, token: Text },
-    /// A check is kept; its definition says how it is run.
+    /// Writes a check with its definition.
     Check { check: Arc<Check>, definition: Box<CheckDefinition> },
-    /// What was said of a check is kept for as long as it counts.
+    /// Writes the status of a TTL check.
     State {
         id: Text,
         status: Status,
         output: Text,
         ttl: Duration,
-        /// Whether it differs from what was said before, and not only in its time.
-        is_news: bool,
+        /// Whether status or output changed, and not only the expiry.
+        is_changed: bool,
     },
-    /// The service of this id is kept no longer.
-    NoService(Text),
-    /// The check of this id is kept no longer.
-    NoCheck(Text),
-    /// What was said of the check of this id is kept no longer.
-    NoState(Text),
+    /// Removes the file of this service.
+    RemoveService(Text),
+    /// Removes the file of this check.
+    RemoveCheck(Text),
+    /// Removes the state file of this check.
+    RemoveState(Text),
 }
 
-impl Edit {
-    /// Whether it may wait a little: if it gets lost, what was said before counts for its time.
+impl FileChange {
+    /// Whether the write may be delayed. If it is lost, the previous state remains valid until its
+    /// expiry.
     pub(super) fn may_wait(&self) -> bool {
-        matches!(self, Self::State { is_news: false, .. })
+        matches!(self, Self::State { is_changed: false, .. })
     }
 }
 
-/// Without the token and without what was said.
-impl fmt::Debug for Edit {
+/// Omits the token and the output.
+impl fmt::Debug for FileChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, id) = match self {
             Self::Service { service, .. } => ("Service", &service.id),
             Self::Check { check, .. } => ("Check", &check.check_id),
             Self::State { id, .. } => ("State", id),
-            Self::NoService(id) => ("NoService", id),
-            Self::NoCheck(id) => ("NoCheck", id),
-            Self::NoState(id) => ("NoState", id),
+            Self::RemoveService(id) => ("NoService", id),
+            Self::RemoveCheck(id) => ("NoCheck", id),
+            Self::RemoveState(id) => ("NoState", id),
         };
         f.debug_tuple(name).field(id).finish()
     }
 }
 
-/// What was found on disk.
+/// The persisted registrations, as read at the start.
 #[derive(Debug, Default)]
-pub(super) struct Kept {
-    /// Services; their checks stand for themselves.
+pub(super) struct PersistedState {
+    /// Services without their checks, which have their own files.
     pub(super) services: Vec<ServiceDefinition>,
-    /// Checks; one without a kind says what it says.
+    /// Checks. One without a kind has a fixed status.
     pub(super) checks: Vec<CheckDefinition>,
-    /// What was last said of checks, also where that counts no longer.
-    pub(super) states: Vec<Said>,
-    /// What checks that run by themselves found out before a clean stop.
+    /// The states of TTL checks, including expired ones.
+    pub(super) states: Vec<PersistedCheckState>,
+    /// The latest results of other checks, from a clean shutdown.
     pub(super) results: Vec<LastResult>,
 }
 
-/// What was last said of a check.
+/// The persisted state of a TTL check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Said {
+pub(super) struct PersistedCheckState {
     pub(super) id: Text,
     pub(super) status: Status,
     pub(super) output: Text,
-    /// For how long it counts from now on; zero if it doesn't.
-    pub(super) left: Duration,
+    /// How long the state remains valid; zero if it has expired.
+    pub(super) remaining: Duration,
 }
 
-/// The files that are to be written, the last word on each.
+/// The files to write, each with its latest content.
 #[derive(Debug, Default)]
-pub(super) struct Batch(BTreeMap<PathBuf, Content>);
+pub(super) struct Batch(BTreeMap<PathBuf, FileContent>);
 
 #[derive(Debug)]
-struct Content {
-    /// `None` removes the file.
+struct FileContent {
+    /// The content; `None` removes the file.
     bytes: Option<Vec<u8>>,
-    /// Whether it is on disk for good when the batch is done.
+    /// Whether the file is synced before the batch completes.
     is_synced: bool,
 }
 
 impl Batch {
-    /// Whether there is nothing to do.
+    /// Whether the batch is empty.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Takes up a change; what it says replaces what an earlier one says of the same file.
-    pub(super) fn add(&mut self, edit: &Edit) {
-        let (folder, id, bytes, is_synced) = match edit {
-            Edit::Service { service, token } => {
+    /// Adds a change. It replaces an earlier change of the same file.
+    pub(super) fn add(&mut self, file_change: &FileChange) {
+        let (directory, id, bytes, is_synced) = match file_change {
+            FileChange::Service { service, token } => {
                 (SERVICES, &service.id, Some(service_json(service, token)), true)
             }
-            Edit::Check { check, definition } => {
+            FileChange::Check { check, definition } => {
                 let id = &check.check_id;
                 (CHECKS, id, Some(check_json(check, definition)), true)
             }
-            Edit::State { id, status, output, ttl, is_news: _ } => {
+            FileChange::State { id, status, output, ttl, is_changed: _ } => {
                 let bytes = state_json(id, *status, output, unix_now() + ttl.as_secs());
                 (STATES, id, Some(bytes), false)
             }
-            Edit::NoService(id) => (SERVICES, id, None, true),
-            Edit::NoCheck(id) => (CHECKS, id, None, true),
-            Edit::NoState(id) => (STATES, id, None, false),
+            FileChange::RemoveService(id) => (SERVICES, id, None, true),
+            FileChange::RemoveCheck(id) => (CHECKS, id, None, true),
+            FileChange::RemoveState(id) => (STATES, id, None, false),
         };
-        let place = Path::new(folder).join(file_name(id));
-        self.0.insert(place, Content { bytes, is_synced });
+        let relative_path = Path::new(directory).join(file_name(id));
+        self.0.insert(relative_path, FileContent { bytes, is_synced });
     }
 
-    /// A service is written after its checks and removed before them: whoever is killed in between must not find one
-    /// without them, which would look healthy.
-    fn in_order(self) -> impl Iterator<Item = (PathBuf, Content)> {
+    /// Orders the writes. A service is written after its checks and removed before them, so that a
+    /// crash in between cannot leave a service without checks, which would look healthy.
+    fn in_write_order(self) -> impl Iterator<Item = (PathBuf, FileContent)> {
         let (written, removed): (BTreeMap<_, _>, BTreeMap<_, _>) =
             self.0.into_iter().partition(|(_, content)| content.bytes.is_some());
         written.into_iter().chain(removed.into_iter().rev())
     }
 
-    /// Writes all of it below the data directory, and goes on after a failure; the first one comes back.
+    /// Writes all files. It continues after a failure, and returns the first error.
     pub(super) fn write(self, data_dir: &Path) -> io::Result<()> {
         let mut outcome = Ok(());
-        let mut folders = BTreeMap::new();
-        for (place, content) in self.in_order() {
-            let path = data_dir.join(place);
-            let written = put(&path, &content);
+        let mut directories = BTreeMap::new();
+        for (relative_path, content) in self.in_write_order() {
+            let path = data_dir.join(relative_path);
+            let written = write_file(&path, &content);
             if let Err(error) = &written {
                 tracing::error!("cannot write {}: {error}", path.display());
             }
             if content.is_synced
-                && let Some(folder) = path.parent()
+                && let Some(directory) = path.parent()
             {
-                folders.insert(folder.to_owned(), ());
+                directories.insert(directory.to_owned(), ());
             }
             outcome = outcome.and(written);
         }
-        for folder in folders.into_keys() {
-            // A name that came or went is on disk for good only when its folder is.
-            let synced = match File::open(&folder) {
-                Ok(folder) => folder.sync_all(),
-                // Nothing was ever kept there.
+        for directory in directories.into_keys() {
+            // Creating or removing a file is durable only after its directory is synced.
+            let synced = match File::open(&directory) {
+                Ok(directory) => directory.sync_all(),
+                // The directory has never been created.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 Err(error) => Err(error),
             };
@@ -187,8 +191,8 @@ impl Batch {
     }
 }
 
-/// Replaces or removes one file.
-fn put(path: &Path, content: &Content) -> io::Result<()> {
+/// Replaces or removes a file.
+fn write_file(path: &Path, content: &FileContent) -> io::Result<()> {
     let Some(bytes) = &content.bytes else {
         return match fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -198,20 +202,21 @@ fn put(path: &Path, content: &Content) -> io::Result<()> {
     if !content.is_synced {
         return overwrite(path, bytes);
     }
-    // One batch is written at a time, so nobody else uses this name.
-    let aside = path.with_extension("tmp");
-    let mut file = create(&aside)?;
+    // Only one batch is written at a time, so the temporary name is free.
+    let quarantine = path.with_extension("tmp");
+    let mut file = create(&quarantine)?;
     file.set_len(0)?;
     file.write_all(bytes)?;
     file.sync_data()?;
     drop(file);
-    fs::rename(&aside, path)
+    fs::rename(&quarantine, path)
 }
 
-/// Writes over what is there, in one call and without cutting it short: blanks at the end mean nothing.
+/// Overwrites a file in place with a single write, padded with blanks instead of truncated.
 ///
-/// File systems bring a file to the disk before they let it take another's place, which would cost more than all the rest
-/// where a thousand checks are told of every few seconds. A crash of this process doesn't tear one small write.
+/// Many file systems flush a file before a rename replaces another one. With a thousand TTL checks
+/// that are updated every few seconds, this would cost more than everything else. A crash of this
+/// process does not tear one small write.
 fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = create(path)?;
     let length = file.metadata()?.len();
@@ -229,43 +234,44 @@ fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Opens a file for writing, and makes it and its folder if need be. Tokens are secrets, so nobody else may read it.
+/// Opens a file for writing, and creates it and its directory if necessary. Only the owner may read
+/// it, because tokens are secret.
 pub(super) fn create(path: &Path) -> io::Result<File> {
     let open =
         || OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path);
     match (open(), path.parent()) {
-        (Err(error), Some(folder)) if error.kind() == io::ErrorKind::NotFound => {
-            DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        (Err(error), Some(directory)) if error.kind() == io::ErrorKind::NotFound => {
+            DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
             open()
         }
         (opened, _) => opened,
     }
 }
 
-/// Reads all that is kept below the data directory.
+/// Reads all persisted registrations.
 ///
-/// What can't be read is named in the log, moved aside where that may help, and otherwise left out.
-pub(super) fn load(data_dir: &Path) -> Kept {
+/// Unreadable files are logged, and moved aside where possible.
+pub(super) fn load(data_dir: &Path) -> PersistedState {
     load_at(data_dir, unix_now())
 }
 
-fn load_at(data_dir: &Path, now: u64) -> Kept {
-    Kept {
-        services: load_folder(data_dir, SERVICES, service_read),
-        checks: load_folder(data_dir, CHECKS, check_read),
-        states: load_folder(data_dir, STATES, |bytes| state_read(bytes, now)),
+fn load_at(data_dir: &Path, now: u64) -> PersistedState {
+    PersistedState {
+        services: load_directory(data_dir, SERVICES, parse_service),
+        checks: load_directory(data_dir, CHECKS, parse_check),
+        states: load_directory(data_dir, STATES, |bytes| parse_state(bytes, now)),
         results: results::read(data_dir),
     }
 }
 
-/// Reads the files of one folder, by name.
-fn load_folder<T>(
+/// Reads the files of a directory, sorted by name.
+fn load_directory<T>(
     data_dir: &Path,
-    folder: &str,
+    directory: &str,
     read: impl Fn(&[u8]) -> Result<(Text, T), String>,
 ) -> Vec<T> {
-    let path = data_dir.join(folder);
-    let names = match names_in(&path) {
+    let path = data_dir.join(directory);
+    let names = match file_names(&path) {
         Ok(names) => names,
         Err(error) => {
             tracing::error!("cannot read {}: {error}", path.display());
@@ -275,11 +281,11 @@ fn load_folder<T>(
     let mut found = Vec::new();
     for name in names {
         let file = path.join(&name);
-        let outcome = bytes_of(&file, FILE_BYTES_MAX).and_then(|bytes| read(&bytes));
+        let outcome = read_limited(&file, FILE_BYTES_MAX).and_then(|bytes| read(&bytes));
         let problem = match outcome {
-            // A copy under another name would come back after its original is removed.
+            // A copy under another name would return after the original file is removed.
             Ok((id, _)) if file_name(&id) != name => {
-                format!("it holds {id:?}, whose file has another name")
+                format!("it contains {id:?}, which does not match the file name")
             }
             Ok((_, value)) => {
                 found.push(value);
@@ -287,13 +293,13 @@ fn load_folder<T>(
             }
             Err(problem) => problem,
         };
-        move_aside(data_dir, folder, &name, &problem);
+        quarantine(data_dir, directory, &name, &problem);
     }
     found
 }
 
-/// The names of the files that hold something, in order.
-fn names_in(path: &Path) -> io::Result<Vec<String>> {
+/// Returns the sorted names of the files that this program has written.
+fn file_names(path: &Path) -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -309,16 +315,16 @@ fn names_in(path: &Path) -> io::Result<Vec<String>> {
         if is_ours && names.len() < ITEMS_MAX {
             names.push(name);
         } else {
-            // What a crash left of a file that was being replaced, for example.
-            tracing::warn!("ignoring the file {}", entry.path().display());
+            // For example a temporary file left by a crash.
+            tracing::warn!("ignoring unknown file {}", entry.path().display());
         }
     }
     names.sort_unstable();
     Ok(names)
 }
 
-/// A whole file, if it isn't larger than `max` bytes.
-pub(super) fn bytes_of(path: &Path, max: u64) -> Result<Vec<u8>, String> {
+/// Reads a file of at most `max` bytes.
+pub(super) fn read_limited(path: &Path, max: u64) -> Result<Vec<u8>, String> {
     let read = || {
         let mut bytes = Vec::new();
         let file = File::open(path)?;
@@ -332,33 +338,38 @@ pub(super) fn bytes_of(path: &Path, max: u64) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// Takes a file out of the way that is no use, so that it can be looked at.
-fn move_aside(data_dir: &Path, folder: &str, name: &str, problem: &str) {
-    let from = data_dir.join(folder).join(name);
-    let aside = data_dir.join(DAMAGED);
-    let to = aside.join(format!("{}-{name}", folder.replace('/', "-")));
+/// Moves an unreadable file to `damaged/` for inspection.
+fn quarantine(data_dir: &Path, directory: &str, name: &str, problem: &str) {
+    let from = data_dir.join(directory).join(name);
+    let quarantine = data_dir.join(DAMAGED);
+    let to = quarantine.join(format!("{}-{name}", directory.replace('/', "-")));
     let moved = DirBuilder::new()
         .recursive(true)
         .mode(0o700)
-        .create(&aside)
+        .create(&quarantine)
         .and_then(|()| fs::rename(&from, &to));
     match moved {
         Ok(()) => {
-            tracing::error!("{} is damaged: {problem}; it is {} now", from.display(), to.display())
+            tracing::error!(
+                "cannot read {}: {problem}; moved it to {}",
+                from.display(),
+                to.display()
+            )
         }
         Err(error) => tracing::error!(
-            "{} is damaged: {problem}; it cannot be moved aside: {error}",
+            "cannot read {}: {problem}; cannot move it to damaged/: {error}",
             from.display()
         ),
     }
 }
 
-/// The original's name for the file of this id.
+/// The file name for an id, as in the original.
 fn file_name(id: &Text) -> String {
     md5(id.as_bytes())
 }
 
-/// Tells how a check is run from how another is, without its text, which may hold secrets.
+/// A digest of a check's definition, to detect changes. It does not reveal the text, which may
+/// contain secrets.
 pub(super) fn digest(kind: &CheckKind) -> String {
     md5(&json(&KindShape::from(kind)))
 }
@@ -371,7 +382,8 @@ fn md5(bytes: &[u8]) -> String {
     digits
 }
 
-/// Seconds since 1970. What was said of a check counts across a restart, which no other clock survives.
+/// The current Unix time in seconds. The state of a TTL check survives a restart, and only the wall
+/// clock does, too.
 fn unix_now() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.map_or(0, |now| now.as_secs())
@@ -401,7 +413,7 @@ struct ServiceShape<'a> {
     port: i64,
     #[serde(default)]
     enable_tag_override: bool,
-    /// Later than 0.7.1, and written only where there is some.
+    /// Not in 0.7.1; written only if present.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     meta: Option<BTreeMap<String, String>>,
     #[serde(default)]
@@ -446,12 +458,12 @@ struct CheckShape<'a> {
     modify_index: u64,
 }
 
-/// How a check is run; times are nanoseconds.
+/// The definition of a check. Durations are in nanoseconds.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct KindShape {
     script: String,
-    /// Later than 0.7.1, and written only where there are some; so are those further down.
+    /// Not in 0.7.1; written only if present. So are two fields below.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     args: Vec<String>,
     #[serde(rename = "HTTP")]
@@ -476,7 +488,7 @@ struct KindShape {
     failures_before_critical: u32,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks by reference")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_zero(number: &u32) -> bool {
     *number == 0
 }
@@ -493,7 +505,8 @@ struct StateFile<'a> {
     expires: i64,
 }
 
-/// What can't fail: these shapes have no keys but strings, and writing to memory has no end.
+/// Encodes a value as JSON. This cannot fail, since all keys are strings and the output is in
+/// memory.
 pub(super) fn json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_default()
 }
@@ -508,12 +521,12 @@ fn service_json(service: &Service, token: &Text) -> Vec<u8> {
     let meta: BTreeMap<_, _> =
         pairs.map(|(name, value)| (name.to_string(), value.to_string())).collect();
     json(&ServiceFile {
-        token: token.to_lossy(),
+        token: token.to_str_lossy(),
         service: ServiceShape {
-            id: service.id.to_lossy(),
-            service: service.name.to_lossy(),
+            id: service.id.to_str_lossy(),
+            service: service.name.to_str_lossy(),
             tags: tags.map(|tags| tags.iter().map(Text::to_string).collect()),
-            address: service.address.to_lossy(),
+            address: service.address.to_str_lossy(),
             port: service.port,
             enable_tag_override: service.enable_tag_override,
             meta: (!meta.is_empty()).then_some(meta),
@@ -523,8 +536,8 @@ fn service_json(service: &Service, token: &Text) -> Vec<u8> {
     })
 }
 
-fn service_read(bytes: &[u8]) -> Result<(Text, ServiceDefinition), String> {
-    let file: ServiceFile<'_> = serde_json::from_slice(bytes).map_err(|why| why.to_string())?;
+fn parse_service(bytes: &[u8]) -> Result<(Text, ServiceDefinition), String> {
+    let file: ServiceFile<'_> = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
     let shape = file.service;
     let name = text(&shape.service);
     let id = match &*shape.id {
@@ -550,14 +563,14 @@ fn service_read(bytes: &[u8]) -> Result<(Text, ServiceDefinition), String> {
 fn check_json(check: &Check, definition: &CheckDefinition) -> Vec<u8> {
     json(&CheckFile {
         check: CheckShape {
-            node: check.node.to_lossy(),
-            check_id: check.check_id.to_lossy(),
-            name: check.name.to_lossy(),
-            status: check.status.to_lossy(),
-            notes: check.notes.to_lossy(),
-            output: check.output.to_lossy(),
-            service_id: check.service_id.to_lossy(),
-            service_name: check.service_name.to_lossy(),
+            node: check.node.to_str_lossy(),
+            check_id: check.check_id.to_str_lossy(),
+            name: check.name.to_str_lossy(),
+            status: check.status.to_str_lossy(),
+            notes: check.notes.to_str_lossy(),
+            output: check.output.to_str_lossy(),
+            service_id: check.service_id.to_str_lossy(),
+            service_name: check.service_name.to_str_lossy(),
             create_index: 0,
             modify_index: 0,
         },
@@ -569,40 +582,40 @@ fn check_json(check: &Check, definition: &CheckDefinition) -> Vec<u8> {
             failures_before_critical: definition.failures_before_critical,
             ..KindShape::from(kind)
         }),
-        token: definition.token.to_lossy(),
+        token: definition.token.to_str_lossy(),
     })
 }
 
 impl From<&CheckKind> for KindShape {
     fn from(kind: &CheckKind) -> Self {
         let mut shape = Self::default();
-        let every = match kind {
+        let timing = match kind {
             CheckKind::Ttl(ttl) => {
-                shape.ttl = given(*ttl);
+                shape.ttl = explicit_nanoseconds(*ttl);
                 return shape;
             }
-            CheckKind::Script { script, every } => {
+            CheckKind::Script { script, timing } => {
                 shape.set_script(script);
-                every
+                timing
             }
-            CheckKind::Http { url, tls_skip_verify, every } => {
+            CheckKind::Http { url, tls_skip_verify, timing } => {
                 shape.http.clone_from(url);
                 shape.tls_skip_verify = *tls_skip_verify;
-                every
+                timing
             }
-            CheckKind::Tcp { address, every } => {
+            CheckKind::Tcp { address, timing } => {
                 shape.tcp.clone_from(address);
-                every
+                timing
             }
-            CheckKind::Docker { container, shell, script, every } => {
+            CheckKind::Docker { container, shell, script, timing } => {
                 shape.docker_container_id.clone_from(container);
                 shape.shell.clone_from(shell);
                 shape.set_script(script);
-                every
+                timing
             }
         };
-        shape.interval = given(every.interval);
-        shape.timeout = nanoseconds(every.timeout);
+        shape.interval = explicit_nanoseconds(timing.interval);
+        shape.timeout = nanoseconds(timing.timeout);
         shape
     }
 }
@@ -610,14 +623,14 @@ impl From<&CheckKind> for KindShape {
 impl KindShape {
     fn set_script(&mut self, script: &Script) {
         match script {
-            Script::Line(line) => self.script.clone_from(line),
-            Script::List(list) => self.args.clone_from(list),
+            Script::Shell(line) => self.script.clone_from(line),
+            Script::Args(list) => self.args.clone_from(list),
         }
     }
 }
 
-fn check_read(bytes: &[u8]) -> Result<(Text, CheckDefinition), String> {
-    let file: CheckFile<'_> = serde_json::from_slice(bytes).map_err(|why| why.to_string())?;
+fn parse_check(bytes: &[u8]) -> Result<(Text, CheckDefinition), String> {
+    let file: CheckFile<'_> = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
     let id = text(&file.check.check_id);
     let mut definition = CheckDefinition {
         id: id.clone(),
@@ -628,17 +641,17 @@ fn check_read(bytes: &[u8]) -> Result<(Text, CheckDefinition), String> {
         ..CheckDefinition::default()
     };
     if let Some(shape) = file.chk_type {
-        definition.status = Status::named(shape.status.as_bytes());
+        definition.status = Status::from_name(shape.status.as_bytes());
         let after = GoDuration(shape.deregister_critical_service_after);
         definition.deregister_after = after.to_std();
         definition.success_before_passing = shape.success_before_passing;
         definition.failures_before_critical = shape.failures_before_critical;
         let script = if shape.args.is_empty() {
-            Script::Line(shape.script)
+            Script::Shell(shape.script)
         } else {
-            Script::List(shape.args)
+            Script::Args(shape.args)
         };
-        let ways = Ways {
+        let fields = CheckFields {
             ttl: GoDuration(shape.ttl),
             interval: GoDuration(shape.interval),
             timeout: GoDuration(shape.timeout),
@@ -649,7 +662,7 @@ fn check_read(bytes: &[u8]) -> Result<(Text, CheckDefinition), String> {
             docker_container: shape.docker_container_id,
             shell: shape.shell,
         };
-        let kind = ways.kind().ok_or("it names no way to check")?;
+        let kind = fields.kind().ok_or("incomplete check definition")?;
         definition.kind = Some(kind);
     }
     Ok((id, definition))
@@ -657,35 +670,35 @@ fn check_read(bytes: &[u8]) -> Result<(Text, CheckDefinition), String> {
 
 fn state_json(id: &Text, status: Status, output: &Text, expires: u64) -> Vec<u8> {
     json(&StateFile {
-        check_id: id.to_lossy(),
-        output: output.to_lossy(),
+        check_id: id.to_str_lossy(),
+        output: output.to_str_lossy(),
         status: status.name().into(),
         expires: i64::try_from(expires).unwrap_or(i64::MAX),
     })
 }
 
-fn state_read(bytes: &[u8], now: u64) -> Result<(Text, Said), String> {
-    let file: StateFile<'_> = serde_json::from_slice(bytes).map_err(|why| why.to_string())?;
+fn parse_state(bytes: &[u8], now: u64) -> Result<(Text, PersistedCheckState), String> {
+    let file: StateFile<'_> = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
     let id = text(&file.check_id);
-    let status = Status::named(file.status.as_bytes())
-        .ok_or_else(|| format!("{:?} is no status", file.status))?;
+    let status = Status::from_name(file.status.as_bytes())
+        .ok_or_else(|| format!("invalid status {:?}", file.status))?;
     let expires = u64::try_from(file.expires).unwrap_or(0);
-    let said = Said {
+    let check_state = PersistedCheckState {
         id: id.clone(),
         status,
         output: text(&file.output),
-        left: Duration::from_secs(expires.saturating_sub(now)),
+        remaining: Duration::from_secs(expires.saturating_sub(now)),
     };
-    Ok((id, said))
+    Ok((id, check_state))
 }
 
-/// Reads the bytes as a file of each kind, for fuzzing: what can be read is written, and reads back as the same.
+/// Fuzzes the parsers: parsed files must survive a round trip.
 pub(crate) fn fuzz(bytes: &[u8]) {
-    if let Ok((id, read)) = service_read(bytes) {
+    if let Ok((id, read)) = parse_service(bytes) {
         let written = service_json(&read.service, &read.token);
-        assert_eq!(service_read(&written), Ok((id, read)));
+        assert_eq!(parse_service(&written), Ok((id, read)));
     }
-    if let Ok((id, read)) = check_read(bytes) {
+    if let Ok((id, read)) = parse_check(bytes) {
         let check = Check {
             check_id: id.clone(),
             name: read.name.clone(),
@@ -694,19 +707,20 @@ pub(crate) fn fuzz(bytes: &[u8]) {
             ..Check::default()
         };
         let written = check_json(&check, &read);
-        assert_eq!(check_read(&written), Ok((id, read)));
+        assert_eq!(parse_check(&written), Ok((id, read)));
     }
     results::fuzz(bytes);
     let now = 1_480_000_000;
-    if let Ok((id, read)) = state_read(bytes, now) {
-        let expires = now + read.left.as_secs();
+    if let Ok((id, read)) = parse_state(bytes, now) {
+        let expires = now + read.remaining.as_secs();
         let written = state_json(&id, read.status, &read.output, expires);
-        assert_eq!(state_read(&written, now), Ok((id, read)));
+        assert_eq!(parse_state(&written, now), Ok((id, read)));
     }
 }
 
-/// A span that was given; zero would read as one that wasn't, and comes of spans that run backwards.
-fn given(span: Duration) -> i64 {
+/// Converts a configured duration. Zero, which results from negative durations, becomes -1, because
+/// 0 would mean that none is set.
+fn explicit_nanoseconds(span: Duration) -> i64 {
     match nanoseconds(span) {
         0 => -1,
         span => span,

@@ -1,8 +1,10 @@
-//! What checks found out last, kept from a clean stop of the agent to its next start.
+//! Persists the latest check results from a clean shutdown to the next start.
 //!
-//! A healthy service would otherwise leave DNS at each restart until its checks have run again, which takes up to an interval.
-//! `docs/agent-files.md` describes the file. It is written once, at the stop, and removed by the start that has read it, so a crash
-//! leaves none. Times are those since the machine has booted: a wall clock may jump, and after a reboot nothing counts.
+//! Otherwise a healthy service would be missing from DNS after each restart until its checks have
+//! run, which takes up to an interval. The data directory's documentation describes the file. It is
+//! written once at shutdown and removed by the start that has read it, so it does not exist after a
+//! crash. Times are relative to the boot of the machine, because the wall clock may jump, and
+//! results expire with a reboot.
 
 use std::fs;
 use std::io::{self, Write};
@@ -16,33 +18,34 @@ use serde::{Deserialize, Serialize};
 use super::files;
 use crate::definition::Status;
 
-/// Beside the folders of the original, where neither it nor a released agent looks.
+/// The file name. Neither the original nor released agents use it.
 const FILE: &str = "check-results.json";
 
-/// The largest file that is read. One of as many checks as there may be comes near.
+/// The largest file that is read. The largest possible number of checks comes close to it.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// How much of all outputs together is kept; later checks are kept without theirs.
+/// The total size of the persisted outputs. Further checks are persisted without output.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
 
-/// What a check found out last.
+/// The latest result of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LastResult {
     pub(super) id: Text,
     pub(super) status: Status,
     pub(super) output: Text,
-    /// [`files::digest`] of how the check is run: a changed definition asks something else.
+    /// The [`files::digest`] of the check's definition. A result does not apply to a changed
+    /// definition.
     pub(super) definition: String,
-    /// For how long it counts from now on.
-    pub(super) left: Duration,
+    /// How long the result remains valid.
+    pub(super) remaining: Duration,
 }
 
-/// The time on the machine's own clock.
+/// The time since the machine booted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Uptime {
-    /// Names this boot of the machine.
+    /// The kernel's id of this boot.
     boot_id: String,
-    /// Since it has booted, suspension included.
+    /// The time since the boot, including suspension.
     elapsed: Duration,
 }
 
@@ -73,11 +76,11 @@ struct ResultShape {
     status: String,
     output: String,
     definition: String,
-    /// Seconds since the machine has booted.
+    /// Seconds since the boot.
     expires: u64,
 }
 
-/// Writes what counts beyond this moment. It need not survive a crash of the machine, so nothing is synced.
+/// Writes the results. The file need not survive a power failure, so it is not synced.
 pub(super) fn write(data_dir: &Path, results: &[LastResult]) {
     if results.is_empty() {
         return;
@@ -98,7 +101,7 @@ pub(super) fn write(data_dir: &Path, results: &[LastResult]) {
     }
 }
 
-/// Reads what still counts.
+/// Reads the results that are still valid.
 pub(super) fn read(data_dir: &Path) -> Vec<LastResult> {
     let path = data_dir.join(FILE);
     if !path.exists() {
@@ -106,14 +109,14 @@ pub(super) fn read(data_dir: &Path) -> Vec<LastResult> {
     }
     let found = Uptime::now()
         .map_err(|error| error.to_string())
-        .and_then(|now| parse(&files::bytes_of(&path, FILE_BYTES_MAX)?, &now));
-    found.unwrap_or_else(|why| {
-        tracing::warn!("ignoring {}: {why}", path.display());
+        .and_then(|now| parse(&files::read_limited(&path, FILE_BYTES_MAX)?, &now));
+    found.unwrap_or_else(|reason| {
+        tracing::warn!("ignoring {}: {reason}", path.display());
         Vec::new()
     })
 }
 
-/// Removes the file, whose results count for one start.
+/// Removes the file, because its results are valid for one start only.
 pub(super) fn remove(data_dir: &Path) {
     let path = data_dir.join(FILE);
     match fs::remove_file(&path) {
@@ -125,11 +128,11 @@ pub(super) fn remove(data_dir: &Path) {
 }
 
 fn json(results: &[LastResult], now: &Uptime) -> Vec<u8> {
-    let mut room = OUTPUT_BYTES_MAX;
+    let mut budget = OUTPUT_BYTES_MAX;
     let shapes = results.iter().map(|result| {
-        let output = match room.checked_sub(result.output.len()) {
+        let output = match budget.checked_sub(result.output.len()) {
             Some(left) => {
-                room = left;
+                budget = left;
                 result.output.to_string()
             }
             None => String::new(),
@@ -139,14 +142,14 @@ fn json(results: &[LastResult], now: &Uptime) -> Vec<u8> {
             status: result.status.name().to_owned(),
             output,
             definition: result.definition.clone(),
-            expires: now.elapsed.saturating_add(result.left).as_secs(),
+            expires: now.elapsed.saturating_add(result.remaining).as_secs(),
         }
     });
     files::json(&ResultsFile { boot_id: now.boot_id.clone(), results: shapes.collect() })
 }
 
 fn parse(bytes: &[u8], now: &Uptime) -> Result<Vec<LastResult>, String> {
-    let file: ResultsFile = serde_json::from_slice(bytes).map_err(|why| why.to_string())?;
+    let file: ResultsFile = serde_json::from_slice(bytes).map_err(|reason| reason.to_string())?;
     if file.boot_id != now.boot_id {
         return Ok(Vec::new());
     }
@@ -154,16 +157,16 @@ fn parse(bytes: &[u8], now: &Uptime) -> Result<Vec<LastResult>, String> {
         let left = shape.expires.checked_sub(now.elapsed.as_secs())?;
         Some(LastResult {
             id: Text::from(shape.check_id),
-            status: Status::named(shape.status.as_bytes())?,
+            status: Status::from_name(shape.status.as_bytes())?,
             output: Text::from(shape.output),
             definition: shape.definition,
-            left: Duration::from_secs(left),
+            remaining: Duration::from_secs(left),
         })
     });
-    Ok(results.filter(|result| !result.left.is_zero()).collect())
+    Ok(results.filter(|result| !result.remaining.is_zero()).collect())
 }
 
-/// Reads the bytes as such a file, for fuzzing: what can be read is written, and reads back as the same.
+/// Fuzzes the parser: parsed results must survive a round trip.
 pub(super) fn fuzz(bytes: &[u8]) {
     let now = Uptime { boot_id: "a".to_owned(), elapsed: Duration::from_secs(1000) };
     if let Ok(read) = parse(bytes, &now) {
@@ -185,7 +188,7 @@ mod tests {
             status: Status::Passing,
             output: "HTTP GET http://localhost/: 200 OK Output: \"well\"\n".into(),
             definition: "d41d8cd98f00b204e9800998ecf8427e".to_owned(),
-            left,
+            remaining: left,
         }
     }
 
@@ -199,7 +202,7 @@ mod tests {
         let written = json(&[result("web", 15 * SECOND), result("db", 5 * SECOND)], &stopped);
         let ids = |now| {
             let read = parse(&written, &now).unwrap();
-            let ids = read.iter().map(|read| (read.id.to_string(), read.left));
+            let ids = read.iter().map(|read| (read.id.to_string(), read.remaining));
             ids.collect::<Vec<_>>()
         };
         let (web, db) = ("web".to_owned(), "db".to_owned());
@@ -211,12 +214,11 @@ mod tests {
 
     #[test]
     fn the_documented_example_is_read() {
-        let page = include_str!("../../../../docs/agent-files.md");
-        let (_, example) = page.split_once("```json results\n").unwrap();
-        let (example, _) = example.split_once("\n```").unwrap();
+        let page = include_str!("../../../../docs/data-directory.md");
+        let example = manual::example(page, "json results");
         let now = uptime("0b7ff1f3-3c5c-4b1e-9d0e-6a3f5f1c2d11", 86_400 * SECOND);
         let read = parse(example.as_bytes(), &now).unwrap();
-        assert_eq!((&*read[0].id, read[0].left), (&b"service:web1"[..], 15 * SECOND));
+        assert_eq!((&*read[0].id, read[0].remaining), (&b"service:web1"[..], 15 * SECOND));
         assert_eq!(json(&read, &now), example.as_bytes());
     }
 

@@ -1,21 +1,22 @@
-//! What this node offers and what its checks say: plain data that is told the time and the chance.
+//! The state of services and checks: plain data, with time and seed passed in.
 //!
-//! Every change is a method here, and what has to be done about it elsewhere comes out in three ways:
-//! what the catalog must be told waits in a [`Queue`], what must be run or kept on disk is an [`Effect`], and what happens by itself has a deadline.
+//! Each change is a method. What follows from a change is returned in three ways: catalog updates
+//! are appended to a [`Queue`], work for the task (running checks, writing files) is an [`Effect`],
+//! and timed events have a deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{CRITICAL, Check, Node, Pairs, SERF_HEALTH, Service, Text};
+use model::{CRITICAL, Check, Node, SERF_HEALTH, Service, Text, TextMap};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
-use super::files::{self, Edit, Kept};
+use super::files::{self, FileChange, PersistedState};
 use super::results::LastResult;
-use super::{ApiScripts, Definitions, LocalConfig, LocalError, LocalFigures, Maintenance};
+use super::{ApiScripts, Definitions, LocalConfig, LocalCounts, LocalError, Maintenance};
 use crate::checks;
 use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition, Status};
 
@@ -23,177 +24,183 @@ mod queue;
 
 pub(super) use queue::{Item, Queue};
 
-/// How many services this node may offer, how many checks it may have, and how many of each may wait to be removed from the catalog; further ones are refused.
+/// The largest number of services, of checks, and of pending removals of each. Further ones are
+/// rejected.
 pub(super) const ITEMS_MAX: usize = 1 << 16;
 
-/// How long ids, names and addresses may be.
+/// The largest size of an id, name or address.
 const NAME_BYTES_MAX: usize = 4 << 10;
 
-/// How large a definition may be in all: what the log takes in one entry is eight times that.
+/// The largest size of a definition. An entry of the Raft log may be eight times as large.
 const DEFINITION_BYTES_MAX: usize = 512 << 10;
 
-/// By how much what somebody says of a check may exceed what is kept of it: whoever cut it to that size may have said so.
+/// How much a reported output may exceed the stored size, because clients that truncate it may
+/// append a note.
 const OUTPUT_SLACK: usize = 64;
 
-/// The shortest time after which a critical check takes its service away; shorter ones are raised, as in the original.
+/// The shortest time until a critical check deregisters its service. Shorter ones are raised to it,
+/// as in the original.
 const DEREGISTER_AFTER_MIN: Duration = Duration::from_secs(60);
 
-/// How often services are looked for whose checks were critical for too long.
+/// The interval of the search for services that have been critical for too long.
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How much longer than an interval the last result of a check counts across a restart: about as long as one takes.
+/// How long a check result remains valid across a restart beyond its interval: about the duration
+/// of a restart.
 const RESTART_TIME: Duration = Duration::from_secs(5);
 
-/// As good as never; longer times would not fit a clock.
+/// An upper limit for durations, since longer ones would overflow an `Instant`.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// The id of the check that takes the node out of use.
+/// The id of the check for the node's maintenance mode.
 const NODE_MAINTENANCE: &str = "_node_maintenance";
 
-/// What the id of a check that takes a service out of use begins with.
+/// The id prefix of the checks for a service's maintenance mode.
 const SERVICE_MAINTENANCE: &str = "_service_maintenance:";
 
 /// The services and checks of this node.
 ///
-/// The catalog doesn't tell ids apart by case, so neither does this: the keys of its maps are lower-cased ids.
-/// Tokens are all over it, so it and its parts can't be shown.
+/// The catalog ignores the case of ids, so the keys of these maps are lower-case ids. Neither this
+/// type nor its parts implement `Debug`, because they contain tokens.
 #[derive(Clone)]
 pub(super) struct State {
-    /// This node, as it is written to the catalog.
+    /// This node's entry in the catalog.
     pub(super) node: Node,
-    /// What services and checks without a token of their own are written with.
+    /// The ACL token for services and checks without one of their own.
     pub(super) token: Text,
-    /// What the node itself is written, forgotten and read with.
+    /// The ACL token for the node's own entry, for removing unknown entries, and for reading the
+    /// catalog.
     pub(super) agent_token: Text,
     update_interval: Duration,
     pub(super) api_scripts: ApiScripts,
-    /// Whether anything is kept on disk.
-    keeps: bool,
-    /// What the node offers by what it is.
-    own: Option<Service>,
-    pub(super) services: BTreeMap<Text, Offered>,
-    pub(super) checks: BTreeMap<Text, Checked>,
-    /// The checks of each service: both keys.
+    /// Whether registrations are persisted.
+    is_persistent: bool,
+    /// The agent's own service.
+    own_service: Option<Service>,
+    pub(super) services: BTreeMap<Text, LocalService>,
+    pub(super) checks: BTreeMap<Text, LocalCheck>,
+    /// The checks by service: the keys of both.
     checks_of: BTreeSet<(Text, Text)>,
-    /// What the catalog must be told, in the order in which it came up.
+    /// Updates to send to the catalog, in order.
     pub(super) queue: Queue,
-    /// What the catalog must be told to forget; each is in the queue or on its way.
-    pub(super) gone: BTreeMap<Item, Gone>,
-    /// When checks expire that wait to be told.
-    ttls: BTreeSet<(Instant, Text)>,
-    /// When new outputs are due in the catalog.
-    outputs: BTreeSet<(Instant, Text)>,
-    /// When checks have been critical for too long.
-    reaps: BTreeSet<(Instant, Text)>,
-    /// Checks that are critical without a clock that counts it, which the next registration of a service starts.
-    unclocked: BTreeSet<Text>,
-    /// What was last said of checks that wait to be told, as it is on disk.
-    said: BTreeMap<Text, Saved>,
-    /// When services were last looked for whose checks were critical for too long.
+    /// Items to remove from the catalog. Each one is queued or being sent.
+    pub(super) removals: BTreeMap<Item, Removal>,
+    /// When TTL checks expire.
+    ttl_deadlines: BTreeSet<(Instant, Text)>,
+    /// When deferred outputs are sent to the catalog.
+    output_deadlines: BTreeSet<(Instant, Text)>,
+    /// When critical checks deregister their services.
+    reap_deadlines: BTreeSet<(Instant, Text)>,
+    /// Critical checks whose timer has not started. The next registration of a service starts it.
+    untimed: BTreeSet<Text>,
+    /// The last reported states of TTL checks, as persisted.
+    ttl_states: BTreeMap<Text, TtlState>,
+    /// When services that are critical for too long were last searched.
     reaped_at: Option<Instant>,
     generation: u64,
-    /// What was left to chance so far came from this seed and those before it.
+    /// The seed of the next random number. It increases with each one.
     seed: u64,
     effects: Vec<Effect>,
 }
 
-/// A service of this node.
+/// A registered service.
 #[derive(Clone)]
-pub(super) struct Offered {
+pub(super) struct LocalService {
     pub(super) service: Arc<Service>,
     pub(super) token: Text,
     origin: Origin,
-    /// Its tags as they were defined, if those of the catalog count instead.
+    /// The tags of its definition, if the catalog's tags have replaced them.
     defined_tags: Option<Option<Vec<Text>>>,
-    /// Whether its tags were defined since the catalog was told last: then those of the catalog are the older ones.
+    /// Whether its tags have changed since the last catalog update. The catalog's tags are outdated
+    /// then.
     pub(super) has_new_tags: bool,
 }
 
-/// A check of this node.
+/// A registered check.
 #[derive(Clone)]
-pub(super) struct Checked {
+pub(super) struct LocalCheck {
     pub(super) check: Arc<Check>,
     pub(super) token: Text,
     origin: Origin,
-    /// `None` says what it was made to say.
+    /// `None` for a check with a fixed status.
     kind: Option<CheckKind>,
-    /// After how long its service goes, if it goes.
+    /// How long it may be critical before its service is deregistered, if at all.
     deregister_after: Option<Duration>,
     success_before_passing: u32,
     failures_before_critical: u32,
-    /// Tells the reports of its runner from those of earlier ones.
+    /// Distinguishes reports of its runner from those of earlier ones.
     generation: u64,
-    passed: u32,
-    failed: u32,
-    /// What somebody said last, for the moment when nobody says anything any more.
-    last_said: Text,
+    successes: u32,
+    failures: u32,
+    /// The last reported output, which is repeated when the TTL expires.
+    last_output: Text,
     critical_since: Option<Instant>,
-    /// When the catalog is to be told of its output.
+    /// When its deferred output is sent to the catalog.
     pub(super) output_due: Option<Instant>,
-    /// When it expires.
+    /// When its TTL expires.
     expires: Option<Instant>,
-    /// Its last good result, if it runs by itself.
-    good: Option<Good>,
+    /// Its last result other than critical, if the agent runs it.
+    good_result: Option<GoodResult>,
 }
 
-/// Until when a result other than critical counts if the agent restarts.
+/// How long a result other than critical remains valid across a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Good {
+struct GoodResult {
     until: Instant,
-    /// Whether it is the latest result, and was found by this process.
+    /// Whether it is the latest result, and from this process.
     is_latest: bool,
 }
 
-/// Where something was defined.
+/// The source of a registration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Origin {
-    /// By what the node is.
+    /// The agent itself.
     Own,
-    /// In a file of the configuration.
+    /// A configuration file.
     File,
-    /// Over the API.
+    /// The HTTP API.
     Api,
 }
 
-/// Something that the catalog must forget.
+/// An item to remove from the catalog.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Gone {
+pub(super) struct Removal {
     pub(super) id: Text,
     pub(super) token: Text,
-    /// Of a service, the checks that the catalog removes with it.
+    /// For a service: the checks that the catalog removes with it.
     pub(super) checks: Vec<Text>,
 }
 
-/// What was said of a check, and until when that counts.
+/// The reported state of a TTL check, and its expiry.
 #[derive(Debug, Clone)]
-struct Saved {
+struct TtlState {
     status: Status,
     output: Text,
     expires: Instant,
 }
 
-/// What has to be done elsewhere.
+/// Work that follows from a change.
 #[derive(Debug, Clone)]
 pub(super) enum Effect {
-    /// A check has to be run; any earlier runner of it ends.
-    Run { key: Text, id: Text, generation: u64, kind: CheckKind },
-    /// A check need not be run any more.
-    Halt(Text),
-    /// Something has to be kept on disk, or no longer.
-    Keep(Edit),
+    /// Start running a check, and stop its earlier runner.
+    StartCheck { key: Text, id: Text, generation: u64, kind: CheckKind },
+    /// Stop running a check.
+    StopCheck(Text),
+    /// Write a change to disk.
+    Persist(FileChange),
 }
 
-/// What becomes of what a check said when it is registered anew.
+/// What happens to the status of a check that is registered again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Before {
-    /// It is said still.
-    Stays,
-    /// It is forgotten, except of a check that waits to be told, where what was said counts for its time.
-    Goes,
+enum PreviousResult {
+    /// It is kept.
+    Kept,
+    /// It is discarded, except for a TTL check whose reported state has not expired.
+    Discarded,
 }
 
 impl State {
-    /// A node that offers its own service alone.
+    /// Creates a state with only the agent's own service.
     pub(super) fn new(config: &LocalConfig) -> Self {
         let mut state = Self {
             node: Node {
@@ -208,46 +215,46 @@ impl State {
             agent_token: config.agent_token.clone(),
             update_interval: config.check_update_interval.min(FOREVER),
             api_scripts: config.api_scripts,
-            keeps: config.data_dir.is_some(),
-            own: config.own_service.clone(),
+            is_persistent: config.data_dir.is_some(),
+            own_service: config.own_service.clone(),
             services: BTreeMap::new(),
             checks: BTreeMap::new(),
             checks_of: BTreeSet::new(),
             queue: Queue::default(),
-            gone: BTreeMap::new(),
-            ttls: BTreeSet::new(),
-            outputs: BTreeSet::new(),
-            reaps: BTreeSet::new(),
-            unclocked: BTreeSet::new(),
-            said: BTreeMap::new(),
+            removals: BTreeMap::new(),
+            ttl_deadlines: BTreeSet::new(),
+            output_deadlines: BTreeSet::new(),
+            reap_deadlines: BTreeSet::new(),
+            untimed: BTreeSet::new(),
+            ttl_states: BTreeMap::new(),
             reaped_at: None,
             generation: 0,
             seed: config.seed,
             effects: Vec::new(),
         };
-        state.offer_own();
+        state.register_own_service();
         state
     }
 
-    /// The services, by id.
+    /// The services by id.
     pub(super) fn services(&self) -> BTreeMap<Text, Arc<Service>> {
-        let services = self.services.values().map(|offered| &offered.service);
+        let services = self.services.values().map(|local_service| &local_service.service);
         services.map(|service| (service.id.clone(), Arc::clone(service))).collect()
     }
 
-    /// The checks, by id.
+    /// The checks by id.
     pub(super) fn checks(&self) -> BTreeMap<Text, Arc<Check>> {
-        let checks = self.checks.values().map(|checked| &checked.check);
+        let checks = self.checks.values().map(|local_check| &local_check.check);
         checks.map(|check| (check.check_id.clone(), Arc::clone(check))).collect()
     }
 
-    /// How many there are of what.
-    pub(super) fn figures(&self) -> LocalFigures {
+    /// The numbers of services and checks.
+    pub(super) fn counts(&self) -> LocalCounts {
         let count = |is: fn(&CheckKind) -> bool| {
             let kinds = self.checks.values().filter_map(|it| it.kind.as_ref());
             kinds.filter(|kind| is(kind)).count()
         };
-        LocalFigures {
+        LocalCounts {
             check_monitors: count(|kind| matches!(kind, CheckKind::Script { .. })),
             check_ttls: count(|kind| matches!(kind, CheckKind::Ttl(_))),
             checks: self.checks.len(),
@@ -255,116 +262,120 @@ impl State {
         }
     }
 
-    /// What has to be done elsewhere since the last look.
+    /// Returns the effects since the last call.
     pub(super) fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
     }
 
-    /// Registers what the configuration defines and what is kept on disk, in the order in which one may name the other.
+    /// Registers the configured services and checks, and the persisted ones. Services come first,
+    /// because checks refer to them.
     ///
     /// # Errors
-    /// If something from the configuration can't be registered. What is kept on disk never fails a start.
+    /// If a configured definition is invalid. Persisted registrations never prevent a start.
     pub(super) fn load(
         &mut self,
         definitions: Definitions,
-        kept: Kept,
+        persisted: PersistedState,
         now: Instant,
     ) -> Result<(), LocalError> {
-        let mut ids = Vec::with_capacity(kept.states.len());
-        for said in kept.states {
-            // Whatever it is that said it: a check that still says things writes them anew.
-            if said.left.is_zero() {
-                self.effects.push(Effect::Keep(Edit::NoState(said.id)));
+        let mut ids = Vec::with_capacity(persisted.states.len());
+        for ttl_state in persisted.states {
+            // A check that is still updated writes a new file.
+            if ttl_state.remaining.is_zero() {
+                self.effects.push(Effect::Persist(FileChange::RemoveState(ttl_state.id)));
                 continue;
             }
-            ids.push(said.id.clone());
-            let saved = Saved {
-                status: said.status,
-                output: said.output,
-                expires: now + said.left.min(FOREVER),
+            ids.push(ttl_state.id.clone());
+            let saved = TtlState {
+                status: ttl_state.status,
+                output: ttl_state.output,
+                expires: now + ttl_state.remaining.min(FOREVER),
             };
-            self.said.insert(said.id.lower(), saved);
+            self.ttl_states.insert(ttl_state.id.to_lowercase(), saved);
         }
         for definition in definitions.services {
             self.put_defined_service(definition, now)?;
         }
-        for definition in kept.services {
+        for definition in persisted.services {
             self.restore_service(definition, now);
         }
         for definition in definitions.checks {
             self.put_defined_check(definition, now)?;
         }
-        for definition in kept.checks {
+        for definition in persisted.checks {
             self.restore_check(definition, now);
         }
         for id in ids {
-            let key = id.lower();
+            let key = id.to_lowercase();
             if !self.checks.contains_key(&key) {
-                self.said.remove(&key);
-                self.effects.push(Effect::Keep(Edit::NoState(id)));
+                self.ttl_states.remove(&key);
+                self.effects.push(Effect::Persist(FileChange::RemoveState(id)));
             }
         }
-        for result in kept.results {
-            self.resume(result, now);
+        for result in persisted.results {
+            self.restore_result(result, now);
         }
-        // Whoever changed tags in the catalog did so after what was loaded was defined.
-        for offered in self.services.values_mut() {
-            offered.has_new_tags = false;
+        // Tags in the catalog are newer than what has just been loaded.
+        for local_service in self.services.values_mut() {
+            local_service.has_new_tags = false;
         }
         Ok(())
     }
 
-    /// Lets a check say what it found out before the agent restarted, until its first result.
-    fn resume(&mut self, result: LastResult, now: Instant) {
-        let key = result.id.lower();
-        let Some(checked) = self.checks.get_mut(&key) else {
+    /// Restores the last result of a check from before the restart. It applies until the first new
+    /// result.
+    fn restore_result(&mut self, result: LastResult, now: Instant) {
+        let key = result.id.to_lowercase();
+        let Some(local_check) = self.checks.get_mut(&key) else {
             return;
         };
-        let Some(kind) = checked.kind.as_ref().filter(|kind| kind.every().is_some()) else {
+        let Some(kind) = local_check.kind.as_ref().filter(|kind| kind.timing().is_some()) else {
             return;
         };
         if files::digest(kind) != result.definition {
             return;
         }
-        checked.good = Some(Good { until: now + result.left.min(FOREVER), is_latest: false });
+        local_check.good_result =
+            Some(GoodResult { until: now + result.remaining.min(FOREVER), is_latest: false });
         self.update(&key, result.status, result.output, now);
     }
 
-    /// What checks that run by themselves found out last and still counts if the agent restarts now.
+    /// Returns the results that would still be valid if the agent restarted now.
     pub(super) fn results(&self, now: Instant) -> Vec<LastResult> {
-        let good = self.checks.values().filter_map(|checked| {
-            let (kind, good) = (checked.kind.as_ref()?, checked.good?);
-            let status = Status::named(&checked.check.status)?;
+        let good = self.checks.values().filter_map(|local_check| {
+            let (kind, good) = (local_check.kind.as_ref()?, local_check.good_result?);
+            let status = Status::from_name(&local_check.check.status)?;
             let left = good.until.saturating_duration_since(now);
-            // What is being asked again for longer than an interval is still the latest that anybody knows.
+            // A check may run for longer than its interval. Its last result is still the latest
+            // one.
             let left = if good.is_latest { left.max(RESTART_TIME) } else { left };
             let counts = status != Status::Critical && !left.is_zero();
             counts.then(|| LastResult {
-                id: checked.check.check_id.clone(),
+                id: local_check.check.check_id.clone(),
                 status,
-                output: checked.check.output.clone(),
+                output: local_check.check.output.clone(),
                 definition: files::digest(kind),
-                left,
+                remaining: left,
             })
         });
         good.collect()
     }
 
-    /// Takes over what configuration files define now: all of it or nothing.
+    /// Applies changed configuration files, completely or not at all.
     ///
     /// # Errors
-    /// If something of it can't be registered.
+    /// If a definition is invalid.
     pub(super) fn reload(
         &mut self,
         definitions: Definitions,
-        node_meta: Pairs,
+        node_meta: TextMap,
         now: Instant,
     ) -> Result<(), LocalError> {
         let mut next = self.clone();
         next.replace_defined(definitions, now)?;
         if next.node.meta != node_meta {
             next.node.meta = node_meta;
-            next.queue.mark(Item::Node);
+            next.queue.enqueue(Item::Node);
         }
         *self = next;
         Ok(())
@@ -378,21 +389,20 @@ impl State {
         let mut services = BTreeSet::new();
         let mut checks = BTreeSet::new();
         for definition in definitions.services {
-            let (key, of_it) = self.put_defined_service(definition, now)?;
+            let (key, check_keys) = self.put_defined_service(definition, now)?;
             services.insert(key);
-            checks.extend(of_it);
+            checks.extend(check_keys);
         }
         let is_defined = |origin: Origin| origin == Origin::File;
-        let old = self
-            .services
-            .iter()
-            .filter(|(key, offered)| is_defined(offered.origin) && !services.contains(*key));
+        let old = self.services.iter().filter(|(key, local_service)| {
+            is_defined(local_service.origin) && !services.contains(*key)
+        });
         let old: BTreeSet<_> = old.map(|(key, _)| key.clone()).collect();
-        // First the checks, since one may move on to another service with what it said last.
+        // Checks come first, since one may move to another service and keep its status.
         for definition in definitions.checks {
-            if old.contains(&definition.service_id.lower()) {
-                let why = LocalError::UnknownServiceOfCheck(definition.service_id.clone());
-                return Err(failed_check(&definition.name, &why));
+            if old.contains(&definition.service_id.to_lowercase()) {
+                let error = LocalError::UnknownServiceOfCheck(definition.service_id.clone());
+                return Err(check_registration_error(&definition.name, &error));
             }
             checks.insert(self.put_defined_check(definition, now)?);
         }
@@ -402,53 +412,53 @@ impl State {
         let old = self
             .checks
             .iter()
-            .filter(|(key, checked)| is_defined(checked.origin) && !checks.contains(*key));
+            .filter(|(key, local_check)| is_defined(local_check.origin) && !checks.contains(*key));
         let old: Vec<_> = old.map(|(key, _)| key.clone()).collect();
         for key in old {
             self.remove_check(&key);
         }
-        self.start_clocks(now);
+        self.start_reap_timers(now);
         Ok(())
     }
 
-    /// Registers a service that somebody asks for over the API.
+    /// Registers a service on behalf of an API client, and returns its position in the queue.
     ///
     /// # Errors
-    /// If it can't be registered; then nothing has changed.
+    /// If it cannot be registered. Nothing has changed in that case.
     pub(super) fn register_service(
         &mut self,
         definition: ServiceDefinition,
         now: Instant,
     ) -> Result<u64, LocalError> {
         let (key, _) = self.put_service(definition, Origin::Api, now)?;
-        Ok(self.last_mark(&key))
+        Ok(self.last_position(&key))
     }
 
-    /// Registers a check that somebody asks for over the API.
+    /// Registers a check on behalf of an API client, and returns its position in the queue.
     ///
     /// # Errors
-    /// If it can't be registered; then nothing has changed.
+    /// If it cannot be registered. Nothing has changed in that case.
     pub(super) fn register_check(
         &mut self,
         definition: CheckDefinition,
         now: Instant,
     ) -> Result<u64, LocalError> {
         if definition.kind.is_none() {
-            return Err(not_valid());
+            return Err(invalid_check_type());
         }
-        let key = self.put_check(definition, Origin::Api, Before::Goes, now)?;
-        Ok(self.queue.mark(Item::Check(key)))
+        let key = self.put_check(definition, Origin::Api, PreviousResult::Discarded, now)?;
+        Ok(self.queue.enqueue(Item::Check(key)))
     }
 
-    /// Takes a service away with its checks; the catalog is told even if there is none here.
+    /// Deregisters a service and its checks. An unknown id is also removed from the catalog.
     ///
     /// # Errors
-    /// If it is the node's own.
+    /// If it is the agent's own service.
     pub(super) fn deregister_service(&mut self, id: &Text) -> Result<u64, LocalError> {
         if id.is_empty() {
             return Err(LocalError::Refused("ServiceID missing".to_owned()));
         }
-        let key = id.lower();
+        let key = id.to_lowercase();
         if self.is_own(&key) {
             let text = format!("Deregistering the {id} service is not allowed");
             return Err(LocalError::Refused(text));
@@ -456,12 +466,12 @@ impl State {
         if self.services.contains_key(&key) {
             self.remove_service(&key);
         } else {
-            self.forget(Item::Service(key), id.clone(), self.agent_token.clone());
+            self.queue_removal(Item::Service(key), id.clone(), self.agent_token.clone());
         }
-        Ok(self.queue.newest())
+        Ok(self.queue.last_position())
     }
 
-    /// Takes a check away; the catalog is told even if there is none here.
+    /// Deregisters a check. An unknown id is also removed from the catalog.
     ///
     /// # Errors
     /// If the id is empty.
@@ -469,19 +479,19 @@ impl State {
         if id.is_empty() {
             return Err(LocalError::Refused("CheckID missing".to_owned()));
         }
-        let key = id.lower();
+        let key = id.to_lowercase();
         if self.checks.contains_key(&key) {
             self.remove_check(&key);
-        } else if key != Text::from(SERF_HEALTH).lower() {
-            self.forget(Item::Check(key), id.clone(), self.agent_token.clone());
+        } else if key != Text::from(SERF_HEALTH).to_lowercase() {
+            self.queue_removal(Item::Check(key), id.clone(), self.agent_token.clone());
         }
-        Ok(self.queue.newest())
+        Ok(self.queue.last_position())
     }
 
-    /// Hears what somebody says of a check that waits to be told.
+    /// Updates the status of a TTL check.
     ///
     /// # Errors
-    /// If there is no such check.
+    /// If there is no such TTL check.
     pub(super) fn update_ttl(
         &mut self,
         id: &Text,
@@ -489,45 +499,49 @@ impl State {
         output: Text,
         now: Instant,
     ) -> Result<u64, LocalError> {
-        let key = id.lower();
-        let Some((checked, ttl)) = self.checks.get_mut(&key).and_then(|checked| {
-            let ttl = checked.ttl()?;
-            Some((checked, ttl))
+        let key = id.to_lowercase();
+        let Some((local_check, ttl)) = self.checks.get_mut(&key).and_then(|local_check| {
+            let ttl = local_check.ttl()?;
+            Some((local_check, ttl))
         }) else {
             return Err(LocalError::NotTtl(id.clone()));
         };
-        let output = checks::shortened(output, OUTPUT_SLACK);
+        let output = checks::truncated(output, OUTPUT_SLACK);
         let expires = now + ttl;
-        if let Some(before) = checked.expires.replace(expires) {
-            self.ttls.remove(&(before, key.clone()));
+        if let Some(before) = local_check.expires.replace(expires) {
+            self.ttl_deadlines.remove(&(before, key.clone()));
         }
-        checked.last_said.clone_from(&output);
-        let id = checked.check.check_id.clone();
-        self.ttls.insert((expires, key.clone()));
-        if self.keeps {
-            let saved = Saved { status, output: output.clone(), expires };
-            let before = self.said.insert(key.clone(), saved);
-            let is_same = |before: &Saved| (before.status, &before.output) == (status, &output);
-            self.effects.push(Effect::Keep(Edit::State {
+        local_check.last_output.clone_from(&output);
+        let id = local_check.check.check_id.clone();
+        self.ttl_deadlines.insert((expires, key.clone()));
+        if self.is_persistent {
+            let saved = TtlState { status, output: output.clone(), expires };
+            let before = self.ttl_states.insert(key.clone(), saved);
+            let is_same = |before: &TtlState| (before.status, &before.output) == (status, &output);
+            self.effects.push(Effect::Persist(FileChange::State {
                 id,
                 status,
                 output: output.clone(),
                 ttl,
-                is_news: !before.is_some_and(|before| is_same(&before)),
+                is_changed: !before.is_some_and(|before| is_same(&before)),
             }));
         }
-        let marks = self.queue.marks();
+        let enqueued_before = self.queue.enqueue_count();
         self.update(&key, status, output, now);
-        Ok(self.position_of_news(&key, marks))
+        Ok(self.position_if_queued_since(&key, enqueued_before))
     }
 
-    /// Where a check waits, if it came up since there were so many marks; else 0: nobody tries to tell of what is no news,
-    /// so nobody may wait for that.
-    fn position_of_news(&self, key: &Text, marks: u64) -> u64 {
-        if self.queue.marks() == marks { 0 } else { self.queue.position(&Item::Check(key.clone())) }
+    /// Returns the position of a check that was enqueued since the count was `enqueued_before`, else 0. An
+    /// update without changes sends nothing, so its requester must not wait for older items.
+    fn position_if_queued_since(&self, key: &Text, enqueued_before: u64) -> u64 {
+        if self.queue.enqueue_count() == enqueued_before {
+            0
+        } else {
+            self.queue.position(&Item::Check(key.clone()))
+        }
     }
 
-    /// Hears what a runner has found out.
+    /// Processes the result of a check.
     pub(super) fn report(
         &mut self,
         id: &Text,
@@ -536,26 +550,26 @@ impl State {
         output: Text,
         now: Instant,
     ) {
-        let key = id.lower();
-        let Some(checked) = self.checks.get_mut(&key) else {
+        let key = id.to_lowercase();
+        let Some(local_check) = self.checks.get_mut(&key) else {
             return;
         };
-        // One that was told to stop may have spoken just before.
-        if checked.generation != generation {
+        // A stopped runner may have sent one more report.
+        if local_check.generation != generation {
             return;
         }
-        let is_convinced = checked.is_convinced_by(status);
-        if is_convinced && status != Status::Critical {
-            checked.good = good(checked.kind.as_ref(), now);
-        } else if let Some(good) = &mut checked.good {
+        let is_accepted = local_check.count_result(status);
+        if is_accepted && status != Status::Critical {
+            local_check.good_result = good_result(local_check.kind.as_ref(), now);
+        } else if let Some(good) = &mut local_check.good_result {
             good.is_latest = false;
         }
-        if is_convinced {
+        if is_accepted {
             self.update(&key, status, output, now);
         }
     }
 
-    /// Takes the node out of use, or into use again.
+    /// Enables or disables maintenance mode of the node.
     ///
     /// # Errors
     /// If there are too many checks.
@@ -572,7 +586,7 @@ impl State {
         self.maintenance(definition, "node", maintenance, now)
     }
 
-    /// Takes a service out of use, or into use again.
+    /// Enables or disables maintenance mode of a service.
     ///
     /// # Errors
     /// If there is no such service, or if there are too many checks.
@@ -582,8 +596,8 @@ impl State {
         maintenance: Maintenance,
         now: Instant,
     ) -> Result<u64, LocalError> {
-        let offered = self.services.get(&id.lower());
-        let service = &offered.ok_or_else(|| LocalError::UnknownService(id.clone()))?.service;
+        let local_service = self.services.get(&id.to_lowercase());
+        let service = &local_service.ok_or_else(|| LocalError::UnknownService(id.clone()))?.service;
         let definition = CheckDefinition {
             id: Text::from([SERVICE_MAINTENANCE.as_bytes(), &service.id].concat()),
             name: Text::from("Service Maintenance Mode"),
@@ -600,11 +614,11 @@ impl State {
         maintenance: Maintenance,
         now: Instant,
     ) -> Result<u64, LocalError> {
-        let key = definition.id.lower();
-        let is_on = self.checks.contains_key(&key);
-        let marks = self.queue.marks();
+        let key = definition.id.to_lowercase();
+        let is_enabled = self.checks.contains_key(&key);
+        let enqueued_before = self.queue.enqueue_count();
         match maintenance {
-            Maintenance::Begin { reason, token } if !is_on => {
+            Maintenance::Begin { reason, token } if !is_enabled => {
                 let reason = reason.filter(|reason| !reason.is_empty());
                 let notes = reason.unwrap_or_else(|| {
                     Text::from(format!(
@@ -613,107 +627,111 @@ impl State {
                 });
                 tracing::info!("{} is on: {notes}", definition.id);
                 let definition = CheckDefinition { notes, token, ..definition };
-                self.put_check(definition, Origin::Api, Before::Goes, now)?;
+                self.put_check(definition, Origin::Api, PreviousResult::Discarded, now)?;
             }
-            Maintenance::End if is_on => {
+            Maintenance::End if is_enabled => {
                 tracing::info!("{} is off", definition.id);
                 self.remove_check(&key);
             }
             Maintenance::Begin { .. } | Maintenance::End => {}
         }
-        Ok(self.position_of_news(&key, marks))
+        Ok(self.position_if_queued_since(&key, enqueued_before))
     }
 
-    /// When something happens by itself next.
+    /// The next deadline.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let first = |set: &BTreeSet<(Instant, Text)>| set.first().map(|(at, _)| *at);
-        let reap = first(&self.reaps).map(|at| match self.reaped_at {
+        let reap = first(&self.reap_deadlines).map(|at| match self.reaped_at {
             Some(last) => at.max(last + REAP_INTERVAL),
             None => at,
         });
-        [first(&self.ttls), first(&self.outputs), reap].into_iter().flatten().min()
+        [first(&self.ttl_deadlines), first(&self.output_deadlines), reap]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
-    /// Lets happen what is due.
+    /// Processes all deadlines that have passed.
     pub(super) fn tick(&mut self, now: Instant) {
-        while let Some(key) = take_due(&mut self.ttls, now) {
-            self.expire(&key, now);
+        while let Some(key) = take_due(&mut self.ttl_deadlines, now) {
+            self.expire_ttl(&key, now);
         }
-        while let Some(key) = take_due(&mut self.outputs, now) {
-            if let Some(checked) = self.checks.get_mut(&key) {
-                checked.output_due = None;
-                self.queue.mark(Item::Check(key));
+        while let Some(key) = take_due(&mut self.output_deadlines, now) {
+            if let Some(local_check) = self.checks.get_mut(&key) {
+                local_check.output_due = None;
+                self.queue.enqueue(Item::Check(key));
             }
         }
         self.reap(now);
     }
 
-    fn expire(&mut self, key: &Text, now: Instant) {
-        let Some(checked) = self.checks.get_mut(key) else {
+    fn expire_ttl(&mut self, key: &Text, now: Instant) {
+        let Some(local_check) = self.checks.get_mut(key) else {
             return;
         };
-        checked.expires = None;
-        let output = if checked.last_said.is_empty() {
+        local_check.expires = None;
+        let output = if local_check.last_output.is_empty() {
             Text::from("TTL expired")
         } else {
             let before = b"TTL expired (last output before timeout follows): ";
-            Text::from([before, &*checked.last_said].concat())
+            Text::from([before, &*local_check.last_output].concat())
         };
-        tracing::warn!("check '{}' missed its TTL, is now critical", checked.check.check_id);
+        tracing::warn!("Check '{}' missed TTL, is now critical", local_check.check.check_id);
         self.update(key, Status::Critical, output, now);
     }
 
-    /// Takes away the services whose checks were critical for too long, if it is time to look.
+    /// Deregisters services that have been critical for too long, if the search interval has
+    /// passed.
     fn reap(&mut self, now: Instant) {
         let is_early = self.reaped_at.is_some_and(|last| now < last + REAP_INTERVAL);
-        if is_early || self.reaps.first().is_none_or(|(due, _)| *due > now) {
+        if is_early || self.reap_deadlines.first().is_none_or(|(due, _)| *due > now) {
             return;
         }
         self.reaped_at = Some(now);
-        while let Some(key) = take_due(&mut self.reaps, now) {
-            let Some(checked) = self.checks.get(&key) else {
+        while let Some(key) = take_due(&mut self.reap_deadlines, now) {
+            let Some(local_check) = self.checks.get(&key) else {
                 continue;
             };
-            let service = checked.check.service_id.clone();
-            let check = &checked.check.check_id;
-            if self.is_own(&service.lower()) {
+            let service = local_check.check.service_id.clone();
+            let check = &local_check.check.check_id;
+            if self.is_own(&service.to_lowercase()) {
                 tracing::warn!(
-                    "check '{check}' was critical for too long, but service '{service}' can't be deregistered"
+                    "check '{check}' has been critical for too long, but service '{service}' cannot be deregistered"
                 );
                 continue;
             }
             tracing::info!(
-                "check '{check}' was critical for too long, deregistering service '{service}'"
+                "check '{check}' has been critical for too long, deregistering service '{service}'"
             );
-            self.remove_service(&service.lower());
+            self.remove_service(&service.to_lowercase());
         }
     }
 
     fn is_own(&self, key: &Text) -> bool {
-        self.own.as_ref().is_some_and(|own| own.id.lower() == *key)
+        self.own_service.as_ref().is_some_and(|own| own.id.to_lowercase() == *key)
     }
 
-    fn offer_own(&mut self) {
-        if let Some(own) = &self.own {
-            let key = own.id.lower();
-            let offered = Offered {
+    fn register_own_service(&mut self) {
+        if let Some(own) = &self.own_service {
+            let key = own.id.to_lowercase();
+            let local_service = LocalService {
                 service: Arc::new(own.clone()),
                 token: self.agent_token.clone(),
                 origin: Origin::Own,
                 defined_tags: None,
                 has_new_tags: false,
             };
-            self.services.insert(key.clone(), offered);
-            self.queue.mark(Item::Service(key));
+            self.services.insert(key.clone(), local_service);
+            self.queue.enqueue(Item::Service(key));
         }
     }
 
-    /// The position in the queue of the last that has to do with this service.
-    fn last_mark(&self, service: &Text) -> u64 {
+    /// The highest queue position of a service and its checks.
+    fn last_position(&self, service: &Text) -> u64 {
         let checks = self.keys_of_checks(service).into_iter();
-        let marks = checks.map(|key| self.queue.position(&Item::Check(key)));
+        let positions = checks.map(|key| self.queue.position(&Item::Check(key)));
         let own = self.queue.position(&Item::Service(service.clone()));
-        marks.fold(own, u64::max)
+        positions.fold(own, u64::max)
     }
 
     fn put_defined_service(
@@ -722,8 +740,8 @@ impl State {
         now: Instant,
     ) -> Result<(Text, Vec<Text>), LocalError> {
         let name = definition.service.name.clone();
-        self.put_service(definition, Origin::File, now).map_err(|why| {
-            LocalError::Refused(format!("Failed to register service '{name}': {why}"))
+        self.put_service(definition, Origin::File, now).map_err(|error| {
+            LocalError::Refused(format!("Failed to register service '{name}': {error}"))
         })
     }
 
@@ -734,39 +752,43 @@ impl State {
     ) -> Result<Text, LocalError> {
         let name = definition.name.clone();
         let put = match definition.kind {
-            Some(_) => self.put_check(definition, Origin::File, Before::Stays, now),
-            None => Err(not_valid()),
+            Some(_) => self.put_check(definition, Origin::File, PreviousResult::Kept, now),
+            None => Err(invalid_check_type()),
         };
-        put.map_err(|why| failed_check(&name, &why))
+        put.map_err(|error| check_registration_error(&name, &error))
     }
 
     fn restore_service(&mut self, definition: ServiceDefinition, now: Instant) {
         let service = &definition.service;
         let id = service.id.clone();
-        let known = self.services.get(&id.lower());
+        let known = self.services.get(&id.to_lowercase());
         if known.is_some_and(|known| known.origin == Origin::File) {
-            self.effects.push(Effect::Keep(Edit::NoService(id)));
+            self.effects.push(Effect::Persist(FileChange::RemoveService(id)));
             return;
         }
         let known = self.effects.len();
         let put = self.put_service(definition, Origin::Api, now);
-        self.forget_edits_of(&id, known);
-        if let Err(why) = put {
-            tracing::warn!("cannot restore service '{id}': {why}");
+        self.drop_file_changes(&id, known);
+        if let Err(error) = put {
+            tracing::warn!("cannot restore service '{id}': {error}");
         }
     }
 
-    /// What was just read from disk need not be written there again: of the effects beyond those that were `known`.
-    fn forget_edits_of(&mut self, id: &Text, known: usize) {
+    /// Removes the file changes for this id from the effects beyond the first `known`: what was
+    /// just read need not be written again.
+    fn drop_file_changes(&mut self, id: &Text, known: usize) {
         let new = self.effects.split_off(known);
         let is_edit = |effect: &Effect| match effect {
-            Effect::Keep(Edit::Service { service, .. }) => service.id == *id,
-            Effect::Keep(Edit::Check { check, .. }) => check.check_id == *id,
-            Effect::Keep(
-                Edit::State { .. } | Edit::NoService(_) | Edit::NoCheck(_) | Edit::NoState(_),
+            Effect::Persist(FileChange::Service { service, .. }) => service.id == *id,
+            Effect::Persist(FileChange::Check { check, .. }) => check.check_id == *id,
+            Effect::Persist(
+                FileChange::State { .. }
+                | FileChange::RemoveService(_)
+                | FileChange::RemoveCheck(_)
+                | FileChange::RemoveState(_),
             )
-            | Effect::Run { .. }
-            | Effect::Halt(_) => false,
+            | Effect::StartCheck { .. }
+            | Effect::StopCheck(_) => false,
         };
         let new = new.into_iter().filter(|effect| !is_edit(effect));
         self.effects.extend(new);
@@ -774,47 +796,48 @@ impl State {
 
     fn restore_check(&mut self, mut definition: CheckDefinition, now: Instant) {
         let id = definition.id.clone();
-        let known = self.checks.get(&id.lower());
+        let known = self.checks.get(&id.to_lowercase());
         if known.is_some_and(|known| known.origin == Origin::File) {
-            self.effects.push(Effect::Keep(Edit::NoCheck(id)));
+            self.effects.push(Effect::Persist(FileChange::RemoveCheck(id)));
             return;
         }
-        // What was well when the agent ended need not be well now.
+        // The service may have failed while the agent was stopped.
         definition.status = None;
-        let is_silenced = definition.runs_scripts()
+        let is_disabled = definition.runs_scripts()
             && match self.api_scripts {
                 ApiScripts::Allowed => false,
-                // The servers can't be asked yet; whoever registered it with a token was let in for it.
-                ApiScripts::Admitted => definition.token.is_empty(),
+                // The servers cannot be asked yet. A token was checked at the registration.
+                ApiScripts::Authorized => definition.token.is_empty(),
                 ApiScripts::Refused => true,
             };
-        if is_silenced {
-            // Without the check its service would look well, so it stays, and can't pass.
-            // Its file stays as it is as well, for the day when scripts are allowed.
+        if is_disabled {
+            // Without the check, its service would look healthy. So the check remains, and cannot
+            // pass. Its file remains, too, in case scripts are enabled later.
             definition.kind = None;
             definition.deregister_after = Duration::ZERO;
         }
         let known = self.effects.len();
-        let put = self.put_check(definition, Origin::Api, Before::Goes, now);
-        self.forget_edits_of(&id, known);
+        let put = self.put_check(definition, Origin::Api, PreviousResult::Discarded, now);
+        self.drop_file_changes(&id, known);
         match put {
-            Ok(key) if is_silenced => {
-                tracing::warn!("check '{id}' is not run: {}", LocalError::ScriptsRefused);
-                let why = Text::from(LocalError::ScriptsRefused.to_string());
-                self.update(&key, Status::Critical, why, now);
+            Ok(key) if is_disabled => {
+                tracing::warn!("check '{id}' is not run: {}", LocalError::ScriptsDisabled);
+                let error = Text::from(LocalError::ScriptsDisabled.to_string());
+                self.update(&key, Status::Critical, error, now);
             }
             Ok(_) => {}
-            Err(why) => {
-                tracing::warn!("cannot restore check '{id}': {why}");
-                self.effects.push(Effect::Keep(Edit::NoState(id.clone())));
-                self.effects.push(Effect::Keep(Edit::NoCheck(id)));
+            Err(error) => {
+                tracing::warn!("cannot restore check '{id}': {error}");
+                self.effects.push(Effect::Persist(FileChange::RemoveState(id.clone())));
+                self.effects.push(Effect::Persist(FileChange::RemoveCheck(id)));
             }
         }
     }
 
-    /// Puts a service in its place, with the checks that come along; those of the same id keep what they said.
+    /// Registers or updates a service and its checks. Existing checks of the same id keep their
+    /// status.
     ///
-    /// Says its key and those of these checks.
+    /// Returns its key and those of the checks.
     fn put_service(
         &mut self,
         definition: ServiceDefinition,
@@ -829,51 +852,52 @@ impl State {
             service.id = service.name.clone();
         }
         (service.create_index, service.modify_index) = (0, 0);
-        check_service(&service)?;
+        validate_service(&service)?;
         let (checks, invalid): (Vec<_>, Vec<_>) =
             checks.into_iter().partition(|check| check.kind.is_some());
         if !invalid.is_empty() {
-            // As with the original, which does not even say so.
+            // As in the original, which doesn't log it.
             tracing::warn!(
-                "{} checks of service '{}' name no complete way to check and are left out",
+                "ignoring {} incomplete checks of service '{}'",
                 invalid.len(),
                 service.id
             );
         }
         let checks = checks_of_service(&service, checks, &token);
         for check in &checks {
-            check_check(check)?;
+            validate_check(check)?;
         }
-        let key = service.id.lower();
-        let news = checks.iter().filter(|check| !self.checks.contains_key(&check.id.lower()));
+        let key = service.id.to_lowercase();
+        let new_checks =
+            checks.iter().filter(|check| !self.checks.contains_key(&check.id.to_lowercase()));
         if !self.services.contains_key(&key) && self.services.len() >= ITEMS_MAX {
             return Err(too_many("services"));
         }
-        if self.checks.len() + news.count() > ITEMS_MAX {
+        if self.checks.len() + new_checks.count() > ITEMS_MAX {
             return Err(too_many("checks"));
         }
-        warn_of_names(&service);
+        warn_about_dns_names(&service);
         self.insert_service(key.clone(), service, token, origin);
-        // What was critical before is counted from now on; what comes along is not yet.
-        let earlier = std::mem::take(&mut self.unclocked);
+        // The timers of checks that were critical before start now; those of new checks don't.
+        let earlier = std::mem::take(&mut self.untimed);
         let mut keys = Vec::with_capacity(checks.len());
         for check in checks {
-            let before = self.checks.contains_key(&check.id.lower());
-            let put = self.insert_check(check, origin, Before::Stays, now);
+            let before = self.checks.contains_key(&check.id.to_lowercase());
+            let put = self.insert_check(check, origin, PreviousResult::Kept, now);
             if before {
-                self.start_clock(&put, now);
+                self.start_reap_timer(&put, now);
             }
             keys.push(put);
         }
         for check in earlier {
-            self.start_clock(&check, now);
+            self.start_reap_timer(&check, now);
         }
         Ok((key, keys))
     }
 
     fn insert_service(&mut self, key: Text, mut service: Service, token: Text, origin: Origin) {
         let before = self.services.get(&key);
-        // A reload must not undo what somebody has done in the catalog, where that is allowed.
+        // A reload must not revert tags that were changed in the catalog, if that is allowed.
         let defined_tags = before.and_then(|before| before.defined_tags.clone());
         let defined_tags = defined_tags.filter(|tags| {
             origin == Origin::File && service.enable_tag_override && *tags == service.tags
@@ -884,7 +908,7 @@ impl State {
             service.tags.clone_from(&before.service.tags);
         }
         let is_same = before.is_some_and(|before| {
-            // What only a file says again, as a reload does, is no news.
+            // A definition repeated by a reload is no change.
             origin == Origin::File && before.token == token && *before.service == service
         });
         let has_new_tags = origin == Origin::Api
@@ -892,42 +916,45 @@ impl State {
                 .is_none_or(|before| before.has_new_tags || before.service.tags != service.tags);
         if let Some(before) = before {
             let moved = before.service.id != service.id;
-            if before.origin == Origin::Api && (origin != Origin::Api || moved) && self.keeps {
+            if before.origin == Origin::Api
+                && (origin != Origin::Api || moved)
+                && self.is_persistent
+            {
                 let id = before.service.id.clone();
-                self.effects.push(Effect::Keep(Edit::NoService(id)));
+                self.effects.push(Effect::Persist(FileChange::RemoveService(id)));
             }
             if moved || before.service.name != service.name {
                 self.rename_checks(&key, &service);
             }
         }
         let service = Arc::new(service);
-        if origin == Origin::Api && self.keeps {
-            self.effects.push(Effect::Keep(Edit::Service {
+        if origin == Origin::Api && self.is_persistent {
+            self.effects.push(Effect::Persist(FileChange::Service {
                 service: Arc::clone(&service),
                 token: token.clone(),
             }));
         }
-        let offered = Offered { service, token, origin, defined_tags, has_new_tags };
-        self.services.insert(key.clone(), offered);
-        self.gone.remove(&Item::Service(key.clone()));
+        let local_service = LocalService { service, token, origin, defined_tags, has_new_tags };
+        self.services.insert(key.clone(), local_service);
+        self.removals.remove(&Item::Service(key.clone()));
         if !is_same {
-            self.queue.mark(Item::Service(key));
+            self.queue.enqueue(Item::Service(key));
         }
     }
 
-    /// Lets the checks of a service know how it is called now.
+    /// Updates the service's id and name in its checks.
     fn rename_checks(&mut self, service_key: &Text, service: &Service) {
         for key in self.keys_of_checks(service_key) {
-            if let Some(checked) = self.checks.get_mut(&key) {
-                let check = Arc::make_mut(&mut checked.check);
+            if let Some(local_check) = self.checks.get_mut(&key) {
+                let check = Arc::make_mut(&mut local_check.check);
                 check.service_id = service.id.clone();
                 check.service_name = service.name.clone();
-                self.queue.mark(Item::Check(key));
+                self.queue.enqueue(Item::Check(key));
             }
         }
     }
 
-    /// The checks that speak for a service.
+    /// The keys of a service's checks.
     pub(super) fn keys_of_checks(&self, service_key: &Text) -> Vec<Text> {
         let from = Bound::Included((service_key.clone(), Text::default()));
         self.checks_of
@@ -937,12 +964,12 @@ impl State {
             .collect()
     }
 
-    /// Puts a check in its place, if it may be there, and says its key.
+    /// Validates a check, registers or updates it, and returns its key.
     fn put_check(
         &mut self,
         mut definition: CheckDefinition,
         origin: Origin,
-        before: Before,
+        previous: PreviousResult,
         now: Instant,
     ) -> Result<Text, LocalError> {
         if definition.id.is_empty() {
@@ -951,68 +978,69 @@ impl State {
         if definition.id.is_empty() {
             return Err(LocalError::Refused("CheckID missing".to_owned()));
         }
-        let key = definition.id.lower();
-        if key == Text::from(SERF_HEALTH).lower() {
-            let text = format!("CheckID \"{SERF_HEALTH}\" is written by the leader alone");
+        let key = definition.id.to_lowercase();
+        if key == Text::from(SERF_HEALTH).to_lowercase() {
+            let text = format!("CheckID \"{SERF_HEALTH}\" is reserved for the leader");
             return Err(LocalError::Refused(text));
         }
-        check_check(&definition)?;
-        let service = definition.service_id.lower();
+        validate_check(&definition)?;
+        let service = definition.service_id.to_lowercase();
         if !service.is_empty() && !self.services.contains_key(&service) {
             return Err(LocalError::UnknownServiceOfCheck(definition.service_id));
         }
         if !self.checks.contains_key(&key) && self.checks.len() >= ITEMS_MAX {
             return Err(too_many("checks"));
         }
-        Ok(self.insert_check(definition, origin, before, now))
+        Ok(self.insert_check(definition, origin, previous, now))
     }
 
-    /// Puts a check in its place; its service must be there.
+    /// Registers or updates a valid check and returns its key. Its service must exist.
     fn insert_check(
         &mut self,
         definition: CheckDefinition,
         origin: Origin,
-        before: Before,
+        previous: PreviousResult,
         now: Instant,
     ) -> Text {
-        let key = definition.id.lower();
+        let key = definition.id.to_lowercase();
         let old = self.take_check(&key);
-        self.drop_said(&key, &definition, now);
-        let check = Arc::new(self.first_word(&definition, old.as_ref(), before));
+        self.discard_expired_ttl_state(&key, &definition, now);
+        let check = Arc::new(self.initial_check(&definition, old.as_ref(), previous));
         if let Some(old) = &old
             && old.origin == Origin::Api
-            && self.keeps
+            && self.is_persistent
             && (origin != Origin::Api || old.check.check_id != check.check_id)
         {
             let id = old.check.check_id.clone();
-            self.effects.push(Effect::Keep(Edit::NoCheck(id)));
+            self.effects.push(Effect::Persist(FileChange::RemoveCheck(id)));
         }
         if let Some(old) = &old
             && old.check.check_id != check.check_id
-            && self.said.contains_key(&key)
+            && self.ttl_states.contains_key(&key)
         {
-            // From the next update on it is in a file of another name, and this one would come back at a start.
+            // The next update writes a file of another name. This one would be restored at a start.
             let id = old.check.check_id.clone();
-            self.effects.push(Effect::Keep(Edit::NoState(id)));
+            self.effects.push(Effect::Persist(FileChange::RemoveState(id)));
         }
-        if origin == Origin::Api && self.keeps {
-            self.effects.push(Effect::Keep(Edit::Check {
+        if origin == Origin::Api && self.is_persistent {
+            self.effects.push(Effect::Persist(FileChange::Check {
                 check: Arc::clone(&check),
                 definition: Box::new(definition.clone()),
             }));
         }
         let is_same = old.as_ref().is_some_and(|old| {
-            // What only a file says again, as a reload does, is no news.
+            // A definition repeated by a reload is no change.
             origin == Origin::File && old.token == definition.token && old.check == check
         });
-        let stays =
-            old.as_ref().filter(|old| before == Before::Stays && old.kind == definition.kind);
-        let (generation, passed, failed) = match stays {
-            Some(old) => (old.generation, old.passed, old.failed),
-            None => (self.run(&key, &definition), 0, 0),
+        let unchanged = old
+            .as_ref()
+            .filter(|old| previous == PreviousResult::Kept && old.kind == definition.kind);
+        let (generation, passed, failed) = match unchanged {
+            Some(old) => (old.generation, old.successes, old.failures),
+            None => (self.start_check(&key, &definition), 0, 0),
         };
         let is_bound = !check.service_id.is_empty();
-        let checked = Checked {
+        let local_check = LocalCheck {
             token: definition.token,
             origin,
             deregister_after: deregister_after(&definition.id, definition.deregister_after)
@@ -1020,61 +1048,61 @@ impl State {
             success_before_passing: definition.success_before_passing,
             failures_before_critical: definition.failures_before_critical,
             generation,
-            passed,
-            failed,
-            last_said: match (self.said.get(&key), stays) {
+            successes: passed,
+            failures: failed,
+            last_output: match (self.ttl_states.get(&key), unchanged) {
                 (Some(saved), _) => saved.output.clone(),
-                (None, Some(old)) => old.last_said.clone(),
+                (None, Some(old)) => old.last_output.clone(),
                 (None, None) => Text::default(),
             },
             critical_since: None,
             output_due: old.as_ref().and_then(|old| old.output_due).filter(|_| is_same),
             expires: None,
-            good: match stays {
-                Some(old) => old.good,
-                None => good(definition.kind.as_ref(), now)
+            good_result: match unchanged {
+                Some(old) => old.good_result,
+                None => good_result(definition.kind.as_ref(), now)
                     .filter(|_| definition.status.is_some_and(|given| given != Status::Critical)),
             },
             kind: definition.kind,
             check,
         };
-        self.settle_check(key.clone(), checked, now);
-        self.gone.remove(&Item::Check(key.clone()));
+        self.index_check(key.clone(), local_check, now);
+        self.removals.remove(&Item::Check(key.clone()));
         if !is_same {
-            self.queue.mark(Item::Check(key.clone()));
+            self.queue.enqueue(Item::Check(key.clone()));
         }
         key
     }
 
-    /// Lists a check wherever it belongs, and sets its clocks.
-    fn settle_check(&mut self, key: Text, mut checked: Checked, now: Instant) {
-        if let Some(ttl) = checked.ttl() {
+    /// Adds a check to all indexes, and sets its deadlines.
+    fn index_check(&mut self, key: Text, mut local_check: LocalCheck, now: Instant) {
+        if let Some(ttl) = local_check.ttl() {
             let expires = now + ttl;
-            checked.expires = Some(expires);
-            self.ttls.insert((expires, key.clone()));
+            local_check.expires = Some(expires);
+            self.ttl_deadlines.insert((expires, key.clone()));
         }
-        if let Some(due) = checked.output_due {
-            self.outputs.insert((due, key.clone()));
+        if let Some(due) = local_check.output_due {
+            self.output_deadlines.insert((due, key.clone()));
         }
-        if checked.deregister_after.is_some() && checked.check.is_critical() {
-            self.unclocked.insert(key.clone());
+        if local_check.deregister_after.is_some() && local_check.check.is_critical() {
+            self.untimed.insert(key.clone());
         }
-        if !checked.check.service_id.is_empty() {
-            let service = checked.check.service_id.lower();
+        if !local_check.check.service_id.is_empty() {
+            let service = local_check.check.service_id.to_lowercase();
             self.checks_of.insert((service, key.clone()));
         }
-        self.checks.insert(key, checked);
+        self.checks.insert(key, local_check);
     }
 
-    /// What a check says when it is registered.
-    fn first_word(
+    /// Returns the catalog entry of a newly registered check.
+    fn initial_check(
         &self,
         definition: &CheckDefinition,
-        old: Option<&Checked>,
-        before: Before,
+        old: Option<&LocalCheck>,
+        previous: PreviousResult,
     ) -> Check {
-        let service = self.services.get(&definition.service_id.lower());
-        let service = service.map(|offered| &offered.service);
+        let service = self.services.get(&definition.service_id.to_lowercase());
+        let service = service.map(|local_service| &local_service.service);
         let mut check = Check {
             node: self.node.name.clone(),
             check_id: definition.id.clone(),
@@ -1085,34 +1113,39 @@ impl State {
             service_name: service.map(|service| service.name.clone()).unwrap_or_default(),
             ..Check::default()
         };
-        let said = self.said.get(&definition.id.lower());
-        if let Some(old) = old.filter(|_| before == Before::Stays) {
+        let ttl_state = self.ttl_states.get(&definition.id.to_lowercase());
+        if let Some(old) = old.filter(|_| previous == PreviousResult::Kept) {
             check.status = old.check.status.clone();
             check.output = old.check.output.clone();
-        } else if let Some(said) = said {
-            check.status = Text::from(said.status.name());
-            check.output = said.output.clone();
+        } else if let Some(ttl_state) = ttl_state {
+            check.status = Text::from(ttl_state.status.name());
+            check.output = ttl_state.output.clone();
         }
         check
     }
 
-    /// Forgets what was said of a check if that doesn't count any more.
-    fn drop_said(&mut self, key: &Text, definition: &CheckDefinition, now: Instant) {
+    /// Discards the reported state of a check if it has expired.
+    fn discard_expired_ttl_state(
+        &mut self,
+        key: &Text,
+        definition: &CheckDefinition,
+        now: Instant,
+    ) {
         let is_ttl = matches!(definition.kind, Some(CheckKind::Ttl(_)));
-        let counts = |saved: &Saved| is_ttl && saved.expires > now;
-        if self.said.get(key).is_some_and(|saved| !counts(saved)) {
-            self.said.remove(key);
+        let counts = |saved: &TtlState| is_ttl && saved.expires > now;
+        if self.ttl_states.get(key).is_some_and(|saved| !counts(saved)) {
+            self.ttl_states.remove(key);
             let id = definition.id.clone();
-            self.effects.push(Effect::Keep(Edit::NoState(id)));
+            self.effects.push(Effect::Persist(FileChange::RemoveState(id)));
         }
     }
 
-    /// Has a check run from now on, if there is anything to run.
-    fn run(&mut self, key: &Text, definition: &CheckDefinition) -> u64 {
+    /// Starts running a check, if it needs a runner, and returns its generation.
+    fn start_check(&mut self, key: &Text, definition: &CheckDefinition) -> u64 {
         self.generation += 1;
         let effect = match &definition.kind {
-            Some(CheckKind::Ttl(_)) | None => Effect::Halt(key.clone()),
-            Some(kind) => Effect::Run {
+            Some(CheckKind::Ttl(_)) | None => Effect::StopCheck(key.clone()),
+            Some(kind) => Effect::StartCheck {
                 key: key.clone(),
                 id: definition.id.clone(),
                 generation: self.generation,
@@ -1123,177 +1156,182 @@ impl State {
         self.generation
     }
 
-    /// Takes a check out of all lists but those of what is to be told and kept.
-    fn take_check(&mut self, key: &Text) -> Option<Checked> {
-        let checked = self.checks.remove(key)?;
-        if let Some(expires) = checked.expires {
-            self.ttls.remove(&(expires, key.clone()));
+    /// Removes a check from all indexes, but not from the catalog or the disk.
+    fn take_check(&mut self, key: &Text) -> Option<LocalCheck> {
+        let local_check = self.checks.remove(key)?;
+        if let Some(expires) = local_check.expires {
+            self.ttl_deadlines.remove(&(expires, key.clone()));
         }
-        if let Some(due) = checked.output_due {
-            self.outputs.remove(&(due, key.clone()));
+        if let Some(due) = local_check.output_due {
+            self.output_deadlines.remove(&(due, key.clone()));
         }
-        if let Some(due) = checked.reap_due() {
-            self.reaps.remove(&(due, key.clone()));
+        if let Some(due) = local_check.reap_due() {
+            self.reap_deadlines.remove(&(due, key.clone()));
         }
-        self.unclocked.remove(key);
-        if !checked.check.service_id.is_empty() {
-            let service = checked.check.service_id.lower();
+        self.untimed.remove(key);
+        if !local_check.check.service_id.is_empty() {
+            let service = local_check.check.service_id.to_lowercase();
             self.checks_of.remove(&(service, key.clone()));
         }
-        Some(checked)
+        Some(local_check)
     }
 
-    /// Takes a check away, here, on disk and in the catalog.
+    /// Removes a check from this agent, the disk and the catalog.
     fn remove_check(&mut self, key: &Text) {
-        let Some(checked) = self.take_check(key) else {
+        let Some(local_check) = self.take_check(key) else {
             return;
         };
-        let id = checked.check.check_id.clone();
-        self.effects.push(Effect::Halt(key.clone()));
-        if self.keeps && checked.origin == Origin::Api {
-            self.effects.push(Effect::Keep(Edit::NoCheck(id.clone())));
+        let id = local_check.check.check_id.clone();
+        self.effects.push(Effect::StopCheck(key.clone()));
+        if self.is_persistent && local_check.origin == Origin::Api {
+            self.effects.push(Effect::Persist(FileChange::RemoveCheck(id.clone())));
         }
-        // Its file may be there also where nothing that it says counts any more.
-        if self.said.remove(key).is_some() || (self.keeps && checked.ttl().is_some()) {
-            self.effects.push(Effect::Keep(Edit::NoState(id.clone())));
+        // The file may exist even if its state has expired.
+        if self.ttl_states.remove(key).is_some()
+            || (self.is_persistent && local_check.ttl().is_some())
+        {
+            self.effects.push(Effect::Persist(FileChange::RemoveState(id.clone())));
         }
-        self.forget(Item::Check(key.clone()), id, checked.token);
+        self.queue_removal(Item::Check(key.clone()), id, local_check.token);
     }
 
-    /// Takes a service away with its checks, here, on disk and in the catalog; the node's own is what it was at first.
+    /// Removes a service and its checks from this agent, the disk and the catalog. The agent's own
+    /// service returns to its initial definition.
     fn remove_service(&mut self, key: &Text) {
-        let Some(offered) = self.services.get(key) else {
+        let Some(local_service) = self.services.get(key) else {
             return;
         };
-        let id = offered.service.id.clone();
-        if self.keeps && offered.origin == Origin::Api {
-            self.effects.push(Effect::Keep(Edit::NoService(id.clone())));
+        let id = local_service.service.id.clone();
+        if self.is_persistent && local_service.origin == Origin::Api {
+            self.effects.push(Effect::Persist(FileChange::RemoveService(id.clone())));
         }
-        let token = offered.token.clone();
+        let token = local_service.token.clone();
         if self.is_own(key) {
-            self.offer_own();
+            self.register_own_service();
         } else {
             self.services.remove(key);
-            self.forget(Item::Service(key.clone()), id, token);
+            self.queue_removal(Item::Service(key.clone()), id, token);
         }
         let checks = self.keys_of_checks(key);
-        // Those that the catalog has as they are here.
-        let is_told = |check: &Text| !self.queue.contains(&Item::Check(check.clone()));
-        let told = checks.iter().filter(|check| is_told(check));
-        let told = told.cloned().collect();
-        if let Some(gone) = self.gone.get_mut(&Item::Service(key.clone())) {
-            gone.checks = told;
+        // The checks without pending updates: the catalog removes them with the service.
+        let is_synced = |check: &Text| !self.queue.contains(&Item::Check(check.clone()));
+        let synced = checks.iter().filter(|check| is_synced(check));
+        let synced = synced.cloned().collect();
+        if let Some(removal) = self.removals.get_mut(&Item::Service(key.clone())) {
+            removal.checks = synced;
         }
         for check in checks {
             self.remove_check(&check);
         }
     }
 
-    /// Has the catalog forget something. Beyond the bound only the next comparison of everything will.
-    fn forget(&mut self, item: Item, id: Text, token: Text) {
-        if self.gone.len() < 2 * ITEMS_MAX || self.gone.contains_key(&item) {
-            let gone = Gone { id, token, checks: Vec::new() };
-            self.gone.insert(item.clone(), gone);
-            self.queue.mark(item);
+    /// Queues the removal of an item from the catalog. Beyond the limit, only the next full
+    /// comparison removes it.
+    fn queue_removal(&mut self, item: Item, id: Text, token: Text) {
+        if self.removals.len() < 2 * ITEMS_MAX || self.removals.contains_key(&item) {
+            let removal = Removal { id, token, checks: Vec::new() };
+            self.removals.insert(item.clone(), removal);
+            self.queue.enqueue(item);
         }
     }
 
-    /// What a check says now.
+    /// Updates status and output of a check.
     fn update(&mut self, key: &Text, status: Status, output: Text, now: Instant) {
-        let Some(checked) = self.checks.get_mut(key) else {
+        let Some(local_check) = self.checks.get_mut(key) else {
             return;
         };
-        let has_new_status = checked.check.status != status.name();
-        let has_new_output = checked.check.output != output;
+        let has_new_status = local_check.check.status != status.name();
+        let has_new_output = local_check.check.output != output;
         if has_new_status || has_new_output {
-            let check = Arc::make_mut(&mut checked.check);
+            let check = Arc::make_mut(&mut local_check.check);
             check.status = Text::from(status.name());
             check.output = output;
         }
-        let is_damped = !has_new_status && !self.update_interval.is_zero();
-        if has_new_status || (has_new_output && !is_damped) {
-            self.tell(key);
+        let is_deferred = !has_new_status && !self.update_interval.is_zero();
+        if has_new_status || (has_new_output && !is_deferred) {
+            self.queue_check(key);
         } else if has_new_output {
-            self.tell_later(key, now);
+            self.defer_output(key, now);
         }
         match status {
-            Status::Critical => self.start_clock(key, now),
-            Status::Passing | Status::Warning => self.stop_clock(key),
+            Status::Critical => self.start_reap_timer(key, now),
+            Status::Passing | Status::Warning => self.stop_reap_timer(key),
         }
     }
 
-    /// Has the catalog told of a check as soon as can be.
-    fn tell(&mut self, key: &Text) {
-        self.cancel_output(key);
-        self.queue.mark(Item::Check(key.clone()));
+    /// Queues an immediate catalog update of a check.
+    fn queue_check(&mut self, key: &Text) {
+        self.cancel_deferred_output(key);
+        self.queue.enqueue(Item::Check(key.clone()));
     }
 
-    /// Has the catalog told of a check's output some time.
-    fn tell_later(&mut self, key: &Text, now: Instant) {
-        let is_told_soon = self.queue.contains(&Item::Check(key.clone()));
-        let Some(checked) = self.checks.get_mut(key) else {
+    /// Schedules a deferred catalog update of a check's output.
+    fn defer_output(&mut self, key: &Text, now: Instant) {
+        let is_queued = self.queue.contains(&Item::Check(key.clone()));
+        let Some(local_check) = self.checks.get_mut(key) else {
             return;
         };
-        if checked.output_due.is_none() && !is_told_soon {
-            // A generator of its own, so that a state can be tried out on a copy.
+        if local_check.output_due.is_none() && !is_queued {
+            // A new generator for each number, so that a change can be tried on a copy of the
+            // state.
             self.seed = self.seed.wrapping_add(1);
             let part = StdRng::seed_from_u64(self.seed).random_range(0.0..1.0);
             let due = now + self.update_interval / 2 + self.update_interval.mul_f64(part);
-            checked.output_due = Some(due);
-            self.outputs.insert((due, key.clone()));
+            local_check.output_due = Some(due);
+            self.output_deadlines.insert((due, key.clone()));
         }
     }
 
-    /// The catalog is being told of a check as it is.
-    pub(super) fn cancel_output(&mut self, key: &Text) {
-        let checked = self.checks.get_mut(key);
-        if let Some(due) = checked.and_then(|checked| checked.output_due.take()) {
-            self.outputs.remove(&(due, key.clone()));
+    /// Cancels a deferred update, because the check is being sent in its current state.
+    pub(super) fn cancel_deferred_output(&mut self, key: &Text) {
+        let local_check = self.checks.get_mut(key);
+        if let Some(due) = local_check.and_then(|local_check| local_check.output_due.take()) {
+            self.output_deadlines.remove(&(due, key.clone()));
         }
     }
 
-    /// Counts from now on how long a check is critical, if it is and isn't counted yet.
-    fn start_clock(&mut self, key: &Text, now: Instant) {
-        self.unclocked.remove(key);
-        let Some(checked) = self.checks.get_mut(key) else {
+    /// Starts the timer of a critical check, unless it runs already.
+    fn start_reap_timer(&mut self, key: &Text, now: Instant) {
+        self.untimed.remove(key);
+        let Some(local_check) = self.checks.get_mut(key) else {
             return;
         };
-        if checked.check.status == CRITICAL && checked.critical_since.is_none() {
-            checked.critical_since = Some(now);
-            if let Some(due) = checked.reap_due() {
-                self.reaps.insert((due, key.clone()));
+        if local_check.check.status == CRITICAL && local_check.critical_since.is_none() {
+            local_check.critical_since = Some(now);
+            if let Some(due) = local_check.reap_due() {
+                self.reap_deadlines.insert((due, key.clone()));
             }
         }
     }
 
-    fn start_clocks(&mut self, now: Instant) {
-        for key in std::mem::take(&mut self.unclocked) {
-            self.start_clock(&key, now);
+    fn start_reap_timers(&mut self, now: Instant) {
+        for key in std::mem::take(&mut self.untimed) {
+            self.start_reap_timer(&key, now);
         }
     }
 
-    fn stop_clock(&mut self, key: &Text) {
-        self.unclocked.remove(key);
-        let Some(checked) = self.checks.get_mut(key) else {
+    fn stop_reap_timer(&mut self, key: &Text) {
+        self.untimed.remove(key);
+        let Some(local_check) = self.checks.get_mut(key) else {
             return;
         };
-        if let Some(due) = checked.reap_due() {
-            self.reaps.remove(&(due, key.clone()));
+        if let Some(due) = local_check.reap_due() {
+            self.reap_deadlines.remove(&(due, key.clone()));
         }
-        checked.critical_since = None;
+        local_check.critical_since = None;
     }
 }
 
-impl Offered {
-    /// Takes over the tags that the catalog has.
-    pub(super) fn adopt(&mut self, tags: Option<Vec<Text>>) {
+impl LocalService {
+    /// Replaces the tags with those of the catalog.
+    pub(super) fn adopt_tags(&mut self, tags: Option<Vec<Text>>) {
         let defined = std::mem::replace(&mut Arc::make_mut(&mut self.service).tags, tags);
         self.defined_tags.get_or_insert(defined);
     }
 }
 
-impl Checked {
-    /// How long what is said of it counts, if it waits to be told.
+impl LocalCheck {
+    /// The time to live, if it is a TTL check.
     fn ttl(&self) -> Option<Duration> {
         match self.kind {
             Some(CheckKind::Ttl(ttl)) => Some(ttl.min(FOREVER)),
@@ -1307,41 +1345,42 @@ impl Checked {
         }
     }
 
-    /// When it has been critical for too long.
+    /// When its service is deregistered.
     fn reap_due(&self) -> Option<Instant> {
         Some(self.critical_since? + self.deregister_after?)
     }
 
-    /// Whether this result, with those before it, is enough to believe it.
+    /// Counts a result, and returns whether it changes the status.
     ///
-    /// A warning is believed at once, and neither a success nor a failure.
-    fn is_convinced_by(&mut self, status: Status) -> bool {
+    /// That depends on the number of equal results in a row. A warning always does, and counts
+    /// neither as success nor as failure.
+    fn count_result(&mut self, status: Status) -> bool {
         match status {
             Status::Passing => {
-                self.failed = 0;
-                self.passed = self.passed.saturating_add(1);
-                self.passed >= self.success_before_passing || self.check.is_passing()
+                self.failures = 0;
+                self.successes = self.successes.saturating_add(1);
+                self.successes >= self.success_before_passing || self.check.is_passing()
             }
             Status::Warning => {
-                (self.passed, self.failed) = (0, 0);
+                (self.successes, self.failures) = (0, 0);
                 true
             }
             Status::Critical => {
-                self.passed = 0;
-                self.failed = self.failed.saturating_add(1);
-                self.failed >= self.failures_before_critical || self.check.is_critical()
+                self.successes = 0;
+                self.failures = self.failures.saturating_add(1);
+                self.failures >= self.failures_before_critical || self.check.is_critical()
             }
         }
     }
 }
 
-/// A good result of this moment, if the check runs by itself.
-fn good(kind: Option<&CheckKind>, now: Instant) -> Option<Good> {
-    let interval = kind?.every()?.interval.max(checks::INTERVAL_MIN);
-    Some(Good { until: now + interval.min(FOREVER) + RESTART_TIME, is_latest: true })
+/// Records a result other than critical for a check that the agent runs.
+fn good_result(kind: Option<&CheckKind>, now: Instant) -> Option<GoodResult> {
+    let interval = kind?.timing()?.interval.max(checks::INTERVAL_MIN);
+    Some(GoodResult { until: now + interval.min(FOREVER) + RESTART_TIME, is_latest: true })
 }
 
-/// Takes the first that is due.
+/// Removes and returns the first key whose deadline has passed.
 fn take_due(deadlines: &mut BTreeSet<(Instant, Text)>, now: Instant) -> Option<Text> {
     if deadlines.first()?.0 > now {
         return None;
@@ -1349,19 +1388,19 @@ fn take_due(deadlines: &mut BTreeSet<(Instant, Text)>, now: Instant) -> Option<T
     deadlines.pop_first().map(|(_, key)| key)
 }
 
-fn failed_check(name: &Text, why: &LocalError) -> LocalError {
-    LocalError::Refused(format!("Failed to register check '{name}': {why}"))
+fn check_registration_error(name: &Text, error: &LocalError) -> LocalError {
+    LocalError::Refused(format!("Failed to register check '{name}': {error}"))
 }
 
-fn not_valid() -> LocalError {
+fn invalid_check_type() -> LocalError {
     LocalError::Refused("Check type is not valid".to_owned())
 }
 
 fn too_many(what: &str) -> LocalError {
-    LocalError::Refused(format!("this node has {ITEMS_MAX} {what} already"))
+    LocalError::Refused(format!("this node has reached the limit of {ITEMS_MAX} {what}"))
 }
 
-/// The checks that a service brings along, as the service names them.
+/// Returns the checks of a service definition with derived ids and names.
 fn checks_of_service(
     service: &Service,
     checks: Vec<CheckDefinition>,
@@ -1380,7 +1419,7 @@ fn checks_of_service(
     named.collect()
 }
 
-/// How a check is called that comes along with a service, as the only one or at this place.
+/// The id of a service's check, given its index and whether it is the only one.
 pub(super) fn id_of_check(service_id: &Text, index: usize, is_single: bool) -> Text {
     let mut id = [b"service:", &**service_id].concat();
     if !is_single {
@@ -1389,27 +1428,27 @@ pub(super) fn id_of_check(service_id: &Text, index: usize, is_single: bool) -> T
     Text::from(id)
 }
 
-/// Whether a service is small enough to be kept and told of.
-fn check_service(service: &Service) -> Result<(), LocalError> {
+/// Validates the size of a service.
+fn validate_service(service: &Service) -> Result<(), LocalError> {
     let names = [&service.id, &service.name, &service.address];
     let tags = service.tags.iter().flatten();
     let meta = service.meta.iter().flat_map(|(name, value)| [name, value]);
-    // Each costs something beside its bytes.
+    // Each item has some overhead.
     let size = tags.chain(meta).map(|text| text.len() + 8).sum();
-    check_sizes("service", &service.id, &names, size)
+    validate_sizes("service", &service.id, &names, size)
 }
 
-/// Whether a check is small enough to be kept and told of.
-fn check_check(check: &CheckDefinition) -> Result<(), LocalError> {
+/// Validates the size of a check.
+fn validate_check(check: &CheckDefinition) -> Result<(), LocalError> {
     let names = [&check.id, &check.name, &check.service_id];
     let kind = check.kind.as_ref().map_or(0, CheckKind::size);
-    check_sizes("check", &check.id, &names, kind + check.notes.len())
+    validate_sizes("check", &check.id, &names, kind + check.notes.len())
 }
 
-fn check_sizes(what: &str, id: &Text, names: &[&Text], size: usize) -> Result<(), LocalError> {
+fn validate_sizes(what: &str, id: &Text, names: &[&Text], size: usize) -> Result<(), LocalError> {
     if names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
         let text =
-            format!("ids, names and addresses of a {what} take at most {NAME_BYTES_MAX} bytes");
+            format!("ids, names and addresses of a {what} must not exceed {NAME_BYTES_MAX} bytes");
         return Err(LocalError::Refused(text));
     }
     if size > DEFINITION_BYTES_MAX {
@@ -1419,33 +1458,33 @@ fn check_sizes(what: &str, id: &Text, names: &[&Text], size: usize) -> Result<()
     Ok(())
 }
 
-/// Names that DNS can't say work everywhere else, so they are only mentioned.
-fn warn_of_names(service: &Service) {
+/// Logs names that are not valid in DNS. They work everywhere else.
+fn warn_about_dns_names(service: &Service) {
     let is_label =
         |name: &Text| name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-');
     if !is_label(&service.name) {
         tracing::warn!(
-            "service '{}' can't be found over DNS: its name has other characters than letters, digits and hyphens",
+            "service '{}' cannot be resolved over DNS, where names consist of letters, digits and hyphens",
             service.name
         );
     }
     let tags = service.tags.iter().flatten();
     for tag in tags.filter(|tag| !is_label(tag)) {
-        tracing::debug!("tag '{tag}' of service '{}' can't be found over DNS", service.name);
+        tracing::debug!("tag '{tag}' of service '{}' cannot be resolved over DNS", service.name);
     }
 }
 
-/// The time that counts, if one does.
-fn deregister_after(id: &Text, asked: Duration) -> Option<Duration> {
-    if asked.is_zero() {
+/// Applies the minimum to a configured time; `None` if none is set.
+fn deregister_after(id: &Text, requested: Duration) -> Option<Duration> {
+    if requested.is_zero() {
         return None;
     }
-    if asked < DEREGISTER_AFTER_MIN {
+    if requested < DEREGISTER_AFTER_MIN {
         tracing::warn!(
-            "check '{id}' is to deregister its service after less than {DEREGISTER_AFTER_MIN:?}, which is the least"
+            "check '{id}': raising the time until its service is deregistered to the minimum of {DEREGISTER_AFTER_MIN:?}"
         );
     }
-    Some(asked.clamp(DEREGISTER_AFTER_MIN, FOREVER))
+    Some(requested.clamp(DEREGISTER_AFTER_MIN, FOREVER))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! How the catalog is kept true to this node: what to tell it, and when.
+//! Anti-entropy: keeps the catalog consistent with the local state.
 //!
-//! [`compare`] is the plan, a function of what is here and what is there.
-//! What it finds waits in the state's queue together with every change that is made here, and [`State::next_push`] turns the queue into commands, one after the other.
-//! [`Schedule`] says when to do which.
+//! [`compare`] is a pure function that returns the differences between the local state and the
+//! catalog. They join the queue of local changes, which [`State::next_push`] converts to commands
+//! one by one. [`Schedule`] decides when to compare and when to push.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,90 +10,90 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{
-    Check, Command, Deregister, Deregistration, Error, Node, NodeServices, Registration,
+    Check, Command, DeregisterTarget, Deregistration, Error, Node, NodeServices, Registration,
     SERF_HEALTH, Service, Text,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
-use super::state::{Checked, Gone, Item, State};
+use super::state::{Item, LocalCheck, Removal, State};
 
-/// The shortest time between two comparisons of everything; the original does the same.
+/// The shortest interval between two full comparisons, as in the original.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long to wait at least after a failure.
+/// The shortest delay after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 
-/// How long to wait at most after a failure once a server came up.
+/// The longest delay of a retry after a server has joined.
 const STAGGER: Duration = Duration::from_secs(3);
 
-/// How many members a datacenter may have before its agents take more time.
-const MEMBERS_UNHURRIED: usize = 128;
+/// The number of members above which the intervals grow.
+const SCALE_THRESHOLD: usize = 128;
 
-/// How many bytes of checks may go along with their service, all their texts and a little for each; the others follow one by one.
+/// The total size of the checks that are sent with their service. Further ones are sent one by one.
 const CHECKS_BYTES_MAX: usize = 1 << 20;
 
-/// What the servers have of this node.
+/// The catalog's entries of this node.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Catalog {
-    /// The node and its services; `None` if they know no such node.
+    /// The node and its services; `None` if the node is not registered.
     pub(super) node: Option<NodeServices>,
-    /// Its checks.
+    /// The checks of the node and its services.
     pub(super) checks: Vec<Arc<Check>>,
 }
 
-/// What is to be done so that the catalog is true.
+/// The differences between the local state and the catalog.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Differences {
-    /// What has to be written or removed.
+    /// The items to update or remove.
     pub(super) items: BTreeSet<Item>,
-    /// The ids of what has to be removed.
-    pub(super) gone: BTreeMap<Item, Text>,
-    /// Services whose tags the catalog knows better.
-    pub(super) adopted: BTreeMap<Text, Option<Vec<Text>>>,
+    /// The ids of the items to remove.
+    pub(super) removals: BTreeMap<Item, Text>,
+    /// Services that take their tags from the catalog (`EnableTagOverride`).
+    pub(super) catalog_tags: BTreeMap<Text, Option<Vec<Text>>>,
 }
 
-/// What makes the catalog true to this node.
+/// Compares the local state with the catalog.
 ///
-/// The check `serfHealth` is the leader's and is left alone.
+/// The check `serfHealth` belongs to the leader and is ignored.
 pub(super) fn compare(state: &State, catalog: &Catalog) -> Differences {
     let mut differences = Differences::default();
     let mut services = BTreeMap::new();
     let mut checks = BTreeMap::new();
     if let Some(node) = &catalog.node {
-        let there = node.services.iter();
-        services.extend(there.map(|service| (service.id.lower(), service)));
+        let remote = node.services.iter();
+        services.extend(remote.map(|service| (service.id.to_lowercase(), service)));
     }
-    let serf_health = Text::from(SERF_HEALTH).lower();
-    let there = catalog.checks.iter();
-    checks.extend(there.map(|check| (check.check_id.lower(), check)));
+    let serf_health = Text::from(SERF_HEALTH).to_lowercase();
+    let remote = catalog.checks.iter();
+    checks.extend(remote.map(|check| (check.check_id.to_lowercase(), check)));
     checks.remove(&serf_health);
 
-    for (key, offered) in &state.services {
-        let there = services.remove(key);
-        let mut tags = &offered.service.tags;
-        if let Some(there) = there
-            && offered.service.enable_tag_override
-            && !offered.has_new_tags
-            && there.tags != *tags
+    for (key, local_service) in &state.services {
+        let remote = services.remove(key);
+        let mut tags = &local_service.service.tags;
+        if let Some(remote) = remote
+            && local_service.service.enable_tag_override
+            && !local_service.has_new_tags
+            && remote.tags != *tags
         {
-            differences.adopted.insert(key.clone(), there.tags.clone());
-            tags = &there.tags;
+            differences.catalog_tags.insert(key.clone(), remote.tags.clone());
+            tags = &remote.tags;
         }
-        if there.is_none_or(|there| !is_same_service(&offered.service, tags, there)) {
+        if remote.is_none_or(|remote| !is_same_service(&local_service.service, tags, remote)) {
             differences.items.insert(Item::Service(key.clone()));
         }
     }
-    for (key, checked) in &state.checks {
-        let there = checks.remove(key);
-        if there.is_none_or(|there| !is_same_check(checked, there)) {
+    for (key, local_check) in &state.checks {
+        let remote = checks.remove(key);
+        if remote.is_none_or(|remote| !is_same_check(local_check, remote)) {
             differences.items.insert(Item::Check(key.clone()));
         }
     }
     for (key, check) in checks {
-        // It goes with its service if that goes.
-        if !services.contains_key(&check.service_id.lower()) {
+        // The catalog removes it together with its service.
+        if !services.contains_key(&check.service_id.to_lowercase()) {
             differences.remove(Item::Check(key), &check.check_id);
         }
     }
@@ -110,63 +110,64 @@ pub(super) fn compare(state: &State, catalog: &Catalog) -> Differences {
 impl Differences {
     fn remove(&mut self, item: Item, id: &Text) {
         self.items.insert(item.clone());
-        self.gone.insert(item, id.clone());
+        self.removals.insert(item, id.clone());
     }
 }
 
-/// Where the node is reached is not compared: the leader knows it from gossip and would write it back.
-fn is_same_node(here: &Node, there: &Node) -> bool {
-    here.tagged_addresses == there.tagged_addresses
-        && here.id == there.id
-        && here.meta == there.meta
+/// The address is not compared: the leader takes it from gossip and would change it back.
+fn is_same_node(local: &Node, remote: &Node) -> bool {
+    local.tagged_addresses == remote.tagged_addresses
+        && local.id == remote.id
+        && local.meta == remote.meta
 }
 
-fn is_same_service(here: &Service, tags: &Option<Vec<Text>>, there: &Service) -> bool {
-    here.id == there.id
-        && here.name == there.name
-        && *tags == there.tags
-        && here.address == there.address
-        && here.port == there.port
-        && here.enable_tag_override == there.enable_tag_override
-        && here.meta == there.meta
+fn is_same_service(local: &Service, tags: &Option<Vec<Text>>, remote: &Service) -> bool {
+    local.id == remote.id
+        && local.name == remote.name
+        && *tags == remote.tags
+        && local.address == remote.address
+        && local.port == remote.port
+        && local.enable_tag_override == remote.enable_tag_override
+        && local.meta == remote.meta
 }
 
-fn is_same_check(checked: &Checked, there: &Check) -> bool {
-    let here = &checked.check;
-    // What is new in an output may wait, and must not be told early because everything is compared.
-    let is_output_told = checked.output_due.is_some() || here.output == there.output;
-    here.check_id == there.check_id
-        && here.name == there.name
-        && here.status == there.status
-        && here.notes == there.notes
-        && here.service_id == there.service_id
-        && here.service_name == there.service_name
-        && is_output_told
+fn is_same_check(local_check: &LocalCheck, remote: &Check) -> bool {
+    let local = &local_check.check;
+    // A deferred output must not be sent early because of a comparison.
+    let is_output_synced = local_check.output_due.is_some() || local.output == remote.output;
+    local.check_id == remote.check_id
+        && local.name == remote.name
+        && local.status == remote.status
+        && local.notes == remote.notes
+        && local.service_id == remote.service_id
+        && local.service_name == remote.service_name
+        && is_output_synced
 }
 
-/// One command on its way to the servers.
+/// A command to the servers.
 pub(super) struct Push {
-    /// What is told.
+    /// The command.
     pub(super) command: Command,
-    /// Whose word it is.
+    /// The ACL token.
     pub(super) token: Text,
-    /// What the catalog is true about afterwards, and where that waited.
+    /// The items that the command synchronises, with their queue positions.
     covers: Vec<(u64, Item)>,
 }
 
-/// What became of a [`Push`].
+/// The outcome of a [`Push`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// The servers have it.
+    /// The servers have applied it.
     Done,
-    /// The servers will not have it as it is: it waits for the next comparison of everything, and holds up nobody.
-    Refused,
-    /// Nobody could take it; it is tried again.
+    /// The servers have rejected it. The items wait for the next full comparison, and don't delay
+    /// others.
+    Rejected,
+    /// No server could apply it. It is retried.
     Failed,
 }
 
 impl Outcome {
-    /// What the servers' answer means.
+    /// Classifies the response of the servers.
     pub(super) fn of<T>(answer: &Result<T, Error>) -> Self {
         match answer {
             Ok(_) => Self::Done,
@@ -175,7 +176,7 @@ impl Outcome {
                 | Error::PermissionDeniedBecause(_)
                 | Error::AclNotFound
                 | Error::NotFound(_)
-                | Error::Invalid(_) => Self::Refused,
+                | Error::Invalid(_) => Self::Rejected,
                 Error::NoLeader
                 | Error::NoServers
                 | Error::NoPath
@@ -189,7 +190,7 @@ impl Outcome {
     }
 }
 
-/// Without the token.
+/// Omits the token.
 impl fmt::Debug for Push {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Push")
@@ -200,62 +201,63 @@ impl fmt::Debug for Push {
 }
 
 impl Push {
-    /// What became of it, by the servers' answer.
+    /// Classifies the response to this command.
     pub(super) fn outcome<T>(&self, answer: &Result<T, Error>) -> Outcome {
         match (&self.command, answer) {
-            // From version 8 of access control on they refuse to forget what they don't know. Then it is gone.
+            // With `acl_enforce_version_8`, the servers reject the removal of unknown items. The
+            // item is gone then.
             (Command::Deregister(_), Err(error)) if is_unknown(error) => Outcome::Done,
             _ => Outcome::of(answer),
         }
     }
 
-    /// The lowest position of what is on its way.
+    /// The lowest queue position of its items.
     pub(super) fn oldest(&self) -> Option<u64> {
         self.covers.iter().map(|(position, _)| *position).min()
     }
 }
 
 impl State {
-    /// Takes over what a comparison has found: this, and nothing else, waits to be told now.
-    pub(super) fn take_over(&mut self, differences: Differences) {
-        for (key, tags) in differences.adopted {
-            if let Some(offered) = self.services.get_mut(&key) {
-                offered.adopt(tags);
+    /// Replaces the queue with the differences of a comparison.
+    pub(super) fn apply_differences(&mut self, differences: Differences) {
+        for (key, tags) in differences.catalog_tags {
+            if let Some(local_service) = self.services.get_mut(&key) {
+                local_service.adopt_tags(tags);
             }
         }
-        for (key, offered) in &mut self.services {
-            // The catalog has those that are not among the differences.
-            offered.has_new_tags &= differences.items.contains(&Item::Service(key.clone()));
+        for (key, local_service) in &mut self.services {
+            // The catalog already has the other ones.
+            local_service.has_new_tags &= differences.items.contains(&Item::Service(key.clone()));
         }
-        let mut gone = std::mem::take(&mut self.gone);
-        for (item, id) in differences.gone {
-            let token = gone.remove(&item).map(|gone| gone.token);
-            let gone = Gone {
+        let mut removal = std::mem::take(&mut self.removals);
+        for (item, id) in differences.removals {
+            let token = removal.remove(&item).map(|removal| removal.token);
+            let removal = Removal {
                 id,
                 token: token.unwrap_or_default(),
-                // Those that go with it are not among the differences.
+                // The checks removed with it are not among the differences.
                 checks: Vec::new(),
             };
-            self.gone.insert(item, gone);
+            self.removals.insert(item, removal);
         }
-        let waits = self.queue.items();
-        let told = waits.filter(|item| !differences.items.contains(item));
-        let told: Vec<Item> = told.cloned().collect();
-        for item in told {
+        let pending = self.queue.items();
+        let in_sync = pending.filter(|item| !differences.items.contains(item));
+        let in_sync: Vec<Item> = in_sync.cloned().collect();
+        for item in in_sync {
             self.queue.remove(&item);
         }
         for item in differences.items {
-            self.queue.mark(item);
+            self.queue.enqueue(item);
         }
     }
 
-    /// The next thing to tell the servers, if something waits.
+    /// Returns the next command, if an item is queued.
     pub(super) fn next_push(&mut self) -> Option<Push> {
         while let Some((position, item)) = self.queue.pop() {
             if self.needs_node_first(&item)
                 && let Some(of_node) = self.queue.remove(&Item::Node)
             {
-                self.queue.put_back(position, item);
+                self.queue.requeue(position, item);
                 return self.push(of_node, Item::Node);
             }
             if let Some(push) = self.push(position, item) {
@@ -265,36 +267,40 @@ impl State {
         None
     }
 
-    /// Whether it tells of the node with a token that need not be good for it: the agent's own goes first then, so that nothing of the node is left to be changed.
+    /// Whether the registration of this item would update the node with a token that may lack
+    /// permission for it. The node's own entry is sent first then, with the agent's token.
     fn needs_node_first(&self, item: &Item) -> bool {
         let token = match item {
             Item::Node => return false,
-            Item::Service(key) => self.services.get(key).map(|offered| &offered.token),
-            Item::Check(key) => self.checks.get(key).map(|checked| &checked.token),
+            Item::Service(key) => self.services.get(key).map(|local_service| &local_service.token),
+            Item::Check(key) => self.checks.get(key).map(|local_check| &local_check.token),
         };
-        token.is_some_and(|token| self.token_of(token) != self.agent_token)
+        token.is_some_and(|token| self.effective_token(token) != self.agent_token)
     }
 
     fn push(&mut self, position: u64, item: Item) -> Option<Push> {
-        if let Some(gone) = self.gone.get(&item) {
+        if let Some(removal) = self.removals.get(&item) {
             let what = match &item {
-                Item::Service(_) => Deregister::Service(gone.id.clone()),
-                Item::Check(_) => Deregister::Check(gone.id.clone()),
+                Item::Service(_) => DeregisterTarget::Service(removal.id.clone()),
+                Item::Check(_) => DeregisterTarget::Check(removal.id.clone()),
                 Item::Node => return None,
             };
-            let token = self.token_of(&gone.token);
+            let token = self.effective_token(&removal.token);
             let mut covers = vec![(position, item.clone())];
-            for check in &gone.checks {
+            for check in &removal.checks {
                 let item = Item::Check(check.clone());
-                // One that is back has to be told of.
-                if self.gone.contains_key(&item)
+                // A check that exists again must be sent.
+                if self.removals.contains_key(&item)
                     && let Some(position) = self.queue.remove(&item)
                 {
                     covers.push((position, item));
                 }
             }
             return Some(Push {
-                command: Command::Deregister(Deregistration { node: self.node.name.clone(), what }),
+                command: Command::Deregister(Deregistration {
+                    node: self.node.name.clone(),
+                    target: what,
+                }),
                 token,
                 covers,
             });
@@ -310,44 +316,45 @@ impl State {
             }
             Item::Check(key) => {
                 let key = key.clone();
-                let checked = self.checks.get(&key)?;
-                let service = Item::Service(checked.check.service_id.lower());
+                let local_check = self.checks.get(&key)?;
+                let service = Item::Service(local_check.check.service_id.to_lowercase());
                 if let Some(of_service) = self.queue.remove(&service) {
-                    // Without its service the catalog would refuse it. What is told first may tell of both.
-                    self.queue.put_back(position, item);
+                    // The catalog rejects a check without its service. The command for the service
+                    // may contain both.
+                    self.queue.requeue(position, item);
                     return self.push(of_service, service);
                 }
-                let check = Check::clone(&checked.check);
-                let token = self.token_of(&checked.token);
-                self.cancel_output(&key);
+                let check = Check::clone(&local_check.check);
+                let token = self.effective_token(&local_check.token);
+                self.cancel_deferred_output(&key);
                 Some(self.registration(None, vec![check], token, vec![(position, item)]))
             }
         }
     }
 
-    /// A service, with those of its checks that wait and are of the same token.
+    /// Returns the command for a service, with those of its queued checks that have the same token.
     fn push_service(&mut self, key: &Text, cover: (u64, Item)) -> Option<Push> {
-        let offered = self.services.get(key)?;
-        let service = Service::clone(&offered.service);
-        let token = self.token_of(&offered.token);
+        let local_service = self.services.get(key)?;
+        let service = Service::clone(&local_service.service);
+        let token = self.effective_token(&local_service.token);
         let mut covers = vec![cover];
         let mut checks = Vec::new();
         let mut size = 0;
         for key in self.keys_of_checks(key) {
             let item = Item::Check(key.clone());
-            let Some(checked) = self.checks.get(&key) else {
+            let Some(local_check) = self.checks.get(&key) else {
                 continue;
             };
-            if !self.queue.contains(&item) || self.token_of(&checked.token) != token {
+            if !self.queue.contains(&item) || self.effective_token(&local_check.token) != token {
                 continue;
             }
-            let check = Check::clone(&checked.check);
+            let check = Check::clone(&local_check.check);
             size += size_of_check(&check);
             if size > CHECKS_BYTES_MAX {
                 break;
             }
             if let Some(position) = self.queue.remove(&item) {
-                self.cancel_output(&key);
+                self.cancel_deferred_output(&key);
                 covers.push((position, item));
                 checks.push(check);
             }
@@ -355,7 +362,7 @@ impl State {
         Some(self.registration(Some(service), checks, token, covers))
     }
 
-    /// Every registration tells of the node as well.
+    /// Creates a registration. Each one contains the node's entry.
     fn registration(
         &mut self,
         service: Option<Service>,
@@ -370,30 +377,30 @@ impl State {
         Push { command: Command::Register(Box::new(registration)), token, covers }
     }
 
-    fn token_of(&self, token: &Text) -> Text {
+    fn effective_token(&self, token: &Text) -> Text {
         if token.is_empty() { self.token.clone() } else { token.clone() }
     }
 
-    /// Hears what became of something that the servers were told.
-    pub(super) fn settle(&mut self, push: Push, outcome: Outcome) {
+    /// Updates the queue after the outcome of a command.
+    pub(super) fn finish_push(&mut self, push: Push, outcome: Outcome) {
         for (position, item) in push.covers {
             match outcome {
-                Outcome::Failed => self.queue.put_back(position, item),
-                // It came up again while it was on its way.
-                Outcome::Done | Outcome::Refused if self.queue.contains(&item) => {}
-                Outcome::Refused if item == Item::Node => {
-                    // Somebody else's token may be good for it.
-                    if !matches!(&push.command, Command::Register(it) if is_bare(it)) {
-                        self.queue.put_back(position, item);
+                Outcome::Failed => self.queue.requeue(position, item),
+                // It was queued again in the meantime.
+                Outcome::Done | Outcome::Rejected if self.queue.contains(&item) => {}
+                Outcome::Rejected if item == Item::Node => {
+                    // Another item's token may have permission for it.
+                    if !matches!(&push.command, Command::Register(it) if is_node_only(it)) {
+                        self.queue.requeue(position, item);
                     }
                 }
-                Outcome::Done | Outcome::Refused => {
-                    self.gone.remove(&item);
+                Outcome::Done | Outcome::Rejected => {
+                    self.removals.remove(&item);
                     if let Item::Service(key) = &item
                         && outcome == Outcome::Done
-                        && let Some(offered) = self.services.get_mut(key)
+                        && let Some(local_service) = self.services.get_mut(key)
                     {
-                        offered.has_new_tags = false;
+                        local_service.has_new_tags = false;
                     }
                 }
             }
@@ -401,12 +408,13 @@ impl State {
     }
 }
 
-/// Whether an error, of a deregistration, says that there is no such thing: nothing else can be wrong with one.
+/// Whether the error of a deregistration means that the item does not exist, since a deregistration
+/// has no other invalid input.
 fn is_unknown(error: &Error) -> bool {
     matches!(error.kind(), Error::Invalid(_) | Error::NotFound(_))
 }
 
-/// How much room a check takes in a command, at most.
+/// An upper bound for the encoded size of a check.
 fn size_of_check(check: &Check) -> usize {
     let texts = [
         &check.node,
@@ -418,116 +426,118 @@ fn size_of_check(check: &Check) -> usize {
         &check.service_id,
         &check.service_name,
     ];
-    // The names of the fields, and indexes.
+    // Field names and indexes.
     const REST: usize = 128;
     texts.iter().map(|text| text.len()).sum::<usize>() + REST
 }
 
-/// Whether it tells of the node alone.
-fn is_bare(registration: &Registration) -> bool {
+/// Whether the registration contains only the node.
+fn is_node_only(registration: &Registration) -> bool {
     registration.service.is_none() && registration.checks.is_empty()
 }
 
-/// When the catalog is told what has changed, and when everything is compared.
+/// Schedules pushes of changes and full comparisons.
 #[derive(Debug)]
 pub(super) struct Schedule {
-    /// When everything is compared next.
+    /// The time of the next full comparison.
     compare_at: Instant,
-    /// When what could not be told is tried again.
+    /// The time of the next attempt after a failed push.
     retry_at: Option<Instant>,
-    /// Whether something has changed that was not tried yet.
-    is_wanted: bool,
+    /// Whether there are changes that no push was attempted for.
+    is_push_requested: bool,
     /// Whether the last comparison failed.
     compare_failed: bool,
-    /// Whether a server came up since something was begun.
+    /// Whether a server has joined since the last task began.
     servers_changed: bool,
-    chance: StdRng,
+    rng: StdRng,
 }
 
-/// What is to be done about the catalog.
+/// A task of anti-entropy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Task {
-    /// Compare everything.
+    /// Compare the whole local state with the catalog.
     Compare,
-    /// Tell what waits.
+    /// Push the next queued item.
     Push,
 }
 
 impl Schedule {
-    /// Everything is compared at once.
+    /// Creates a schedule that begins with a comparison.
     pub(super) fn new(now: Instant, seed: u64) -> Self {
         Self {
             compare_at: now,
             retry_at: None,
-            is_wanted: false,
+            is_push_requested: false,
             compare_failed: false,
             servers_changed: false,
-            chance: StdRng::seed_from_u64(seed),
+            rng: StdRng::seed_from_u64(seed),
         }
     }
 
-    /// What to begin, if nothing is under way; `waits` says whether something waits to be told.
-    pub(super) fn next(&mut self, now: Instant, waits: bool) -> Option<Task> {
+    /// Returns the next task, if no other is running. `pending` is whether items are queued.
+    pub(super) fn next(&mut self, now: Instant, pending: bool) -> Option<Task> {
         if now >= self.compare_at {
             self.servers_changed = false;
             return Some(Task::Compare);
         }
         if self.retry_at.is_some_and(|at| now >= at) {
-            self.want();
+            self.request_push();
         }
-        self.is_wanted &= waits;
-        if !waits {
+        self.is_push_requested &= pending;
+        if !pending {
             self.retry_at = None;
         }
-        if !self.is_wanted {
+        if !self.is_push_requested {
             return None;
         }
         self.servers_changed = false;
         Some(Task::Push)
     }
 
-    /// When there may be something to begin although nothing happens.
+    /// The next time at which a task may be due without further events.
     pub(super) fn next_at(&self) -> Instant {
         self.retry_at.map_or(self.compare_at, |at| at.min(self.compare_at))
     }
 
-    /// Something has changed that the servers should hear of at once.
-    pub(super) fn want(&mut self) {
-        self.is_wanted = true;
+    /// Requests a push at once.
+    pub(super) fn request_push(&mut self) {
+        self.is_push_requested = true;
         self.retry_at = None;
     }
 
-    /// Everything should be compared at once.
-    pub(super) fn want_comparison(&mut self, now: Instant) {
+    /// Requests a comparison at once.
+    pub(super) fn request_comparison(&mut self, now: Instant) {
         self.compare_at = now;
     }
 
-    /// Everything was compared, and what was found waits.
+    /// Schedules the next comparison after a successful one, and requests a push of the
+    /// differences.
     pub(super) fn compared(&mut self, now: Instant, members: usize) {
         let interval = scaled(COMPARE_INTERVAL, members);
-        self.compare_at = now + interval + self.part_of(interval);
+        self.compare_at = now + interval + self.random_part(interval);
         self.compare_failed = false;
-        self.want();
+        self.request_push();
     }
 
-    /// The servers could not be asked.
+    /// Schedules a retry of a failed comparison.
     pub(super) fn comparison_failed(&mut self, now: Instant, members: usize) {
         self.compare_failed = true;
         self.compare_at = now + self.retry(members);
     }
 
-    /// Something could not be told; neither could the rest.
+    /// Schedules a retry of a failed push, for all queued items.
     pub(super) fn push_failed(&mut self, now: Instant, members: usize) {
-        self.is_wanted = false;
+        self.is_push_requested = false;
         self.retry_at = Some(now + self.retry(members));
     }
 
-    /// What waits is not tried for now.
-    pub(super) fn give_up(&mut self) {
-        self.is_wanted = false;
+    /// Cancels a requested push.
+    pub(super) fn cancel_push(&mut self) {
+        self.is_push_requested = false;
     }
 
-    /// A server came up, or there is a leader: what failed is tried soon, but not by all agents in the same moment.
+    /// Reschedules failed tasks soon after a server has joined or a leader was elected, with a
+    /// random delay to spread the agents' load.
     pub(super) fn servers_changed(&mut self, now: Instant, members: usize) {
         self.servers_changed = true;
         let soon = now + self.stagger(members);
@@ -543,25 +553,25 @@ impl Schedule {
         if std::mem::take(&mut self.servers_changed) {
             return self.stagger(members);
         }
-        RETRY_INTERVAL + self.part_of(scaled(RETRY_INTERVAL, members))
+        RETRY_INTERVAL + self.random_part(scaled(RETRY_INTERVAL, members))
     }
 
     fn stagger(&mut self, members: usize) -> Duration {
-        self.part_of(scaled(STAGGER, members))
+        self.random_part(scaled(STAGGER, members))
     }
 
-    fn part_of(&mut self, whole: Duration) -> Duration {
-        whole.mul_f64(self.chance.random_range(0.0..1.0))
+    fn random_part(&mut self, whole: Duration) -> Duration {
+        whole.mul_f64(self.rng.random_range(0.0..1.0))
     }
 }
 
-/// Larger datacenters take more time, so that their servers have no more to do.
+/// Scales an interval with the size of the datacenter, to limit the load on the servers.
 fn scaled(interval: Duration, members: usize) -> Duration {
     let mut factor = 1;
-    let mut unhurried = MEMBERS_UNHURRIED;
-    while unhurried < members {
+    let mut threshold = SCALE_THRESHOLD;
+    while threshold < members {
         factor += 1;
-        unhurried = unhurried.saturating_mul(2);
+        threshold = threshold.saturating_mul(2);
     }
     interval * factor
 }

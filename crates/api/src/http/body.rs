@@ -1,4 +1,4 @@
-//! The body of a request, as a handler sees it, and the hand-over between it and the connection.
+//! Request bodies, and the channel that carries them from the connection to the handler.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -9,27 +9,27 @@ use bytes::{Bytes, BytesMut};
 
 /// The body of a request.
 ///
-/// Nothing is read from the socket before somebody asks, and only until the answer is there.
-/// A body that nobody reads costs the client its connection, unless little is left of it.
+/// The connection reads it from the socket on demand, and only until the response is complete.
+/// If much of the body is unread by then, the connection is closed after the response.
 pub struct Body {
-    kind: Kind,
+    kind: Source,
     length: Option<u64>,
 }
 
-enum Kind {
-    /// Came along with the head, or was made by a test. Taken when `None`.
-    Here(Option<Bytes>),
-    Arriving(Arc<Feed>),
+enum Source {
+    /// A body that was received together with the head. `None` once it was read.
+    Buffered(Option<Bytes>),
+    Streaming(Arc<BodyChannel>),
 }
 
 /// Why a body could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyError {
-    /// It is longer than the limit that the reader set.
+    /// The body is larger than the limit of the reader.
     TooLarge,
-    /// The client stopped sending for longer than the configuration allows.
+    /// The client sent nothing for longer than [`Config::body_timeout`](super::Config::body_timeout).
     TimedOut,
-    /// The client hung up, or what came is no valid chunked body.
+    /// The client disconnected, or the chunked encoding is invalid.
     Broken,
 }
 
@@ -46,42 +46,42 @@ impl fmt::Display for BodyError {
 impl std::error::Error for BodyError {}
 
 impl Body {
-    /// No body.
+    /// An empty body.
     pub fn empty() -> Self {
-        Self { kind: Kind::Here(None), length: Some(0) }
+        Self { kind: Source::Buffered(None), length: Some(0) }
     }
 
-    pub(super) fn arriving(feed: Arc<Feed>, length: Option<u64>) -> Self {
-        Self { kind: Kind::Arriving(feed), length }
+    pub(super) fn streaming(feed: Arc<BodyChannel>, length: Option<u64>) -> Self {
+        Self { kind: Source::Streaming(feed), length }
     }
 
-    /// What the client says the length is, `None` for a chunked body. Not to be believed when
-    /// memory is allocated.
+    /// The value of `Content-Length`; `None` for a chunked body. The client may send less, so don't
+    /// allocate memory by it.
     pub fn length(&self) -> Option<u64> {
         self.length
     }
 
-    /// The whole body, if it has at most `limit` bytes. Memory grows with what arrives; a
-    /// claimed length beyond the limit is refused before anything is read.
+    /// Reads the whole body, which may have at most `limit` bytes. Memory grows with the bytes that
+    /// arrive. A `Content-Length` beyond the limit is an error before anything is read.
     pub async fn collect(mut self, limit: usize) -> Result<Bytes, BodyError> {
         if self.length.is_some_and(|length| length > limit as u64) {
             return Err(BodyError::TooLarge);
         }
-        let mut whole = Whole::default();
-        while let Some(piece) = self.next().await.transpose()? {
-            if piece.len() > limit.saturating_sub(whole.len()) {
+        let mut whole = BodyBuffer::default();
+        while let Some(chunk) = self.next().await.transpose()? {
+            if chunk.len() > limit.saturating_sub(whole.len()) {
                 return Err(BodyError::TooLarge);
             }
-            whole.push(piece);
+            whole.push(chunk);
         }
         Ok(whole.into_bytes())
     }
 
-    /// The next piece of the body; `None` at its end.
+    /// Reads the next chunk of the body; `None` at its end.
     pub async fn next(&mut self) -> Option<Result<Bytes, BodyError>> {
         match &mut self.kind {
-            Kind::Here(bytes) => bytes.take().map(Ok),
-            Kind::Arriving(feed) => poll_fn(|cx| feed.poll_next(cx)).await,
+            Source::Buffered(bytes) => bytes.take().map(Ok),
+            Source::Streaming(feed) => poll_fn(|cx| feed.poll_next(cx)).await,
         }
     }
 }
@@ -89,7 +89,7 @@ impl Body {
 impl From<Bytes> for Body {
     fn from(bytes: Bytes) -> Self {
         let length = Some(bytes.len() as u64);
-        Self { kind: Kind::Here(Some(bytes).filter(|bytes| !bytes.is_empty())), length }
+        Self { kind: Source::Buffered(Some(bytes).filter(|bytes| !bytes.is_empty())), length }
     }
 }
 
@@ -99,27 +99,27 @@ impl fmt::Debug for Body {
     }
 }
 
-/// A body that grows by pieces; mostly there is one, which is not copied.
+/// The chunks of a body, joined. A single chunk, the common case, is not copied.
 #[derive(Debug, Default)]
-struct Whole {
+struct BodyBuffer {
     first: Bytes,
     joined: BytesMut,
 }
 
-impl Whole {
+impl BodyBuffer {
     fn len(&self) -> usize {
         self.first.len().max(self.joined.len())
     }
 
-    fn push(&mut self, piece: Bytes) {
+    fn push(&mut self, chunk: Bytes) {
         if self.len() == 0 {
-            self.first = piece;
+            self.first = chunk;
             return;
         }
         if self.joined.is_empty() {
             self.joined.extend_from_slice(&self.first);
         }
-        self.joined.extend_from_slice(&piece);
+        self.joined.extend_from_slice(&chunk);
     }
 
     fn into_bytes(self) -> Bytes {
@@ -127,10 +127,10 @@ impl Whole {
     }
 }
 
-/// The place where the connection hands pieces of a body to whoever reads it, which may be a
-/// future that the connection polls itself or a task elsewhere. It holds at most one piece.
+/// A channel for at most one chunk, from the connection to the reader of the body. The reader is a
+/// future that the connection polls itself, or another task.
 #[derive(Debug, Default)]
-pub(super) struct Feed {
+pub(super) struct BodyChannel {
     slot: Mutex<Slot>,
 }
 
@@ -144,30 +144,30 @@ struct Slot {
 #[derive(Debug, Default)]
 enum State {
     #[default]
-    Unasked,
-    Wanted,
-    Piece(Bytes),
+    Idle,
+    Requested,
+    Chunk(Bytes),
     Ended(Result<(), BodyError>),
 }
 
-impl Feed {
+impl BodyChannel {
     fn lock(&self) -> MutexGuard<'_, Slot> {
-        // Every change below is complete before anything can panic.
+        // No code below panics in the middle of a change, so a poisoned state is valid.
         self.slot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, BodyError>>> {
         let mut slot = self.lock();
         match std::mem::take(&mut slot.state) {
-            State::Piece(piece) => Poll::Ready(Some(Ok(piece))),
+            State::Chunk(chunk) => Poll::Ready(Some(Ok(chunk))),
             State::Ended(outcome) => {
                 slot.state = State::Ended(outcome);
                 Poll::Ready(outcome.err().map(Err))
             }
-            State::Unasked | State::Wanted => {
-                slot.state = State::Wanted;
+            State::Idle | State::Requested => {
+                slot.state = State::Requested;
                 slot.reader = Some(cx.waker().clone());
-                // A connection that polls this future itself looks at the feed right after.
+                // A connection that polls this future itself checks the channel right afterwards.
                 if let Some(connection) = &slot.connection
                     && !connection.will_wake(cx.waker())
                 {
@@ -179,36 +179,36 @@ impl Feed {
     }
 }
 
-/// The connection's end of a [`Feed`]. Dropped early, it breaks the body off for the reader.
+/// The connection's end of a [`BodyChannel`]. Dropping it early aborts the body.
 #[derive(Debug)]
-pub(super) struct Feeder(Arc<Feed>);
+pub(super) struct BodySender(Arc<BodyChannel>);
 
-impl Feeder {
-    pub(super) fn new() -> (Self, Arc<Feed>) {
-        let feed = Arc::new(Feed::default());
+impl BodySender {
+    pub(super) fn new() -> (Self, Arc<BodyChannel>) {
+        let feed = Arc::new(BodyChannel::default());
         (Self(Arc::clone(&feed)), feed)
     }
 
-    /// Whether somebody waits for a piece; if not, `cx` is woken when somebody does.
-    pub(super) fn wanted(&self, cx: &Context<'_>) -> bool {
+    /// Whether the reader waits for a chunk; otherwise `cx` is woken when it does.
+    pub(super) fn is_requested(&self, cx: &Context<'_>) -> bool {
         let mut slot = self.0.lock();
         if slot.connection.as_ref().is_none_or(|waker| !waker.will_wake(cx.waker())) {
             slot.connection = Some(cx.waker().clone());
         }
-        matches!(slot.state, State::Wanted)
+        matches!(slot.state, State::Requested)
     }
 
-    /// Hands over a piece. Only after [`Self::wanted`] said so.
-    pub(super) fn give(&self, piece: Bytes) {
-        self.put(State::Piece(piece));
+    /// Sends a chunk. Call this only after [`Self::is_requested`] has returned true.
+    pub(super) fn send(&self, chunk: Bytes) {
+        self.set_state(State::Chunk(chunk));
     }
 
-    /// The body is complete, or will never be.
-    pub(super) fn end(&self, outcome: Result<(), BodyError>) {
-        self.put(State::Ended(outcome));
+    /// Marks the body as complete or as failed.
+    pub(super) fn finish(&self, outcome: Result<(), BodyError>) {
+        self.set_state(State::Ended(outcome));
     }
 
-    fn put(&self, state: State) {
+    fn set_state(&self, state: State) {
         let mut slot = self.0.lock();
         slot.state = state;
         if let Some(reader) = slot.reader.take() {
@@ -218,11 +218,11 @@ impl Feeder {
     }
 }
 
-impl Drop for Feeder {
+impl Drop for BodySender {
     fn drop(&mut self) {
-        let open = matches!(self.0.lock().state, State::Unasked | State::Wanted);
+        let open = matches!(self.0.lock().state, State::Idle | State::Requested);
         if open {
-            self.end(Err(BodyError::Broken));
+            self.finish(Err(BodyError::Broken));
         }
     }
 }

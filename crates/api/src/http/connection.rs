@@ -1,10 +1,9 @@
-//! The life of one connection: wait, read a request, have it answered, write the answer, again.
+//! The task of a connection: read a request, call the service, write the response, repeat.
 //!
-//! All of it is one task. It waits in four places, and each of them says what else may happen
-//! there: [`Connection::poll_request`], [`Connection::poll_parked`], [`Connection::poll_upload`]
-//! and the writes. None of them keeps a buffer that has nothing in it.
-//! Rare and large stretches (uploads, streams, slow readers) are boxed, so that the task of a
-//! connection that waits stays small.
+//! The task waits in four places: [`Connection::poll_request`], [`Connection::poll_long_poll`],
+//! [`Connection::poll_upload`] and the writes. None of them keeps an empty buffer.
+//! The futures of rare and large steps (uploads, streams, slow readers) are boxed, so that the task
+//! of a waiting connection stays small.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -24,42 +23,43 @@ use tokio::net::TcpStream;
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::body::{Body, BodyError, Feeder};
+use super::body::{Body, BodyError, BodySender};
 use super::framing::{Decoder, Framing};
-use super::head::{self, Refusal};
+use super::head::{self, RequestError};
 use super::listener::Accepted;
 use super::request::Request;
-use super::response::{Manners, Response, ResponseBody, ResponseHead, StreamError};
+use super::response::{Response, ResponseBody, ResponseHead, ResponseOptions, StreamError};
 use super::scratch;
-use super::serve::{Admission, Closing};
-use super::{Reaction, Service};
+use super::serve::{ConnectionGuard, Shutdown};
+use super::{Service, ServiceResponse};
 
-/// Bodies up to this size are copied behind their head, to leave with one plain write.
-const JOINED_BYTES_MAX: usize = 16 << 10;
+/// Maximum size of a response body that is copied behind its head, so that one write sends both.
+const COALESCED_BODY_MAX: usize = 16 << 10;
 
-/// What may be left of a body that nobody read, for the connection to survive it: so much is
-/// read and thrown away, like the original does.
+/// Maximum size of an unread request body that is read and discarded, as in the original. If more
+/// is left, the connection is closed.
 const DISCARD_BYTES_MAX: u64 = 256 << 10;
 
-/// How long we go on reading after the last answer on a connection, so that the client has
-/// received it before our closing resets what it still sends.
+/// How long a connection is still read after its last response. Closing it earlier could reset it
+/// before the client has received the response.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// What is read ahead while an answer is awaited. Reading is how a hang-up is noticed, so a client
-/// that sends more ahead is found to be gone only when its answer is there.
-const AHEAD_BYTES_MAX: usize = 16 << 10;
+/// Maximum number of bytes that are read ahead during a long poll. Reading detects a disconnect, so
+/// one behind more pipelined bytes than these is noticed only after the response.
+const READ_AHEAD_MAX: usize = 16 << 10;
 
-/// When the bytes of [`Manners::version`] leave ahead of their answer, each counted from the one before.
+/// Delays between the probes that detect a disconnected client during a long poll.
 ///
-/// A client that has closed its sending side may be gone, or may wait for its answer (`nc`, `socat`, and
-/// everything else that calls `shutdown`): both look alike to a reader, and to the kernel. Only a write tells
-/// them apart, since whoever is gone resets the connection. The original never looks: there, each hang-up
-/// holds its blocking query for up to ten minutes, and a client that closed its sending side is answered
-/// when the time comes. Here the first bytes of the status line, which are the same in every answer, leave
-/// one by one: the second finds out that a client on the same machine is gone, a later one that a distant
-/// one is, and a client that still listens has its answer when there is one. An answer that takes no longer
-/// than the first span leaves in one piece.
-const PROBES: [Duration; 9] = [
+/// A client that has closed its sending side has either disconnected or still waits for its response, as
+/// `nc`, `socat` and other programs that call `shutdown` do. A read can't tell the two apart. A write can,
+/// since a disconnected client resets the connection. The probes are therefore the first bytes of the status
+/// line ([`ResponseOptions::version`]), which are the same in every response, sent one at a time. The second
+/// probe detects a disconnected client on the same machine, a later one a remote client. A client that
+/// still waits gets the rest of the response when it is ready. A response that is ready before the first
+/// delay is sent in one write.
+///
+/// The original doesn't probe: a blocking query of a disconnected client runs there for up to ten minutes.
+const PROBE_DELAYS: [Duration; 9] = [
     Duration::from_millis(20),
     Duration::from_millis(20),
     Duration::from_millis(200),
@@ -71,188 +71,190 @@ const PROBES: [Duration; 9] = [
     Duration::from_secs(120),
 ];
 
-/// How long a streamed answer may pause once its client has closed its sending side: nothing can be sent
-/// between two pieces to find out whether the client is still there.
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Maximum pause between two chunks of a streamed response after the client has closed its sending side.
+/// No probe can be sent between chunks, so the client is then treated as disconnected.
+const STREAM_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 
-/// Says in one attempt that there is no room, and hangs up.
-pub(super) fn turn_away(accepted: &Accepted) {
-    const ANSWER: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\n\
+/// Responds `503 Service Unavailable` with a single write attempt; the caller closes the connection.
+pub(super) fn reject_connection(accepted: &Accepted) {
+    const RESPONSE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\n\
         Content-Type: text/plain; charset=utf-8\r\nX-Content-Type-Options: nosniff\r\n\
         Content-Length: 20\r\nConnection: close\r\n\r\ntoo many connections";
-    // The socket buffer of a fresh connection has room; if not, hanging up says enough.
+    // The socket buffer of a new connection is empty, so one attempt is enough.
     let outcome = match accepted {
-        Accepted::Tcp(stream, _) => stream.try_write(ANSWER),
-        Accepted::Unix(stream) => stream.try_write(ANSWER),
-        // To be understood it would need the handshake that there is no room for.
+        Accepted::Tcp(stream, _) => stream.try_write(RESPONSE),
+        Accepted::Unix(stream) => stream.try_write(RESPONSE),
+        // A response needs a TLS handshake, and there is no capacity for it.
         Accepted::Tls(..) => return,
     };
     if let Err(error) = outcome {
-        tracing::debug!("cannot write to a connection that is turned away: {error}");
+        tracing::debug!("failed to respond to a rejected connection: {error}");
     }
 }
 
-/// Lives through one connection.
+/// Serves a connection until it is closed.
 ///
-/// Not an `async fn`, whose future would keep room for its arguments twice.
+/// This isn't an `async fn`, whose future would store the arguments twice.
 pub(super) fn run<S: Service, T: AsyncRead + AsyncWrite + Unpin>(
-    engine: Admission<S>,
-    closing: Arc<Closing>,
+    server: ConnectionGuard<S>,
+    shutdown: Arc<Shutdown>,
     stream: T,
     peer: Option<SocketAddr>,
 ) -> impl Future<Output = ()> {
-    let told = Arc::clone(&closing.notify).notified_owned();
+    let notified = Arc::clone(&shutdown.notify).notified_owned();
     let mut connection = Connection {
-        alarm: Alarm::new(engine.config.idle_timeout),
-        engine,
-        closing,
+        deadline: Deadline::new(server.config.idle_timeout),
+        server,
+        shutdown,
         stream,
         peer,
         input: BytesMut::new(),
         scanned: 0,
         half_closed: false,
-        announced: 0,
+        probe_bytes: 0,
     };
     async move {
-        let mut told = pin!(told);
-        // Registers this task to be woken; that it was woken for this is seen in `closing`.
-        poll_fn(|cx| Poll::Ready(told.as_mut().poll(cx).is_ready())).await;
+        let mut notified = pin!(notified);
+        // Registers the task to be woken at shutdown. The flag in `connection.shutdown` tells why it was woken.
+        poll_fn(|cx| Poll::Ready(notified.as_mut().poll(cx).is_ready())).await;
         while let Some(exchange) = connection.next_request().await {
-            if !connection.answer(exchange).await {
+            if !connection.respond(exchange).await {
                 break;
             }
-            // A client that pipelines without end must let others have their turn.
+            // A client that pipelines requests without pause must not starve the other tasks.
             consume_budget().await;
         }
     }
 }
 
-/// Performs a handshake, and lives through the connection inside of it.
+/// Performs the TLS handshake and serves the connection until it is closed.
 ///
-/// Not an `async fn` either, and what the handshake needs lies in a box that is soon gone.
+/// This isn't an `async fn` either. The state of the handshake is boxed and freed after it.
 pub(super) fn run_tls<S: Service>(
-    engine: Admission<S>,
-    closing: Arc<Closing>,
+    server: ConnectionGuard<S>,
+    shutdown: Arc<Shutdown>,
     stream: TcpStream,
     peer: SocketAddr,
-    incoming: tls::Incoming,
+    incoming: tls::Acceptor,
 ) -> impl Future<Output = ()> {
-    let shaking = Box::pin(shake_hands(Arc::clone(&closing), stream, peer, incoming));
+    let handshaking = Box::pin(handshake(Arc::clone(&shutdown), stream, peer, incoming));
     async move {
-        if let Some(stream) = shaking.await {
-            run(engine, closing, stream, Some(peer)).await;
+        if let Some(stream) = handshaking.await {
+            run(server, shutdown, stream, Some(peer)).await;
         }
     }
 }
 
-/// What is inside of TLS, unless the client can't get there or we are closing.
-async fn shake_hands(
-    closing: Arc<Closing>,
+/// Performs the TLS handshake; `None` if it fails or the server shuts down.
+async fn handshake(
+    shutdown: Arc<Shutdown>,
     stream: TcpStream,
     peer: SocketAddr,
-    incoming: tls::Incoming,
+    incoming: tls::Acceptor,
 ) -> Option<Box<tls::Stream<TcpStream>>> {
-    let told = Arc::clone(&closing.notify).notified_owned();
+    let notified = Arc::clone(&shutdown.notify).notified_owned();
     let outcome = tokio::select! {
         biased;
-        () = closing.wait(told) => return None,
+        () = shutdown.wait(notified) => return None,
         outcome = incoming.accept(stream) => outcome,
     };
     match outcome {
         Ok((stream, _)) => Some(Box::new(stream)),
         Err(error) => {
-            // Whoever scans ports must not fill the log.
-            tracing::debug!("no HTTPS with {peer}: {error}");
+            // Only at level debug: port scanners must not fill the log.
+            tracing::debug!("TLS handshake with {peer} failed: {error}");
             None
         }
     }
 }
 
 struct Connection<S: Service, T> {
-    engine: Admission<S>,
-    closing: Arc<Closing>,
+    server: ConnectionGuard<S>,
+    shutdown: Arc<Shutdown>,
     stream: T,
     peer: Option<SocketAddr>,
-    /// What was received ahead: a part of a head, a part of a body, requests that wait for
-    /// their turn. Without memory when empty.
+    /// Received bytes that aren't parsed yet: a partial request or pipelined ones. It has no
+    /// allocation while it is empty.
     input: BytesMut,
-    /// How many bytes of `input` are known not to end a head.
+    /// The number of bytes of `input` that were searched for the end of the head.
     scanned: usize,
     /// Whether the client has closed its sending side.
     half_closed: bool,
-    /// How many bytes of the next answer have left ahead of it; see [`PROBES`].
-    announced: u8,
-    alarm: Alarm,
+    /// The number of bytes of the next response that were sent as probes; see [`PROBE_DELAYS`].
+    probe_bytes: u8,
+    deadline: Deadline,
 }
 
-/// The client hung up.
-struct Gone;
+/// The client has disconnected.
+struct Disconnected;
 
-/// A request that is to be answered.
+/// A request, the options of its response, and the part of its body that is still to be received.
 struct Exchange {
     request: Request,
-    manners: Manners,
+    options: ResponseOptions,
     upload: Option<Box<Upload>>,
 }
 
-/// A body on its way in.
+/// A request body that is being received.
 struct Upload {
-    feeder: Feeder,
+    sender: BodySender,
     decoder: Decoder,
-    /// What is still to be said before the client sends the body.
-    invitation: &'static [u8],
-    /// Whether the alarm is set for the next byte.
-    awaited: bool,
-    /// Whether the feeder was told the outcome.
-    ended: bool,
+    /// The unsent part of `100 Continue`, for which the client may wait before it sends the body.
+    interim_response: &'static [u8],
+    /// Whether the deadline for the next bytes is set.
+    has_deadline: bool,
+    /// Whether the end of the body or an error was passed to its reader.
+    is_finished: bool,
 }
 
-/// Why no further request is answered.
-enum End {
-    /// The client is gone or too slow, or we are closing.
-    Silent,
-    Refusal(Refusal),
+/// Why the connection is closed instead of serving another request.
+enum CloseReason {
+    /// The client disconnected or timed out, or the server shuts down.
+    NoResponse,
+    Rejected(RequestError),
 }
 
-impl From<Refusal> for End {
-    fn from(refusal: Refusal) -> Self {
-        Self::Refusal(refusal)
+impl From<RequestError> for CloseReason {
+    fn from(refusal: RequestError) -> Self {
+        Self::Rejected(refusal)
     }
 }
 
 impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     async fn next_request(&mut self) -> Option<Box<Exchange>> {
-        self.alarm.set(if self.input.is_empty() {
-            self.engine.config.idle_timeout
+        self.deadline.set(if self.input.is_empty() {
+            self.server.config.idle_timeout
         } else {
-            self.engine.config.head_timeout
+            self.server.config.head_timeout
         });
         let found = poll_fn(|cx| self.poll_request(cx)).await;
-        self.alarm.clear();
+        self.deadline.clear();
         match found {
             Ok(exchange) => Some(exchange),
-            Err(End::Silent) => None,
-            Err(End::Refusal(refusal)) => {
-                Box::pin(self.refuse(refusal)).await;
+            Err(CloseReason::NoResponse) => None,
+            Err(CloseReason::Rejected(refusal)) => {
+                Box::pin(self.reject(refusal)).await;
                 None
             }
         }
     }
 
-    fn poll_request(&mut self, cx: &mut Context<'_>) -> Poll<Result<Box<Exchange>, End>> {
+    fn poll_request(&mut self, cx: &mut Context<'_>) -> Poll<Result<Box<Exchange>, CloseReason>> {
         loop {
-            if let Some(exchange) = self.cut_input()? {
+            if let Some(exchange) = self.parse_buffered()? {
                 return Poll::Ready(Ok(exchange));
             }
-            if self.closing.has_begun() || self.alarm.poll(cx) {
-                return Poll::Ready(Err(End::Silent));
+            if self.shutdown.is_begun() || self.deadline.poll(cx) {
+                return Poll::Ready(Err(CloseReason::NoResponse));
             }
             let found = ready!(scratch::with_read(|buffer| {
                 match ready!(poll_read(&mut self.stream, cx, buffer)) {
-                    Ok(received) if !received.is_empty() => Poll::Ready(self.take_in(received)),
-                    Ok(_) | Err(_) => Poll::Ready(Err(End::Silent)),
+                    Ok(received) if !received.is_empty() => {
+                        Poll::Ready(self.parse_received(received))
+                    }
+                    Ok(_) | Err(_) => Poll::Ready(Err(CloseReason::NoResponse)),
                 }
             }))?;
             if let Some(exchange) = found {
@@ -261,13 +263,14 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         }
     }
 
-    /// Looks for a request in what was received before.
-    fn cut_input(&mut self) -> Result<Option<Box<Exchange>>, End> {
+    /// Parses a request from the bytes in `input`.
+    fn parse_buffered(&mut self) -> Result<Option<Box<Exchange>>, CloseReason> {
         if self.scanned == self.input.len() {
             return Ok(None);
         }
-        let limit = self.engine.config.head_bytes_max;
-        let Some((exchange, used)) = cut(&self.input, self.scanned, limit, self.peer)? else {
+        let limit = self.server.config.head_bytes_max;
+        let Some((exchange, used)) = parse_request(&self.input, self.scanned, limit, self.peer)?
+        else {
             self.scanned = self.input.len();
             return Ok(None);
         };
@@ -275,17 +278,17 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         Ok(Some(exchange))
     }
 
-    /// Takes in what was just received; a whole request, the common case, never touches `input`.
-    fn take_in(&mut self, received: &[u8]) -> Result<Option<Box<Exchange>>, End> {
+    /// Parses a request from newly received bytes. A complete request, the common case, isn't copied to `input`.
+    fn parse_received(&mut self, received: &[u8]) -> Result<Option<Box<Exchange>>, CloseReason> {
         if !self.input.is_empty() {
             self.input.extend_from_slice(received);
             return Ok(None);
         }
-        let limit = self.engine.config.head_bytes_max;
-        let Some((exchange, used)) = cut(received, 0, limit, self.peer)? else {
+        let limit = self.server.config.head_bytes_max;
+        let Some((exchange, used)) = parse_request(received, 0, limit, self.peer)? else {
             self.input.extend_from_slice(received);
             self.scanned = received.len();
-            self.alarm.set(self.engine.config.head_timeout);
+            self.deadline.set(self.server.config.head_timeout);
             return Ok(None);
         };
         self.input.extend_from_slice(&received[used..]);
@@ -300,17 +303,18 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         }
     }
 
-    /// Has a request answered, and says whether the connection can take another.
-    async fn answer(&mut self, exchange: Box<Exchange>) -> bool {
-        let (reaction, manners, mut upload) = self.call(*exchange);
-        let response = match (reaction, &mut upload) {
-            (Reaction::Now(response), _) => response,
-            (Reaction::Later(answer) | Reaction::Park(answer), Some(upload)) => {
-                Box::pin(self.receive(answer, upload)).await
-            }
-            (Reaction::Later(answer), None) => answer.await,
-            (Reaction::Park(answer), None) => {
-                let Some(response) = self.park(answer, manners).await else {
+    /// Responds to a request and returns whether the connection can be used for another one.
+    async fn respond(&mut self, exchange: Box<Exchange>) -> bool {
+        let (service_response, options, mut upload) = self.call(*exchange);
+        let response = match (service_response, &mut upload) {
+            (ServiceResponse::Ready(response), _) => response,
+            (
+                ServiceResponse::Deferred(answer) | ServiceResponse::LongPoll(answer),
+                Some(upload),
+            ) => Box::pin(self.await_with_upload(answer, upload)).await,
+            (ServiceResponse::Deferred(answer), None) => answer.await,
+            (ServiceResponse::LongPoll(answer), None) => {
+                let Some(response) = self.await_long_poll(answer, options).await else {
                     return false;
                 };
                 response
@@ -318,24 +322,24 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         };
         let rest = upload.as_ref().map_or(Some(0), |upload| upload.rest());
         let ends_with_connection =
-            !manners.is_1_1 && matches!(response.body, ResponseBody::Stream(_));
-        let manners = Manners {
-            keep_alive: manners.keep_alive
+            !options.is_http11 && matches!(response.body, ResponseBody::Stream(_));
+        let options = ResponseOptions {
+            keep_alive: options.keep_alive
                 && !ends_with_connection
-                && !self.closing.has_begun()
+                && !self.shutdown.is_begun()
                 && rest.is_some_and(|rest| rest <= DISCARD_BYTES_MAX),
-            ..manners
+            ..options
         };
-        if self.send(response, manners).await.is_err() {
+        if self.send(response, options).await.is_err() {
             return false;
         }
-        match (upload, manners.keep_alive) {
+        match (upload, options.keep_alive) {
             (None, true) => true,
             (Some(upload), true) => {
                 upload.decoder.is_done() || Box::pin(self.discard(upload)).await
             }
             (_, false) if rest == Some(0) => {
-                Box::pin(self.say_goodbye()).await;
+                Box::pin(self.shut_down()).await;
                 false
             }
             (_, false) => {
@@ -345,56 +349,55 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         }
     }
 
-    /// A function of its own, so that the request is in no future.
-    fn call(&self, exchange: Exchange) -> (Reaction, Manners, Option<Box<Upload>>) {
-        let Exchange { request, manners, upload } = exchange;
-        (self.engine.service.call(request), manners, upload)
+    /// Calls the service. This is a separate function, so that no future stores the request.
+    fn call(&self, exchange: Exchange) -> (ServiceResponse, ResponseOptions, Option<Box<Upload>>) {
+        let Exchange { request, options, upload } = exchange;
+        (self.server.service.call(request), options, upload)
     }
 
-    /// Waits for an answer that may take long; `None` when nobody wants it any more.
-    async fn park(
+    /// Waits for the response to a long poll; `None` if the client disconnects or the server shuts down.
+    async fn await_long_poll(
         &mut self,
         mut answer: BoxFuture<'static, Response>,
-        manners: Manners,
+        options: ResponseOptions,
     ) -> Option<Response> {
         if self.half_closed {
-            self.alarm.set(PROBES[0]);
+            self.deadline.set(PROBE_DELAYS[0]);
         }
-        let response = poll_fn(|cx| self.poll_parked(&mut answer, manners, cx)).await;
-        self.alarm.clear();
+        let response = poll_fn(|cx| self.poll_long_poll(&mut answer, options, cx)).await;
+        self.deadline.clear();
         response
     }
 
-    fn poll_parked(
+    fn poll_long_poll(
         &mut self,
         answer: &mut BoxFuture<'static, Response>,
-        manners: Manners,
+        options: ResponseOptions,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Response>> {
         if let Poll::Ready(response) = answer.as_mut().poll(cx) {
             return Poll::Ready(Some(response));
         }
-        if self.closing.has_begun() {
+        if self.shutdown.is_begun() {
             return Poll::Ready(None);
         }
         if !self.half_closed {
-            if let Err(Gone) = ready!(self.poll_ahead(cx)) {
+            if let Err(Disconnected) = ready!(self.poll_read_ahead(cx)) {
                 return Poll::Ready(None);
             }
-            self.alarm.set(PROBES[0]);
+            self.deadline.set(PROBE_DELAYS[0]);
         }
-        let Gone = ready!(self.poll_probe(manners, cx));
+        let Disconnected = ready!(self.poll_probe(options, cx));
         Poll::Ready(None)
     }
 
-    /// Reads what a client sends ahead of its turn, and is ready when the client has closed its sending side
-    /// or is gone.
-    fn poll_ahead(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Gone>> {
-        while self.input.len() < AHEAD_BYTES_MAX {
+    /// Reads pipelined bytes during a long poll. Ready when the client closes its sending side or disconnects.
+    fn poll_read_ahead(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Disconnected>> {
+        while self.input.len() < READ_AHEAD_MAX {
             let received = ready!(scratch::with_read(|buffer| {
-                let room = AHEAD_BYTES_MAX - self.input.len();
-                let room = room.min(buffer.len());
-                poll_read(&mut self.stream, cx, &mut buffer[..room]).map_ok(|received| {
+                let capacity = READ_AHEAD_MAX - self.input.len();
+                let capacity = capacity.min(buffer.len());
+                poll_read(&mut self.stream, cx, &mut buffer[..capacity]).map_ok(|received| {
                     self.input.extend_from_slice(received);
                     received.len()
                 })
@@ -405,37 +408,37 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
                     return Poll::Ready(Ok(()));
                 }
                 Ok(_) => {}
-                Err(_) => return Poll::Ready(Err(Gone)),
+                Err(_) => return Poll::Ready(Err(Disconnected)),
             }
         }
         Poll::Pending
     }
 
-    /// Is ready when a client that has closed its sending side turns out to be gone; see [`PROBES`].
-    fn poll_probe(&mut self, manners: Manners, cx: &mut Context<'_>) -> Poll<Gone> {
-        while self.alarm.poll(cx) {
-            let sent = usize::from(self.announced);
-            let Some(byte) = manners.version().get(sent..=sent) else {
-                self.alarm.clear();
+    /// Is ready when a client that has closed its sending side turns out to be gone; see [`PROBE_DELAYS`].
+    fn poll_probe(&mut self, options: ResponseOptions, cx: &mut Context<'_>) -> Poll<Disconnected> {
+        while self.deadline.poll(cx) {
+            let sent = usize::from(self.probe_bytes);
+            let Some(byte) = options.version().get(sent..=sent) else {
+                self.deadline.clear();
                 break;
             };
             match Pin::new(&mut self.stream).poll_write(cx, byte) {
-                Poll::Ready(Ok(1)) => self.announced += 1,
-                Poll::Ready(_) => return Poll::Ready(Gone),
-                // Earlier answers are still on their way; the next attempt comes after the same time.
+                Poll::Ready(Ok(1)) => self.probe_bytes += 1,
+                Poll::Ready(_) => return Poll::Ready(Disconnected),
+                // Earlier responses still fill the socket buffer. Retry after the same delay.
                 Poll::Pending => {}
             }
             if let Poll::Ready(Err(_)) = Pin::new(&mut self.stream).poll_flush(cx) {
-                return Poll::Ready(Gone);
+                return Poll::Ready(Disconnected);
             }
-            let next = PROBES.get(usize::from(self.announced));
-            self.alarm.set(next.copied().unwrap_or_default());
+            let next = PROBE_DELAYS.get(usize::from(self.probe_bytes));
+            self.deadline.set(next.copied().unwrap_or_default());
         }
         Poll::Pending
     }
 
-    /// Waits for an answer while its body comes in as fast as it is asked for.
-    async fn receive(
+    /// Waits for a response while receiving the request body on demand.
+    async fn await_with_upload(
         &mut self,
         mut answer: BoxFuture<'static, Response>,
         upload: &mut Upload,
@@ -445,109 +448,110 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
                 if let Poll::Ready(response) = answer.as_mut().poll(cx) {
                     return Poll::Ready(response);
                 }
-                if upload.ended || !upload.feeder.wanted(cx) {
+                if upload.is_finished || !upload.sender.is_requested(cx) {
                     return Poll::Pending;
                 }
                 let outcome = ready!(self.poll_upload(upload, cx));
-                self.alarm.clear();
-                upload.awaited = false;
+                self.deadline.clear();
+                upload.has_deadline = false;
                 match outcome {
-                    Ok(Some(piece)) => upload.feeder.give(piece),
+                    Ok(Some(chunk)) => upload.sender.send(chunk),
                     Ok(None) => upload.end(Ok(())),
                     Err(error) => upload.end(Err(error)),
                 }
             }
         })
         .await;
-        self.alarm.clear();
+        self.deadline.clear();
         response
     }
 
-    /// The next piece of a body, `None` at its end.
+    /// Receives the next chunk of a request body; `None` at its end.
     fn poll_upload(
         &mut self,
         upload: &mut Upload,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<Bytes>, BodyError>> {
-        if !upload.awaited {
-            upload.awaited = true;
-            self.alarm.set(self.engine.config.body_timeout);
+        if !upload.has_deadline {
+            upload.has_deadline = true;
+            self.deadline.set(self.server.config.body_timeout);
         }
         loop {
             if !self.input.is_empty() {
-                let mut piece = Vec::new();
-                let used = upload.decoder.decode(&self.input, &mut piece);
+                let mut chunk = Vec::new();
+                let used = upload.decoder.decode(&self.input, &mut chunk);
                 self.consume(used.map_err(|_| BodyError::Broken)?);
-                if !piece.is_empty() {
-                    return Poll::Ready(Ok(Some(piece.into())));
+                if !chunk.is_empty() {
+                    return Poll::Ready(Ok(Some(chunk.into())));
                 }
             }
             if upload.decoder.is_done() {
                 return Poll::Ready(Ok(None));
             }
-            if self.alarm.poll(cx) {
+            if self.deadline.poll(cx) {
                 return Poll::Ready(Err(BodyError::TimedOut));
             }
-            while !upload.invitation.is_empty() {
-                let written = Pin::new(&mut self.stream).poll_write(cx, upload.invitation);
+            while !upload.interim_response.is_empty() {
+                let written = Pin::new(&mut self.stream).poll_write(cx, upload.interim_response);
                 match ready!(written) {
                     Ok(written) if written > 0 => {
-                        upload.invitation = &upload.invitation[written..];
+                        upload.interim_response = &upload.interim_response[written..];
                     }
                     Ok(_) | Err(_) => return Poll::Ready(Err(BodyError::Broken)),
                 }
             }
-            // Inside of TLS the invitation may have been taken and not have left yet.
+            // TLS may still buffer the interim response.
             if let Poll::Ready(Err(_)) = Pin::new(&mut self.stream).poll_flush(cx) {
                 return Poll::Ready(Err(BodyError::Broken));
             }
-            let piece = ready!(scratch::with_read(|buffer| {
+            let chunk = ready!(scratch::with_read(|buffer| {
                 let received = match ready!(poll_read(&mut self.stream, cx, buffer)) {
                     Ok(received) if !received.is_empty() => received,
                     Ok(_) | Err(_) => return Poll::Ready(Err(BodyError::Broken)),
                 };
-                let mut piece = Vec::new();
-                let used = upload.decoder.decode(received, &mut piece);
+                let mut chunk = Vec::new();
+                let used = upload.decoder.decode(received, &mut chunk);
                 self.input.extend_from_slice(&received[used.map_err(|_| BodyError::Broken)?..]);
-                Poll::Ready(Ok(piece))
+                Poll::Ready(Ok(chunk))
             }))?;
-            if !piece.is_empty() {
-                return Poll::Ready(Ok(Some(piece.into())));
+            if !chunk.is_empty() {
+                return Poll::Ready(Ok(Some(chunk.into())));
             }
         }
     }
 
-    /// Reads the rest of a body that nobody wanted, and says whether its end came. What is read
-    /// was found small enough before.
+    /// Reads and discards the rest of a body, and returns whether it was complete. The caller has
+    /// checked its size.
     async fn discard(&mut self, mut upload: Box<Upload>) -> bool {
-        upload.awaited = false;
+        upload.has_deadline = false;
         loop {
             match poll_fn(|cx| self.poll_upload(&mut upload, cx)).await {
-                Ok(Some(_)) => upload.awaited = false,
+                Ok(Some(_)) => upload.has_deadline = false,
                 Ok(None) => return true,
                 Err(_) => return false,
             }
         }
     }
 
-    async fn refuse(&mut self, refusal: Refusal) {
-        let manners = Manners { is_1_1: true, head_only: false, keep_alive: false };
+    async fn reject(&mut self, refusal: RequestError) {
+        let options = ResponseOptions { is_http11: true, head_only: false, keep_alive: false };
         let response = Response::text(refusal.status(), refusal.text());
-        if self.send(response, manners).await.is_ok() {
+        if self.send(response, options).await.is_ok() {
             self.linger().await;
         }
     }
 
-    /// Says that nothing more will come; inside of TLS that takes bytes, which a client that doesn't read never lets go.
-    /// False if there is nobody to say it to.
-    async fn say_goodbye(&mut self) -> bool {
-        self.alarm.set(LINGER);
+    /// Closes the sending side. Returns false if the client has disconnected.
+    ///
+    /// With TLS this sends a message, so it has a timeout: the client may not read it.
+    async fn shut_down(&mut self) -> bool {
+        self.deadline.set(LINGER);
         poll_fn(|cx| {
-            // An error here means that the client is gone already.
-            if let Poll::Ready(said) = Pin::new(&mut self.stream).poll_shutdown(cx) {
-                return Poll::Ready(said.is_ok());
+            // An error means that the client has disconnected.
+            if let Poll::Ready(result) = Pin::new(&mut self.stream).poll_shutdown(cx) {
+                return Poll::Ready(result.is_ok());
             }
-            if self.alarm.poll(cx) || self.closing.has_begun() {
+            if self.deadline.poll(cx) || self.shutdown.is_begun() {
                 return Poll::Ready(false);
             }
             Poll::Pending
@@ -555,15 +559,15 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         .await
     }
 
-    /// Says that nothing more will come, and gives the client a moment to read what came.
+    /// Closes the sending side, and reads on for a moment so that the client receives the response; see [`LINGER`].
     async fn linger(&mut self) {
-        if !self.say_goodbye().await {
+        if !self.shut_down().await {
             return;
         }
-        self.alarm.set(LINGER);
+        self.deadline.set(LINGER);
         poll_fn(|cx| {
             loop {
-                if self.alarm.poll(cx) || self.closing.has_begun() {
+                if self.deadline.poll(cx) || self.shutdown.is_begun() {
                     return Poll::Ready(());
                 }
                 let received = ready!(scratch::with_read(|buffer| {
@@ -577,41 +581,40 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         .await;
     }
 
-    async fn send(&mut self, response: Response, manners: Manners) -> io::Result<()> {
-        let (head, body) = response.split();
-        let bodiless = manners.head_only || head.ends_with_head();
-        let (bytes, pieces) = match body {
+    async fn send(&mut self, response: Response, options: ResponseOptions) -> io::Result<()> {
+        let (head, body) = response.into_parts();
+        let bodiless = options.head_only || head.is_bodiless();
+        let (bytes, chunks) = match body {
             ResponseBody::Full(bytes) if !bodiless => (bytes, None),
-            ResponseBody::Stream(pieces) if !bodiless => (Bytes::new(), Some(pieces)),
+            ResponseBody::Stream(chunks) if !bodiless => (Bytes::new(), Some(chunks)),
             ResponseBody::Full(_) | ResponseBody::Stream(_) => (Bytes::new(), None),
         };
-        let rest =
-            poll_fn(|cx| Poll::Ready(self.start_to_send(&head, &bytes, manners, cx))).await?;
+        let rest = poll_fn(|cx| Poll::Ready(self.try_send(&head, &bytes, options, cx))).await?;
         if let Some((head, body_from)) = rest {
             Box::pin(self.write(&[&head, &bytes[body_from..]])).await?;
         }
-        match pieces {
-            Some(pieces) => Box::pin(self.send_stream(pieces, manners)).await,
+        match chunks {
+            Some(chunks) => Box::pin(self.send_stream(chunks, options)).await,
             None => Ok(()),
         }
     }
 
-    /// Renders the head, and writes it with its body if the socket takes it all. Otherwise the
-    /// rest of the head, and where the rest of the body begins.
-    fn start_to_send(
+    /// Renders the head and tries to write it with the body. If the socket doesn't accept all of it,
+    /// returns the rest of the head and the offset of the rest of the body.
+    fn try_send(
         &mut self,
         head: &ResponseHead,
         body: &[u8],
-        manners: Manners,
+        options: ResponseOptions,
         cx: &mut Context<'_>,
     ) -> io::Result<Option<(Vec<u8>, usize)>> {
-        let announced = usize::from(std::mem::take(&mut self.announced));
+        let announced = usize::from(std::mem::take(&mut self.probe_bytes));
         scratch::with_write(|out| {
-            head.render(manners, out);
+            head.render(options, out);
             out.drain(..announced);
             let head_length = out.len();
             let stream = Pin::new(&mut self.stream);
-            let written = if body.len() <= JOINED_BYTES_MAX {
+            let written = if body.len() <= COALESCED_BODY_MAX {
                 out.extend_from_slice(body);
                 stream.poll_write(cx, out)
             } else {
@@ -633,57 +636,57 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
 
     async fn send_stream(
         &mut self,
-        mut pieces: BoxStream<'static, Result<Bytes, StreamError>>,
-        manners: Manners,
+        mut chunks: BoxStream<'static, Result<Bytes, StreamError>>,
+        options: ResponseOptions,
     ) -> io::Result<()> {
-        while let Some(piece) = self.next_piece(&mut pieces).await? {
-            // An empty chunk would end the body.
-            if piece.is_empty() {
+        while let Some(chunk) = self.next_chunk(&mut chunks).await? {
+            // An empty chunk marks the end of the body.
+            if chunk.is_empty() {
                 continue;
             }
-            if manners.is_1_1 {
-                let size = format!("{:x}\r\n", piece.len());
-                self.write(&[size.as_bytes(), &piece, b"\r\n"]).await?;
+            if options.is_http11 {
+                let size = format!("{:x}\r\n", chunk.len());
+                self.write(&[size.as_bytes(), &chunk, b"\r\n"]).await?;
             } else {
-                self.write(&[&piece]).await?;
+                self.write(&[&chunk]).await?;
             }
         }
-        if manners.is_1_1 { self.write(&[b"0\r\n\r\n"]).await } else { Ok(()) }
+        if options.is_http11 { self.write(&[b"0\r\n\r\n"]).await } else { Ok(()) }
     }
 
-    /// Waits for the next piece of an answer, and notices meanwhile if the client hangs up.
-    async fn next_piece(
+    /// Waits for the next chunk of a streamed response, or for the client to disconnect.
+    async fn next_chunk(
         &mut self,
-        pieces: &mut BoxStream<'static, Result<Bytes, StreamError>>,
+        chunks: &mut BoxStream<'static, Result<Bytes, StreamError>>,
     ) -> io::Result<Option<Bytes>> {
         if self.half_closed {
-            self.alarm.set(PAUSE_MAX);
+            self.deadline.set(STREAM_PAUSE_MAX);
         }
-        let piece = poll_fn(|cx| {
-            if let Poll::Ready(piece) = pieces.poll_next_unpin(cx) {
-                return Poll::Ready(piece.transpose().map_err(|error| {
-                    tracing::warn!("cut an answer off: {error}");
+        let chunk = poll_fn(|cx| {
+            if let Poll::Ready(chunk) = chunks.poll_next_unpin(cx) {
+                return Poll::Ready(chunk.transpose().map_err(|error| {
+                    tracing::warn!("response truncated: {error}");
                     io::Error::other(error)
                 }));
             }
-            if !self.half_closed && ready!(self.poll_ahead(cx)).is_ok() {
-                self.alarm.set(PAUSE_MAX);
+            if !self.half_closed && ready!(self.poll_read_ahead(cx)).is_ok() {
+                self.deadline.set(STREAM_PAUSE_MAX);
             }
-            if self.half_closed && !self.alarm.poll(cx) {
+            if self.half_closed && !self.deadline.poll(cx) {
                 return Poll::Pending;
             }
             Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()))
         })
         .await;
-        self.alarm.clear();
-        piece
+        self.deadline.clear();
+        chunk
     }
 
-    /// Writes all of it, as fast as the client reads.
+    /// Writes all parts. Fails if the client accepts nothing for [`Config::write_timeout`](super::Config::write_timeout).
     async fn write(&mut self, parts: &[&[u8]]) -> io::Result<()> {
         let mut slices: Vec<_> = parts.iter().map(|part| IoSlice::new(part)).collect();
         let mut slices = &mut slices[..];
-        // Drops empty parts, of which a write could only report that it wrote nothing.
+        // Removes empty parts: writing them returns 0, which means an error below.
         IoSlice::advance_slices(&mut slices, 0);
         let mut awaited = false;
         let outcome = poll_fn(|cx| {
@@ -706,9 +709,9 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
                     Poll::Pending => {
                         if !awaited {
                             awaited = true;
-                            self.alarm.set(self.engine.config.write_timeout);
+                            self.deadline.set(self.server.config.write_timeout);
                         }
-                        if self.alarm.poll(cx) {
+                        if self.deadline.poll(cx) {
                             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
                         }
                         return Poll::Pending;
@@ -717,49 +720,49 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             }
         })
         .await;
-        self.alarm.clear();
+        self.deadline.clear();
         outcome
     }
 }
 
 impl Upload {
     fn end(&mut self, outcome: Result<(), BodyError>) {
-        self.ended = true;
-        self.feeder.end(outcome);
+        self.is_finished = true;
+        self.sender.finish(outcome);
     }
 
-    /// How much of the body the client will still send for sure.
+    /// The number of bytes that the client will still send; `None` if it is unknown.
     fn rest(&self) -> Option<u64> {
-        match self.decoder.rest() {
-            // A client that waits for its invitation may send the body or the next request.
-            Some(rest) if rest > 0 && !self.invitation.is_empty() => None,
-            // It broke, or the client is too slow.
-            Some(rest) if rest > 0 && self.ended => None,
+        match self.decoder.remaining() {
+            // A client that waits for `100 Continue` may send the body or the next request.
+            Some(rest) if rest > 0 && !self.interim_response.is_empty() => None,
+            // The body is incomplete: it was invalid or timed out.
+            Some(rest) if rest > 0 && self.is_finished => None,
             rest => rest,
         }
     }
 }
 
-/// Cuts the first request out of the bytes at hand, and says how many of them it used up; `None`
-/// if its head is not all there. The first `scanned` bytes are known not to end a head.
-fn cut(
+/// Parses the first request in `bytes` and returns it with the number of bytes that it uses; `None`
+/// if its head is incomplete. The end of the head isn't in the first `scanned` bytes.
+fn parse_request(
     bytes: &[u8],
     scanned: usize,
     limit: usize,
     peer: Option<SocketAddr>,
-) -> Result<Option<(Box<Exchange>, usize)>, Refusal> {
+) -> Result<Option<(Box<Exchange>, usize)>, RequestError> {
     let start = head::empty_lines(bytes);
     let end = match head::find_end(&bytes[start..], scanned.saturating_sub(start)) {
         Some(length) if start + length <= limit => start + length,
         None if bytes.len() <= limit => {
-            // Nobody waits for the rest of what is no request.
-            return head::check_start(&bytes[start..]).map(|()| None);
+            // Reject an invalid request line before the rest arrives.
+            return head::check_request_line(&bytes[start..]).map(|()| None);
         }
-        Some(_) | None => return Err(Refusal::TooLarge),
+        Some(_) | None => return Err(RequestError::TooLarge),
     };
     let (head, text) = head::parse(&bytes[start..end])?;
-    let manners = Manners {
-        is_1_1: head.is_1_1,
+    let options = ResponseOptions {
+        is_http11: head.is_http11,
         head_only: head.method == Method::HEAD,
         keep_alive: head.keep_alive,
     };
@@ -770,25 +773,25 @@ fn cut(
             (Body::from(Bytes::copy_from_slice(&bytes[end..used])), None, used)
         }
         framing @ (Framing::Length(_) | Framing::Chunked) => {
-            let (feeder, feed) = Feeder::new();
+            let (sender, channel) = BodySender::new();
             let length = match framing {
                 Framing::Length(length) => Some(length),
                 Framing::Empty | Framing::Chunked => None,
             };
-            // Whoever sends the body right away waits for nothing.
-            let invited = !head.expects_continue || bytes.len() > end;
+            // A client that has sent a part of the body doesn't wait for `100 Continue`.
+            let is_body_expected = !head.expects_continue || bytes.len() > end;
             let upload = Upload {
-                feeder,
+                sender,
                 decoder: Decoder::new(framing),
-                invitation: if invited { b"" } else { CONTINUE },
-                awaited: false,
-                ended: false,
+                interim_response: if is_body_expected { b"" } else { CONTINUE },
+                has_deadline: false,
+                is_finished: false,
             };
-            (Body::arriving(feed, length), Some(Box::new(upload)), end)
+            (Body::streaming(channel, length), Some(Box::new(upload)), end)
         }
     };
     let request = Request::from_head(head, &text, peer, body);
-    let exchange = Exchange { request, manners, upload };
+    let exchange = Exchange { request, options, upload };
     Ok(Some((Box::new(exchange), used)))
 }
 
@@ -803,22 +806,22 @@ fn poll_read<'a, T: AsyncRead + Unpin>(
     Poll::Ready(Ok(&buffer[..length]))
 }
 
-/// One timer for all that a connection waits for in turn.
+/// The deadline of whatever the connection waits for.
 ///
-/// Moving a deadline back costs nothing: the timer fires at the old one and is then set anew.
-/// So the deadline that every request moves a little is set only once in its length.
-struct Alarm {
+/// Postponing it is free: the timer fires at the old time and is reset then. So the idle timeout,
+/// which every request postpones, resets the timer at most once per timeout.
+struct Deadline {
     timer: Pin<Box<Sleep>>,
     due: Option<Instant>,
 }
 
-impl Alarm {
+impl Deadline {
     fn new(after: Duration) -> Self {
         Self { timer: Box::pin(sleep(after)), due: None }
     }
 
     fn set(&mut self, after: Duration) {
-        // A time that is too far away to be written down never comes.
+        // An overflow means that there is no deadline.
         self.due = Instant::now().checked_add(after);
         if let Some(due) = self.due
             && (due < self.timer.deadline() || self.timer.is_elapsed())
@@ -831,7 +834,7 @@ impl Alarm {
         self.due = None;
     }
 
-    /// Whether the time has come; if not, `cx` is woken when it has.
+    /// Returns whether the deadline has passed; otherwise `cx` is woken when it does.
     fn poll(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(due) = self.due else { return false };
         while self.timer.as_mut().poll(cx).is_ready() {
@@ -847,23 +850,23 @@ impl Alarm {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::{Config, Engine, StatusCode};
+    use crate::http::{Config, Server, StatusCode};
 
-    /// An agent holds thousands of these; see the module's documentation.
+    /// An agent has thousands of these tasks.
     #[tokio::test]
     async fn the_task_of_a_connection_is_small() {
-        let service = |_: Request| Reaction::Now(Response::new(StatusCode::OK));
-        let engine = Engine::new(service, Config::default());
-        let future = run(engine.admission(), Arc::default(), tokio::io::empty(), None);
+        let service = |_: Request| ServiceResponse::Ready(Response::new(StatusCode::OK));
+        let server = Server::new(service, Config::default());
+        let future = run(server.connection_guard(), Arc::default(), tokio::io::empty(), None);
         let size = size_of_val(&future);
         assert!(size <= 768, "{size} bytes");
     }
 
-    /// What the handshake needs is gone by the time that a connection waits.
+    /// The state of the handshake must not stay in the task.
     #[tokio::test]
     async fn the_task_of_a_connection_inside_of_tls_is_hardly_larger() {
-        let service = |_: Request| Reaction::Now(Response::new(StatusCode::OK));
-        let engine = Engine::new(service, Config::default());
+        let service = |_: Request| ServiceResponse::Ready(Response::new(StatusCode::OK));
+        let server = Server::new(service, Config::default());
         let authority = testkit::Authority::new();
         let pair = authority.sign("agent", &["localhost"]);
         let settings = tls::Config {
@@ -872,19 +875,19 @@ mod tests {
             https: true,
             ..tls::Config::default()
         };
-        let incoming = tls::Tls::load(settings).unwrap().https().unwrap();
+        let incoming = tls::Tls::load(settings).unwrap().https_acceptor().unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stream = TcpStream::connect(address).await.unwrap();
-        let future = run_tls(engine.admission(), Arc::default(), stream, address, incoming);
+        let future = run_tls(server.connection_guard(), Arc::default(), stream, address, incoming);
         let size = size_of_val(&future);
         assert!(size <= 1024, "{size} bytes");
     }
 
-    /// Brings one request, takes all answers, and never lets go of the last bytes.
-    struct Stuck(&'static [u8]);
+    /// A stream that has one request, accepts all responses, and never completes its shutdown.
+    struct HungStream(&'static [u8]);
 
-    impl AsyncRead for Stuck {
+    impl AsyncRead for HungStream {
         fn poll_read(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
@@ -898,7 +901,7 @@ mod tests {
         }
     }
 
-    impl AsyncWrite for Stuck {
+    impl AsyncWrite for HungStream {
         fn poll_write(
             self: Pin<&mut Self>,
             _: &mut Context<'_>,
@@ -917,15 +920,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_takes_no_goodbye_is_left() {
+    async fn blocked_shutdown_times_out() {
         for request in [
             &b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"[..],
             b"GET / nonsense\r\n\r\n",
         ] {
-            let service = |_: Request| Reaction::Now(Response::new(StatusCode::OK));
-            let engine = Engine::new(service, Config::default());
+            let service = |_: Request| ServiceResponse::Ready(Response::new(StatusCode::OK));
+            let server = Server::new(service, Config::default());
             let begun = tokio::time::Instant::now();
-            run(engine.admission(), Arc::default(), Stuck(request), None).await;
+            run(server.connection_guard(), Arc::default(), HungStream(request), None).await;
             assert!(begun.elapsed() <= 2 * LINGER, "{:?}", begun.elapsed());
         }
     }

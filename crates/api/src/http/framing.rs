@@ -1,19 +1,18 @@
-//! Where the body of a request ends, and what of the bytes belongs to it.
+//! The framing of request bodies: `Content-Length` and the chunked transfer coding.
 
-/// How the body of a request is delimited.
+/// How the length of a request body is determined (RFC 9112, section 6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Framing {
     Empty,
-    /// So many bytes, at least one.
+    /// A body of this length, which isn't zero.
     Length(u64),
     Chunked,
 }
 
-/// Bytes of chunk extensions and trailers that one body may have. We ignore them all, and
-/// no client of the original sends any.
+/// Maximum size of the blanks, chunk extensions and trailers of a body, in bytes. They are ignored.
 const IGNORED_MAX: usize = 16 << 10;
 
-/// Takes a body out of the bytes of a connection.
+/// A decoder of request bodies.
 #[derive(Debug)]
 pub(super) struct Decoder {
     state: State,
@@ -28,8 +27,8 @@ enum State {
         size: u64,
         digits: u8,
     },
-    /// Blanks behind the digits, which some clients send and others write before an extension
-    /// (RFC 9112, section 7.1.1).
+    /// Blanks after the digits. Some clients pad the size with them, others put them before an
+    /// extension (RFC 9112, section 7.1.1).
     ChunkBlanks {
         size: u64,
     },
@@ -50,7 +49,7 @@ enum State {
 
 const CHUNK_START: State = State::ChunkSize { size: 0, digits: 0 };
 
-/// What came is no chunked body.
+/// An invalid chunked encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Malformed;
 
@@ -68,8 +67,8 @@ impl Decoder {
         self.state == State::Done
     }
 
-    /// How many bytes are still to come, if that is known.
-    pub(super) fn rest(&self) -> Option<u64> {
+    /// The number of bytes that are still missing, if it is known.
+    pub(super) fn remaining(&self) -> Option<u64> {
         match self.state {
             State::Done => Some(0),
             State::Length(rest) => Some(rest),
@@ -77,8 +76,8 @@ impl Decoder {
         }
     }
 
-    /// Appends to `out` what of `input` is body, and says how many bytes of `input` are used
-    /// up: all of them, unless the body ends or breaks before.
+    /// Appends the decoded bytes to `out` and returns how many bytes of `input` were consumed: all
+    /// of them, unless the body ends or becomes invalid before.
     pub(super) fn decode(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Malformed> {
         let before = out.len();
         let mut at = 0;
@@ -103,7 +102,8 @@ impl Decoder {
                 state => {
                     match self.step(state, input[at]) {
                         Ok(next) => self.state = next,
-                        // What came before is handed over first, however the bytes came.
+                        // Return the valid bytes first, so that the result doesn't depend on how
+                        // the input is split.
                         Err(Malformed) if out.len() > before => break,
                         Err(malformed) => return Err(malformed),
                     }
@@ -116,7 +116,7 @@ impl Decoder {
 
     fn step(&mut self, state: State, byte: u8) -> Result<State, Malformed> {
         Ok(match (state, byte) {
-            // 15 digits cannot overflow.
+            // 15 digits can't overflow.
             (State::ChunkSize { size, digits: digits @ 0..15 }, _) if byte.is_ascii_hexdigit() => {
                 let digit = char::from(byte).to_digit(16).map_or(0, u64::from);
                 State::ChunkSize { size: size << 4 | digit, digits: digits + 1 }
@@ -155,7 +155,7 @@ impl Decoder {
     }
 }
 
-/// Appends up to `limit` bytes, and says how many.
+/// Appends up to `limit` bytes and returns their number.
 fn take(input: &[u8], limit: u64, out: &mut Vec<u8>) -> usize {
     let taken = usize::try_from(limit).map_or(input.len(), |limit| limit.min(input.len()));
     out.extend_from_slice(&input[..taken]);
@@ -170,7 +170,7 @@ mod tests {
         b"5 \r\nhello\r\n00000A;x=\"y\"\r\n, dear wor\r\n2\t ;z\r\nld\r\n0  \r\nT: u\r\nV: w\r\n\r\n";
 
     #[test]
-    fn a_chunked_body_may_be_cut_anywhere() {
+    fn chunked_bodies_can_be_split_anywhere() {
         let stream = [CHUNKED, b"GET /"].concat();
         for first in 0..CHUNKED.len() {
             for second in first..CHUNKED.len() {
@@ -188,18 +188,18 @@ mod tests {
     }
 
     #[test]
-    fn a_body_of_known_length_ends_there() {
+    fn bodies_end_at_their_content_length() {
         let mut decoder = Decoder::new(Framing::Length(5));
         let mut out = Vec::new();
         assert_eq!(decoder.decode(b"hel", &mut out), Ok(3));
-        assert_eq!(decoder.rest(), Some(2));
+        assert_eq!(decoder.remaining(), Some(2));
         assert_eq!(decoder.decode(b"loGET", &mut out), Ok(2));
         assert!(decoder.is_done());
         assert_eq!(out, b"hello");
     }
 
     #[test]
-    fn what_is_not_chunked_is_refused() {
+    fn invalid_chunked_bodies_are_rejected() {
         let extension = format!("1;{}\r\n", "x".repeat(IGNORED_MAX + 1));
         let trailer = format!("0\r\n{}", "a: b\r\n".repeat(IGNORED_MAX / 4 + 1));
         let blanks = format!("1{}\r\n", " ".repeat(IGNORED_MAX + 1));

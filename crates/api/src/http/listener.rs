@@ -1,4 +1,4 @@
-//! The sockets on which an engine listens.
+//! The listening sockets of the HTTP server.
 
 use std::fs;
 use std::io;
@@ -12,47 +12,44 @@ use std::time::Duration;
 use rpc::tls;
 use socket2::{Domain, SockAddr, Socket, TcpKeepalive, Type};
 
-/// Connections that the kernel holds ready for us; beyond, clients wait for their handshake.
+/// The backlog of `listen`: how many established connections may wait to be accepted.
 const BACKLOG: i32 = 1024;
 
-/// After this time of silence the kernel asks whether the peer is still there, as the original
-/// has it.
+/// Idle time before TCP keepalive probes, and the interval between them, as in the original.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// A socket that listens. Clones share it, so that several threads can accept from it; a unix
-/// socket's file goes when the last of them is dropped.
+/// A listening socket. Clones share it, so that several threads can accept from it. The file of a
+/// unix socket is removed when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Listener(Arc<Inner>);
 
 #[derive(Debug)]
 enum Inner {
     Tcp(std::net::TcpListener),
-    Tls(std::net::TcpListener, tls::Incoming),
+    Tls(std::net::TcpListener, tls::Acceptor),
     Unix { socket: std::os::unix::net::UnixListener, _file: SocketFile },
 }
 
-/// Whose a unix socket is, and who may connect to it. What is `None` stays as the process
-/// makes it.
+/// Owner and permissions of a unix socket. Fields that are `None` keep the defaults of the process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UnixSocketOptions {
-    /// Numeric id of the owner.
+    /// User id of the owner.
     pub user: Option<u32>,
-    /// Numeric id of the group.
+    /// Group id.
     pub group: Option<u32>,
     /// Permission bits.
     pub mode: Option<u32>,
 }
 
 impl Listener {
-    /// Listens on a TCP address; port 0 takes any free one.
+    /// Listens on a TCP address. Port 0 chooses a free port.
     pub fn tcp(address: SocketAddr) -> io::Result<Self> {
         Ok(Self(Arc::new(Inner::Tcp(Self::bind(address)?))))
     }
 
-    /// Listens on a TCP address for connections inside of TLS. Which certificates are shown and
-    /// demanded is up to `incoming`; a handshake counts as an open connection, and is bounded in
-    /// time and number there.
-    pub fn https(address: SocketAddr, incoming: tls::Incoming) -> io::Result<Self> {
+    /// Listens on a TCP address for HTTPS. `incoming` has the certificates, and limits the duration
+    /// and the number of handshakes. A connection counts as open during its handshake.
+    pub fn https(address: SocketAddr, incoming: tls::Acceptor) -> io::Result<Self> {
         Ok(Self(Arc::new(Inner::Tls(Self::bind(address)?, incoming))))
     }
 
@@ -60,7 +57,7 @@ impl Listener {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
         socket.set_reuse_address(true)?;
         socket.set_nonblocking(true)?;
-        // Linux hands these down to the accepted sockets: it saves three calls for each.
+        // On Linux accepted sockets inherit these options, which saves three system calls for each.
         socket.set_tcp_nodelay(true)?;
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
         socket.set_tcp_keepalive(&keepalive)?;
@@ -69,8 +66,8 @@ impl Listener {
         Ok(socket.into())
     }
 
-    /// Listens on a unix socket. A socket that is there already is replaced, since a process
-    /// that was killed leaves one behind; anything else that has the name is left alone.
+    /// Listens on a unix socket. An existing socket file is replaced, since a killed process leaves
+    /// one behind. Any other file is an error.
     pub fn unix(path: &Path, options: &UnixSocketOptions) -> io::Result<Self> {
         match fs::symlink_metadata(path) {
             Ok(metadata) if metadata.file_type().is_socket() => fs::remove_file(path)?,
@@ -85,7 +82,7 @@ impl Listener {
         socket.set_nonblocking(true)?;
         socket.bind(&SockAddr::unix(path)?)?;
         let file = SocketFile::of(path)?;
-        // Nobody can connect before `listen`, so nobody slips in before the permissions hold.
+        // No client can connect before `listen`, so the permissions apply to all of them.
         if options.user.is_some() || options.group.is_some() {
             chown(path, options.user, options.group)?;
         }
@@ -96,7 +93,7 @@ impl Listener {
         Ok(Self(Arc::new(Inner::Unix { socket: socket.into(), _file: file })))
     }
 
-    /// The address of a TCP listener, with the port that was taken; `None` for a unix socket.
+    /// The address of a TCP listener, with the actual port; `None` for a unix socket.
     pub fn local_addr(&self) -> Option<SocketAddr> {
         match &*self.0 {
             Inner::Tcp(socket) | Inner::Tls(socket, _) => socket.local_addr().ok(),
@@ -104,7 +101,7 @@ impl Listener {
         }
     }
 
-    /// Prepares for accepting on this thread's runtime.
+    /// Creates an acceptor on the runtime of the current thread.
     pub(super) fn acceptor(&self) -> io::Result<Acceptor> {
         Ok(match &*self.0 {
             Inner::Tcp(socket) => {
@@ -121,20 +118,20 @@ impl Listener {
     }
 }
 
-/// A listener on one runtime.
+/// A listener that is registered with a runtime.
 #[derive(Debug)]
 pub(super) enum Acceptor {
     Tcp(tokio::net::TcpListener),
-    Tls(tokio::net::TcpListener, tls::Incoming),
+    Tls(tokio::net::TcpListener, tls::Acceptor),
     Unix(tokio::net::UnixListener),
 }
 
-/// What came in.
+/// An accepted connection.
 #[derive(Debug)]
 pub(super) enum Accepted {
     Tcp(tokio::net::TcpStream, SocketAddr),
-    /// Before its handshake.
-    Tls(tokio::net::TcpStream, SocketAddr, tls::Incoming),
+    /// An HTTPS connection before its handshake.
+    Tls(tokio::net::TcpStream, SocketAddr, tls::Acceptor),
     Unix(tokio::net::UnixStream),
 }
 
@@ -154,7 +151,7 @@ impl Acceptor {
     }
 }
 
-/// The file of a unix socket that we made. Removed when dropped, unless somebody replaced it.
+/// The file of a unix socket. It is removed when this is dropped, unless another process has replaced it.
 #[derive(Debug)]
 struct SocketFile {
     path: PathBuf,
@@ -172,7 +169,7 @@ impl Drop for SocketFile {
         if identity(&self.path).is_ok_and(|identity| identity == self.identity)
             && let Err(error) = fs::remove_file(&self.path)
         {
-            tracing::warn!("cannot remove socket {}: {error}", self.path.display());
+            tracing::warn!("failed to remove unix socket {}: {error}", self.path.display());
         }
     }
 }
@@ -186,7 +183,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn accepted_sockets_have_the_options_of_their_listener() {
+    async fn accepted_sockets_inherit_the_options_of_their_listener() {
         let listener = Listener::tcp("127.0.0.1:0".parse().unwrap()).unwrap();
         let acceptor = listener.acceptor().unwrap();
         let _client = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

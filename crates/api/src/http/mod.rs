@@ -1,23 +1,20 @@
-//! The HTTP/1.1 engine: from accepted sockets to requests, and from answers back to bytes.
-//! It knows nothing of what is asked; that is the [`Service`].
+//! An HTTP/1.1 server. It parses requests, passes them to a [`Service`] and writes the responses.
 //!
-//! An agent holds many connections that do nothing for minutes: idle ones between two requests,
-//! and parked ones whose blocking query waits for a change.
-//! So a connection owns no buffer while it waits: bytes are read into one scratch buffer of the
-//! thread, a complete request is cut out of it, and an answer is rendered into another one and
-//! mostly leaves with a single write.
-//! What stays of a waiting connection is its socket, its task and the future of its answer.
+//! An agent has thousands of connections that wait for minutes: idle ones, and those whose
+//! blocking query (a long poll) waits for a change.
+//! Such a connection owns no buffer. The server reads into a scratch buffer of the thread, parses
+//! the request there, renders the response into a second one, and mostly sends it with one write.
+//! A waiting connection consists of its socket, its task and the future of its response.
 //!
-//! That is why requests are read here, by the tokenizer that hyper itself stands on (`httparse`),
-//! and not by hyper's connection: that one holds two buffers for as long as a handler waits,
-//! answers a bad request in its own words and refuses paths that clients of the original send.
-//! To park on top of it would have meant two writers of answers, one of hyper and one of ours.
-//! Whatever two readers could understand differently is refused by `head.rs`, not interpreted.
+//! This is why the server has its own connections and uses only `httparse`, the parser of hyper:
+//! hyper keeps two buffers while a handler runs, has its own responses to bad requests, and
+//! rejects paths that clients of the original send.
+//! `head.rs` rejects every request that two parsers could understand differently.
 //!
-//! Inside of TLS the same holds for what is ours. rustls keeps its session, its keys and a buffer
-//! of 4 kB per connection: measured, 9.4 kB for one that is parked, against 1.6 kB without TLS.
+//! The same holds for connections with TLS, but rustls adds its session, its keys and a buffer of
+//! 4 kB: a connection that waits takes 9.4 kB with TLS and 1.6 kB without it (measured).
 //!
-//! Start reading at [`Engine::serve`], then `connection.rs`, which is the life of one connection.
+//! Start at [`Server::serve`], then read `connection.rs`.
 
 mod body;
 mod config;
@@ -35,73 +32,72 @@ pub use config::Config;
 pub use listener::{Listener, UnixSocketOptions};
 pub use request::Request;
 pub use response::{HeaderValue, Response, ResponseBody, StreamError};
-pub use serve::Engine;
+pub use serve::Server;
 
 pub use ::http::{Method, StatusCode};
 use futures::future::BoxFuture;
 
-/// What answers the requests.
+/// A handler of requests.
 pub trait Service: Send + Sync + 'static {
-    /// Takes a request and says how its answer will come about.
+    /// Handles a request.
     ///
-    /// Runs on the thread of the connection: it must not block, and what takes longer than a
-    /// few microseconds of waiting belongs into one of the futures.
-    fn call(&self, request: Request) -> Reaction;
+    /// This runs on the thread of the connection, so it must not block. Work that has to wait
+    /// belongs into the future of the response.
+    fn call(&self, request: Request) -> ServiceResponse;
 }
 
 impl<F> Service for F
 where
-    F: Fn(Request) -> Reaction + Send + Sync + 'static,
+    F: Fn(Request) -> ServiceResponse + Send + Sync + 'static,
 {
-    fn call(&self, request: Request) -> Reaction {
+    fn call(&self, request: Request) -> ServiceResponse {
         self(request)
     }
 }
 
-/// How the answer to a request comes about.
-pub enum Reaction {
-    /// It is here.
-    Now(Response),
-    /// It takes a moment, and the work is carried through even if the client hangs up: the
-    /// choice for everything that writes, and for everything that reads a body.
-    Later(BoxFuture<'static, Response>),
-    /// It may take minutes, and nothing is lost if the future is dropped: the choice for
-    /// blocking queries. The future is dropped as soon as the client is found to be gone or the
-    /// engine shuts down. A client that only closes its sending side is still answered.
-    /// With a body still on its way it is treated like [`Reaction::Later`].
-    Park(BoxFuture<'static, Response>),
+/// A response, or the future of one. The variant decides what happens when the client disconnects.
+pub enum ServiceResponse {
+    /// A complete response.
+    Ready(Response),
+    /// A future that runs to completion even if the client disconnects. Use it for writes, and for
+    /// requests with a body.
+    Deferred(BoxFuture<'static, Response>),
+    /// A future that may wait for minutes. Use it for blocking queries. It is dropped when the
+    /// client disconnects or the server shuts down. A client that only closes its sending side
+    /// still gets its response. While the request body is being received, this works like
+    /// [`Deferred`](Self::Deferred).
+    LongPoll(BoxFuture<'static, Response>),
 }
 
-impl Reaction {
-    /// An answer that takes a moment.
-    pub fn later(answer: impl Future<Output = Response> + Send + 'static) -> Self {
-        Self::Later(Box::pin(answer))
+impl ServiceResponse {
+    /// Creates a [`Deferred`](Self::Deferred) response.
+    pub fn deferred(answer: impl Future<Output = Response> + Send + 'static) -> Self {
+        Self::Deferred(Box::pin(answer))
     }
 
-    /// An answer that may take minutes.
-    pub fn park(answer: impl Future<Output = Response> + Send + 'static) -> Self {
-        Self::Park(Box::pin(answer))
+    /// Creates a [`LongPoll`](Self::LongPoll) response.
+    pub fn long_poll(answer: impl Future<Output = Response> + Send + 'static) -> Self {
+        Self::LongPoll(Box::pin(answer))
     }
 }
 
-impl From<Response> for Reaction {
+impl From<Response> for ServiceResponse {
     fn from(response: Response) -> Self {
-        Self::Now(response)
+        Self::Ready(response)
     }
 }
 
-impl std::fmt::Debug for Reaction {
+impl std::fmt::Debug for ServiceResponse {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Now(response) => f.debug_tuple("Now").field(response).finish(),
-            Self::Later(_) => f.write_str("Later"),
-            Self::Park(_) => f.write_str("Park"),
+            Self::Ready(response) => f.debug_tuple("Ready").field(response).finish(),
+            Self::Deferred(_) => f.write_str("Deferred"),
+            Self::LongPoll(_) => f.write_str("LongPoll"),
         }
     }
 }
 
-/// Reads the bytes as one request, for fuzzing: nothing must panic, and it must not matter in
-/// which pieces they come.
+/// Parses a request, for fuzzing. Panics if the result depends on how the bytes are split.
 pub(crate) fn read_request(bytes: &[u8]) -> Option<Request> {
     let end = head::find_end(bytes, 0)?;
     let (head_bytes, rest) = bytes.split_at(end);
@@ -111,18 +107,14 @@ pub(crate) fn read_request(bytes: &[u8]) -> Option<Request> {
         assert_eq!(head::find_end(head_bytes, cut), Some(end));
     }
     let (head, head_bytes) = head::parse(head_bytes).ok()?;
-    assert_eq!(
-        head::check_start(&head_bytes),
-        Ok(()),
-        "a request is given up before all of it is there"
-    );
-    let read = |piece_size: usize| {
+    assert_eq!(head::check_request_line(&head_bytes), Ok(()), "an incomplete request was rejected");
+    let read = |chunk_size: usize| {
         let mut decoder = framing::Decoder::new(head.framing);
         let mut body = Vec::new();
-        for piece in rest.chunks(piece_size) {
+        for chunk in rest.chunks(chunk_size) {
             let mut at = 0;
-            while at < piece.len() && !decoder.is_done() {
-                at += decoder.decode(&piece[at..], &mut body).ok()?;
+            while at < chunk.len() && !decoder.is_done() {
+                at += decoder.decode(&chunk[at..], &mut body).ok()?;
             }
         }
         Some((decoder.is_done(), body))

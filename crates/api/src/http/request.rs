@@ -1,4 +1,4 @@
-//! One request.
+//! Requests.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -9,13 +9,13 @@ use bytes::Bytes;
 use super::body::Body;
 use super::head;
 
-/// One request, with its path as the client wrote it.
+/// A request. Its path and query are not decoded.
 #[derive(Debug)]
 pub struct Request {
     method: Method,
-    /// The bytes from the request line to the empty line, once [`head`] found them sound. The
-    /// rest are ranges in it: a request costs one allocation, and headers are looked up by
-    /// walking its lines, because a handler asks for one or two of them.
+    /// The bytes from the request line to the empty line, as [`head`] has validated them. The other
+    /// fields are positions in it, so a request needs one allocation. Headers are found by a linear
+    /// search, since a handler looks up one or two of them.
     head: Box<[u8]>,
     path: Range<usize>,
     query: Option<Range<usize>>,
@@ -25,8 +25,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// A request as a client could have sent it, for callers that have no socket; `None` if a
-    /// client could not.
+    /// Creates a request without a connection; `None` if it is invalid.
     pub fn new(
         method: &Method,
         target: &str,
@@ -64,29 +63,29 @@ impl Request {
         &self.method
     }
 
-    /// The path, not decoded. Every `%` in it is followed by two hexadecimal digits.
+    /// The path, still percent-encoded. Its escapes are valid.
     pub fn path(&self) -> &[u8] {
         &self.head[self.path.clone()]
     }
 
-    /// What follows the `?`, not decoded and not checked; `None` without a `?`.
+    /// The query string, still percent-encoded and not validated; `None` without a `?`.
     pub fn query(&self) -> Option<&[u8]> {
         self.query.clone().map(|range| &self.head[range])
     }
 
-    /// The value of the first header of that name, whatever its case.
+    /// The value of the first header with this name. The case of the name doesn't matter.
     pub fn header(&self, name: &str) -> Option<&[u8]> {
         self.headers()
             .find(|(candidate, _)| candidate.eq_ignore_ascii_case(name))
             .map(|(_, value)| value)
     }
 
-    /// All headers, in the order and the case in which they came.
+    /// All headers, in their original order and case.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        head::lines(&self.head[self.headers..])
+        head::header_lines(&self.head[self.headers..])
     }
 
-    /// Where the request came from; `None` over a unix socket.
+    /// The address of the client; `None` on a unix socket.
     pub fn peer(&self) -> Option<SocketAddr> {
         self.peer
     }
@@ -96,12 +95,12 @@ impl Request {
         &mut self.body
     }
 
-    /// The body, for keeps.
+    /// Converts the request into its body.
     pub fn into_body(self) -> Body {
         self.body
     }
 
-    /// The body, for keeps; an empty one takes its place.
+    /// Takes the body and leaves an empty one.
     pub fn take_body(&mut self) -> Body {
         std::mem::replace(&mut self.body, Body::empty())
     }

@@ -1,4 +1,4 @@
-//! One answer, and how it is written down.
+//! Responses and their encoding.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -11,84 +11,83 @@ use tokio::sync::mpsc;
 
 use super::scratch;
 
-/// One answer.
+/// A response.
 ///
-/// The engine adds what belongs to the connection (`Date`, `Content-Length`,
-/// `Transfer-Encoding`, `Connection`), and what no endpoint may forget:
-/// `X-Content-Type-Options: nosniff` always, and `Content-Type: text/plain; charset=utf-8`
-/// where there is a body of which nobody said what it is.
+/// The server adds the headers `Date`, `Content-Length`, `Transfer-Encoding` and `Connection`,
+/// always `X-Content-Type-Options: nosniff`, and `Content-Type: text/plain; charset=utf-8` to a
+/// body without a content type.
 pub struct Response {
-    /// The status.
+    /// The status code.
     pub status: StatusCode,
     headers: Vec<(Cow<'static, str>, HeaderValue)>,
     /// The body.
     pub body: ResponseBody,
 }
 
-/// The value of a header. Line breaks in it are written as spaces.
+/// The value of a header. Line breaks in it are replaced by spaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HeaderValue {
-    /// Some text.
+    /// A text.
     Text(Cow<'static, str>),
     /// A decimal number.
     Number(u64),
 }
 
-/// The body of an answer.
+/// The body of a response.
 pub enum ResponseBody {
-    /// All of it.
+    /// A complete body.
     Full(Bytes),
-    /// Pieces, as they come. If one of them is an error, the connection is cut, so that the
-    /// client sees that something is missing (one of HTTP/1.0 cannot: for it the end of the
-    /// connection is the end of the body). The client's hanging up drops the stream.
+    /// A stream of chunks. After an error the connection is closed without the last chunk, so that
+    /// the client detects the truncation. An HTTP/1.0 client can't detect it, because there the body
+    /// ends with the connection. The stream is dropped when the client disconnects.
     Stream(BoxStream<'static, Result<Bytes, StreamError>>),
 }
 
-/// Why a streamed body ended before its end; it goes into the log.
+/// The error of a streamed body. It is logged.
 pub type StreamError = Box<dyn std::error::Error + Send + Sync>;
 
 impl Response {
-    /// An answer without a body.
+    /// Creates a response without a body.
     pub fn new(status: StatusCode) -> Self {
         Self { status, headers: Vec::new(), body: ResponseBody::Full(Bytes::new()) }
     }
 
-    /// A plain text.
+    /// Creates a response with a plain text.
     pub fn text(status: StatusCode, text: impl Into<Bytes>) -> Self {
         Self::new(status).with_body(text)
     }
 
-    /// The same with this body.
+    /// Sets the body.
     #[must_use]
     pub fn with_body(mut self, body: impl Into<Bytes>) -> Self {
         self.body = ResponseBody::Full(body.into());
         self
     }
 
-    /// The same with a body of pieces.
+    /// Sets a streamed body.
     #[must_use]
     pub fn with_stream<E>(
         mut self,
-        pieces: impl Stream<Item = Result<Bytes, E>> + Send + 'static,
+        chunks: impl Stream<Item = Result<Bytes, E>> + Send + 'static,
     ) -> Self
     where
         E: Into<StreamError> + 'static,
     {
-        self.body = ResponseBody::Stream(pieces.map(|piece| piece.map_err(Into::into)).boxed());
+        self.body = ResponseBody::Stream(chunks.map(|chunk| chunk.map_err(Into::into)).boxed());
         self
     }
 
-    /// The same with a body of pieces out of a channel, complete when all senders are gone.
+    /// Sets a body that is streamed from a channel. It is complete when all senders are dropped.
     #[must_use]
-    pub fn with_channel<E>(self, mut pieces: mpsc::Receiver<Result<Bytes, E>>) -> Self
+    pub fn with_channel<E>(self, mut chunks: mpsc::Receiver<Result<Bytes, E>>) -> Self
     where
         E: Into<StreamError> + Send + 'static,
     {
-        self.with_stream(futures::stream::poll_fn(move |cx| pieces.poll_recv(cx)))
+        self.with_stream(futures::stream::poll_fn(move |cx| chunks.poll_recv(cx)))
     }
 
-    /// The same with this header, instead of one that has the name already. The name is written
-    /// as it stands here; clients of the original are used to `Title-Case`.
+    /// Sets a header and replaces an existing one of the same name. The name is sent unchanged, so
+    /// use `Title-Case` as the original does.
     #[must_use]
     pub fn with_header(
         mut self,
@@ -99,7 +98,7 @@ impl Response {
         self
     }
 
-    /// Sets a header, instead of one that has the name already.
+    /// Sets a header and replaces an existing one of the same name.
     pub fn set_header(
         &mut self,
         name: impl Into<Cow<'static, str>>,
@@ -112,12 +111,12 @@ impl Response {
         }
     }
 
-    /// All headers that were set, in that order.
+    /// The headers, in the order in which they were set.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &HeaderValue)> {
         self.headers.iter().map(|(name, value)| (&**name, value))
     }
 
-    /// The value of a header, whatever the case of its name.
+    /// The value of a header. The case of the name doesn't matter.
     pub fn header(&self, name: &str) -> Option<&HeaderValue> {
         self.headers
             .iter()
@@ -126,26 +125,26 @@ impl Response {
     }
 }
 
-/// What the head of an answer says beyond the answer itself.
+/// Properties of a response that follow from its request and connection.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Manners {
-    /// The request spoke HTTP/1.1, otherwise 1.0; the answer speaks the same.
-    pub(super) is_1_1: bool,
-    /// The request was a `HEAD`: all headers, no body.
+pub(super) struct ResponseOptions {
+    /// Whether the request, and thus the response, is HTTP/1.1; otherwise it is 1.0.
+    pub(super) is_http11: bool,
+    /// Whether the request was a `HEAD`, so that the response has headers but no body.
     pub(super) head_only: bool,
-    /// Another request may follow on the connection.
+    /// Whether the connection stays open for another request.
     pub(super) keep_alive: bool,
 }
 
-impl Manners {
-    /// How each answer begins, whatever its status.
+impl ResponseOptions {
+    /// The first bytes of the status line, which don't depend on the status.
     pub(super) fn version(self) -> &'static [u8; 9] {
-        if self.is_1_1 { b"HTTP/1.1 " } else { b"HTTP/1.0 " }
+        if self.is_http11 { b"HTTP/1.1 " } else { b"HTTP/1.0 " }
     }
 }
 
-/// The head of an answer, apart from its body: a stream can't be shared between threads, and
-/// what is shared while we write must be.
+/// The head of a response. It is separate from the body, since the stream of a body isn't `Sync` and
+/// the future of the connection must be `Send`.
 #[derive(Debug)]
 pub(super) struct ResponseHead {
     status: StatusCode,
@@ -155,7 +154,7 @@ pub(super) struct ResponseHead {
 }
 
 impl Response {
-    pub(super) fn split(self) -> (ResponseHead, ResponseBody) {
+    pub(super) fn into_parts(self) -> (ResponseHead, ResponseBody) {
         let Self { status, headers, body } = self;
         let length = match &body {
             ResponseBody::Full(bytes) => Some(bytes.len()),
@@ -166,20 +165,20 @@ impl Response {
 }
 
 impl ResponseHead {
-    /// Appends status line and headers, to the empty line.
-    pub(super) fn render(&self, manners: Manners, out: &mut Vec<u8>) {
-        out.extend_from_slice(manners.version());
+    /// Appends the status line, the headers and the empty line.
+    pub(super) fn render(&self, options: ResponseOptions, out: &mut Vec<u8>) {
+        out.extend_from_slice(options.version());
         out.extend_from_slice(self.status.as_str().as_bytes());
         out.push(b' ');
-        out.extend_from_slice(reason(self.status).as_bytes());
+        out.extend_from_slice(reason_phrase(self.status).as_bytes());
         out.extend_from_slice(b"\r\n");
         let mut typed = false;
         for (name, value) in &self.headers {
             typed |= name.eq_ignore_ascii_case("content-type");
-            append_clean(name, out);
+            append_sanitized(name, out);
             out.extend_from_slice(b": ");
             match value {
-                HeaderValue::Text(text) => append_clean(text, out),
+                HeaderValue::Text(text) => append_sanitized(text, out),
                 HeaderValue::Number(number) => append_number(*number, out),
             }
             out.extend_from_slice(b"\r\n");
@@ -190,36 +189,36 @@ impl ResponseHead {
         out.extend_from_slice(b"X-Content-Type-Options: nosniff\r\nDate: ");
         scratch::append_date(out);
         match self.length {
-            _ if self.ends_with_head() => {}
+            _ if self.is_bodiless() => {}
             Some(length) => {
                 out.extend_from_slice(b"\r\nContent-Length: ");
                 append_number(length as u64, out);
             }
-            None if manners.is_1_1 => {
+            None if options.is_http11 => {
                 out.extend_from_slice(b"\r\nTransfer-Encoding: chunked");
             }
-            // The end of the connection is the end of the body.
+            // The body ends with the connection.
             None => {}
         }
-        if !manners.keep_alive {
+        if !options.keep_alive {
             out.extend_from_slice(b"\r\nConnection: close");
-        } else if !manners.is_1_1 {
+        } else if !options.is_http11 {
             out.extend_from_slice(b"\r\nConnection: keep-alive");
         }
         out.extend_from_slice(b"\r\n\r\n");
     }
 
-    /// Whether the status alone says that no body follows.
-    pub(super) fn ends_with_head(&self) -> bool {
+    /// Whether responses with this status have no body.
+    pub(super) fn is_bodiless(&self) -> bool {
         self.status.is_informational()
             || self.status == StatusCode::NO_CONTENT
             || self.status == StatusCode::NOT_MODIFIED
     }
 }
 
-fn reason(status: StatusCode) -> &'static str {
+fn reason_phrase(status: StatusCode) -> &'static str {
     match status {
-        // As the original says it.
+        // The text of the original.
         StatusCode::PAYLOAD_TOO_LARGE => "Request Entity Too Large",
         status => status.canonical_reason().unwrap_or("Unknown"),
     }
@@ -229,9 +228,9 @@ fn append_number(number: u64, out: &mut Vec<u8>) {
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
-/// Appends text that must not end its line: a header made of something a client sent would
-/// let that client write the next one.
-fn append_clean(text: &str, out: &mut Vec<u8>) {
+/// Appends text with line breaks replaced by spaces. Without this, a client could inject headers
+/// through a value that the response repeats.
+fn append_sanitized(text: &str, out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(text.as_bytes());
     for byte in &mut out[start..] {
@@ -291,11 +290,12 @@ impl fmt::Debug for ResponseBody {
 mod tests {
     use super::*;
 
-    const PLAIN: Manners = Manners { is_1_1: true, head_only: false, keep_alive: true };
+    const PLAIN: ResponseOptions =
+        ResponseOptions { is_http11: true, head_only: false, keep_alive: true };
 
-    fn render(response: Response, manners: Manners) -> String {
+    fn render(response: Response, options: ResponseOptions) -> String {
         let mut out = Vec::new();
-        response.split().0.render(manners, &mut out);
+        response.into_parts().0.render(options, &mut out);
         let text = String::from_utf8(out).unwrap();
         let (before, rest) = text.split_once("Date: ").unwrap();
         let (date, after) = rest.split_once("\r\n").unwrap();
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn the_head_says_what_follows() {
+    fn renders_status_line_and_headers() {
         let response = Response::text(StatusCode::OK, "hello")
             .with_header("X-Consul-Index", 1)
             .with_header("x-consul-index", 7);
@@ -315,19 +315,22 @@ mod tests {
              X-Content-Type-Options: nosniff\r\nContent-Length: 5\r\n\r\n"
         );
         assert_eq!(
-            render(Response::new(StatusCode::NO_CONTENT), Manners { keep_alive: false, ..PLAIN }),
+            render(
+                Response::new(StatusCode::NO_CONTENT),
+                ResponseOptions { keep_alive: false, ..PLAIN }
+            ),
             "HTTP/1.1 204 No Content\r\nX-Content-Type-Options: nosniff\r\n\
              Connection: close\r\n\r\n"
         );
         assert_eq!(
-            render(Response::new(StatusCode::OK), Manners { is_1_1: false, ..PLAIN }),
+            render(Response::new(StatusCode::OK), ResponseOptions { is_http11: false, ..PLAIN }),
             "HTTP/1.0 200 OK\r\nX-Content-Type-Options: nosniff\r\nContent-Length: 0\r\n\
              Connection: keep-alive\r\n\r\n"
         );
     }
 
     #[test]
-    fn no_header_can_end_its_line() {
+    fn line_breaks_in_headers_are_replaced() {
         let response = Response::new(StatusCode::OK)
             .with_header("Location", String::from("/a\r\nSet-Cookie: b\0"))
             .with_header(String::from("X\r\nY"), "z");

@@ -1,15 +1,13 @@
-//! Buffers of the thread, which a connection borrows for the length of one read or write.
-//!
-//! They exist so that a connection which waits owns none.
+//! Buffers of the thread. A connection borrows one for a single read or write, so that it needs no
+//! buffer of its own while it waits.
 
 use std::cell::RefCell;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// What one read takes at most: as much as a socket mostly has to give, so that uploads go in
-/// large steps.
+/// Size of the read buffer. Large, so that uploads need few reads.
 const READ_BYTES: usize = 64 << 10;
 
-/// A rendered answer beyond this size gives its memory back.
+/// Capacity that the write buffer keeps after a larger response.
 const WRITE_BYTES_KEPT: usize = 64 << 10;
 
 thread_local! {
@@ -18,12 +16,12 @@ thread_local! {
     static DATE: RefCell<(u64, String)> = const { RefCell::new((u64::MAX, String::new())) };
 }
 
-/// Lends the buffer to read into. Not to be nested.
+/// Calls `reader` with the read buffer. Nested calls panic.
 pub(super) fn with_read<R>(reader: impl FnOnce(&mut [u8]) -> R) -> R {
     READ.with_borrow_mut(|buffer| reader(buffer))
 }
 
-/// Lends an empty buffer to render into. Not to be nested.
+/// Calls `writer` with the write buffer, which is empty. Nested calls panic.
 pub(super) fn with_write<R>(writer: impl FnOnce(&mut Vec<u8>) -> R) -> R {
     WRITE.with_borrow_mut(|buffer| {
         let result = writer(buffer);
@@ -33,8 +31,8 @@ pub(super) fn with_write<R>(writer: impl FnOnce(&mut Vec<u8>) -> R) -> R {
     })
 }
 
-/// Appends the value of the `Date` header, formatted once a second. The wall clock is read for
-/// the client's eyes only; nothing here depends on it.
+/// Appends the value of the `Date` header, which is formatted once a second. Nothing else in the
+/// server depends on the wall clock.
 pub(super) fn append_date(out: &mut Vec<u8>) {
     let now = SystemTime::now();
     let second = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());

@@ -1,4 +1,4 @@
-//! The engine: accepts connections, counts them, and sees them all to their end.
+//! The HTTP server: it accepts connections, limits their number, and shuts them down.
 
 use std::future::poll_fn;
 use std::io;
@@ -20,101 +20,110 @@ use super::config::Config;
 use super::connection;
 use super::listener::{Accepted, Acceptor, Listener};
 
-/// How long accepting rests after the system refused, mostly because file descriptors ran out:
-/// the next try would fail at once again.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Delay after an error of `accept`. The usual cause is a lack of file descriptors, so an immediate
+/// retry would fail as well.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves one service over HTTP/1.1.
+/// An HTTP/1.1 server for a [`Service`].
 #[derive(Debug)]
-pub struct Engine<S> {
+pub struct Server<S> {
     pub(super) service: S,
     pub(super) config: Config,
     open: AtomicUsize,
-    /// Whether connections were turned away since the last one was let in.
-    full: AtomicBool,
+    /// Whether the last connection was rejected for the limit, so that only the first one is logged.
+    is_full: AtomicBool,
 }
 
-impl<S: Service> Engine<S> {
-    /// An engine for this service. Its limits hold over all threads that serve it.
+impl<S: Service> Server<S> {
+    /// Creates a server. Its limits apply to all threads together.
     pub fn new(service: S, config: Config) -> Arc<Self> {
-        Arc::new(Self { service, config, open: AtomicUsize::new(0), full: AtomicBool::new(false) })
+        Arc::new(Self {
+            service,
+            config,
+            open: AtomicUsize::new(0),
+            is_full: AtomicBool::new(false),
+        })
     }
 
-    /// How many connections are open.
+    /// The number of open connections.
     pub fn connections(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }
 
-    /// Serves until `shutdown` is ready; then accepts no more, drops connections that wait,
-    /// lets answers that are on their way end within
-    /// [`Config::shutdown_timeout`], and returns when no task is left.
+    /// Serves connections until `shutdown` is ready. Then it stops accepting, closes idle connections
+    /// and long polls, waits up to [`Config::shutdown_timeout`] for other responses, and returns.
     ///
-    /// Call it once on each thread that is to serve, with clones of the same listeners.
+    /// To serve from several threads, call this once on each of them with clones of the listeners.
     pub async fn serve(
         self: &Arc<Self>,
         listeners: Vec<Listener>,
         shutdown: impl Future<Output = ()>,
     ) -> io::Result<()> {
-        let mut gate = Gate::open(&listeners)?;
-        let closing = Arc::new(Closing::default());
+        let mut acceptors = Acceptors::open(&listeners)?;
+        let signal = Arc::new(Shutdown::default());
         let mut connections = JoinSet::new();
         let mut shutdown = pin!(shutdown);
         loop {
             tokio::select! {
                 biased;
                 () = &mut shutdown => break,
-                Some(ended) = connections.join_next() => report(ended),
-                accepted = poll_fn(|cx| gate.poll_accept(cx)) => {
-                    self.admit(accepted, &closing, &mut connections);
+                Some(ended) = connections.join_next() => log_panic(ended),
+                accepted = poll_fn(|cx| acceptors.poll_accept(cx)) => {
+                    self.spawn_connection(accepted, &signal, &mut connections);
                 }
             }
         }
-        drop(gate);
+        drop(acceptors);
         drop(listeners);
-        closing.close();
+        signal.close();
         let ended = timeout(self.config.shutdown_timeout, join_all(&mut connections)).await;
         if ended.is_err() {
-            tracing::warn!("{} requests were cut off by the shutdown", connections.len());
+            tracing::warn!("shutdown timeout: aborting {} running requests", connections.len());
             connections.abort_all();
             join_all(&mut connections).await;
         }
         Ok(())
     }
 
-    /// Serves one connection over a stream that somebody else made, to its end.
-    /// It counts among the open ones, but is never turned away.
+    /// Serves a connection over an existing stream until it is closed. It counts as an open
+    /// connection, but isn't rejected for their limit.
     pub async fn serve_stream<T>(self: &Arc<Self>, stream: T, peer: Option<SocketAddr>)
     where
         T: AsyncRead + AsyncWrite + Unpin,
     {
-        connection::run(self.admission(), Arc::default(), stream, peer).await;
+        connection::run(self.connection_guard(), Arc::default(), stream, peer).await;
     }
 
-    pub(super) fn admission(self: &Arc<Self>) -> Admission<S> {
-        Admission::new(Arc::clone(self))
+    pub(super) fn connection_guard(self: &Arc<Self>) -> ConnectionGuard<S> {
+        ConnectionGuard::new(Arc::clone(self))
     }
 
-    fn admit(self: &Arc<Self>, accepted: Accepted, closing: &Arc<Closing>, into: &mut JoinSet<()>) {
-        let admission = self.admission();
+    fn spawn_connection(
+        self: &Arc<Self>,
+        accepted: Accepted,
+        signal: &Arc<Shutdown>,
+        into: &mut JoinSet<()>,
+    ) {
+        let guard = self.connection_guard();
         let limit = self.config.connections_max;
         if self.connections() > limit {
-            connection::turn_away(&accepted);
-            if !self.full.swap(true, Ordering::Relaxed) {
-                tracing::warn!("{limit} connections are open, more are turned away");
+            connection::reject_connection(&accepted);
+            if !self.is_full.swap(true, Ordering::Relaxed) {
+                tracing::warn!("rejecting HTTP connections: the limit of {limit} is reached");
             }
             return;
         }
-        self.full.store(false, Ordering::Relaxed);
-        let closing = Arc::clone(closing);
+        self.is_full.store(false, Ordering::Relaxed);
+        let signal = Arc::clone(signal);
         match accepted {
             Accepted::Tcp(stream, peer) => {
-                into.spawn(connection::run(admission, closing, stream, Some(peer)));
+                into.spawn(connection::run(guard, signal, stream, Some(peer)));
             }
             Accepted::Tls(stream, peer, incoming) => {
-                into.spawn(connection::run_tls(admission, closing, stream, peer, incoming));
+                into.spawn(connection::run_tls(guard, signal, stream, peer, incoming));
             }
             Accepted::Unix(stream) => {
-                into.spawn(connection::run(admission, closing, stream, None));
+                into.spawn(connection::run(guard, signal, stream, None));
             }
         }
     }
@@ -122,11 +131,11 @@ impl<S: Service> Engine<S> {
 
 async fn join_all(connections: &mut JoinSet<()>) {
     while let Some(ended) = connections.join_next().await {
-        report(ended);
+        log_panic(ended);
     }
 }
 
-fn report(ended: Result<(), JoinError>) {
+fn log_panic(ended: Result<(), JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {
@@ -134,54 +143,53 @@ fn report(ended: Result<(), JoinError>) {
     }
 }
 
-/// One connection's place among those that may be open.
+/// Counts a connection as open until it is dropped.
 #[derive(Debug)]
-pub(super) struct Admission<S> {
-    engine: Arc<Engine<S>>,
+pub(super) struct ConnectionGuard<S> {
+    server: Arc<Server<S>>,
 }
 
-impl<S> Admission<S> {
-    fn new(engine: Arc<Engine<S>>) -> Self {
-        engine.open.fetch_add(1, Ordering::Relaxed);
-        Self { engine }
+impl<S> ConnectionGuard<S> {
+    fn new(server: Arc<Server<S>>) -> Self {
+        server.open.fetch_add(1, Ordering::Relaxed);
+        Self { server }
     }
 }
 
-impl<S> std::ops::Deref for Admission<S> {
-    type Target = Engine<S>;
+impl<S> std::ops::Deref for ConnectionGuard<S> {
+    type Target = Server<S>;
 
-    fn deref(&self) -> &Engine<S> {
-        &self.engine
+    fn deref(&self) -> &Server<S> {
+        &self.server
     }
 }
 
-impl<S> Drop for Admission<S> {
+impl<S> Drop for ConnectionGuard<S> {
     fn drop(&mut self) {
-        self.engine.open.fetch_sub(1, Ordering::Relaxed);
+        self.server.open.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// Tells all connections of one thread that the end has come.
+/// The shutdown signal for the connections of a thread.
 #[derive(Debug, Default)]
-pub(super) struct Closing {
+pub(super) struct Shutdown {
     begun: AtomicBool,
-    /// Wakes every connection; each registers once in its life, because the waker of a task
-    /// doesn't change.
+    /// Wakes every connection. Each one registers once, because the waker of a task doesn't change.
     pub(super) notify: Arc<Notify>,
 }
 
-impl Closing {
-    pub(super) fn has_begun(&self) -> bool {
+impl Shutdown {
+    pub(super) fn is_begun(&self) -> bool {
         self.begun.load(Ordering::Relaxed)
     }
 
-    /// Waits for it; `told` was made before.
-    pub(super) async fn wait(&self, told: OwnedNotified) {
-        let mut told = pin!(told);
-        // Registers first, so that an end between the look and the wait isn't missed.
-        let registered = poll_fn(|cx| Poll::Ready(told.as_mut().poll(cx).is_ready())).await;
-        if !registered && !self.has_begun() {
-            told.await;
+    /// Waits for the signal. `notified` comes from [`notify`](Self::notify).
+    pub(super) async fn wait(&self, notified: OwnedNotified) {
+        let mut notified = pin!(notified);
+        // Registers before checking the flag, so that no signal is missed in between.
+        let registered = poll_fn(|cx| Poll::Ready(notified.as_mut().poll(cx).is_ready())).await;
+        if !registered && !self.is_begun() {
+            notified.await;
         }
     }
 
@@ -191,13 +199,13 @@ impl Closing {
     }
 }
 
-/// All listeners of one thread.
-struct Gate {
+/// The listeners of a thread.
+struct Acceptors {
     acceptors: Vec<Acceptor>,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
-impl Gate {
+impl Acceptors {
     fn open(listeners: &[Listener]) -> io::Result<Self> {
         let acceptors = listeners.iter().map(Listener::acceptor).collect::<io::Result<_>>()?;
         Ok(Self { acceptors, pause: None })
@@ -212,13 +220,13 @@ impl Gate {
             for acceptor in &self.acceptors {
                 match acceptor.poll_accept(cx) {
                     Poll::Ready(Ok(accepted)) => return Poll::Ready(accepted),
-                    // The client was gone before we looked.
-                    Poll::Ready(Err(error)) if is_about_one_client(&error) => {
+                    // The client disconnected before it was accepted.
+                    Poll::Ready(Err(error)) if is_client_error(&error) => {
                         cx.waker().wake_by_ref();
                     }
                     Poll::Ready(Err(error)) => {
-                        tracing::warn!("cannot accept connections: {error}");
-                        self.pause = Some(Box::pin(sleep(ACCEPT_PAUSE)));
+                        tracing::warn!("failed to accept HTTP connections: {error}");
+                        self.pause = Some(Box::pin(sleep(ACCEPT_RETRY_DELAY)));
                     }
                     Poll::Pending => {}
                 }
@@ -230,7 +238,7 @@ impl Gate {
     }
 }
 
-fn is_about_one_client(error: &io::Error) -> bool {
+fn is_client_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted

@@ -1,45 +1,46 @@
-//! From a request's body to values, one pull at a time.
+//! The decoder, a pull parser.
 //!
-//! The caller says what it expects; nothing is built that nobody asked for, and strings are borrowed from the body where they can be.
-//! A `null` reads as `None` everywhere, for which the caller puts the default: so the last of several fields of one name wins, `null` included.
+//! The caller requests a value of the type that it expects. Strings are borrowed from the body if possible.
+//! `null` is decoded as `None` for every type, and the caller replaces it by the default.
+//! If a field occurs more than once, the last value wins, even if it is `null`.
 
 use std::borrow::Cow;
 use std::fmt;
 
-use model::{GoDuration, Pairs, Text};
+use model::{GoDuration, Text, TextMap};
 
-/// How deep values that nobody asked for may be nested.
+/// Maximum nesting of skipped values.
 const DEPTH_MAX: usize = 1_000;
 
-/// Field names longer than this are none of ours.
+/// Maximum length of a known field name.
 const NAME_MAX: usize = 40;
 
-/// Why a body could not be read.
+/// Why a body can't be decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum DecodeError {
-    /// There is nothing.
+    /// The body is empty.
     Empty,
-    /// It ends in the middle.
-    Cut,
-    /// It is no JSON from this byte on.
+    /// The body is truncated.
+    UnexpectedEof,
+    /// The body is invalid JSON.
     Syntax {
-        /// The offending byte.
+        /// The unexpected byte.
         byte: u8,
-        /// Its position, from 0.
+        /// Its offset.
         at: usize,
     },
     /// Values are nested too deeply.
-    Depth,
-    /// It is JSON, but not of the right kind.
+    TooDeep,
+    /// A value has the wrong type.
     Type {
-        /// What belongs here.
+        /// The expected type.
         expected: &'static str,
-        /// What is here.
+        /// The actual type.
         found: &'static str,
     },
-    /// It is of the right kind and yet makes no sense.
+    /// A value is invalid.
     Value(String),
-    /// One of the above in the field at the end of this path.
+    /// An error in the field with this path.
     Field(String, Box<Self>),
 }
 
@@ -47,11 +48,11 @@ impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Empty => f.write_str("EOF"),
-            Self::Cut => f.write_str("unexpected EOF"),
+            Self::UnexpectedEof => f.write_str("unexpected EOF"),
             Self::Syntax { byte, at } => {
                 write!(f, "unexpected {:?} at byte {at}", char::from(*byte))
             }
-            Self::Depth => f.write_str("nested too deeply"),
+            Self::TooDeep => f.write_str("nested too deeply"),
             Self::Type { expected, found } => write!(f, "expected {expected}, found {found}"),
             Self::Value(what) => f.write_str(what),
             Self::Field(name, error) => write!(f, "field {name:?}: {error}"),
@@ -62,26 +63,26 @@ impl fmt::Display for DecodeError {
 impl std::error::Error for DecodeError {}
 
 impl DecodeError {
-    /// The same, found in the field of that name.
-    fn within(self, name: &str) -> Self {
+    /// Adds the name of the field that has the error.
+    fn in_field(self, name: &str) -> Self {
         match self {
             Self::Field(inner, error) => Self::Field(format!("{name}.{inner}"), error),
             Self::Type { .. } | Self::Value(_) => Self::Field(name.to_owned(), Box::new(self)),
-            Self::Empty | Self::Cut | Self::Syntax { .. } | Self::Depth => self,
+            Self::Empty | Self::UnexpectedEof | Self::Syntax { .. } | Self::TooDeep => self,
         }
     }
 }
 
-/// Reads the first value of a body; what follows it is ignored.
+/// Decodes the first value of a body and ignores the rest.
 ///
-/// Clients send files as they are (`curl --data-binary @web.json`), so a byte-order mark may stand before the value.
+/// The body may begin with a byte order mark, as in files that are sent with `curl --data-binary @web.json`.
 pub(crate) fn decode<'a, T>(
     body: &'a [u8],
     read: impl FnOnce(&mut Reader<'a>) -> Result<T, DecodeError>,
 ) -> Result<T, DecodeError> {
     if body.starts_with(b"\xff\xfe") || body.starts_with(b"\xfe\xff") {
-        let why = "the body is in UTF-16; send it as UTF-8";
-        return Err(DecodeError::Value(why.to_owned()));
+        let error = "the body is in UTF-16; send it as UTF-8";
+        return Err(DecodeError::Value(error.to_owned()));
     }
     let input = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body);
     let mut reader = Reader { input, at: 0 };
@@ -91,16 +92,16 @@ pub(crate) fn decode<'a, T>(
     read(&mut reader)
 }
 
-/// A position in a body.
+/// The state of the decoder: a body and a position in it.
 pub(crate) struct Reader<'a> {
     input: &'a [u8],
     at: usize,
 }
 
 impl<'a> Reader<'a> {
-    /// An object; `each` gets the name of every field, in lower case, and must read or skip its value.
+    /// Decodes an object. `each` gets the name of every field, in lower case, and must decode or skip its value.
     ///
-    /// False if there is a `null` instead.
+    /// Returns false for `null`.
     pub(crate) fn object(
         &mut self,
         mut each: impl FnMut(&mut Self, &[u8]) -> Result<(), DecodeError>,
@@ -115,13 +116,13 @@ impl<'a> Reader<'a> {
                 }
                 None => b"",
             };
-            each(reader, lower).map_err(|error| error.within(name))
+            each(reader, lower).map_err(|error| error.in_field(name))
         })
     }
 
-    /// A list; `each` must read or skip one element.
+    /// Decodes a list. `each` must decode or skip one element.
     ///
-    /// False if there is a `null` instead.
+    /// Returns false for `null`.
     pub(crate) fn list(
         &mut self,
         mut each: impl FnMut(&mut Self) -> Result<(), DecodeError>,
@@ -129,7 +130,7 @@ impl<'a> Reader<'a> {
         match self.peek()? {
             b'[' => self.at += 1,
             b'n' => return self.literal(b"null").map(|()| false),
-            other => return Err(self.other_kind("a list", other)),
+            other => return Err(self.type_error("a list", other)),
         }
         if self.peek()? == b']' {
             self.at += 1;
@@ -148,31 +149,31 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A string.
+    /// Decodes a string.
     pub(crate) fn string(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
         match self.peek()? {
             b'"' => self.quoted().map(Some),
             b'n' => self.literal(b"null").map(|()| None),
-            other => Err(self.other_kind("a string", other)),
+            other => Err(self.type_error("a string", other)),
         }
     }
 
-    /// A string to keep.
+    /// Decodes a string as a [`Text`].
     pub(crate) fn text(&mut self) -> Result<Option<Text>, DecodeError> {
         Ok(self.string()?.map(|text| Text::from(&*text)))
     }
 
-    /// True or false.
+    /// Decodes a boolean.
     pub(crate) fn bool(&mut self) -> Result<Option<bool>, DecodeError> {
         match self.peek()? {
             b't' => self.literal(b"true").map(|()| Some(true)),
             b'f' => self.literal(b"false").map(|()| Some(false)),
             b'n' => self.literal(b"null").map(|()| None),
-            other => Err(self.other_kind("a boolean", other)),
+            other => Err(self.type_error("a boolean", other)),
         }
     }
 
-    /// An integer; what stands behind the point is dropped.
+    /// Decodes an integer. A fraction is truncated.
     pub(crate) fn i64(&mut self) -> Result<Option<i64>, DecodeError> {
         let Some(number) = self.number()? else {
             return Ok(None);
@@ -180,7 +181,7 @@ impl<'a> Reader<'a> {
         if let Ok(whole) = number.parse::<i64>() {
             return Ok(Some(whole));
         }
-        // What i64 cannot hold has no sensible meaning, and the original's depends on the processor.
+        // Numbers beyond the range are an error. In the original their value depends on the processor.
         match truncated(number) {
             Some(whole) => i64::try_from(whole).ok(),
             None => None,
@@ -189,12 +190,12 @@ impl<'a> Reader<'a> {
         .map(Some)
     }
 
-    /// An integer that is not negative; what stands behind the point is dropped.
+    /// Decodes an integer that isn't negative. A fraction is truncated.
     pub(crate) fn u64(&mut self) -> Result<Option<u64>, DecodeError> {
         let Some(number) = self.number()? else {
             return Ok(None);
         };
-        // All 64 bits: flags of well-known clients need them, and the original's detour over a float loses some.
+        // Well-known clients need all 64 bits for flags. The original converts numbers to floats and loses some bits.
         if let Ok(whole) = number.parse::<u64>() {
             return Ok(Some(whole));
         }
@@ -206,7 +207,7 @@ impl<'a> Reader<'a> {
         .map(Some)
     }
 
-    /// A duration: a string such as `15s`, or a number of nanoseconds.
+    /// Decodes a duration: a string such as `15s`, or a number of nanoseconds.
     pub(crate) fn duration(&mut self) -> Result<Option<GoDuration>, DecodeError> {
         if self.peek()? != b'"' {
             return Ok(self.i64()?.map(GoDuration));
@@ -215,13 +216,13 @@ impl<'a> Reader<'a> {
         GoDuration::parse(&text).map(Some).map_err(|error| DecodeError::Value(error.to_string()))
     }
 
-    /// Bytes in padded base64.
+    /// Decodes bytes in padded base64.
     pub(crate) fn base64(&mut self) -> Result<Option<Text>, DecodeError> {
         let Some(text) = self.string()? else {
             return Ok(None);
         };
         let bytes = if text.bytes().any(|byte| matches!(byte, b'\r' | b'\n')) {
-            // Line ends inside are ignored, as tools that wrap their output expect.
+            // Line breaks are ignored, since some tools wrap their output.
             let joined: Vec<u8> =
                 text.bytes().filter(|byte| !matches!(byte, b'\r' | b'\n')).collect();
             base64_simd::STANDARD.decode_to_vec(joined)
@@ -236,35 +237,35 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A list of strings; a `null` among them is an empty one.
+    /// Decodes a list of strings. A `null` element is an empty string.
     pub(crate) fn texts(&mut self) -> Result<Option<Vec<Text>>, DecodeError> {
         let mut texts = Vec::new();
-        let is_there = self.list(|reader| {
+        let is_present = self.list(|reader| {
             texts.push(reader.text()?.unwrap_or_default());
             Ok(())
         })?;
-        Ok(is_there.then_some(texts))
+        Ok(is_present.then_some(texts))
     }
 
-    /// Whether a list comes next.
+    /// Whether the next value is a list.
     pub(crate) fn is_list(&mut self) -> Result<bool, DecodeError> {
         Ok(self.peek()? == b'[')
     }
 
-    /// Names, which keep their case, with strings.
-    pub(crate) fn pairs(&mut self) -> Result<Option<Pairs>, DecodeError> {
-        let mut pairs = Pairs::new();
-        let is_there = self.members(|reader, name| {
+    /// Decodes an object whose values are strings. The names keep their case.
+    pub(crate) fn pairs(&mut self) -> Result<Option<TextMap>, DecodeError> {
+        let mut pairs = TextMap::new();
+        let is_present = self.members(|reader, name| {
             let value = reader.text()?.unwrap_or_default();
             pairs.insert(Text::from(&**name), value);
             Ok(())
         })?;
-        Ok(is_there.then_some(pairs))
+        Ok(is_present.then_some(pairs))
     }
 
-    /// Whatever comes, unread but for its syntax.
+    /// Skips a value and validates its syntax.
     pub(crate) fn skip(&mut self) -> Result<(), DecodeError> {
-        // The closing bytes that are still due: nesting costs memory here, not stack.
+        // The pending closing brackets. Without recursion, deep nesting can't overflow the stack.
         let mut open = Vec::new();
         loop {
             match self.peek()? {
@@ -280,7 +281,7 @@ impl<'a> Reader<'a> {
                 start @ (b'{' | b'[') => {
                     self.at += 1;
                     if open.len() == DEPTH_MAX {
-                        return Err(DecodeError::Depth);
+                        return Err(DecodeError::TooDeep);
                     }
                     let close = if start == b'{' { b'}' } else { b']' };
                     if self.peek()? != close {
@@ -294,7 +295,7 @@ impl<'a> Reader<'a> {
                 }
                 other => return Err(self.unexpected(other)),
             }
-            // A value is complete; so may be what it stands in.
+            // The value is complete, and possibly the objects and lists around it.
             loop {
                 let Some(close) = open.last() else {
                     return Ok(());
@@ -317,8 +318,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Skips whatever comes, and says whether it was anything but null, false, zero, empty or blank.
-    pub(crate) fn skip_given(&mut self) -> Result<bool, DecodeError> {
+    /// Skips a value and returns whether it was set: not null, false, zero, empty or blank.
+    pub(crate) fn skip_is_set(&mut self) -> Result<bool, DecodeError> {
         self.peek()?;
         let from = self.at;
         self.skip()?;
@@ -333,7 +334,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// An object with names as they stand there.
+    /// Decodes an object. `each` gets the original names of its fields.
     fn members(
         &mut self,
         mut each: impl FnMut(&mut Self, &Cow<'a, str>) -> Result<(), DecodeError>,
@@ -341,7 +342,7 @@ impl<'a> Reader<'a> {
         match self.peek()? {
             b'{' => self.at += 1,
             b'n' => return self.literal(b"null").map(|()| false),
-            other => return Err(self.other_kind("an object", other)),
+            other => return Err(self.type_error("an object", other)),
         }
         if self.peek()? == b'}' {
             self.at += 1;
@@ -361,7 +362,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A field's name and the colon behind it.
+    /// Decodes the name of a field and the colon after it.
     fn name(&mut self) -> Result<Cow<'a, str>, DecodeError> {
         match self.peek()? {
             b'"' => {}
@@ -375,7 +376,7 @@ impl<'a> Reader<'a> {
         Ok(name)
     }
 
-    /// The next byte that is no white space, which stays where it is.
+    /// Skips white space and returns the next byte without consuming it.
     fn peek(&mut self) -> Result<u8, DecodeError> {
         while let Some(byte) = self.input.get(self.at) {
             if !matches!(byte, b' ' | b'\t' | b'\r' | b'\n') {
@@ -383,7 +384,7 @@ impl<'a> Reader<'a> {
             }
             self.at += 1;
         }
-        Err(DecodeError::Cut)
+        Err(DecodeError::UnexpectedEof)
     }
 
     fn literal(&mut self, word: &[u8]) -> Result<(), DecodeError> {
@@ -391,18 +392,18 @@ impl<'a> Reader<'a> {
             match self.input.get(self.at) {
                 Some(byte) if byte == expected => self.at += 1,
                 Some(byte) => return Err(self.unexpected(*byte)),
-                None => return Err(DecodeError::Cut),
+                None => return Err(DecodeError::UnexpectedEof),
             }
         }
         Ok(())
     }
 
-    /// A number as it stands there; `None` for `null`.
+    /// Returns the text of a number; `None` for `null`.
     fn number(&mut self) -> Result<Option<&'a str>, DecodeError> {
         match self.peek()? {
             b'-' | b'0'..=b'9' => {}
             b'n' => return self.literal(b"null").map(|()| None),
-            other => return Err(self.other_kind("a number", other)),
+            other => return Err(self.type_error("a number", other)),
         }
         let start = self.at;
         if self.input[self.at] == b'-' {
@@ -428,12 +429,12 @@ impl<'a> Reader<'a> {
         Ok(Some(text.expect("signs, digits and points are ASCII")))
     }
 
-    /// One digit or more.
+    /// Skips one or more digits.
     fn digits(&mut self) -> Result<(), DecodeError> {
         match self.input.get(self.at) {
             Some(byte) if byte.is_ascii_digit() => {}
             Some(byte) => return Err(self.unexpected(*byte)),
-            None => return Err(DecodeError::Cut),
+            None => return Err(DecodeError::UnexpectedEof),
         }
         while self.input.get(self.at).is_some_and(u8::is_ascii_digit) {
             self.at += 1;
@@ -441,7 +442,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// A string, from its opening quote, which is there.
+    /// Decodes a string. The next byte is its opening quote.
     fn quoted(&mut self) -> Result<Cow<'a, str>, DecodeError> {
         let start = self.at + 1;
         let mut end = start;
@@ -457,7 +458,7 @@ impl<'a> Reader<'a> {
                     return Err(DecodeError::Syntax { byte: *control, at: end });
                 }
                 Some(_) => end += 1,
-                None => return Err(DecodeError::Cut),
+                None => return Err(DecodeError::UnexpectedEof),
             }
         }
         let raw = &self.input[start..end];
@@ -470,8 +471,8 @@ impl<'a> Reader<'a> {
         DecodeError::Syntax { byte, at: self.at }
     }
 
-    /// The value that begins with this byte is of another kind than expected, or none at all.
-    fn other_kind(&self, expected: &'static str, byte: u8) -> DecodeError {
+    /// The error for a value that begins with this byte and doesn't have the expected type.
+    fn type_error(&self, expected: &'static str, byte: u8) -> DecodeError {
         let found = match byte {
             b'"' => "a string",
             b'{' => "an object",
@@ -484,16 +485,13 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The whole part of a number, if an integer could hold it.
+/// Truncates a number to an integer; `None` if it is far beyond the 64-bit range.
 fn truncated(number: &str) -> Option<i128> {
     let float: f64 = number.parse().ok()?;
     if !(-1e19..2e19).contains(&float) {
         return None;
     }
-    #[allow(
-        clippy::cast_possible_truncation,
-        reason = "dropping the fraction is what is asked for"
-    )]
+    #[allow(clippy::cast_possible_truncation, reason = "truncation is intended")]
     Some(float as i128)
 }
 
@@ -502,7 +500,7 @@ fn out_of_range(number: &str) -> DecodeError {
     DecodeError::Value(format!("number {shown} is out of range"))
 }
 
-/// The bytes as text, each that is no UTF-8 as one U+FFFD, as the original does.
+/// Converts bytes to text. As in the original, each invalid byte becomes U+FFFD.
 fn lossy(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = std::str::from_utf8(bytes) {
         return Cow::Borrowed(text);
@@ -515,7 +513,7 @@ fn lossy(bytes: &[u8]) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// The inside of a string that has escapes; it begins at byte `at` of the body.
+/// Replaces the escapes in the content of a string, which begins at offset `at` of the body.
 fn unescape(raw: &[u8], at: usize) -> Result<String, DecodeError> {
     let mut out = String::with_capacity(raw.len());
     let mut rest = raw;
@@ -524,7 +522,7 @@ fn unescape(raw: &[u8], at: usize) -> Result<String, DecodeError> {
         rest = &rest[backslash + 1..];
         let here = at + raw.len() - rest.len();
         let Some((kind, after)) = rest.split_first() else {
-            return Err(DecodeError::Cut);
+            return Err(DecodeError::UnexpectedEof);
         };
         rest = after;
         match kind {
@@ -545,7 +543,7 @@ fn unescape(raw: &[u8], at: usize) -> Result<String, DecodeError> {
                     out.push(character);
                     rest = &rest[6..];
                 } else {
-                    // Half a pair stands for nothing.
+                    // An unpaired surrogate is invalid.
                     out.push(char::from_u32(high).unwrap_or(char::REPLACEMENT_CHARACTER));
                 }
             }
@@ -577,7 +575,7 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Default, PartialEq)]
-    struct Thing {
+    struct Sample {
         name: String,
         size: i64,
         flags: u64,
@@ -585,39 +583,39 @@ mod tests {
         list: Option<Vec<Text>>,
     }
 
-    fn thing(body: &[u8]) -> Result<Thing, DecodeError> {
+    fn sample(body: &[u8]) -> Result<Sample, DecodeError> {
         decode(body, |reader| {
-            let mut thing = Thing::default();
+            let mut sample = Sample::default();
             reader.object(|reader, name| {
                 match name {
-                    b"name" => thing.name = reader.string()?.unwrap_or_default().into_owned(),
-                    b"size" => thing.size = reader.i64()?.unwrap_or_default(),
-                    b"flags" => thing.flags = reader.u64()?.unwrap_or_default(),
-                    b"on" => thing.on = reader.bool()?.unwrap_or_default(),
-                    b"list" => thing.list = reader.texts()?,
+                    b"name" => sample.name = reader.string()?.unwrap_or_default().into_owned(),
+                    b"size" => sample.size = reader.i64()?.unwrap_or_default(),
+                    b"flags" => sample.flags = reader.u64()?.unwrap_or_default(),
+                    b"on" => sample.on = reader.bool()?.unwrap_or_default(),
+                    b"list" => sample.list = reader.texts()?,
                     _ => reader.skip()?,
                 }
                 Ok(())
             })?;
-            Ok(thing)
+            Ok(sample)
         })
     }
 
     #[test]
-    fn utf_16_is_named() {
-        let why = thing(b"\xff\xfe{\0}\0").unwrap_err();
-        assert_eq!(why.to_string(), "the body is in UTF-16; send it as UTF-8");
+    fn utf_16_has_its_own_error() {
+        let error = sample(b"\xff\xfe{\0}\0").unwrap_err();
+        assert_eq!(error.to_string(), "the body is in UTF-16; send it as UTF-8");
     }
 
     #[test]
-    fn habits() {
-        let named = |name: &str| Thing { name: name.to_owned(), ..Thing::default() };
+    fn accepts_what_the_original_accepts() {
+        let named = |name: &str| Sample { name: name.to_owned(), ..Sample::default() };
         for (body, expected) in [
-            (&b"{}"[..], Thing::default()),
-            (b"null", Thing::default()),
+            (&b"{}"[..], Sample::default()),
+            (b"null", Sample::default()),
             (b" {\"NAME\" : \"x\" } trailing", named("x")),
             (b"\xef\xbb\xbf{\"name\": \"x\"}", named("x")),
-            (b"{\"name\":null}", Thing::default()),
+            (b"{\"name\":null}", Sample::default()),
             (b"{\"name\":\"a\",\"Name\":\"b\"}", named("b")),
             (
                 b"{\"other\":{\"a\":[1,-2.5e3,{\"b\":[]},\"\\\"\"],\"c\":{}},\"name\":\"x\"}",
@@ -628,27 +626,27 @@ mod tests {
             (b"{\"name\":\"\\n\xff\"}", named("\n\u{fffd}")),
             (
                 b"{\"size\":1.9,\"flags\":18446744073709551615}",
-                Thing { size: 1, flags: u64::MAX, ..Thing::default() },
+                Sample { size: 1, flags: u64::MAX, ..Sample::default() },
             ),
             (
                 b"{\"size\":-1.9e1,\"flags\":1e3}",
-                Thing { size: -19, flags: 1000, ..Thing::default() },
+                Sample { size: -19, flags: 1000, ..Sample::default() },
             ),
             (
                 b"{\"on\":true,\"list\":[\"a\",null]}",
-                Thing {
+                Sample {
                     on: true,
                     list: Some(vec![Text::from("a"), Text::default()]),
-                    ..Thing::default()
+                    ..Sample::default()
                 },
             ),
         ] {
-            assert_eq!(thing(body), Ok(expected), "{}", body.escape_ascii());
+            assert_eq!(sample(body), Ok(expected), "{}", body.escape_ascii());
         }
     }
 
     #[test]
-    fn refusals() {
+    fn invalid_bodies() {
         for (body, expected) in [
             (&b""[..], "EOF"),
             (b" \n", "EOF"),
@@ -672,15 +670,15 @@ mod tests {
             (b"[]", "expected an object, found a list"),
             (b"{} {", ""),
         ] {
-            let text = thing(body).map_or_else(|error| error.to_string(), |_| String::new());
+            let text = sample(body).map_or_else(|error| error.to_string(), |_| String::new());
             assert_eq!(text, expected, "{}", body.escape_ascii());
         }
         let deep = format!("{{\"x\":{}", "[".repeat(100_000));
-        assert_eq!(thing(deep.as_bytes()), Err(DecodeError::Depth));
+        assert_eq!(sample(deep.as_bytes()), Err(DecodeError::TooDeep));
     }
 
     #[test]
-    fn what_is_skipped_was_given_or_not() {
+    fn skipped_values_are_set_or_not() {
         for (value, is_given) in [
             ("null", false),
             (" false", false),
@@ -694,7 +692,7 @@ mod tests {
             ("[0]", true),
             ("{\"a\": null}", true),
         ] {
-            let read = decode(value.as_bytes(), Reader::skip_given);
+            let read = decode(value.as_bytes(), Reader::skip_is_set);
             assert_eq!(read, Ok(is_given), "{value}");
         }
     }

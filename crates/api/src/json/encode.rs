@@ -1,33 +1,33 @@
-//! From values to compact JSON.
+//! The encoder. It writes compact JSON.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::{Text, Uuid};
 
-/// What can be written as JSON.
+/// A value that can be encoded as JSON.
 ///
-/// Writing cannot fail: whatever JSON has no word for becomes `null` or U+FFFD.
+/// Encoding can't fail: NaN and infinity become `null`, invalid UTF-8 becomes U+FFFD.
 pub(crate) trait Encode {
-    /// Appends the value.
+    /// Appends the JSON of the value.
     fn encode(&self, out: &mut Vec<u8>);
 }
 
-/// Appends an object whose fields `fields` writes, in that order.
+/// Appends an object with the fields that `fields` writes.
 pub(crate) fn object(out: &mut Vec<u8>, fields: impl FnOnce(&mut Object<'_>)) {
     out.push(b'{');
     fields(&mut Object { out, first: true });
     out.push(b'}');
 }
 
-/// An object that is being written.
+/// The writer of an object's fields.
 pub(crate) struct Object<'a> {
     out: &'a mut Vec<u8>,
     first: bool,
 }
 
 impl Object<'_> {
-    /// A field whose name is ours and needs no escapes.
+    /// Writes a field. The name must not need escapes.
     pub(crate) fn field(
         &mut self,
         name: &'static str,
@@ -41,7 +41,7 @@ impl Object<'_> {
         self
     }
 
-    /// The same for an object within.
+    /// Writes a field that is an object.
     pub(crate) fn object(
         &mut self,
         name: &'static str,
@@ -50,10 +50,10 @@ impl Object<'_> {
         self.field(name, &Nested(std::cell::Cell::new(Some(fields))))
     }
 
-    /// A field whose name may be anything.
+    /// Writes a field with an arbitrary name, which is escaped.
     pub(crate) fn entry(&mut self, name: &[u8], value: &(impl Encode + ?Sized)) -> &mut Self {
         self.comma();
-        string(name, self.out);
+        append_string(name, self.out);
         self.out.push(b':');
         value.encode(self.out);
         self
@@ -67,7 +67,7 @@ impl Object<'_> {
     }
 }
 
-/// Fields that are written once, as a value.
+/// A nested object. The closure is called once.
 struct Nested<F>(std::cell::Cell<Option<F>>);
 
 impl<F: FnOnce(&mut Object<'_>)> Encode for Nested<F> {
@@ -78,7 +78,7 @@ impl<F: FnOnce(&mut Object<'_>)> Encode for Nested<F> {
     }
 }
 
-/// Bytes shown as padded base64; none as `null`.
+/// Bytes as padded base64. Empty bytes are `null`.
 pub(crate) struct Base64<'a>(pub(crate) &'a [u8]);
 
 impl Encode for Base64<'_> {
@@ -93,12 +93,12 @@ impl Encode for Base64<'_> {
     }
 }
 
-/// Text that need not be UTF-8.
+/// Text that may have invalid UTF-8.
 pub(crate) struct Lossy<'a>(pub(crate) &'a [u8]);
 
 impl Encode for Lossy<'_> {
     fn encode(&self, out: &mut Vec<u8>) {
-        string(self.0, out);
+        append_string(self.0, out);
     }
 }
 
@@ -121,9 +121,9 @@ macro_rules! integers {
 integers!(u8, u16, u64, i64, usize);
 
 impl Encode for f64 {
-    /// The shortest digits that read back as the same number, with an exponent only where the original writes one.
+    /// Writes the shortest digits that parse to the same number, with an exponent where the original has one.
     ///
-    /// Infinity and NaN, for which JSON has no word, become `null`.
+    /// NaN and infinity become `null`.
     fn encode(&self, out: &mut Vec<u8>) {
         use std::io::Write;
         if !self.is_finite() {
@@ -142,32 +142,32 @@ impl Encode for f64 {
         } else {
             write!(out, "{self}")
         };
-        written.expect("a vector takes whatever is written");
+        written.expect("writing to a vector doesn't fail");
     }
 }
 
 impl Encode for str {
     fn encode(&self, out: &mut Vec<u8>) {
-        string(self.as_bytes(), out);
+        append_string(self.as_bytes(), out);
     }
 }
 
 impl Encode for String {
     fn encode(&self, out: &mut Vec<u8>) {
-        string(self.as_bytes(), out);
+        append_string(self.as_bytes(), out);
     }
 }
 
 impl Encode for Text {
     fn encode(&self, out: &mut Vec<u8>) {
-        string(self, out);
+        append_string(self, out);
     }
 }
 
 impl Encode for Uuid {
     fn encode(&self, out: &mut Vec<u8>) {
         let mut buffer = Self::encode_buffer();
-        string(self.hyphenated().encode_lower(&mut buffer).as_bytes(), out);
+        append_string(self.hyphenated().encode_lower(&mut buffer).as_bytes(), out);
     }
 }
 
@@ -227,7 +227,7 @@ impl<K: AsRef<[u8]>, V: Encode> Encode for BTreeMap<K, V> {
     }
 }
 
-/// Bytes of ASCII that stand for themselves inside a string.
+/// The ASCII bytes that need no escape in a string.
 const PLAIN: [bool; 256] = {
     let mut plain = [false; 256];
     let mut byte = 0x20;
@@ -237,15 +237,15 @@ const PLAIN: [bool; 256] = {
     }
     plain[b'"' as usize] = false;
     plain[b'\\' as usize] = false;
-    // A browser that takes JSON for a page must find no tag in it.
+    // These are escaped so that a browser that treats the JSON as HTML finds no tags.
     plain[b'<' as usize] = false;
     plain[b'>' as usize] = false;
     plain[b'&' as usize] = false;
     plain
 };
 
-/// Appends a string, quoted; each byte that is no UTF-8 becomes one U+FFFD.
-fn string(bytes: &[u8], out: &mut Vec<u8>) {
+/// Appends a quoted string. Each invalid byte becomes U+FFFD.
+fn append_string(bytes: &[u8], out: &mut Vec<u8>) {
     out.reserve(bytes.len() + 2);
     out.push(b'"');
     let mut rest = bytes;
@@ -259,7 +259,7 @@ fn string(bytes: &[u8], out: &mut Vec<u8>) {
             rest = &rest[1..];
         } else {
             let len = rest.iter().position(u8::is_ascii).unwrap_or(rest.len());
-            beyond_ascii(&rest[..len], out);
+            append_non_ascii(&rest[..len], out);
             rest = &rest[len..];
         }
     }
@@ -281,11 +281,11 @@ fn escape(byte: u8, out: &mut Vec<u8>) {
     }
 }
 
-fn beyond_ascii(bytes: &[u8], out: &mut Vec<u8>) {
+fn append_non_ascii(bytes: &[u8], out: &mut Vec<u8>) {
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
             match character {
-                // Line ends to JavaScript, though not to JSON.
+                // These are line breaks in JavaScript, but not in JSON.
                 '\u{2028}' => out.extend_from_slice(b"\\u2028"),
                 '\u{2029}' => out.extend_from_slice(b"\\u2029"),
                 _ => out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes()),
@@ -316,7 +316,7 @@ mod tests {
             ("ä€😀".as_bytes(), "\"ä€😀\""),
             ("\u{2028}x\u{2029}".as_bytes(), r#""\u2028x\u2029""#),
             (b"a\xffb", r#""a\ufffdb""#),
-            // a character that was cut in the middle: one U+FFFD a byte, as the original
+            // A truncated character: one U+FFFD for each byte, as in the original.
             (b"x\xe2\x82", r#""x\ufffd\ufffd""#),
             (b"\xed\xa0\x80", r#""\ufffd\ufffd\ufffd""#),
         ] {

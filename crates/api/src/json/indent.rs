@@ -1,8 +1,8 @@
-//! JSON for people: `?pretty`.
+//! Indented JSON, for `?pretty`.
 
 const INDENT: &[u8] = b"    ";
 
-/// Compact JSON of ours, indented by four spaces a level, with a line end behind it.
+/// Indents compact JSON by four spaces per level and appends a line break. The input must be valid.
 pub(crate) fn indent(compact: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(compact.len() * 2);
     let mut depth = 0;
@@ -22,7 +22,7 @@ pub(crate) fn indent(compact: &[u8]) -> Vec<u8> {
             }
             b'{' | b'[' => {
                 out.push(byte);
-                // An empty one stays on its line.
+                // Empty objects and lists stay on one line.
                 if let Some(close) = bytes.next_if(|next| matches!(next, b'}' | b']')) {
                     out.push(close);
                 } else {

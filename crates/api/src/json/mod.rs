@@ -1,7 +1,8 @@
-//! JSON as the original reads and writes it.
+//! A JSON encoder and decoder with the behaviour of the original.
 //!
-//! Not `serde_json`: the original escapes what a browser might run, shows broken UTF-8 as U+FFFD, and reads field names without regard to case, `null` as the default, and numbers with a fraction as integers.
-//! Clients depend on each of these.
+//! Clients depend on details that `serde_json` doesn't have.
+//! The original escapes `<`, `>` and `&`, and replaces invalid UTF-8 by U+FFFD.
+//! It ignores the case of field names, decodes `null` as the default, and accepts numbers with a fraction as integers.
 
 mod decode;
 mod encode;
@@ -11,7 +12,7 @@ pub(crate) use decode::{DecodeError, Reader, decode};
 pub(crate) use encode::{Base64, Encode, Lossy, Object, object};
 pub(crate) use indent::indent;
 
-/// The value as compact JSON, or indented for people.
+/// Encodes a value as compact or indented JSON.
 pub(crate) fn render(value: &(impl Encode + ?Sized), pretty: bool) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     value.encode(&mut out);
@@ -25,7 +26,7 @@ mod tests {
 
     use super::*;
 
-    /// Names of fields, ours among them.
+    /// Field names: random ones and those of the API.
     fn any_name() -> impl Strategy<Value = String> {
         const OURS: [&str; 19] = [
             "KV",
@@ -51,7 +52,7 @@ mod tests {
         prop_oneof![".*", prop::sample::select(&OURS[..]).prop_map(str::to_owned)]
     }
 
-    /// Any JSON that a client could send.
+    /// Random JSON.
     fn any_json() -> impl Strategy<Value = Value> {
         let leaf = prop_oneof![
             Just(Value::Null),
@@ -71,7 +72,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn skips_whatever_is_json_and_stops_behind_it(value in any_json(), pretty: bool) {
+        fn skips_exactly_one_value(value in any_json(), pretty: bool) {
             let text = if pretty { serde_json::to_string_pretty(&value) } else { serde_json::to_string(&value) };
             let text = text.unwrap() + " \"behind\"";
             let behind = decode(text.as_bytes(), |reader| {
@@ -82,22 +83,22 @@ mod tests {
         }
 
         #[test]
-        fn refuses_what_ends_too_early(value in any_json(), cut in 0.0..1.0) {
+        fn rejects_truncated_input(value in any_json(), cut in 0.0..1.0) {
             let text = serde_json::to_vec(&[value]).unwrap();
-            #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::cast_precision_loss, reason = "any place will do")]
+            #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::cast_precision_loss, reason = "any position is valid")]
             let cut = (text.len() as f64 * cut) as usize;
             prop_assert!(decode(&text[..cut], Reader::skip).is_err());
         }
 
         #[test]
-        fn strings_survive(text in ".*") {
+        fn strings_round_trip(text in ".*") {
             let json = render(&*text, false);
             prop_assert_eq!(serde_json::from_slice::<String>(&json).unwrap(), text.clone());
             prop_assert_eq!(decode(&json, Reader::string).unwrap().unwrap(), text);
         }
 
         #[test]
-        fn any_bytes_make_sound_json(bytes: Vec<u8>) {
+        fn any_bytes_encode_to_valid_json(bytes: Vec<u8>) {
             let json = render(&Lossy(&bytes), false);
             prop_assert!(!json.iter().any(|byte| b"<>&".contains(byte)));
             let read = serde_json::from_slice::<String>(&json).unwrap();
@@ -107,7 +108,7 @@ mod tests {
         }
 
         #[test]
-        fn numbers_survive(float: f64, whole: u64, signed: i64) {
+        fn numbers_round_trip(float: f64, whole: u64, signed: i64) {
             if float.is_finite() {
                 let read: f64 = std::str::from_utf8(&render(&float, false)).unwrap().parse().unwrap();
                 prop_assert_eq!(read, float);
@@ -125,7 +126,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_break_a_body(bytes: Vec<u8>, value in any_json(), at: prop::sample::Index, byte: u8) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>, value in any_json(), at: prop::sample::Index, byte: u8) {
             crate::decode_bodies(&bytes);
             let mut text = serde_json::to_vec(&value).unwrap();
             let at = at.index(text.len());

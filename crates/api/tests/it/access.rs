@@ -1,34 +1,34 @@
-//! Who may see and change what of an agent's services and checks, where rules about agents hold.
+//! Tests of the ACL rules for the services and checks of an agent (`acl_enforce_version_8`).
 
 use agent::local::{ApiScripts, LocalConfig};
 use model::Text;
 
-use crate::given;
-use crate::local::Node;
+use crate::agent_services::TestAgent;
+use crate::fixtures;
 
-/// An agent with a service `web` and checks of it and of the node, whose servers say this of every token.
-async fn node(grant: &str, api_scripts: ApiScripts) -> Node {
+/// An agent with the service `web`, a check of the service and one of the node. All tokens have this grant.
+async fn node(grant: &str, api_scripts: ApiScripts) -> TestAgent {
     let config = LocalConfig { api_scripts, ..LocalConfig::default() };
-    let before = given::tokens_in_turn(&["everything", "everything", grant]);
-    let node = Node::judging(Node::willing(), config, before).await;
+    let before = fixtures::acl_resolver_in_turn(&["everything", "everything", grant]);
+    let node = TestAgent::with_acl(TestAgent::accepting_cluster(), config, before).await;
     for (path, body) in [
         ("service/register", r#"{"ID":"w","Name":"web","Check":{"TTL":"1h"}}"#),
         ("check/register", r#"{"Name":"mem","TTL":"1h"}"#),
     ] {
-        let (status, why) = node.ask(&format!("PUT {path}"), body).await;
-        assert_eq!(status, 200, "{why}");
+        let (status, error) = node.request(&format!("PUT {path}"), body).await;
+        assert_eq!(status, 200, "{error}");
     }
     node
 }
 
-const WEB: &str = "403 Permission denied: this needs write on service \"web\"";
-const DB: &str = "403 Permission denied: this needs write on service \"db\"";
-const N1: &str = "403 Permission denied: this needs write on node \"n1\"";
+const WEB: &str = "403 Permission denied: requires write on service \"web\"";
+const DB: &str = "403 Permission denied: requires write on service \"db\"";
+const N1: &str = "403 Permission denied: requires write on node \"n1\"";
 const NO_CHECK: &str = "500 Unknown check \"nothing\"";
 const NO_SERVICE: &str = "500 Unknown service \"nothing\"";
 const DONE: &str = "200 ";
 
-/// A change, its body, and what comes of it for each of [`GRANTS`].
+/// A request, its body, and the response for each of [`GRANTS`].
 type Change = (&'static str, &'static str, [&'static str; 5]);
 
 const GRANTS: [&str; 5] = [
@@ -39,12 +39,12 @@ const GRANTS: [&str; 5] = [
     "node:n1=write",
 ];
 
-// One change a line, so that the answers stand below one another.
+// One request per line, so that the responses form columns.
 #[rustfmt::skip]
 const CHANGES: [Change; 14] = [
     ("PUT service/register", r#"{"ID":"w","Name":"web"}"#, [WEB, WEB, DONE, WEB, WEB]),
     ("PUT service/register", r#"{"Name":"db"}"#, [DB, DB, DB, DONE, DB]),
-    // It needs both: that of the service that it was, and that of what it is to be.
+    // A new name needs the permission for both the old and the new service.
     ("PUT service/register", r#"{"ID":"w","Name":"db"}"#, [DB, DB, DB, WEB, DB]),
     ("PUT check/register", r#"{"Name":"c","TTL":"1h","ServiceID":"w"}"#, [WEB, WEB, DONE, WEB, WEB]),
     ("PUT check/register", r#"{"Name":"d","TTL":"1h"}"#, [N1, N1, N1, N1, DONE]),
@@ -64,7 +64,7 @@ async fn changes_need_the_rule_of_what_they_change() {
     for (column, grant) in GRANTS.into_iter().enumerate() {
         let node = node(grant, ApiScripts::Allowed).await;
         for (line, body, answers) in CHANGES {
-            let (status, text) = node.ask(line, body).await;
+            let (status, text) = node.request(line, body).await;
             let answer = format!("{status} {text}");
             assert_eq!(answer, answers[column], "{line} {body} with {grant:?}");
         }
@@ -72,7 +72,7 @@ async fn changes_need_the_rule_of_what_they_change() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_what_may_be_read_is_shown() {
+async fn lists_are_filtered_by_read_access() {
     let web = r#""w":{"ID":"w""#;
     for (grant, services, checks) in [
         ("nothing", vec![], vec![]),
@@ -82,10 +82,10 @@ async fn only_what_may_be_read_is_shown() {
         ("disabled", vec![web], vec!["mem", "service:w"]),
     ] {
         let node = node(grant, ApiScripts::Allowed).await;
-        let shown = node.ask("GET services", "").await.1;
+        let shown = node.request("GET services", "").await.1;
         assert_eq!(shown != "{}", !services.is_empty(), "{grant}: {shown}");
         assert!(services.iter().all(|it| shown.contains(it)), "{grant}: {shown}");
-        let shown = node.ask("GET checks", "").await.1;
+        let shown = node.request("GET checks", "").await.1;
         for check in ["mem", "service:w"] {
             let is_shown = shown.contains(&format!("\"{check}\":{{"));
             assert_eq!(is_shown, checks.contains(&check), "{grant}: {shown}");
@@ -94,57 +94,56 @@ async fn only_what_may_be_read_is_shown() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn scripts_are_taken_from_who_is_let_in_for_it() {
+async fn scripts_require_an_authorized_caller() {
     let script = r#"{"Name":"s","Script":"true","Interval":"1h"}"#;
-    let refused = "scripts that arrive over the HTTP API are not run by this agent";
+    let refused = "script checks registered over the HTTP API are disabled";
     for (grant, api_scripts, expected) in [
-        ("node:n1=write", ApiScripts::Admitted, ""),
-        ("everything", ApiScripts::Admitted, ""),
-        ("nothing", ApiScripts::Admitted, "Permission denied: this needs write on node"),
-        ("disabled", ApiScripts::Admitted, refused),
+        ("node:n1=write", ApiScripts::Authorized, ""),
+        ("everything", ApiScripts::Authorized, ""),
+        ("nothing", ApiScripts::Authorized, "Permission denied: requires write on node"),
+        ("disabled", ApiScripts::Authorized, refused),
         ("everything", ApiScripts::Refused, refused),
-        ("nothing", ApiScripts::Allowed, "Permission denied: this needs write on node"),
+        ("nothing", ApiScripts::Allowed, "Permission denied: requires write on node"),
     ] {
         let node = node(grant, api_scripts).await;
         let token = [("X-Consul-Token", "t")];
-        let (status, text) = node.ask_as("PUT check/register", script, &token).await;
+        let (status, text) = node.request_with_headers("PUT check/register", script, &token).await;
         assert_eq!(status == 200, expected.is_empty(), "{grant} {api_scripts:?}: {text}");
         assert!(text.starts_with(expected), "{grant} {api_scripts:?}: {text}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_page_of_somebody_else_brings_no_scripts() {
+async fn cross_origin_scripts_are_rejected() {
     let node = node("disabled", ApiScripts::Allowed).await;
     let script = r#"{"Name":"s","Script":"true","Interval":"1h"}"#;
     let docker =
         r#"{"Name":"s","Check":{"DockerContainerID":"c","Script":"true","Interval":"1h"}}"#;
     let ttl = r#"{"Name":"s","TTL":"1h"}"#;
-    let of_another = [("Origin", "http://evil.example")];
+    let cross_origin = [("Origin", "http://evil.example")];
     for (line, body) in [
         ("PUT check/register", script),
         ("POST check/register", script),
         ("PUT service/register", docker),
     ] {
-        let (status, text) = node.ask_as(line, body, &of_another).await;
-        let expected =
-            "a check with a script is not taken from a web page of \"http://evil.example\"";
+        let (status, text) = node.request_with_headers(line, body, &cross_origin).await;
+        let expected = "cannot register a script check from origin \"http://evil.example\"";
         assert_eq!((status, text.starts_with(expected)), (403, true), "{line}: {text}");
         let own = [("Origin", "http://localhost")];
-        assert_eq!(node.ask_as(line, body, &own).await.0, 200, "{line}");
+        assert_eq!(node.request_with_headers(line, body, &own).await.0, 200, "{line}");
     }
-    // What does no harm is nobody's business.
-    let answer = node.ask_as("PUT check/register", ttl, &of_another).await;
+    // Checks without scripts are accepted from any origin.
+    let answer = node.request_with_headers("PUT check/register", ttl, &cross_origin).await;
     assert_eq!(answer, (200, String::new()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_token_of_the_request_goes_into_the_catalog() {
     let node = node("everything", ApiScripts::Allowed).await;
-    node.written();
+    node.take_writes();
     let body = r#"{"Name":"db"}"#;
     let token = [("X-Consul-Token", "mine")];
-    node.ask_as("PUT service/register", body, &token).await;
-    let tokens: Vec<Text> = node.written().into_iter().map(|(_, token)| token).collect();
+    node.request_with_headers("PUT service/register", body, &token).await;
+    let tokens: Vec<Text> = node.take_writes().into_iter().map(|(_, token)| token).collect();
     assert!(tokens.contains(&Text::from("mine")), "{tokens:?}");
 }

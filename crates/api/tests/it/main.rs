@@ -1,11 +1,12 @@
-//! What clients see.
-#![allow(clippy::unwrap_used, reason = "this is a test from one end to the other")]
+//! Tests of the HTTP API as clients use it.
+#![allow(clippy::unwrap_used, reason = "this crate contains only tests")]
 
 mod access;
-mod given;
+mod agent_services;
+mod end_to_end;
+mod fixtures;
 mod http;
-mod local;
 mod near;
+mod page;
 mod released;
 mod scripts;
-mod whole;

@@ -1,7 +1,7 @@
-//! What programs send to `/v1` and read from it is there for good.
+//! Tests that no released endpoint, parameter, header or JSON field disappears.
 //!
-//! The fields of answers come from the transcripts, which show every answer with all that can be in it: a field that is
-//! written in the code and in no transcript fails the test. What requests may have comes from the code itself.
+//! The fields of responses come from the transcripts. A field that the code writes must therefore occur in a transcript.
+//! The fields and parameters of requests come from the source code.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,7 +9,7 @@ use std::path::Path;
 use serde_json::Value;
 use testkit::released;
 
-use crate::local::Node;
+use crate::agent_services::TestAgent;
 
 #[test]
 fn no_endpoint_is_gone() {
@@ -17,7 +17,7 @@ fn no_endpoint_is_gone() {
     released::assert_released("endpoints", endpoints);
 }
 
-/// The endpoint that answers this; its name is its path, as the table of them has it.
+/// The endpoint for a request, as method and path of its route.
 fn endpoint(method: &str, target: &str) -> Option<String> {
     let path = target.split('?').next().unwrap_or_default();
     let found = api::endpoints().find(|(verb, known)| {
@@ -25,15 +25,15 @@ fn endpoint(method: &str, target: &str) -> Option<String> {
         is_its_path && (*verb == "ANY" || *verb == method)
     });
     let (verb, known) = found?;
-    // What a prepared query finds is another answer than what it is.
-    let question = ["/execute", "/explain"].into_iter().find(|end| path.ends_with(end));
-    Some(match question {
-        Some(question) if known == "/v1/query/" => format!("{verb} {known}<id>{question}"),
+    // Executing or explaining a prepared query has another response than reading it.
+    let suffix = ["/execute", "/explain"].into_iter().find(|end| path.ends_with(end));
+    Some(match suffix {
+        Some(suffix) if known == "/v1/query/" => format!("{verb} {known}<id>{suffix}"),
         _ => format!("{verb} {known}"),
     })
 }
 
-/// Adds the names of all fields, each behind those that it is in. Names of things, as in a map of services, are `*`.
+/// Adds the paths of all fields. The keys of maps, such as the ids of services, become `*`.
 fn add_fields(value: &Value, before: &str, into: &mut BTreeSet<String>) {
     match value {
         Value::Object(fields) => {
@@ -55,7 +55,7 @@ fn add_fields(value: &Value, before: &str, into: &mut BTreeSet<String>) {
     }
 }
 
-/// The fields of all answers in a transcript.
+/// Adds the fields of all responses in a transcript.
 fn transcript(script: &str, into: &mut BTreeSet<String>) {
     for block in script.split("\n\n") {
         let mut lines = block.lines();
@@ -75,13 +75,13 @@ fn transcript(script: &str, into: &mut BTreeSet<String>) {
 #[tokio::test(start_paused = true)]
 async fn no_field_of_an_answer_is_gone() {
     let mut fields = BTreeSet::new();
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/scripts");
-    for entry in std::fs::read_dir(folder).unwrap() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/scripts");
+    for entry in std::fs::read_dir(directory).unwrap() {
         let script = std::fs::read_to_string(entry.unwrap().path()).unwrap();
         transcript(&script, &mut fields);
     }
-    // The transcripts have no agent that keeps services and checks.
-    let node = Node::new().await;
+    // The agent of the transcripts has no services and checks.
+    let node = TestAgent::new().await;
     let service = r#"{"Name":"web","Check":{"TTL":"15s"}}"#;
     node.put("service/register", service).await;
     for path in ["services", "checks"] {
@@ -96,7 +96,7 @@ async fn no_field_of_an_answer_is_gone() {
             for text in code.split(call).skip(1) {
                 let name = text.trim_start().strip_prefix('"');
                 let name = name.and_then(|text| text.split('"').next());
-                // What has a small letter is written for the log, or is the name of a thing.
+                // Names in lower case are fields of log messages, or keys of maps.
                 let name =
                     name.filter(|name| name.starts_with(|first: char| first.is_ascii_uppercase()));
                 if let Some(name) = name {
@@ -111,18 +111,18 @@ async fn no_field_of_an_answer_is_gone() {
     released::assert_released("answers", fields);
 }
 
-/// The text between quotes at the beginning, if there is one.
+/// The string literal at the beginning of the text, if there is one.
 fn quoted(text: &str) -> Option<&str> {
     let text = text.trim_start().strip_prefix('"')?;
     text.split('"').next()
 }
 
-/// The subject of a file: `catalog` of `catalog.rs`.
+/// The module of a file, such as `catalog` for `catalog.rs`. It is the first word of each line in the lists.
 fn subject(file: &str) -> &str {
     file.split(['/', '.']).next().unwrap_or_default()
 }
 
-/// Fields are read by their names in small letters, since their case doesn't matter.
+/// The decoder matches field names in lower case, since their case doesn't matter.
 #[test]
 fn no_field_of_a_request_is_gone() {
     let mut fields = BTreeSet::new();
@@ -135,7 +135,7 @@ fn no_field_of_a_request_is_gone() {
                 after.trim_start().starts_with("=>") || after.trim_start().starts_with('|');
             let is_name =
                 |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
-            // Single letters and these are values.
+            // Single letters and these words are values, not field names.
             let is_value = name.len() < 2 || ["true", "false", "null"].contains(&name);
             if is_matched && !is_value && name.bytes().all(is_name) {
                 fields.insert(format!("{} {name}", subject(&file)));
@@ -153,7 +153,7 @@ fn no_parameter_or_header_is_gone() {
         if file.starts_with("http/") {
             continue;
         }
-        for call in [".get(", ".has(", ".filled(", ".all(", "text_or(", "number(&call,"] {
+        for call in [".get(", ".has(", ".non_empty(", ".all(", "text_or(", "parse_number(&call,"] {
             for name in code.split(call).skip(1).filter_map(quoted) {
                 names.insert(format!("{} ?{name}", subject(&file)));
             }

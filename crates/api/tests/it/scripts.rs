@@ -1,86 +1,89 @@
-//! Transcripts: what a request asks of the cluster, and how the answer looks.
+//! Transcripts: HTTP requests with the cluster requests that they cause and their responses.
 //!
-//! A script is a list of requests with a blank line between them:
+//! A transcript is a list of requests with a blank line between them:
 //!
 //! ```text
 //! # a comment
 //! set acl_datacenter dc1      a setting, for the rest of the file
-//! set judged agent:n1=read    what tokens allow on this agent, where it judges by itself
-//! given reply true            what the cluster will answer
+//! set judged agent:n1=read    the permissions of all tokens, which the agent then enforces
+//! given reply true            the next response of the fake cluster; see `fixtures::response`
 //! > PUT /v1/kv/a?cas=7
 //! > X-Consul-Token: t
 //! > | the body
-//! < asked Kv(…)               from here on: what came of it
+//! < asked Kv(…)               the request to the cluster; this line and the following ones are results
 //! < 200
 //! < Content-Type: application/json
 //! < | true
 //! ```
 //!
-//! With `UPDATE_SCRIPTS=1` the lines that begin with `<` are written anew; read the difference like code.
+//! `UPDATE_SCRIPTS=1` rewrites the lines that begin with `<`. Review the difference like code.
 
 use std::fmt::Write;
 use std::path::Path;
 
-use ::agent::Tokens;
+use ::agent::AclResolver;
 use ::http::Method;
 use api::Config;
-use api::http::{Reaction, Request, Response, ResponseBody, Service};
+use api::http::{Request, Response, ResponseBody, Service, ServiceResponse};
 use bytes::Bytes;
 use futures::StreamExt;
-use model::{Command, Peers, Question, Text, TokenId};
+use model::{Command, Peers, ReadRequest, Text, TokenId};
 use rpc::{Consistency, Meta, ReadOptions, WriteOptions};
-use testkit::{Asked, FakeCluster};
+use testkit::{FakeCluster, ReceivedRequest};
 
-use crate::given;
+use crate::fixtures;
 
 #[test]
 fn transcripts() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/scripts");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/scripts");
     let mut paths: Vec<_> =
-        std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+        std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     assert!(!paths.is_empty());
     for path in paths {
         let script = std::fs::read_to_string(&path).unwrap();
-        let played = play(&script);
+        let actual = run_script(&script);
         if std::env::var_os("UPDATE_SCRIPTS").is_some() {
-            std::fs::write(&path, played).unwrap();
-        } else if let Some((line, (was, is))) =
-            script.lines().zip(played.lines()).enumerate().find(|(_, (was, is))| was != is)
+            std::fs::write(&path, actual).unwrap();
+        } else if let Some((line, (expected_line, actual_line))) = script
+            .lines()
+            .zip(actual.lines())
+            .enumerate()
+            .find(|(_, (expected_line, actual_line))| expected_line != actual_line)
         {
-            panic!("{}:{}\n  was: {was}\n  now: {is}", path.display(), line + 1);
+            panic!("{}:{}\n  was: {expected_line}\n  now: {actual_line}", path.display(), line + 1);
         } else {
-            assert_eq!(script.len(), played.len(), "{}", path.display());
+            assert_eq!(script.len(), actual.len(), "{}", path.display());
         }
     }
 }
 
-/// The script with its outcomes written anew.
-fn play(script: &str) -> String {
+/// Sends the requests of a transcript and returns it with the actual results.
+fn run_script(script: &str) -> String {
     let mut config = Config { seed: 1, ..Config::default() };
     let mut meta = Meta { index: 12, known_leader: true, ..Meta::default() };
     let mut peers = Peers::default();
-    let mut judged = None;
+    let mut grants = None;
     let mut out = Vec::new();
     for block in script.trim_end().split("\n\n") {
-        let mut played = String::new();
+        let mut actual = String::new();
         let fake = FakeCluster::new();
         let mut request: Option<(Method, &str)> = None;
         let mut headers = Vec::new();
         let mut body: Option<Vec<u8>> = None;
-        // Two lines of text have a line end between them.
+        // Lines of text are joined with a line break.
         let mut was_text = false;
         for line in block.lines().filter(|line| !line.starts_with('<')) {
-            writeln!(played, "{line}").unwrap();
+            writeln!(actual, "{line}").unwrap();
             let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
             match word {
                 "" | "#" => {}
                 "set" => match rest.split_once(' ') {
-                    // what the servers say of every token, where rules hold on agents
-                    Some(("judged", grant)) => judged = Some(given::grant(grant)),
+                    // The grant of all tokens.
+                    Some(("judged", grant)) => grants = Some(fixtures::grant(grant)),
                     _ => set(&mut config, &mut meta, &mut peers, rest),
                 },
-                "given" => fake.answer(given::answer(rest, &meta)),
+                "given" => fake.push_response(fixtures::response(rest, &meta)),
                 ">" if request.is_none() => {
                     let (method, target) = rest.split_once(' ').unwrap();
                     request = Some((method.parse().unwrap(), target));
@@ -94,7 +97,7 @@ fn play(script: &str) -> String {
                         body.extend_from_slice(text.as_bytes());
                         was_text = true;
                     }
-                    // a long body: how often, and what
+                    // A long body: a count, and the text to repeat.
                     Some(("*", text)) => {
                         let (count, text) = text.split_once(' ').unwrap();
                         let body = body.get_or_insert_default();
@@ -110,24 +113,24 @@ fn play(script: &str) -> String {
             fake.set_peers(peers.clone());
             let request =
                 Request::new(&method, target, &headers, body.unwrap_or_default().into()).unwrap();
-            let tokens = judged.clone().map_or(Tokens::unjudged(), given::tokens);
-            // A question that waits looks at the clock as soon as it is asked.
+            let tokens = grants.clone().map_or(AclResolver::unenforced(), fixtures::acl_resolver);
+            // Blocking queries need a runtime with a clock when they are called.
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
             let entered = runtime.enter();
-            let agent = given::agent_where(tokens);
+            let agent = fixtures::agent_with_acl(tokens);
             let service = api::service(fake.cluster(), agent, config.clone());
-            let reaction = service.call(request);
+            let service_response = service.call(request);
             drop(entered);
-            let (how, response) = settle(&runtime, reaction);
-            for asked in fake.asked() {
-                writeln!(played, "< asked {}", shown_question(&asked)).unwrap();
+            let (mode, response) = resolve(&runtime, service_response);
+            for received in fake.take_requests() {
+                writeln!(actual, "< asked {}", describe_request(&received)).unwrap();
             }
-            played.push_str(how);
-            assert_eq!(fake.left_over(), 0, "answers nobody asked for in:\n{block}");
-            show(response, &mut played);
+            actual.push_str(mode);
+            assert_eq!(fake.unused_responses(), 0, "unused mock responses in:\n{block}");
+            show(response, &mut actual);
         }
-        out.push(played);
+        out.push(actual);
     }
     out.join("\n")
 }
@@ -159,15 +162,18 @@ fn set(config: &mut Config, meta: &mut Meta, peers: &mut Peers, rest: &str) {
     }
 }
 
-/// The response, and whether it took its time.
-fn settle(runtime: &tokio::runtime::Runtime, reaction: Reaction) -> (&'static str, Response) {
-    match reaction {
-        Reaction::Now(response) => ("", response),
-        Reaction::Later(response) => ("< carried through\n", runtime.block_on(response)),
-        Reaction::Park(response) => {
-            // Thousands of these wait at the same time.
+/// Waits for the response, and returns it with a line that says which kind of [`ServiceResponse`] it was.
+fn resolve(
+    runtime: &tokio::runtime::Runtime,
+    service_response: ServiceResponse,
+) -> (&'static str, Response) {
+    match service_response {
+        ServiceResponse::Ready(response) => ("", response),
+        ServiceResponse::Deferred(response) => ("< carried through\n", runtime.block_on(response)),
+        ServiceResponse::LongPoll(response) => {
+            // An agent has thousands of these futures at the same time.
             let size = size_of_val(&*response);
-            assert!(size <= 1024, "a parked question takes {size} bytes");
+            assert!(size <= 1024, "a parked request takes {size} bytes");
             ("< parked\n", runtime.block_on(response))
         }
     }
@@ -180,13 +186,13 @@ fn show(response: Response, out: &mut String) {
     }
     let body = match response.body {
         ResponseBody::Full(bytes) => bytes,
-        ResponseBody::Stream(mut pieces) => {
+        ResponseBody::Stream(mut chunks) => {
             writeln!(out, "< streamed").unwrap();
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
             let mut body = Vec::new();
-            while let Some(piece) = runtime.block_on(pieces.next()) {
-                match piece {
-                    Ok(piece) => body.extend_from_slice(&piece),
+            while let Some(chunk) = runtime.block_on(chunks.next()) {
+                match chunk {
+                    Ok(chunk) => body.extend_from_slice(&chunk),
                     Err(error) => body.extend_from_slice(format!("[cut: {error}]").as_bytes()),
                 }
             }
@@ -202,14 +208,14 @@ fn show(response: Response, out: &mut String) {
     }
 }
 
-fn shown_question(asked: &Asked) -> String {
-    match asked {
-        Asked::Read(question, options) => {
+fn describe_request(received: &ReceivedRequest) -> String {
+    match received {
+        ReceivedRequest::Read(read, options) => {
             let ReadOptions { token, datacenter, consistency, index, wait } = options;
-            let mut text = match question {
-                // It doesn't show its id itself.
-                Question::AclInfo(info) => format!("AclInfo(AclInfo {{ id: {:?} }})", info.id),
-                question => format!("{question:?}"),
+            let mut text = match read {
+                // Its `Debug` output omits the id.
+                ReadRequest::AclInfo(info) => format!("AclInfo(AclInfo {{ id: {:?} }})", info.id),
+                read => format!("{read:?}"),
             };
             if *consistency != Consistency::Default {
                 write!(text, " {consistency:?}").unwrap();
@@ -219,26 +225,26 @@ fn shown_question(asked: &Asked) -> String {
             }
             text + &from(token, datacenter)
         }
-        Asked::Write(command, WriteOptions { token, datacenter }) => {
+        ReceivedRequest::Write(command, WriteOptions { token, datacenter }) => {
             let text = match command {
-                // Nor does this one.
+                // Its `Debug` output omits the id, too.
                 Command::AclDelete(TokenId(id)) => format!("AclDelete({id:?})"),
                 command => format!("{command:?}"),
             };
             let text = if text.len() > 2_000 { format!("{}…", &text[..200]) } else { text };
             text + &from(token, datacenter)
         }
-        // They don't show their token themselves.
-        Asked::Save(options) => format!(
+        // Their `Debug` output omits the token.
+        ReceivedRequest::Save(options) => format!(
             "SaveOptions {{ token: \"{}\", datacenter: \"{}\", stale: {} }}",
             options.token, options.datacenter, options.stale
         ),
-        Asked::Operate(operation, options) => format!(
+        ReceivedRequest::Operate(operation, options) => format!(
             "{operation:?}{}{}",
             if options.stale { " stale" } else { "" },
             from(&options.token, &options.datacenter)
         ),
-        Asked::Restore(options, archive) => format!(
+        ReceivedRequest::Restore(options, archive) => format!(
             "RestoreOptions {{ token: \"{}\", datacenter: \"{}\", skip_unknown: {}{} }} {archive:?}",
             options.token,
             options.datacenter,

@@ -1,4 +1,4 @@
-//! What the instance does that holds the lock.
+//! The schedule of the leader, and its status entry in the key/value store.
 
 use std::time::Duration;
 
@@ -7,49 +7,49 @@ use client::{CheckStatus, Client, HeldLock, KvPut, PutCondition, QueryOptions, W
 use model::GoDuration;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::chance::Chance;
 use super::leader_lock::LeaderLock;
+use super::rng::SeededRng;
 use super::save::{Saver, timestamp};
-use super::service::{Board, Kind};
-use super::status::{self, Failure, Status, short};
-use super::take::NotTaken;
-use super::{Saved, Settings, Stop, figures, schedule};
+use super::service::{CheckKind, CheckReports};
+use super::status::{self, Failure, Status, truncate};
+use super::take::TakeError;
+use super::{Saved, Settings, StopSignal, metrics, schedule};
 
-/// How long is waited for the servers where nothing depends on it.
-const STATUS_TIME: Duration = Duration::from_secs(10);
+/// The timeout for reading and writing the status entry, which isn't essential.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why somebody isn't the leader any more.
+/// Why leadership ended.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum End {
-    /// One is to stop.
+pub(super) enum LeadershipEnd {
+    /// The agent is stopping.
     Stopped,
     /// The lock was lost.
     Lost(String),
-    /// Too many snapshots failed.
+    /// Too many consecutive snapshots failed.
     GaveUp,
 }
 
-/// Who saves while it holds the lock.
+/// Saves snapshots while this instance holds the lock.
 pub(super) struct Leader<'a> {
     pub(super) client: &'a Client,
     pub(super) settings: &'a Settings,
     pub(super) saver: Saver<'a>,
-    pub(super) board: &'a Board,
-    pub(super) chance: &'a Chance,
+    pub(super) reports: &'a CheckReports,
+    pub(super) rng: &'a SeededRng,
     pub(super) status: StatusEntry<'a>,
-    /// How many snapshots failed in a row, whoever had the lock in between.
+    /// The number of consecutive failures, also across changes of leadership.
     failures: u32,
-    /// Not before then after a failure.
-    not_before: Option<Instant>,
+    /// The earliest time for the next attempt after a failure.
+    retry_at: Option<Instant>,
 }
 
-/// What came of a snapshot.
-enum Turn {
-    /// It is everywhere, and nothing is known against it.
-    Good,
-    /// It is somewhere.
-    Partly,
-    /// It is nowhere.
+/// The result of a snapshot.
+enum SaveResult {
+    /// It was saved everywhere, and isn't known to be invalid.
+    Complete,
+    /// It was saved to some destinations.
+    Partial,
+    /// It wasn't saved anywhere.
     Failed,
 }
 
@@ -58,169 +58,172 @@ impl<'a> Leader<'a> {
         client: &'a Client,
         settings: &'a Settings,
         saver: Saver<'a>,
-        board: &'a Board,
-        chance: &'a Chance,
+        reports: &'a CheckReports,
+        rng: &'a SeededRng,
         instance: &'a str,
     ) -> Self {
         Self {
             client,
             settings,
             saver,
-            board,
-            chance,
+            reports,
+            rng,
             status: StatusEntry::new(client, settings, instance),
             failures: 0,
-            not_before: None,
+            retry_at: None,
         }
     }
 
-    /// Saves until it must not any more.
-    pub(super) async fn lead(&mut self, held: &HeldLock, stop: Stop<'_>) -> End {
+    /// Saves snapshots until leadership ends.
+    pub(super) async fn lead(&mut self, held: &HeldLock, stop: StopSignal<'_>) -> LeadershipEnd {
         let (client, key) = (self.client, &self.settings.lock_key);
-        let mandate = LeaderLock::Lock { client, key, held };
-        figures::set(&figures::LEADING, true);
-        let end = self.save_by(&mandate, stop).await.unwrap_or_else(|end| end);
-        figures::set(&figures::LEADING, false);
-        self.board.withdraw(&[Kind::Saving, Kind::Verified]);
+        let lock = LeaderLock::Held { client, key, held };
+        metrics::set_flag(&metrics::LEADING, true);
+        let end = self.save_while_leading(&lock, stop).await.unwrap_or_else(|end| end);
+        metrics::set_flag(&metrics::LEADING, false);
+        self.reports.remove(&[CheckKind::Saving, CheckKind::Verified]);
         end
     }
 
-    async fn save_by(&mut self, mandate: &LeaderLock<'_>, stop: Stop<'_>) -> Result<End, End> {
-        let mut due = unless(mandate, &stop, self.first_due()).await?;
+    async fn save_while_leading(
+        &mut self,
+        lock: &LeaderLock<'_>,
+        stop: StopSignal<'_>,
+    ) -> Result<LeadershipEnd, LeadershipEnd> {
+        let mut due = run_while_leading(lock, &stop, self.first_due()).await?;
         let mut failures = 0;
         loop {
-            unless(mandate, &stop, sleep_until(due)).await?;
+            run_while_leading(lock, &stop, sleep_until(due)).await?;
             let began = Instant::now();
             let next = began + self.settings.interval;
-            match self.turn(mandate, &stop, next).await? {
-                Turn::Good => {
+            match self.save_once(lock, &stop, next).await? {
+                SaveResult::Complete => {
                     failures = 0;
                     due = next;
                 }
-                // Another one in the same interval would be one too many where this one is.
-                Turn::Partly => {
+                // A retry in the same interval would add a second snapshot where this one was saved.
+                SaveResult::Partial => {
                     failures += 1;
                     due = next;
                 }
-                Turn::Failed => {
+                SaveResult::Failed => {
                     failures += 1;
-                    let pause = schedule::retry(self.failures, self.settings.interval);
-                    due = Instant::now() + self.chance.about(pause);
-                    self.not_before = Some(due);
+                    let pause = schedule::retry_delay(self.failures, self.settings.interval);
+                    due = Instant::now() + self.rng.jitter(pause);
+                    self.retry_at = Some(due);
                 }
             }
             if self.settings.max_failures > 0 && failures >= self.settings.max_failures {
-                return Ok(End::GaveUp);
+                return Ok(LeadershipEnd::GaveUp);
             }
         }
     }
 
-    /// When the first snapshot is due: at once, but an interval after the newest one that anybody took.
+    /// Returns when the first snapshot is due: now, or an interval after the newest one of any instance.
     async fn first_due(&mut self) -> Instant {
         let heard = self.status.read().await;
-        let newest = self.saver.look(heard).await;
-        self.go_on_from(newest);
-        let mut due = Instant::now() + self.saver.wait();
-        due = self.not_before.map_or(due, |earliest| due.max(earliest));
+        let newest = self.saver.find_newest(heard).await;
+        self.report_last_verified(newest);
+        let mut due = Instant::now() + self.saver.initial_delay();
+        due = self.retry_at.map_or(due, |earliest| due.max(earliest));
         let text = match newest {
             Some(id) => format!(
-                "this instance has begun to save; the newest snapshot is {id}, of {}",
+                "this instance is now the leader; the newest snapshot is {id} from {}",
                 timestamp(id)
             ),
-            None => "this instance has begun to save; there is no snapshot yet".to_owned(),
+            None => "this instance is now the leader; there is no snapshot yet".to_owned(),
         };
-        self.board.report(Kind::Saving, CheckStatus::Passing, &text);
+        self.reports.set(CheckKind::Saving, CheckStatus::Passing, &text);
         due
     }
 
-    /// What the instance before knew of the newest snapshot, so that a failover doesn't look like a doubt.
-    fn go_on_from(&self, newest: Option<u64>) {
+    /// Reports the verification by the previous leader, so that a failover doesn't make the check critical.
+    fn report_last_verified(&self, newest: Option<u64>) {
         let Some(proved) = &self.status.status.last_verified else {
             return;
         };
         if newest.is_some_and(|id| proved.id == id.to_string()) {
-            let text = format!("snapshot {} was proved at {}", proved.id, proved.at);
-            self.board.report(Kind::Verified, CheckStatus::Passing, &text);
+            let text = format!("snapshot {} was verified at {}", proved.id, proved.at);
+            self.reports.set(CheckKind::Verified, CheckStatus::Passing, &text);
         }
     }
 
-    /// One snapshot.
-    async fn turn(
+    /// Takes, verifies and reports one snapshot, and removes old ones.
+    async fn save_once(
         &mut self,
-        mandate: &LeaderLock<'_>,
-        stop: &Stop<'_>,
+        lock: &LeaderLock<'_>,
+        stop: &StopSignal<'_>,
         next: Instant,
-    ) -> Result<Turn, End> {
-        let mut fresh = match self.saver.take(mandate, stop.clone()).await {
+    ) -> Result<SaveResult, LeadershipEnd> {
+        let mut fresh = match self.saver.take(lock, stop.clone()).await {
             Ok(fresh) => fresh,
-            Err(NotTaken::Stopped) => return Err(End::Stopped),
-            Err(NotTaken::Lost(why)) => return Err(End::Lost(why)),
-            Err(NotTaken::Failed(why)) => {
-                self.failed_everywhere(&why);
-                unless(mandate, stop, self.write_status(None)).await?;
-                return Ok(Turn::Failed);
+            Err(TakeError::Stopped) => return Err(LeadershipEnd::Stopped),
+            Err(TakeError::LockLost(why)) => return Err(LeadershipEnd::Lost(why)),
+            Err(TakeError::Failed(why)) => {
+                self.record_total_failure(&why);
+                run_while_leading(lock, stop, self.write_status(None)).await?;
+                return Ok(SaveResult::Failed);
             }
-            Err(NotTaken::Unclear(why)) => {
-                self.failed_everywhere(&why);
-                unless(mandate, stop, self.write_status(None)).await?;
-                if unless(mandate, stop, self.saver.is_there_after_all()).await? {
+            Err(TakeError::MaybePublished(why)) => {
+                self.record_total_failure(&why);
+                run_while_leading(lock, stop, self.write_status(None)).await?;
+                if run_while_leading(lock, stop, self.saver.was_published()).await? {
                     tracing::warn!(
-                        "The snapshot is there after all, and will not be looked at; the next one comes when it is due"
+                        "The snapshot was saved in spite of the error, but isn't verified; the next one is taken when it is due"
                     );
-                    return Ok(Turn::Partly);
+                    return Ok(SaveResult::Partial);
                 }
-                return Ok(Turn::Failed);
+                return Ok(SaveResult::Failed);
             }
         };
         let id = fresh.saved.name.id;
         match fresh.saved.failure() {
             None => {
                 let text = format!("saved snapshot {id}, {} bytes", fresh.saved.size);
-                self.board.report(Kind::Saving, CheckStatus::Passing, &text);
+                self.reports.set(CheckKind::Saving, CheckStatus::Passing, &text);
             }
             Some(why) => {
-                let text = format!("snapshot {id} is not everywhere: {why}");
-                self.board.report(Kind::Saving, CheckStatus::Critical, &text);
+                let text = format!("snapshot {id} is missing at some destinations: {why}");
+                self.reports.set(CheckKind::Saving, CheckStatus::Critical, &text);
             }
         }
-        // What is there stays there, whatever comes in between; but who must not save must not make room either.
-        unless(mandate, stop, self.saver.verify(&mut fresh)).await?;
-        let (status, text) = match fresh.saved.doubt() {
-            None => (
-                CheckStatus::Passing,
-                format!("snapshot {id} was downloaded and loaded, and is what was received"),
-            ),
+        // If leadership ends here, the snapshot is kept, but old ones must not be removed any more.
+        run_while_leading(lock, stop, self.saver.verify(&mut fresh)).await?;
+        let (status, text) = match fresh.saved.unverified_reason() {
+            None => {
+                (CheckStatus::Passing, format!("snapshot {id} was read back, loaded and verified"))
+            }
             Some(why) => (CheckStatus::Critical, why),
         };
-        self.board.report(Kind::Verified, status, &text);
-        figures::set(&figures::VERIFIED, fresh.saved.is_verified());
-        let turn = match fresh.saved.failure() {
+        self.reports.set(CheckKind::Verified, status, &text);
+        metrics::set_flag(&metrics::VERIFIED, fresh.saved.is_verified());
+        let save_result = match fresh.saved.failure() {
             None => {
                 self.failures = 0;
-                figures::SAVED.increment(1);
-                Turn::Good
+                metrics::SAVED.increment(1);
+                SaveResult::Complete
             }
             Some(why) => {
-                self.failed(&why);
-                Turn::Partly
+                self.record_failure(&why);
+                SaveResult::Partial
             }
         };
-        self.status.saved(&fresh.saved, &self.saver);
-        unless(mandate, stop, self.write_status(Some(next))).await?;
-        unless(mandate, stop, self.saver.rotate(&fresh, mandate)).await?;
-        Ok(turn)
+        self.status.record_saved(&fresh.saved, &self.saver);
+        run_while_leading(lock, stop, self.write_status(Some(next))).await?;
+        run_while_leading(lock, stop, self.saver.rotate(&fresh, lock)).await?;
+        Ok(save_result)
     }
 
-    fn failed_everywhere(&mut self, why: &str) {
-        tracing::error!("No snapshot: {why}");
-        self.failed(why);
+    fn record_total_failure(&mut self, why: &str) {
+        tracing::error!("Snapshot failed: {why}");
+        self.record_failure(why);
     }
 
-    fn failed(&mut self, why: &str) {
+    fn record_failure(&mut self, why: &str) {
         self.failures = self.failures.saturating_add(1);
-        figures::FAILED.increment(1);
-        self.board.report(Kind::Saving, CheckStatus::Critical, why);
-        self.status.failed(why, &self.saver);
+        metrics::FAILED.increment(1);
+        self.reports.set(CheckKind::Saving, CheckStatus::Critical, why);
+        self.status.record_failure(why, &self.saver);
     }
 
     async fn write_status(&mut self, next: Option<Instant>) {
@@ -229,21 +232,21 @@ impl<'a> Leader<'a> {
     }
 }
 
-/// Does something, unless one is to stop or the lock is lost.
-async fn unless<T>(
-    mandate: &LeaderLock<'_>,
-    stop: &Stop<'_>,
+/// Runs a future until the agent is stopped or the lock is lost.
+async fn run_while_leading<T>(
+    lock: &LeaderLock<'_>,
+    stop: &StopSignal<'_>,
     work: impl Future<Output = T>,
-) -> Result<T, End> {
+) -> Result<T, LeadershipEnd> {
     tokio::select! {
         biased;
-        () = stop.clone() => Err(End::Stopped),
-        loss = mandate.lost() => Err(End::Lost(loss.to_string())),
+        () = stop.clone() => Err(LeadershipEnd::Stopped),
+        loss = lock.lost() => Err(LeadershipEnd::Lost(loss.to_string())),
         done = work => Ok(done),
     }
 }
 
-/// The entry that tells everybody how snapshots are doing. That it can't be written is no reason not to save.
+/// The status entry in the key/value store. Errors are logged, and don't prevent snapshots.
 pub(super) struct StatusEntry<'a> {
     client: &'a Client,
     settings: &'a Settings,
@@ -256,23 +259,23 @@ impl<'a> StatusEntry<'a> {
         Self {
             client,
             settings,
-            key: status::key(&settings.lock_key),
+            key: status::status_key(&settings.lock_key),
             status: Status {
                 agent: instance.to_owned(),
-                interval: shown(settings.interval),
+                interval: go_duration(settings.interval),
                 ..Status::default()
             },
         }
     }
 
-    /// Goes on from what another instance wrote, and says which snapshot was the last one of which it knew.
+    /// Reads the entry of the previous instance and returns the id of the newest snapshot in it.
     pub(super) async fn read(&mut self) -> Option<u64> {
         let options = QueryOptions {
             datacenter: self.settings.datacenter.clone(),
             ..QueryOptions::default()
         };
         let reading = self.client.kv_get(&self.key, &options);
-        let before = match timeout(STATUS_TIME, reading).await {
+        let before = match timeout(STATUS_TIMEOUT, reading).await {
             Ok(Ok(answer)) => answer.value,
             Ok(Err(why)) => {
                 tracing::debug!("{} can't be read: {why}", self.key);
@@ -291,23 +294,24 @@ impl<'a> StatusEntry<'a> {
         newest
     }
 
-    pub(super) fn saved(&mut self, saved: &Saved, saver: &Saver<'_>) {
-        self.status.saved(saved, &saver.time().to_string());
+    pub(super) fn record_saved(&mut self, saved: &Saved, saver: &Saver<'_>) {
+        self.status.record_saved(saved, &saver.now().to_string());
     }
 
-    pub(super) fn failed(&mut self, why: &str, saver: &Saver<'_>) {
-        self.status.last_failure = Some(Failure { at: saver.time().to_string(), text: short(why) });
+    pub(super) fn record_failure(&mut self, why: &str, saver: &Saver<'_>) {
+        self.status.last_failure =
+            Some(Failure { at: saver.now().to_string(), text: truncate(why) });
     }
 
-    /// Writes it, with the time of the next snapshot if that is known.
+    /// Writes the entry, with the time of the next snapshot if it is known.
     pub(super) async fn write(&mut self, failures: u32, next: Option<Instant>, saver: &Saver<'_>) {
         if self.status.node.is_empty() {
-            let place = timeout(STATUS_TIME, self.client.agent_place()).await;
+            let place = timeout(STATUS_TIMEOUT, self.client.agent_node_and_datacenter()).await;
             if let Ok(Ok((node, _))) = place {
                 self.status.node = node;
             }
         }
-        let now = saver.time();
+        let now = saver.now();
         self.status.failures = failures;
         self.status.updated_at = now.to_string();
         let left = next.map(|next| next.saturating_duration_since(Instant::now()));
@@ -324,15 +328,15 @@ impl<'a> StatusEntry<'a> {
             datacenter: self.settings.datacenter.clone(),
             ..WriteOptions::default()
         };
-        let why = match timeout(STATUS_TIME, self.client.kv_put(&put, &options)).await {
+        let why = match timeout(STATUS_TIMEOUT, self.client.kv_put(&put, &options)).await {
             Ok(Ok(_)) => return,
             Ok(Err(why)) => why.to_string(),
             Err(_) => "i/o timeout".to_owned(),
         };
-        tracing::warn!("The key {} doesn't say how snapshots are doing: {why}", self.key);
+        tracing::warn!("Cannot write the snapshot status to the key {}: {why}", self.key);
     }
 }
 
-fn shown(time: Duration) -> String {
+fn go_duration(time: Duration) -> String {
     GoDuration(i64::try_from(time.as_nanos()).unwrap_or(i64::MAX)).to_string()
 }

@@ -1,59 +1,58 @@
-//! The snapshot agent: saves the state of the servers again and again, to every place that it was given, and proves
-//! that what lies there can be restored.
+//! The snapshot agent: saves the servers' state at intervals to one or more destinations, and verifies that each stored snapshot
+//! can be restored.
 //!
-//! [`run()`] is the agent that stays, [`once()`] takes a single snapshot. Neither reads a clock, draws chance or starts
-//! a thread but by its [`Surroundings`].
+//! [`run()`] runs the agent until it is stopped, [`once()`] takes a single snapshot. Both get the clock, the random seed and the
+//! use of threads from their [`Environment`].
 //!
-//! # Who saves, and when
+//! # Leadership and schedule
 //!
-//! Several instances compete for a lock, with the recipe of [`client::Lock`]; the one that has it saves. It saves when
-//! it has got the lock, at once, and then every interval, counted from the start of the last snapshot. *At once* has one
-//! exception: where another instance (or this one, before) began a snapshot less than an interval ago, the new leader
-//! waits for the rest of that interval, so that a failover doesn't make two of one. It learns of that snapshot from the
-//! names in the places, and from the status entry; of both it believes the newest. So there is
-//! never a second one in an interval, and a failover makes the one that is due late, by the time that it takes until
-//! the lock is free, or by an interval if the leader went in the middle of it.
-//! An interval has as many seconds as the new leader's clock says. If that clock is behind the former leader's by less
-//! than an interval, the snapshot counts as just begun. If it is behind by more, one of both is wrong, nothing is known
-//! about time, and it saves at once.
+//! Several instances compete for a lock with [`client::Lock`]; the leader, which holds it, saves snapshots. It saves the first one
+//! as soon as it has the lock, and then one per interval, measured from the start of the last snapshot.
 //!
-//! A snapshot that failed everywhere is tried again after half a minute, and later if it fails again. One that is at
-//! some places is not: there, it would be a second one. (A store that takes a snapshot, says it failed, and doesn't list
-//! it either can still have two.) After so many failures in a row the lock is given back and left
-//! alone for a minute; where there is nobody else, this instance gets it again.
+//! There is one exception: if any instance started a snapshot less than an interval ago, the new leader waits for the rest of that
+//! interval, so that a failover doesn't cause a second snapshot. It finds that snapshot by the names in the destinations and in
+//! the status entry, whichever is newer. So there is never a second snapshot in an interval. After a failover the next one is late
+//! by the time until the lock is free, or by an interval if the old leader failed while it was saving.
 //!
-//! # What is promised of names
+//! The interval is measured with the new leader's clock. If that clock is behind the old leader's by less than an interval, the
+//! snapshot counts as just started. If it is behind by more, one of the clocks is wrong, so the leader saves immediately.
 //!
-//! A snapshot gets its name at any place only when all of it has arrived there, was sound, and a consistent read has
-//! said that the lock is still ours. What remains is the time between that read and the name: a leader that is stopped
-//! in between, or a store that takes longer than the lock-delay of 15 s, can publish a snapshot when another has begun to
-//! save. Then there are two in one interval, with different names, each of them whole; nothing is overwritten, except
-//! where a store was told to use one name for all. Only who holds the lock takes old ones away, and it looks again
-//! before each; it takes away none that is later than the one it has just saved.
+//! After a snapshot that failed at every destination the leader retries after half a minute, and then with growing delays. If it
+//! succeeded at some destinations, the leader doesn't retry, since those would get a second one. (A store that saves a snapshot,
+//! reports an error and doesn't list the snapshot can still get two.) After several consecutive failures the leader releases the
+//! lock and doesn't acquire it for a minute, so that another instance can try.
 //!
-//! Ids grow: a clock that was set back gives a snapshot a number after the newest one, by a step of a second at most that
-//! is left to chance, since somebody else may go on from the same number.
+//! # Guarantees for names
 //!
-//! # What a failure keeps from happening
+//! A snapshot becomes visible at a destination only after it arrived there completely, was verified, and a consistent read has
+//! confirmed the lock. A race remains between that read and the publication: if the leader is suspended in between, or a store
+//! takes longer than the lock-delay of 15 s, it can publish a snapshot while the next leader is already saving. Both snapshots
+//! are then complete and have different names. Nothing is overwritten, unless a store uses one key for all snapshots.
+//! Only the leader removes old snapshots. It checks the lock before each removal, and removes none that is newer than the one it
+//! has just saved.
 //!
-//! Places don't depend on one another, except that the slowest sets the pace: one that fails while a snapshot is on its
-//! way is left behind, one that hangs after some minutes. A snapshot that is missing somewhere, or turns out to be of no
-//! use ([`Outcome::Wrong`]), is a failure; that it can't be read back ([`Outcome::Unverified`]) isn't, since who may only
-//! write is not to lose his backups over it, but the check says so. Rotation waits for a snapshot that isn't known to be
-//! of no use, and its own failures are warnings.
-//! Servers that don't answer, a local agent that was restarted, a lock, session or service that a restore has wiped away:
-//! all that ends in contending for the lock anew and registering anew, with pauses, for ever.
+//! Ids increase. If the clock was set back, a snapshot gets the id of the newest one plus a random step of at most a second, since
+//! another instance may continue from the same id.
 //!
-//! # Where to read on
+//! # Failures
 //!
-//! `leader` is the schedule, `save` one snapshot from its number to the end of its predecessors, `take` its way to the
-//! places, `verify` the proof, `service` what the cluster sees.
+//! Destinations are independent, except that the slowest one determines the speed. One that fails during a snapshot is skipped,
+//! and one that hangs is skipped after some minutes. A snapshot that is missing at a destination or invalid there
+//! ([`Outcome::Invalid`]) is a failure. One that can't be read back ([`Outcome::Unverified`]) isn't, since credentials may permit
+//! writing only, but the health check reports it. Old snapshots are removed only if the new one isn't known to be invalid, and
+//! errors during removal are warnings.
+//! If the servers don't respond, the local agent was restarted, or a restore removed the lock, the session or the service, the
+//! snapshot agent acquires the lock and registers itself again, with delays and without a limit.
+//!
+//! # Modules
+//!
+//! `leader` has the schedule, `save` takes one snapshot and removes old ones, `take` uploads it to the destinations, `verify`
+//! verifies it there, and `service` registers the agent with its health checks.
 
-mod chance;
-mod checker;
-mod figures;
 mod leader;
 mod leader_lock;
+mod metrics;
+mod rng;
 mod rotate;
 mod save;
 mod schedule;
@@ -63,6 +62,7 @@ mod status;
 mod take;
 #[cfg(test)]
 mod tests;
+mod verifier;
 mod verify;
 
 use std::time::Duration;
@@ -72,199 +72,197 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use tokio::time::{sleep, timeout};
 
-use chance::Chance;
-use leader::{End, Leader, StatusEntry};
+use leader::{Leader, LeadershipEnd, StatusEntry};
 use leader_lock::LeaderLock;
+use rng::SeededRng;
 use save::Saver;
-use service::{Board, Keeper};
-use take::NotTaken;
+use service::{CheckReports, ServiceRegistration};
+use take::TakeError;
 
-pub use settings::{Checking, Clock, Place, Settings, Surroundings};
+pub use settings::{Clock, Destination, Environment, Settings, VerifyMode};
 
-use crate::{Name, Proof};
+use crate::{Name, SnapshotDigest};
 
-/// The longest interval, so that no sum of times can be too large.
+/// The maximum interval, which prevents overflows.
 const INTERVAL_MAX: Duration = Duration::from_secs(10 * 366 * 24 * 60 * 60);
 
-/// How long the lock is left alone after it was given up, for somebody else to take it; an interval that is shorter is
-/// enough.
-const GIVEN_UP_PAUSE: Duration = Duration::from_secs(60);
+/// How long an instance that gave up leadership doesn't compete for the lock; at most an interval.
+const GIVE_UP_DELAY: Duration = Duration::from_secs(60);
 
-/// How long it is left alone after it was lost.
-const LOST_PAUSE: Duration = Duration::from_secs(1);
+/// The delay before an instance that lost the lock tries to acquire it again.
+const LOST_DELAY: Duration = Duration::from_secs(1);
 
-/// How long giving back the lock may take.
-const RELEASE_TIME: Duration = Duration::from_secs(8);
+/// The timeout for releasing the lock.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// How often servers may fail in a row, a while apart, before the lock counts as lost.
+/// How many consecutive server errors, with pauses in between, are tolerated before the lock counts as lost.
 const MONITOR_RETRIES: u32 = 3;
 
-/// When one is to stop; many may wait for it.
-type Stop<'a> = Shared<BoxFuture<'a, ()>>;
+/// Resolves when the agent is to stop. Clones can be awaited independently.
+type StopSignal<'a> = Shared<BoxFuture<'a, ()>>;
 
-/// Why the agent ended, or took no snapshot.
+/// Why the agent ended or took no snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AgentError {
-    /// The settings can't be.
+    /// The settings are invalid.
     #[error("{0}")]
     Settings(String),
-    /// It was stopped before there was a snapshot.
+    /// It was stopped before the snapshot was complete.
     #[error("stopped before the snapshot was complete")]
     Stopped,
-    /// There is no snapshot, or not at every place, or it isn't what it should be.
+    /// The snapshot failed, or is missing or invalid at a destination.
     #[error("{0}")]
     Save(String),
 }
 
-/// A snapshot that was taken.
+/// A snapshot that was saved to at least one destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Saved {
-    /// What it is called.
+    /// The snapshot's name.
     pub name: Name,
-    /// How long it is where it lies, in bytes.
+    /// The size of the stored file, in bytes.
     pub size: u64,
-    /// What it holds.
-    pub received: Proof,
-    /// What became of it at each place, in the order of the settings.
-    pub places: Vec<AtPlace>,
+    /// The metadata and digest of what the servers sent.
+    pub received: SnapshotDigest,
+    /// The outcome at each destination, in the order of the settings.
+    pub destinations: Vec<DestinationOutcome>,
 }
 
-/// What became of a snapshot at one place.
+/// The outcome of a snapshot at one destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AtPlace {
-    /// What the place is and where, for people.
-    pub place: String,
-    /// What became of it.
+pub struct DestinationOutcome {
+    /// A description of the destination for users.
+    pub destination: String,
+    /// The outcome.
     pub outcome: Outcome,
 }
 
-/// What became of a snapshot. The texts name the place.
+/// The outcome of a snapshot. The messages name the destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is there, and was downloaded, loaded, and found to be what was received.
+    /// It was saved, read back and loaded, and matches what was received.
     Verified,
-    /// It is there, but could not be read again to see what it is.
+    /// It was saved, but can't be read back for verification.
     Unverified(String),
-    /// What is there is not what was sent.
-    Wrong(String),
-    /// It isn't there.
+    /// The stored snapshot differs from what was sent.
+    Invalid(String),
+    /// It wasn't saved.
     Failed(String),
 }
 
 impl Saved {
-    /// Whether it can be restored from everywhere.
+    /// Returns whether it was verified at every destination.
     pub fn is_verified(&self) -> bool {
-        self.doubt().is_none()
+        self.unverified_reason().is_none()
     }
 
-    /// What is wrong with it, in one line, if it is missing somewhere or of no use there.
+    /// Returns a message if the snapshot is missing or invalid at a destination.
     pub fn failure(&self) -> Option<String> {
-        self.texts(|outcome| match outcome {
+        self.join_reasons(|outcome| match outcome {
             Outcome::Verified | Outcome::Unverified(_) => None,
-            Outcome::Wrong(why) | Outcome::Failed(why) => Some(why),
+            Outcome::Invalid(why) | Outcome::Failed(why) => Some(why),
         })
     }
 
-    /// Why it is not known, in one line, that it can be restored from everywhere.
-    pub fn doubt(&self) -> Option<String> {
-        self.texts(|outcome| match outcome {
+    /// Returns a message if the snapshot wasn't verified at every destination.
+    pub fn unverified_reason(&self) -> Option<String> {
+        self.join_reasons(|outcome| match outcome {
             Outcome::Verified => None,
-            Outcome::Unverified(why) | Outcome::Wrong(why) | Outcome::Failed(why) => Some(why),
+            Outcome::Unverified(why) | Outcome::Invalid(why) | Outcome::Failed(why) => Some(why),
         })
     }
 
-    fn texts(&self, of: impl Fn(&Outcome) -> Option<&String>) -> Option<String> {
-        let texts = self.places.iter().filter_map(|at| of(&at.outcome));
+    fn join_reasons(&self, of: impl Fn(&Outcome) -> Option<&String>) -> Option<String> {
+        let texts = self.destinations.iter().filter_map(|at| of(&at.outcome));
         let texts: Vec<&str> = texts.map(String::as_str).collect();
         (!texts.is_empty()).then(|| texts.join("; "))
     }
 }
 
-/// Takes snapshots, while it holds the lock, until `stop` says so: then a snapshot that is on its way is given up, the
-/// lock is given back, and the service taken away.
+/// Runs the agent until `stop` resolves. It then aborts a running snapshot, releases the lock and deregisters the service.
 ///
 /// # Errors
-/// If the settings can't be. Whatever else goes wrong is told to the log and tried again.
+/// If the settings are invalid. Other errors are logged and retried.
 pub async fn run(
     client: Client,
     settings: Settings,
-    surroundings: Surroundings,
+    environment: Environment,
     stop: impl Future<Output = ()> + Send,
 ) -> Result<(), AgentError> {
-    check(&settings)?;
+    check_settings(&settings)?;
     if settings.interval < Duration::from_secs(1) || settings.interval > INTERVAL_MAX {
         return Err(AgentError::Settings(
-            "the interval must be a second at least and ten years at most".to_owned(),
+            "the interval must be between a second and ten years".to_owned(),
         ));
     }
-    let stop: Stop<'_> = stop.boxed().shared();
-    let chance = Chance::new(surroundings.seed);
-    let instance = format!("{}:{:016x}", settings.service, chance.id());
-    let board = Board::default();
-    let mut keeper = Keeper::new(&client, &settings, &board, &chance, &instance);
-    let saver = Saver::new(&client, &settings, &surroundings.clock, surroundings.checking, &chance);
-    let leader = Leader::new(&client, &settings, saver, &board, &chance, &instance);
+    let stop: StopSignal<'_> = stop.boxed().shared();
+    let rng = SeededRng::new(environment.seed);
+    let instance = format!("{}:{:016x}", settings.service, rng.instance_id());
+    let reports = CheckReports::default();
+    let mut service = ServiceRegistration::new(&client, &settings, &reports, &rng, &instance);
+    let saver = Saver::new(&client, &settings, &environment.clock, environment.verify_mode, &rng);
+    let leader = Leader::new(&client, &settings, saver, &reports, &rng, &instance);
     tracing::info!("Snapshot agent running");
     let ended = tokio::select! {
         biased;
         ended = contend(leader, &instance, &stop) => ended,
-        () = keeper.keep() => Ok(()),
+        () = service.run() => Ok(()),
     };
-    keeper.leave().await;
+    service.deregister().await;
     ended
 }
 
-/// Takes one snapshot, without a lock and without registering anything.
+/// Takes one snapshot, without a lock or a service.
 ///
 /// # Errors
-/// If the settings can't be, it was stopped, or the snapshot isn't at every place or is of no use there.
+/// If the settings are invalid, it was stopped, or the snapshot is missing or invalid at a destination.
 pub async fn once(
     client: Client,
     settings: Settings,
-    surroundings: Surroundings,
+    environment: Environment,
     stop: impl Future<Output = ()> + Send,
 ) -> Result<Saved, AgentError> {
-    check(&settings)?;
-    let stop: Stop<'_> = stop.boxed().shared();
-    let chance = Chance::new(surroundings.seed);
+    check_settings(&settings)?;
+    let stop: StopSignal<'_> = stop.boxed().shared();
+    let rng = SeededRng::new(environment.seed);
     let mut saver =
-        Saver::new(&client, &settings, &surroundings.clock, surroundings.checking, &chance);
+        Saver::new(&client, &settings, &environment.clock, environment.verify_mode, &rng);
     let mut status = StatusEntry::new(&client, &settings, "");
     let look = async {
         let heard = status.read().await;
-        saver.look(heard).await;
+        saver.find_newest(heard).await;
     };
     unless_stopped(&stop, look).await.ok_or(AgentError::Stopped)?;
-    let mut fresh = match saver.take(&LeaderLock::Alone, stop.clone()).await {
+    let mut fresh = match saver.take(&LeaderLock::NotRequired, stop.clone()).await {
         Ok(fresh) => fresh,
-        Err(NotTaken::Stopped) => return Err(AgentError::Stopped),
-        Err(NotTaken::Failed(why) | NotTaken::Unclear(why) | NotTaken::Lost(why)) => {
-            status.failed(&why, &saver);
+        Err(TakeError::Stopped) => return Err(AgentError::Stopped),
+        Err(TakeError::Failed(why) | TakeError::MaybePublished(why) | TakeError::LockLost(why)) => {
+            status.record_failure(&why, &saver);
             unless_stopped(&stop, status.write(1, None, &saver)).await;
-            return Err(AgentError::Save(format!("no snapshot: {why}")));
+            return Err(AgentError::Save(format!("snapshot failed: {why}")));
         }
     };
     let id = fresh.saved.name.id;
     let finish = async {
         saver.verify(&mut fresh).await;
-        status.saved(&fresh.saved, &saver);
+        status.record_saved(&fresh.saved, &saver);
         let failure = fresh.saved.failure();
-        failure.iter().for_each(|why| status.failed(why, &saver));
+        failure.iter().for_each(|why| status.record_failure(why, &saver));
         let failures = u32::from(failure.is_some());
         status.write(failures, None, &saver).await;
-        saver.rotate(&fresh, &LeaderLock::Alone).await;
+        saver.rotate(&fresh, &LeaderLock::NotRequired).await;
         failure
     };
     match unless_stopped(&stop, finish).await {
         Some(None) => Ok(fresh.saved),
         Some(Some(why)) => Err(AgentError::Save(why)),
         None => Err(AgentError::Save(format!(
-            "snapshot {id} is saved, but this was stopped before it was looked at"
+            "snapshot {id} was saved, but verification was interrupted"
         ))),
     }
 }
 
-async fn unless_stopped<T>(stop: &Stop<'_>, work: impl Future<Output = T>) -> Option<T> {
+async fn unless_stopped<T>(stop: &StopSignal<'_>, work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
         () = stop.clone() => None,
@@ -272,20 +270,20 @@ async fn unless_stopped<T>(stop: &Stop<'_>, work: impl Future<Output = T>) -> Op
     }
 }
 
-fn check(settings: &Settings) -> Result<(), AgentError> {
-    if settings.places.is_empty() {
+fn check_settings(settings: &Settings) -> Result<(), AgentError> {
+    if settings.destinations.is_empty() {
         return Err(AgentError::Settings(
-            "there is no place for snapshots; name one at least".to_owned(),
+            "no destination for snapshots; specify at least one".to_owned(),
         ));
     }
     Ok(())
 }
 
-/// Takes the lock, leads, and does so again, until one is to stop.
+/// Acquires the lock and leads, repeatedly, until it is stopped.
 async fn contend(
     mut leader: Leader<'_>,
     instance: &str,
-    stop: &Stop<'_>,
+    stop: &StopSignal<'_>,
 ) -> Result<(), AgentError> {
     let settings = leader.settings;
     if !settings.datacenter.is_empty() {
@@ -297,7 +295,7 @@ async fn contend(
     let lock = Lock::new(
         leader.client,
         LockOptions {
-            // For people who wonder who has it.
+            // Shows users which instance holds the lock.
             value: instance.to_owned().into(),
             monitor_retries: MONITOR_RETRIES,
             ..LockOptions::new(&settings.lock_key)
@@ -305,7 +303,7 @@ async fn contend(
     );
     let mut is_waiting = false;
     let mut failures = 0_u32;
-    let mut complaint = String::new();
+    let mut last_warning = String::new();
     loop {
         if !std::mem::replace(&mut is_waiting, true) {
             tracing::info!("Waiting to obtain leadership...");
@@ -315,94 +313,92 @@ async fn contend(
             Ok(Some(held)) => {
                 is_waiting = false;
                 failures = 0;
-                complaint.clear();
+                last_warning.clear();
                 tracing::info!("Obtained leadership");
                 let end = leader.lead(&held, stop.clone()).await;
                 release(held, &end).await;
                 match end {
-                    End::Stopped => return Ok(()),
-                    End::Lost(why) => {
+                    LeadershipEnd::Stopped => return Ok(()),
+                    LeadershipEnd::Lost(why) => {
                         tracing::warn!("Lost leadership: {why}");
-                        LOST_PAUSE
+                        LOST_DELAY
                     }
-                    End::GaveUp => {
+                    LeadershipEnd::GaveUp => {
                         tracing::warn!(
-                            "Gave up leadership after {} failed snapshots in a row, so that another instance can try",
+                            "Gave up leadership after {} consecutive failures, so that another instance can try",
                             settings.max_failures
                         );
-                        GIVEN_UP_PAUSE.min(settings.interval)
+                        GIVE_UP_DELAY.min(settings.interval)
                     }
                 }
             }
             Err(why) => {
                 let text = why.to_string();
-                // Once is enough for a day without servers.
-                if text != complaint {
+                // Logs an error only once while the servers are down.
+                if text != last_warning {
                     tracing::warn!(
-                        "The lock {} can't be had, which is tried again: {text}{}",
+                        "Cannot acquire the lock {}, retrying: {text}{}",
                         settings.lock_key,
                         hint(&why)
                     );
-                    complaint = text;
+                    last_warning = text;
                 }
                 failures = failures.saturating_add(1);
-                chance::doubled(failures)
+                rng::backoff(failures)
             }
         };
-        let pause = sleep(leader.chance.about(pause));
+        let pause = sleep(leader.rng.jitter(pause));
         if unless_stopped(stop, pause).await.is_none() {
             return Ok(());
         }
     }
 }
 
-/// What to do about a lock that can't be had.
+/// Returns a hint for an error of the lock.
 fn hint(why: &LockError) -> &'static str {
     match why {
-        LockError::Conflict(_) => "; name another key for the lock, or remove this one",
+        LockError::Conflict(_) => "; choose another key for the lock, or delete this one",
         LockError::Call { why: client::Error::Unexpected { code: 403, .. }, .. } => {
-            "; let the token create sessions and write this key"
+            "; the token must permit creating sessions and writing this key"
         }
         _ => "",
     }
 }
 
-/// Gives back the lock, whatever became of it.
-async fn release(held: HeldLock, end: &End) {
-    let why = match timeout(RELEASE_TIME, held.release()).await {
+/// Releases the lock.
+async fn release(held: HeldLock, end: &LeadershipEnd) {
+    let why = match timeout(RELEASE_TIMEOUT, held.release()).await {
         Ok(Ok(_)) => return,
         Ok(Err(why)) => why.to_string(),
         Err(_) => "i/o timeout".to_owned(),
     };
     match end {
-        // It has gone in any case.
-        End::Lost(_) => tracing::debug!("the lock can't be given back: {why}"),
-        End::Stopped | End::GaveUp => tracing::warn!(
-            "The lock can't be given back, so that another instance gets it half a minute later: {why}"
+        // The lock is already lost.
+        LeadershipEnd::Lost(_) => tracing::debug!("cannot release the lock: {why}"),
+        LeadershipEnd::Stopped | LeadershipEnd::GaveUp => tracing::warn!(
+            "Cannot release the lock, so another instance can acquire it only after half a minute: {why}"
         ),
     }
 }
 
-/// That the datacenter is the local agent's own: elsewhere there is no node for a session and a service.
+/// Checks that the configured datacenter is the local agent's: another one has no node for the session and the service.
 async fn check_datacenter(leader: &Leader<'_>) -> Result<(), AgentError> {
     let wanted = &leader.settings.datacenter;
     let mut failures = 0_u32;
     loop {
-        match leader.client.agent_place().await {
+        match leader.client.agent_node_and_datacenter().await {
             Ok((_, own)) if own.eq_ignore_ascii_case(wanted) => return Ok(()),
             Ok((_, own)) => {
                 return Err(AgentError::Settings(format!(
-                    "the agent is in the datacenter {own:?} and {wanted:?} is to be saved, which is only done once at a time: use an interval of 0, or an agent of that datacenter"
+                    "cannot save datacenter {wanted:?} at intervals from an agent in datacenter {own:?}: use an interval of 0, or an agent in that datacenter"
                 )));
             }
             Err(why) => {
                 if failures == 0 {
-                    tracing::warn!(
-                        "The local agent doesn't say in which datacenter it is, and is asked again: {why}"
-                    );
+                    tracing::warn!("Cannot get the datacenter of the local agent, retrying: {why}");
                 }
                 failures = failures.saturating_add(1);
-                sleep(leader.chance.about(chance::doubled(failures))).await;
+                sleep(leader.rng.jitter(rng::backoff(failures))).await;
             }
         }
     }

@@ -1,33 +1,33 @@
-//! Old snapshots go when a new one has come.
+//! Removes old snapshots after a new one was saved.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Place;
+use super::Destination;
 use super::leader_lock::LeaderLock;
-use super::take::{STORE_SILENCE, in_time};
+use super::take::{STORE_TIMEOUT, with_timeout};
 use crate::Name;
 
-/// How long one rotation may take before the rest is left to the next one.
-const ROTATION_TIME: Duration = Duration::from_secs(15 * 60);
+/// The time after which a rotation leaves the rest to the next one.
+const ROTATION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// Takes away what a place doesn't keep, while it is ours to do so, and says what couldn't be done.
+/// Removes the snapshots that the retention rules don't keep, as long as the lock is held.
 ///
-/// `saved` stays whatever the rule says, and so does everything that is later.
+/// `saved` and all newer snapshots are kept in any case.
 pub(super) async fn rotate(
-    place: &Place,
+    place: &Destination,
     saved: Name,
-    mandate: &LeaderLock<'_>,
+    lock: &LeaderLock<'_>,
     newest: &mut Option<u64>,
 ) -> Result<(), String> {
     if place.retention.keeps_all() {
         return Ok(());
     }
     let store = &place.store;
-    let stored = in_time(STORE_SILENCE, store, store.list()).await?;
+    let stored = with_timeout(STORE_TIMEOUT, store, store.list()).await?;
     let names: Vec<Name> = stored.iter().map(|stored| stored.name).collect();
-    // It may not have been known: the next number comes after it, or what is new would soon be taken for old.
+    // Another instance may have saved a newer snapshot; the next id must be greater.
     *newest = (*newest).max(names.iter().map(|name| name.id).max());
     let mut failures = Vec::new();
     let begun = Instant::now();
@@ -35,16 +35,16 @@ pub(super) async fn rotate(
         if name >= saved {
             continue;
         }
-        // Another one may know better by now what is old.
-        if !mandate.holds() {
+        // After the lock is lost, the new leader decides what to remove.
+        if !lock.is_held() {
             break;
         }
-        // A snapshot that is held, by a hold or a policy, is no reason to keep the others.
-        match in_time(STORE_SILENCE, store, store.remove(name)).await {
+        // A snapshot under a legal hold doesn't prevent the removal of others.
+        match with_timeout(STORE_TIMEOUT, store, store.remove(name)).await {
             Ok(()) => tracing::debug!("Removed snapshot {}", name.id),
             Err(why) => failures.push(why),
         }
-        if begun.elapsed() > ROTATION_TIME {
+        if begun.elapsed() > ROTATION_TIMEOUT {
             break;
         }
     }
@@ -52,7 +52,7 @@ pub(super) async fn rotate(
         [] => Ok(()),
         [why] => Err(why.clone()),
         [why, others @ ..] => {
-            Err(format!("{why}; {} other old snapshots couldn't be removed either", others.len()))
+            Err(format!("{why}; {} more old snapshots could not be removed", others.len()))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One snapshot from its number to the end of its predecessors: taken, proved, noted, and room made.
+//! Takes one snapshot: chooses its id, saves and verifies it, writes its note, and removes old snapshots.
 
 use std::time::Duration;
 
@@ -8,34 +8,37 @@ use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use tokio::time::Instant;
 
-use super::chance::Chance;
 use super::leader_lock::LeaderLock;
+use super::rng::SeededRng;
 use super::rotate::rotate;
-use super::take::{NotTaken, Order, STORE_SILENCE, Taken, in_time};
+use super::take::{STORE_TIMEOUT, SnapshotRequest, TakeError, TakenSnapshot, with_timeout};
 use super::verify::{Expected, verify};
-use super::{AtPlace, Checking, Clock, Outcome, Place, Saved, Settings, Stop, figures, schedule};
+use super::{
+    Clock, Destination, DestinationOutcome, Outcome, Saved, Settings, StopSignal, VerifyMode,
+    metrics, schedule,
+};
 use crate::Name;
 use crate::note::{Note, Rules, Summary};
 use crate::seal::Identities;
 
-/// Who takes snapshots.
+/// Takes snapshots.
 pub(super) struct Saver<'a> {
     pub(super) client: &'a Client,
     pub(super) settings: &'a Settings,
     pub(super) clock: &'a Clock,
-    pub(super) checking: Checking,
-    chance: &'a Chance,
-    /// The id of the newest snapshot that is known, ours or another's.
+    pub(super) checking: VerifyMode,
+    rng: &'a SeededRng,
+    /// The id of the newest known snapshot of any instance.
     newest: Option<u64>,
-    /// The id of the last one that was begun here.
-    begun: Option<u64>,
-    has_warned_of_clock: bool,
+    /// The id of the last snapshot that this instance started.
+    last_started: Option<u64>,
+    has_warned_about_clock: bool,
 }
 
-/// A snapshot that has its name, and what opens it.
-pub(super) struct Fresh {
+/// A snapshot that was just published, and the key that decrypts it.
+pub(super) struct NewSnapshot {
     pub(super) saved: Saved,
-    /// Made for this snapshot alone and known to nobody else, since who saves need not have any that opens it later.
+    /// A temporary identity for this snapshot only, since the agent needs no permanent one. It is discarded after verification.
     identities: Option<Identities>,
 }
 
@@ -44,200 +47,207 @@ impl<'a> Saver<'a> {
         client: &'a Client,
         settings: &'a Settings,
         clock: &'a Clock,
-        checking: Checking,
-        chance: &'a Chance,
+        checking: VerifyMode,
+        rng: &'a SeededRng,
     ) -> Self {
         Self {
             client,
             settings,
             clock,
             checking,
-            chance,
+            rng,
             newest: None,
-            begun: None,
-            has_warned_of_clock: false,
+            last_started: None,
+            has_warned_about_clock: false,
         }
     }
 
-    /// Looks for the newest snapshot in every place, beside the one of which was heard. A place that can't be listed
-    /// doesn't keep the others from counting.
-    pub(super) async fn look(&mut self, heard: Option<u64>) -> Option<u64> {
+    /// Finds the newest snapshot in all destinations, and compares it with the one in the status entry. Destinations that can't be
+    /// listed are skipped.
+    pub(super) async fn find_newest(&mut self, reported: Option<u64>) -> Option<u64> {
         let (now, interval) = (self.clock.now(), self.settings.interval);
-        // Anybody may have written that, and no number comes after a very large one.
-        if let Some(id) = heard
+        // Any client can write the status entry, and after the greatest possible id there is no next one.
+        if let Some(id) = reported
             && !schedule::is_far_ahead(id, now, interval)
         {
-            self.learn(id);
+            self.update_newest(id);
         }
-        let newest = join_all(self.settings.places.iter().map(newest)).await;
+        let newest = join_all(self.settings.destinations.iter().map(newest_at)).await;
         for newest in newest.into_iter().flatten() {
-            self.learn(newest);
+            self.update_newest(newest);
         }
         self.newest
     }
 
-    /// Whether the last one that was begun here is somewhere, although its places said that it isn't.
-    pub(super) async fn is_there_after_all(&mut self) -> bool {
-        let newest = self.look(None).await;
-        newest.is_some() && newest == self.begun
+    /// Returns whether the last snapshot that this instance started was saved although its destinations reported errors.
+    pub(super) async fn was_published(&mut self) -> bool {
+        let newest = self.find_newest(None).await;
+        newest.is_some() && newest == self.last_started
     }
 
-    fn learn(&mut self, id: u64) {
+    fn update_newest(&mut self, id: u64) {
         self.newest = self.newest.max(Some(id));
     }
 
-    /// When a new leader takes its first snapshot.
-    pub(super) fn wait(&self) -> Duration {
-        schedule::wait(self.newest, self.clock.now(), self.settings.interval)
+    /// Returns how long a new leader waits before its first snapshot.
+    pub(super) fn initial_delay(&self) -> Duration {
+        schedule::initial_delay(self.newest, self.clock.now(), self.settings.interval)
     }
 
-    /// Takes a snapshot.
+    /// Takes a snapshot and publishes it at the destinations.
     pub(super) async fn take(
         &mut self,
-        mandate: &LeaderLock<'_>,
-        stop: Stop<'_>,
-    ) -> Result<Fresh, NotTaken> {
+        lock: &LeaderLock<'_>,
+        stop: StopSignal<'_>,
+    ) -> Result<NewSnapshot, TakeError> {
         let began = Instant::now();
         let id = self.next_id()?;
-        self.begun = Some(id);
+        self.last_started = Some(id);
         let name = Name { id, encrypted: !self.settings.recipients.is_empty() };
         let identities = name.encrypted.then(Identities::generate);
         let mut recipients = self.settings.recipients.clone();
         recipients.extend(identities.iter().flat_map(Identities::recipients));
-        let order = Order {
+        let order = SnapshotRequest {
             client: self.client,
             settings: self.settings,
             checking: self.checking,
             name,
             recipients: &recipients,
         };
-        let Taken { size, received, places } = order.take(mandate, stop).await?;
-        figures::note(&figures::SAVE, began);
-        #[expect(clippy::cast_precision_loss, reason = "a figure for people")]
-        figures::SIZE.set(size as f64);
-        self.learn(name.id);
+        let TakenSnapshot { size, received, destinations } = order.take(lock, stop).await?;
+        metrics::record_since(&metrics::SAVE, began);
+        #[expect(clippy::cast_precision_loss, reason = "a metric doesn't need full precision")]
+        metrics::SIZE.set(size as f64);
+        self.update_newest(name.id);
         tracing::info!("Saved snapshot {}", name.id);
-        let at_place = |(place, outcome): (&Place, Result<(), String>)| AtPlace {
-            place: place.store.describe(),
-            outcome: match outcome {
-                Ok(()) => Outcome::Unverified("it has not been looked at yet".to_owned()),
-                Err(why) => {
-                    tracing::error!("Snapshot {} is not everywhere: {why}", name.id);
-                    Outcome::Failed(why)
-                }
+        let at_destination =
+            |(destination, outcome): (&Destination, Result<(), String>)| DestinationOutcome {
+                destination: destination.store.describe(),
+                outcome: match outcome {
+                    Ok(()) => Outcome::Unverified("not verified yet".to_owned()),
+                    Err(why) => {
+                        tracing::error!("Snapshot {} is missing at a destination: {why}", name.id);
+                        Outcome::Failed(why)
+                    }
+                },
+            };
+        let destinations = self.settings.destinations.iter().zip(destinations);
+        Ok(NewSnapshot {
+            saved: Saved {
+                name,
+                size,
+                received,
+                destinations: destinations.map(at_destination).collect(),
             },
-        };
-        let places = self.settings.places.iter().zip(places);
-        Ok(Fresh {
-            saved: Saved { name, size, received, places: places.map(at_place).collect() },
             identities,
         })
     }
 
-    /// Looks at a snapshot wherever it lies, one place after the other, since each time all of it is in memory for a
-    /// moment, and notes beside it what came of it.
-    pub(super) async fn verify(&self, fresh: &mut Fresh) {
-        let Fresh { saved, identities } = fresh;
-        let Saved { name, size, received, places } = saved;
+    /// Verifies a snapshot at each destination and writes a note beside it.
+    ///
+    /// Destinations are verified one after the other, since each time the whole state is loaded into memory.
+    pub(super) async fn verify(&self, fresh: &mut NewSnapshot) {
+        let NewSnapshot { saved, identities } = fresh;
+        let Saved { name, size, received, destinations } = saved;
         let expected =
             Expected { name: *name, size: *size, received, identities: identities.as_ref() };
-        for (place, at) in self.settings.places.iter().zip(places) {
+        for (destination, at) in self.settings.destinations.iter().zip(destinations) {
             if matches!(at.outcome, Outcome::Failed(_)) {
                 continue;
             }
             let began = Instant::now();
-            at.outcome = verify(&place.store, &expected, self.checking).await;
-            figures::note(&figures::VERIFY, began);
+            at.outcome = verify(&destination.store, &expected, self.checking).await;
+            metrics::record_since(&metrics::VERIFY, began);
             let failure = match &at.outcome {
                 Outcome::Verified | Outcome::Failed(_) => None,
                 Outcome::Unverified(why) => {
-                    tracing::warn!(
-                        "Snapshot {} can't be read back to see whether it can be restored: {why}",
-                        name.id
-                    );
+                    tracing::warn!("Cannot read back snapshot {} to verify it: {why}", name.id);
                     Some(why.clone())
                 }
-                Outcome::Wrong(why) => {
-                    tracing::error!("Snapshot {} is of no use: {why}", name.id);
+                Outcome::Invalid(why) => {
+                    tracing::error!("Snapshot {} is invalid: {why}", name.id);
                     Some(why.clone())
                 }
             };
             let note = Note {
                 id: name.id,
-                summary: Summary::of(received),
+                summary: Summary::from_digest(received),
                 size: *size,
-                checked_at: self.time(),
-                failure: failure.map(|why| super::status::short(&why)),
-                rules: Some(Rules { retention: place.retention, interval: self.settings.interval }),
+                checked_at: self.now(),
+                failure: failure.map(|why| super::status::truncate(&why)),
+                rules: Some(Rules {
+                    retention: destination.retention,
+                    interval: self.settings.interval,
+                }),
             };
-            let written = place.store.write_note(*name, Bytes::from(note.encode()));
-            if let Err(why) = in_time(STORE_SILENCE, &place.store, written).await {
-                tracing::warn!("There is no note beside snapshot {}: {why}", name.id);
+            let written = destination.store.write_note(*name, Bytes::from(note.encode()));
+            if let Err(why) = with_timeout(STORE_TIMEOUT, &destination.store, written).await {
+                tracing::warn!("Cannot write the note of snapshot {}: {why}", name.id);
             }
         }
     }
 
-    /// Makes room wherever the snapshot is and isn't known to be of no use: what lies there beside it may be all that
-    /// there is.
-    pub(super) async fn rotate(&mut self, fresh: &Fresh, mandate: &LeaderLock<'_>) {
-        let Saved { name, places, .. } = &fresh.saved;
-        for (place, at) in self.settings.places.iter().zip(places) {
-            let is_reason = match at.outcome {
+    /// Removes old snapshots at each destination where the new one isn't missing or invalid: otherwise the old ones may be the only
+    /// valid ones.
+    pub(super) async fn rotate(&mut self, fresh: &NewSnapshot, lock: &LeaderLock<'_>) {
+        let Saved { name, destinations, .. } = &fresh.saved;
+        for (destination, at) in self.settings.destinations.iter().zip(destinations) {
+            let may_rotate = match at.outcome {
                 Outcome::Verified | Outcome::Unverified(_) => true,
-                Outcome::Wrong(_) | Outcome::Failed(_) => false,
+                Outcome::Invalid(_) | Outcome::Failed(_) => false,
             };
-            if !is_reason {
+            if !may_rotate {
                 continue;
             }
-            if let Err(why) = rotate(place, *name, mandate, &mut self.newest).await {
-                tracing::warn!("Old snapshots stay longer than they should: {why}");
+            if let Err(why) = rotate(destination, *name, lock, &mut self.newest).await {
+                tracing::warn!("Cannot remove old snapshots: {why}");
             }
         }
     }
 
-    /// What time it is.
-    pub(super) fn time(&self) -> Timestamp {
+    /// Returns the current time.
+    pub(super) fn now(&self) -> Timestamp {
         timestamp(self.clock.now())
     }
 
-    fn next_id(&mut self) -> Result<u64, NotTaken> {
+    fn next_id(&mut self) -> Result<u64, TakeError> {
         let now = self.clock.now();
         if let Some(newest) = self.newest
             && schedule::is_far_ahead(newest, now, self.settings.interval)
-            && !self.has_warned_of_clock
+            && !self.has_warned_about_clock
         {
-            self.has_warned_of_clock = true;
+            self.has_warned_about_clock = true;
             let ahead = SignedDuration::from_nanos(i64::try_from(newest - now).unwrap_or(i64::MAX));
             tracing::warn!(
-                "The newest snapshot has the number {newest}, which is {ahead:#} ahead of this machine's clock: set the clocks right; meanwhile numbers go on from there"
+                "The newest snapshot has the id {newest}, which is {ahead:#} ahead of this machine's clock; correct the clocks. Until then ids continue from there"
             );
         }
-        schedule::next_id(self.newest, now, self.chance.step()).ok_or_else(|| {
-            NotTaken::Failed(format!(
-                "there is a snapshot with the number {}, and no number after that; remove it",
+        schedule::next_id(self.newest, now, self.rng.id_step()).ok_or_else(|| {
+            TakeError::Failed(format!(
+                "there is a snapshot with the id {}, the greatest possible one; remove it",
                 u64::MAX
             ))
         })
     }
 }
 
-/// The id of the newest snapshot at a place.
-async fn newest(place: &Place) -> Option<u64> {
-    match in_time(STORE_SILENCE, &place.store, place.store.list()).await {
+/// Returns the id of the newest snapshot at a destination.
+async fn newest_at(destination: &Destination) -> Option<u64> {
+    match with_timeout(STORE_TIMEOUT, &destination.store, destination.store.list()).await {
         Ok(stored) => stored.iter().map(|stored| stored.name.id).max(),
         Err(why) => {
-            // Who keeps everything need not let us list it.
-            if place.retention.keeps_all() {
-                tracing::debug!("which snapshots there are can't be found out: {why}");
+            // Without retention rules, the credentials needn't permit listing.
+            if destination.retention.keeps_all() {
+                tracing::debug!("cannot list the snapshots: {why}");
             } else {
-                tracing::warn!("Which snapshots there are can't be found out: {why}");
+                tracing::warn!("Cannot list the snapshots: {why}");
             }
             None
         }
     }
 }
 
-/// A number of nanoseconds since 1970 as a time.
+/// Converts nanoseconds since 1970 to a timestamp.
 pub(super) fn timestamp(ns: u64) -> Timestamp {
     Timestamp::from_nanosecond(ns.into()).unwrap_or(Timestamp::MAX)
 }

@@ -1,43 +1,42 @@
-//! When the next snapshot is due, and how it is numbered.
+//! Computes when the next snapshot is due and which id it gets.
 
 use std::time::Duration;
 
-/// The pause after the first failure in a row; each further one doubles it.
-const RETRY_FIRST: Duration = Duration::from_secs(30);
+/// The delay after the first failure; each consecutive failure doubles it.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(30);
 
-/// The longest pause after a failure; an interval that is shorter is enough.
-const RETRY_MAX: Duration = Duration::from_secs(15 * 60);
+/// The maximum delay after a failure; it is never longer than the interval.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// How far clocks of machines that are looked after may be apart.
-const SKEW: Duration = Duration::from_secs(60);
+/// The clock difference to expect between well-maintained machines.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 
-/// How long a new leader waits for its first snapshot, where the newest one that is known was begun then (in nanoseconds
-/// since 1970, as is `now`).
-pub(super) fn wait(newest: Option<u64>, now: u64, interval: Duration) -> Duration {
+/// Returns how long a new leader waits before its first snapshot. `newest` is the start time of the newest known snapshot; like
+/// `now`, it is in nanoseconds since 1970.
+pub(super) fn initial_delay(newest: Option<u64>, now: u64, interval: Duration) -> Duration {
     let Some(newest) = newest else {
         return Duration::ZERO;
     };
     if is_far_ahead(newest, now, interval) {
-        // It tells nothing about when there was one.
+        // With such a clock difference the id says nothing about the time.
         return Duration::ZERO;
     }
-    // From a clock that is a little ahead of ours: it has just been begun.
+    // An id slightly in the future counts as just started.
     interval.saturating_sub(Duration::from_nanos(now.saturating_sub(newest)))
 }
 
-/// Whether so late a snapshot can't be explained by clocks that differ a little.
+/// Returns whether the newest snapshot is further in the future than small clock differences explain.
 pub(super) fn is_far_ahead(newest: u64, now: u64, interval: Duration) -> bool {
-    Duration::from_nanos(newest.saturating_sub(now)) > interval.max(SKEW)
+    Duration::from_nanos(newest.saturating_sub(now)) > interval.max(CLOCK_SKEW_MAX)
 }
 
-/// By how much ids grow at most that a clock can't tell.
-pub(super) const STEP_MAX: u64 = 1_000_000_000;
+/// The maximum random increment of an id if the clock is behind the newest one.
+pub(super) const ID_STEP_MAX: u64 = 1_000_000_000;
 
-/// The id of a snapshot that is begun now: the time, unless there is one already that is as late, and then a `step`
-/// after that. `None`: there is no later one.
+/// Returns the id for a snapshot that starts now: the current time, or, if the newest id isn't older, that id plus `step`. `None` if
+/// there is no greater id.
 ///
-/// Somebody else's may have the number after the newest that is known, and get it only now: whoever goes on from there
-/// by a step that nobody else takes doesn't overwrite it.
+/// Another instance may be publishing a snapshot with the id after the newest one. A random step avoids overwriting it.
 pub(super) fn next_id(newest: Option<u64>, now: u64, step: u64) -> Option<u64> {
     match newest {
         Some(newest) if newest >= now => newest.checked_add(step).or(newest.checked_add(1)),
@@ -45,10 +44,10 @@ pub(super) fn next_id(newest: Option<u64>, now: u64, step: u64) -> Option<u64> {
     }
 }
 
-/// How long is waited after so many failures in a row.
-pub(super) fn retry(failures: u32, interval: Duration) -> Duration {
+/// Returns the delay after this many consecutive failures.
+pub(super) fn retry_delay(failures: u32, interval: Duration) -> Duration {
     let doubled = 2_u32.saturating_pow(failures.saturating_sub(1));
-    RETRY_FIRST.saturating_mul(doubled).min(RETRY_MAX).min(interval)
+    RETRY_DELAY_MIN.saturating_mul(doubled).min(RETRY_DELAY_MAX).min(interval)
 }
 
 #[cfg(test)]
@@ -63,30 +62,30 @@ mod tests {
     }
 
     #[test]
-    fn the_first_one_of_a_new_leader() {
+    fn initial_delay_of_a_new_leader() {
         for (newest, seconds) in [
             (None, 0),
-            // Another took one ten minutes ago.
+            // Another instance started one ten minutes ago.
             (Some(NOW - ns(600)), 3000),
             (Some(NOW - ns(3599)), 1),
             (Some(NOW - ns(3600)), 0),
             (Some(NOW - ns(90_000)), 0),
             (Some(0), 0),
-            // Its clock is ahead.
+            // The other instance's clock is ahead.
             (Some(NOW), 3600),
             (Some(NOW + ns(5)), 3600),
             (Some(NOW + ns(3600)), 3600),
-            // Its clock is wrong, or ours.
+            // One of the clocks is wrong.
             (Some(NOW + ns(3601)), 0),
             (Some(u64::MAX), 0),
         ] {
             let expected = Duration::from_secs(seconds);
-            assert_eq!(wait(newest, NOW, HOUR), expected, "{newest:?}");
+            assert_eq!(initial_delay(newest, NOW, HOUR), expected, "{newest:?}");
         }
-        // However short the interval is, a minute is no reason to doubt a clock.
+        // With a short interval, differences up to a minute are still tolerated.
         let short = Duration::from_secs(2);
-        assert_eq!(wait(Some(NOW + ns(60)), NOW, short), short);
-        assert_eq!(wait(Some(NOW + ns(61)), NOW, short), Duration::ZERO);
+        assert_eq!(initial_delay(Some(NOW + ns(60)), NOW, short), short);
+        assert_eq!(initial_delay(Some(NOW + ns(61)), NOW, short), Duration::ZERO);
     }
 
     #[test]
@@ -105,8 +104,9 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_to_the_interval_at_most() {
-        let pauses = |interval| [1, 2, 5, 6, 7, u32::MAX].map(|n| retry(n, interval).as_secs());
+    fn retry_delays_are_capped_at_the_interval() {
+        let pauses =
+            |interval| [1, 2, 5, 6, 7, u32::MAX].map(|n| retry_delay(n, interval).as_secs());
         assert_eq!(pauses(HOUR), [30, 60, 480, 900, 900, 900]);
         assert_eq!(pauses(Duration::from_secs(45)), [30, 45, 45, 45, 45, 45]);
     }

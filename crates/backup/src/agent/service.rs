@@ -1,10 +1,9 @@
-//! How the cluster sees the snapshot agent: a service with checks that it keeps telling how things are.
+//! Registers the snapshot agent as a service with TTL checks at the local agent.
 //!
-//! "Alive" is there for every instance. "Saving Snapshots" and "Verified Restore" are there for the one that saves and
-//! for no other, so a standby is told from it by what it hasn't.
-//! They hold what they were told for an interval and a while longer: a save that hangs shows by itself.
-//! Only "Alive" takes the service away when it has been critical for too long: a service that is taken away because
-//! its snapshots fail would take away the alarm.
+//! "Alive" exists for every instance. "Saving Snapshots" and "Verified Restore" exist only for the leader, which distinguishes it from
+//! standbys. Their TTL is a bit longer than an interval, so a hanging snapshot makes them critical.
+//! Only "Alive" deregisters the service when it has been critical for too long: if failing snapshots did so, the alarm would
+//! disappear with the service.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,35 +13,35 @@ use client::{CheckStatus, Client, Error, NewService, NewTtlCheck};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::chance::{Chance, doubled};
-use super::status::short;
+use super::rng::{SeededRng, backoff};
+use super::status::truncate;
 
-/// For how long an instance is alive that hasn't said so.
+/// The TTL of the check "Alive".
 const ALIVE_TTL: Duration = Duration::from_secs(30);
 
-/// How often it says so.
-const ALIVE_PERIOD: Duration = Duration::from_secs(10);
+/// The interval between updates of the check "Alive".
+const ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How much later than due a snapshot may be complete, at least.
-const SAVING_SLACK: Duration = Duration::from_secs(5 * 60);
+/// The minimum time that is added to the interval for the TTL of the other checks.
+const SAVING_MARGIN: Duration = Duration::from_secs(5 * 60);
 
-/// How long one call to the local agent may take.
-const CALL_TIME: Duration = Duration::from_secs(10);
+/// The timeout of a request to the local agent.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long one may take when this process is about to end.
-const LEAVE_TIME: Duration = Duration::from_secs(4);
+/// The timeout for deregistering the service when the process ends.
+const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// One of the service's checks, in the order in which they are registered.
+/// The service's checks, in the order of their registration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum CheckKind {
     Alive,
     Saving,
     Verified,
 }
 
-const KINDS: [Kind; 3] = [Kind::Alive, Kind::Saving, Kind::Verified];
+const KINDS: [CheckKind; 3] = [CheckKind::Alive, CheckKind::Saving, CheckKind::Verified];
 
-impl Kind {
+impl CheckKind {
     fn id(self, service: &str) -> String {
         let end = match self {
             Self::Alive => "alive",
@@ -62,142 +61,142 @@ impl Kind {
 
     fn notes(self) -> &'static str {
         match self {
-            Self::Alive => "The snapshot agent says that it runs.",
+            Self::Alive => "The snapshot agent reports that it is running.",
             Self::Saving => {
-                "This instance holds the lock and takes the snapshots; this is what came of the last one."
+                "This instance is the leader and takes the snapshots. The output is the result of the last one."
             }
             Self::Verified => {
-                "Whether the last snapshot was downloaded from everywhere and loaded, and was what had been received."
+                "Whether the last snapshot was read back from every destination, loaded and verified."
             }
         }
     }
 }
 
-/// What a check is to say.
+/// The status to report for a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Report {
     status: CheckStatus,
     text: String,
-    /// Told apart from the one before even if it says the same: it holds for longer.
-    number: u64,
+    /// Distinguishes reports with the same text, since each one restarts the TTL.
+    version: u64,
 }
 
-/// What the checks are to say. The one who saves writes it, the one who tells the local agent reads it.
+/// The current status of each check. The leader's schedule writes it, [`ServiceRegistration`] sends it to the local agent.
 #[derive(Debug, Default)]
-pub(super) struct Board {
-    reports: Mutex<BTreeMap<Kind, Report>>,
-    news: Notify,
+pub(super) struct CheckReports {
+    reports: Mutex<BTreeMap<CheckKind, Report>>,
+    changed: Notify,
 }
 
-impl Board {
-    pub(super) fn report(&self, kind: Kind, status: CheckStatus, text: &str) {
-        let mut reports = self.reports();
-        let number = reports.get(&kind).map_or(0, |report| report.number + 1);
-        let text = short(text);
-        reports.insert(kind, Report { status, text, number });
-        self.news.notify_one();
+impl CheckReports {
+    pub(super) fn set(&self, kind: CheckKind, status: CheckStatus, text: &str) {
+        let mut reports = self.lock();
+        let number = reports.get(&kind).map_or(0, |report| report.version + 1);
+        let text = truncate(text);
+        reports.insert(kind, Report { status, text, version: number });
+        self.changed.notify_one();
     }
 
-    /// What this instance has nothing to say about any more.
-    pub(super) fn withdraw(&self, kinds: &[Kind]) {
-        let mut reports = self.reports();
+    /// Removes checks that no longer apply to this instance.
+    pub(super) fn remove(&self, kinds: &[CheckKind]) {
+        let mut reports = self.lock();
         reports.retain(|kind, _| !kinds.contains(kind));
-        self.news.notify_one();
+        self.changed.notify_one();
     }
 
-    fn reports(&self) -> MutexGuard<'_, BTreeMap<Kind, Report>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<CheckKind, Report>> {
         self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Who tells the local agent.
-pub(super) struct Keeper<'a> {
+/// Keeps the service and its checks up to date at the local agent.
+pub(super) struct ServiceRegistration<'a> {
     client: &'a Client,
-    board: &'a Board,
-    chance: &'a Chance,
-    /// Of this process alone: several may sit on one agent.
+    reports: &'a CheckReports,
+    rng: &'a SeededRng,
+    /// The service id, which is unique for each process: several may use the same local agent.
     id: &'a str,
     name: &'a str,
     interval: Duration,
     deregister_after: Option<Duration>,
-    /// Whether the local agent has the service, as far as is known.
+    /// Whether the service is registered, as far as this process knows.
     is_registered: bool,
-    /// What each check of it was told.
-    told: BTreeMap<Kind, Report>,
+    /// The last report that was sent for each check.
+    sent: BTreeMap<CheckKind, Report>,
 }
 
-impl<'a> Keeper<'a> {
+impl<'a> ServiceRegistration<'a> {
     pub(super) fn new(
         client: &'a Client,
         settings: &'a super::Settings,
-        board: &'a Board,
-        chance: &'a Chance,
+        reports: &'a CheckReports,
+        rng: &'a SeededRng,
         id: &'a str,
     ) -> Self {
         Self {
             client,
-            board,
-            chance,
+            reports,
+            rng,
             id,
             name: &settings.service,
             interval: settings.interval,
             deregister_after: settings.deregister_after,
             is_registered: false,
-            told: BTreeMap::new(),
+            sent: BTreeMap::new(),
         }
     }
 
-    /// Keeps the local agent told, for ever. A local agent that was restarted is told everything again.
-    pub(super) async fn keep(&mut self) {
-        let text = "the snapshot agent runs";
-        (self.board).report(Kind::Alive, CheckStatus::Passing, text);
+    /// Updates the local agent until the future is dropped. If the local agent was restarted, everything is registered again.
+    pub(super) async fn run(&mut self) {
+        let text = "the snapshot agent is running";
+        (self.reports).set(CheckKind::Alive, CheckStatus::Passing, text);
         let mut failures = 0_u32;
-        let mut complaint = String::new();
+        let mut last_warning = String::new();
         loop {
-            match self.tell().await {
+            match self.sync().await {
                 Ok(()) => {
-                    if !complaint.is_empty() {
-                        tracing::info!("The local agent has the service {:?} again", self.name);
+                    if !last_warning.is_empty() {
+                        tracing::info!("Registered the service {:?} again", self.name);
                     }
-                    complaint.clear();
+                    last_warning.clear();
                     failures = 0;
-                    // Whatever comes first. What is new is told at once, and that we are alive with it.
-                    let _ = timeout(ALIVE_PERIOD, self.board.news.notified()).await;
+                    // Waits for the next change or the next update of "Alive".
+                    let _ = timeout(ALIVE_INTERVAL, self.reports.changed.notified()).await;
                 }
                 Err(why) => {
                     let text = why.to_string();
                     let hint = match why {
                         Error::Unexpected { code: 403, .. } => {
-                            "; let the token write this service, or wait until all servers know the token"
+                            "; the token must permit writing this service, and new tokens take a moment to reach all servers"
                         }
                         _ => "",
                     };
-                    // Once is enough for a night without servers.
-                    if text != complaint {
+                    // Logs an error only once while the servers are down.
+                    if text != last_warning {
                         tracing::warn!(
-                            "The service {:?} can't be told to the local agent, which is tried again: {text}{hint}",
+                            "Cannot update the service {:?} at the local agent, retrying: {text}{hint}",
                             self.name
                         );
                     }
-                    complaint = text;
+                    last_warning = text;
                     failures = failures.saturating_add(1);
-                    sleep(self.chance.about(doubled(failures))).await;
+                    sleep(self.rng.jitter(backoff(failures))).await;
                 }
             }
         }
     }
 
-    /// Tells what has not been told yet, and that we are alive.
-    async fn tell(&mut self) -> Result<(), Error> {
-        let told = self.try_tell().await;
-        if let Err(Error::Unexpected { .. }) = told {
-            // It doesn't have what it had: it was restarted, or somebody took it away.
+    /// Sends all changed reports, and an update of "Alive".
+    async fn sync(&mut self) -> Result<(), Error> {
+        let synced = self.try_sync().await;
+        if let Err(Error::Unexpected { .. }) = synced {
+            // The local agent was restarted, or the service was deregistered.
             self.is_registered = false;
         }
-        told
+        synced
     }
 
-    async fn try_tell(&mut self) -> Result<(), Error> {
+    async fn try_sync(&mut self) -> Result<(), Error> {
         let client = self.client;
         if !self.is_registered {
             let service = NewService {
@@ -205,38 +204,39 @@ impl<'a> Keeper<'a> {
                 name: self.name.to_owned(),
                 ..NewService::default()
             };
-            self.told.clear();
-            soon(client.agent_service_register(&service)).await?;
+            self.sent.clear();
+            with_timeout(client.agent_service_register(&service)).await?;
             self.is_registered = true;
         }
         for kind in KINDS {
-            let wanted = self.board.reports().get(&kind).cloned();
+            let wanted = self.reports.lock().get(&kind).cloned();
             let id = kind.id(self.id);
-            match (wanted, self.told.get(&kind)) {
+            match (wanted, self.sent.get(&kind)) {
                 (None, None) => {}
                 (None, Some(_)) => {
-                    soon(client.agent_check_deregister(&id)).await?;
-                    self.told.remove(&kind);
+                    with_timeout(client.agent_check_deregister(&id)).await?;
+                    self.sent.remove(&kind);
                 }
-                (Some(wanted), Some(told)) if kind != Kind::Alive && *told == wanted => {}
-                (Some(wanted), told) => {
-                    if told.is_none() {
+                (Some(wanted), Some(synced)) if kind != CheckKind::Alive && *synced == wanted => {}
+                (Some(wanted), synced) => {
+                    if synced.is_none() {
                         let check = self.check(kind, wanted.status);
-                        soon(client.agent_check_register(&check)).await?;
+                        with_timeout(client.agent_check_register(&check)).await?;
                     }
-                    soon(client.agent_check_update(&id, wanted.status, &wanted.text)).await?;
-                    self.told.insert(kind, wanted);
+                    with_timeout(client.agent_check_update(&id, wanted.status, &wanted.text))
+                        .await?;
+                    self.sent.insert(kind, wanted);
                 }
             }
         }
         Ok(())
     }
 
-    fn check(&self, kind: Kind, status: CheckStatus) -> NewTtlCheck {
+    fn check(&self, kind: CheckKind, status: CheckStatus) -> NewTtlCheck {
         let (ttl, deregister_after) = match kind {
-            Kind::Alive => (ALIVE_TTL, self.deregister_after),
-            Kind::Saving | Kind::Verified => {
-                let slack = self.interval.max(SAVING_SLACK);
+            CheckKind::Alive => (ALIVE_TTL, self.deregister_after),
+            CheckKind::Saving | CheckKind::Verified => {
+                let slack = self.interval.max(SAVING_MARGIN);
                 (self.interval.saturating_add(slack), None)
             }
         };
@@ -251,21 +251,21 @@ impl<'a> Keeper<'a> {
         }
     }
 
-    /// Takes the service away, as far as that can be done soon. The local agent does it by itself later, if it is to.
-    pub(super) async fn leave(self) {
-        let left = timeout(LEAVE_TIME, self.client.agent_service_deregister(self.id)).await;
+    /// Deregisters the service. If that fails, the local agent does so after `deregister_after`.
+    pub(super) async fn deregister(self) {
+        let left = timeout(DEREGISTER_TIMEOUT, self.client.agent_service_deregister(self.id)).await;
         let why = match left {
             Ok(Ok(())) => return,
-            // It never was there.
+            // The service wasn't registered.
             Ok(Err(_)) if !self.is_registered => return,
             Ok(Err(why)) => why.to_string(),
             Err(_) => "i/o timeout".to_owned(),
         };
-        tracing::warn!("The service {:?} stays registered: {why}", self.name);
+        tracing::warn!("Cannot deregister the service {:?}: {why}", self.name);
     }
 }
 
-async fn soon(call: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
-    let answer = timeout(CALL_TIME, call).await;
+async fn with_timeout(call: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
+    let answer = timeout(CALL_TIMEOUT, call).await;
     answer.unwrap_or_else(|_| Err(Error::Body("i/o timeout".to_owned())))
 }

@@ -1,4 +1,4 @@
-//! What the snapshot agent is told, and what it needs of its surroundings.
+//! The settings and the environment of the snapshot agent.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,40 +8,37 @@ use crate::Retention;
 use crate::seal::Recipient;
 use crate::stores::Store;
 
-/// What the snapshot agent is to do.
+/// The settings of the snapshot agent.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The time from the start of one snapshot to the start of the next. Default: an hour. [`run()`](super::run) refuses
-    /// less than a second and more than ten years, [`once`](super::once) doesn't look.
+    /// The time from the start of one snapshot to the start of the next. Default: 1 h. [`run()`](super::run) requires at least a second
+    /// and at most ten years, [`once`](super::once) ignores it.
     pub interval: Duration,
-    /// Whether a server may answer that doesn't lead, so that there are snapshots while nobody does; they may then be
-    /// older than they say. Default: no.
+    /// Whether any server may respond, so that snapshots are possible without a leader; they may then be outdated. Default: no.
     pub stale: bool,
-    /// The datacenter that is saved; the local agent's own when empty, the default. Another than that one is only for
-    /// [`once`](super::once).
+    /// The datacenter to save; empty, the default, for that of the local agent. Only [`once`](super::once) supports another one.
     pub datacenter: String,
-    /// The name under which the agent registers itself. Default: `consul-snapshot`.
+    /// The name of the registered service. Default: `consul-snapshot`.
     pub service: String,
-    /// How long after the last sign of life the local agent takes the service away; `None`: never. Default: 72 h.
-    /// The local agent makes less than a minute a minute.
+    /// How long after its last report the local agent deregisters the service; `None`: never. Default: 72 h.
+    /// The local agent raises less than a minute to a minute.
     pub deregister_after: Option<Duration>,
-    /// The key that one of several agents locks; it alone saves. Default: `consul-snapshot/lock`.
+    /// The key of the leader's lock. Default: `consul-snapshot/lock`.
     pub lock_key: String,
-    /// After how many failed snapshots in a row the lock is given up, so that another instance can try; 0: never.
-    /// Default: 3.
+    /// After how many consecutive failures the leader releases the lock, so that another instance can try; 0: never. Default: 3.
     pub max_failures: u32,
-    /// To whom snapshots are encrypted; if to nobody, the default, they aren't.
+    /// The recipients that snapshots are encrypted to. Default: none, which disables encryption.
     pub recipients: Vec<Recipient>,
-    /// Where snapshots go, each of them to every place. Default: nowhere, which is refused.
-    pub places: Vec<Place>,
+    /// The destinations; each snapshot is saved to all of them. At least one is required.
+    pub destinations: Vec<Destination>,
 }
 
-/// A store, and for how long it keeps snapshots.
+/// A store and its retention rules.
 #[derive(Debug, Clone)]
-pub struct Place {
-    /// Where.
+pub struct Destination {
+    /// The store.
     pub store: Arc<dyn Store>,
-    /// Which of them are kept there.
+    /// Which snapshots are kept there.
     pub retention: Retention,
 }
 
@@ -57,58 +54,58 @@ impl Default for Settings {
             lock_key: "consul-snapshot/lock".to_owned(),
             max_failures: 3,
             recipients: Vec::new(),
-            places: Vec::new(),
+            destinations: Vec::new(),
         }
     }
 }
 
-/// What the agent can't have of itself if it is to do the same twice.
+/// The agent's inputs that make its behavior reproducible in tests.
 #[derive(Debug, Clone)]
-pub struct Surroundings {
-    /// What time it is.
+pub struct Environment {
+    /// The clock.
     pub clock: Clock,
-    /// Where its chance begins: the id of its service, and how long it waits before it tries again.
+    /// The seed for the id of the service and for jitter.
     pub seed: u64,
-    /// Where archives are looked through.
-    pub checking: Checking,
+    /// Where archives are verified.
+    pub verify_mode: VerifyMode,
 }
 
-impl Surroundings {
-    /// Those of a program: the system's clock, and threads.
+impl Environment {
+    /// Uses the system's clock, and threads for verification.
     pub fn system(seed: u64) -> Self {
-        Self { clock: Clock::system(), seed, checking: Checking::OnAThread }
+        Self { clock: Clock::system(), seed, verify_mode: VerifyMode::Thread }
     }
 }
 
-/// Where archives are looked through, which takes a while.
+/// Where archives are verified, which takes time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Checking {
-    /// On threads of their own, while they arrive.
-    OnAThread,
-    /// Where they arrive, when all of it is there: for simulations, whose archives are small.
-    InPlace,
+pub enum VerifyMode {
+    /// On separate threads, while the archives are streamed.
+    Thread,
+    /// In the agent's task, after an archive was received completely: for simulations with small archives.
+    Inline,
 }
 
-/// Tells the time.
+/// A clock.
 #[derive(Clone)]
 pub struct Clock(Arc<dyn Fn() -> u64 + Send + Sync>);
 
 impl Clock {
-    /// One that tells this: nanoseconds since 1970.
-    pub fn new(tell: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
-        Self(Arc::new(tell))
+    /// Creates a clock from a function that returns nanoseconds since 1970.
+    pub fn new(now: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
+        Self(Arc::new(now))
     }
 
-    /// The system's.
+    /// Returns the system's clock.
     pub fn system() -> Self {
         Self::new(|| {
-            // Before 1970 it is 1970; the newest snapshot in the stores says then what comes next.
+            // A time before 1970 counts as 1970; ids then continue from the newest snapshot in the stores.
             let since = SystemTime::now().duration_since(UNIX_EPOCH);
             u64::try_from(since.unwrap_or_default().as_nanos()).unwrap_or(u64::MAX)
         })
     }
 
-    /// Nanoseconds since 1970.
+    /// Returns the time in nanoseconds since 1970.
     pub fn now(&self) -> u64 {
         (self.0)()
     }

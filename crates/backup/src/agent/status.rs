@@ -1,35 +1,33 @@
-//! The entry under which everybody finds out how the snapshots of the cluster are doing, the web interface for one.
-//!
-//! `docs/snapshot-status.md` describes it for other programs.
+//! The status entry in the key/value store, from which the web UI and others learn about the cluster's snapshots.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Outcome, Saved};
 use crate::note::{Summary, VERSION};
 
-/// The longest text about a failure that is kept.
+/// The maximum length of an error message in the entry, in bytes.
 const TEXT_MAX: usize = 1000;
 
-/// The entry's value. Times are UTC as RFC 3339 writes them.
+/// The entry's value. Times are in UTC, in the format of RFC 3339.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Status {
     pub(super) version: u32,
-    /// The id of the service of the instance that wrote it.
+    /// The service id of the instance that wrote the entry.
     pub(super) agent: String,
-    /// The node of the agent that it talks to; empty if it couldn't be asked.
+    /// The node of the local agent; empty if it is unknown.
     pub(super) node: String,
     pub(super) updated_at: String,
-    /// As Go writes durations; `0s` where a single snapshot was taken.
+    /// In Go's duration format; `0s` for a single snapshot.
     pub(super) interval: String,
-    /// When the next snapshot is due; empty if nobody knows.
+    /// When the next snapshot is due; empty if unknown.
     pub(super) next_at: String,
-    /// How many failed in a row.
+    /// The number of consecutive failures.
     pub(super) failures: u32,
     pub(super) last_failure: Option<Failure>,
-    /// The last one that has its name at one place at least.
+    /// The last snapshot that was saved to at least one destination.
     pub(super) last_saved: Option<LastSaved>,
-    /// The last one that was proved at every place.
+    /// The last snapshot that was verified at every destination.
     pub(super) last_verified: Option<Verified>,
 }
 
@@ -43,23 +41,23 @@ pub(super) struct Failure {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct LastSaved {
-    /// Too large for the numbers of many programs.
+    /// A string, since many JSON parsers can't represent such large numbers.
     #[serde(rename = "ID")]
     pub(super) id: String,
     pub(super) name: String,
     pub(super) size: u64,
     #[serde(flatten)]
     pub(super) summary: Summary,
-    pub(super) places: Vec<AtPlace>,
+    pub(super) places: Vec<DestinationStatus>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct AtPlace {
+pub(super) struct DestinationStatus {
     pub(super) place: String,
     /// `verified`, `unverified`, `wrong` or `failed`.
     pub(super) state: String,
-    /// What is wrong, if something is.
+    /// The error message; empty if there is none.
     pub(super) text: String,
 }
 
@@ -71,18 +69,18 @@ pub(super) struct Verified {
     pub(super) at: String,
 }
 
-/// The key of the entry: `status` in the folder of the lock.
-pub(super) fn key(lock_key: &str) -> String {
+/// Returns the key of the entry: `status` beside the lock's key.
+pub(super) fn status_key(lock_key: &str) -> String {
     let key = match lock_key.rsplit_once('/') {
         Some((folder, _)) => format!("{folder}/status"),
         None => format!("{lock_key}-status"),
     };
-    // Whoever called his lock like that.
+    // The lock's key itself may end with `status`.
     if key == lock_key { format!("{lock_key}-status") } else { key }
 }
 
-/// A text that isn't longer than texts about failures are.
-pub(super) fn short(text: &str) -> String {
+/// Truncates an error message to the maximum length.
+pub(super) fn truncate(text: &str) -> String {
     let mut end = text.len().min(TEXT_MAX);
     while !text.is_char_boundary(end) {
         end -= 1;
@@ -91,7 +89,7 @@ pub(super) fn short(text: &str) -> String {
 }
 
 impl Status {
-    /// The entry as it was written, or nothing where there is none that can be read.
+    /// Parses an entry; an invalid one is replaced by an empty one.
     pub(super) fn decode(value: &[u8]) -> Self {
         serde_json::from_slice(value).unwrap_or_default()
     }
@@ -102,28 +100,32 @@ impl Status {
             .expect("numbers, texts, and maps whose keys are texts are always JSON")
     }
 
-    /// The id of the last snapshot that it knows of.
+    /// Returns the id of the newest snapshot in the entry.
     pub(super) fn newest(&self) -> Option<u64> {
         self.last_saved.as_ref()?.id.parse().ok()
     }
 
-    /// Notes a snapshot that has its name.
-    pub(super) fn saved(&mut self, saved: &Saved, at: &str) {
-        let place = |at: &super::AtPlace| {
+    /// Records a snapshot that was saved.
+    pub(super) fn record_saved(&mut self, saved: &Saved, at: &str) {
+        let place = |at: &super::DestinationOutcome| {
             let (state, text) = match &at.outcome {
                 Outcome::Verified => ("verified", ""),
                 Outcome::Unverified(why) => ("unverified", why.as_str()),
-                Outcome::Wrong(why) => ("wrong", why.as_str()),
+                Outcome::Invalid(why) => ("wrong", why.as_str()),
                 Outcome::Failed(why) => ("failed", why.as_str()),
             };
-            AtPlace { place: at.place.clone(), state: state.to_owned(), text: short(text) }
+            DestinationStatus {
+                place: at.destination.clone(),
+                state: state.to_owned(),
+                text: truncate(text),
+            }
         };
         self.last_saved = Some(LastSaved {
             id: saved.name.id.to_string(),
             name: saved.name.to_string(),
             size: saved.size,
-            summary: Summary::of(&saved.received),
-            places: saved.places.iter().map(place).collect(),
+            summary: Summary::from_digest(&saved.received),
+            places: saved.destinations.iter().map(place).collect(),
         });
         if saved.is_verified() {
             self.last_verified =
@@ -136,13 +138,12 @@ impl Status {
 mod tests {
     use super::*;
 
-    /// The entry that the manual shows.
-    const MANUAL: &str = include_str!("../../../../docs/snapshot-status.md");
+    /// The manual page with an example entry.
+    const MANUAL: &str = include_str!("../../../../docs/snapshot-agent.md");
 
     #[test]
     fn the_manual_shows_the_entry() {
-        let shown = MANUAL.split("```json status\n").nth(1).unwrap();
-        let shown = shown.split("```").next().unwrap();
+        let shown = manual::example(MANUAL, "json status");
         let status = Status::decode(shown.as_bytes());
         assert_eq!(status.newest(), Some(1_479_503_772_206_993_731));
         let written: serde_json::Value = serde_json::from_slice(&status.encode()).unwrap();
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn beside_the_lock() {
+    fn the_status_key_is_next_to_the_lock_key() {
         for (lock, status) in [
             ("consul-snapshot/lock", "consul-snapshot/status"),
             ("a/b/c", "a/b/status"),
@@ -160,17 +161,17 @@ mod tests {
             ("/lock", "/status"),
             ("a/", "a/status"),
         ] {
-            assert_eq!(key(lock), status);
+            assert_eq!(status_key(lock), status);
         }
     }
 
     #[test]
-    fn what_cannot_be_read_is_nothing() {
+    fn an_unreadable_status_is_ignored() {
         for value in ["", "{", "7", "{\"LastSaved\":7}"] {
             assert_eq!(Status::decode(value.as_bytes()), Status::default());
         }
-        assert_eq!(short(&"ü".repeat(600)).len(), 1000);
+        assert_eq!(truncate(&"ü".repeat(600)).len(), 1000);
         let odd = format!("a{}", "ü".repeat(600));
-        assert_eq!(short(&odd).len(), 999);
+        assert_eq!(truncate(&odd).len(), 999);
     }
 }

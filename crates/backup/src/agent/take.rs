@@ -1,5 +1,4 @@
-//! One snapshot: from the servers through a check to all places at once, under its name only when it is whole and
-//! wanted.
+//! Takes one snapshot: streams it from the servers to all destinations, verifies it on the way, and publishes it at the end.
 
 use std::io;
 use std::sync::Arc;
@@ -11,126 +10,127 @@ use futures::future::join_all;
 use futures::stream::{self, StreamExt};
 use tokio::time::{sleep, timeout};
 
-use super::checker::Checker;
-use super::leader_lock::{Doubt, LeaderLock};
-use super::{Checking, Place, Settings, Stop};
-use crate::seal::{Recipient, sealed};
+use super::leader_lock::{LeaderLock, NotConfirmed};
+use super::verifier::StreamVerifier;
+use super::{Destination, Settings, StopSignal, VerifyMode};
+use crate::seal::{Recipient, encrypt};
 use crate::stores::{Content, Store, StoreError, Upload};
-use crate::{Name, Proof, digest};
+use crate::{Name, SnapshotDigest, digest};
 
-/// How long a store may take for a piece, or to begin: longer than those that try again by themselves do.
-pub(super) const STORE_SILENCE: Duration = Duration::from_secs(5 * 60);
+/// The timeout for starting an upload or writing a chunk; it exceeds the stores' own timeouts and retries.
+pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// How long a store may take to give a snapshot its name, which is when clouds put the parts together.
-const PUBLISH_TIME: Duration = Duration::from_secs(15 * 60);
+/// The timeout for publishing, when clouds join the parts of an upload.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// How long is waited for a store to take away what isn't wanted, or to give what is whole its name, when one is to stop.
-const STOP_TIME: Duration = Duration::from_secs(5);
+/// How long to wait for a store to abort or publish an upload while the agent is stopping.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why there is no snapshot.
+/// Why no snapshot was taken.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum NotTaken {
-    /// One is to stop.
+pub(super) enum TakeError {
+    /// The agent is stopping.
     Stopped,
-    /// The lock was lost, so it is another's business.
-    Lost(String),
-    /// It went wrong.
+    /// The lock was lost, so another instance takes over.
+    LockLost(String),
+    /// An error before publication.
     Failed(String),
-    /// It went wrong when it was to get its name, so that it may have it somewhere.
-    Unclear(String),
+    /// An error during publication, so some destinations may have the snapshot.
+    MaybePublished(String),
 }
 
-/// A snapshot that was published at one place at least.
+/// A snapshot that was published at one destination at least.
 #[derive(Debug)]
-pub(super) struct Taken {
+pub(super) struct TakenSnapshot {
     pub(super) size: u64,
-    /// What arrived.
-    pub(super) received: Proof,
-    /// By place, whether it is there.
-    pub(super) places: Vec<Result<(), String>>,
+    /// The metadata and digest of what the servers sent.
+    pub(super) received: SnapshotDigest,
+    /// The result for each destination.
+    pub(super) destinations: Vec<Result<(), String>>,
 }
 
-/// What is on its way to one place.
-struct Shipment {
+/// The upload to one destination.
+struct DestinationUpload {
     store: Arc<dyn Store>,
-    /// Or why it doesn't go there.
+    /// The upload, or the error that ended it.
     upload: Result<Box<dyn Upload>, String>,
 }
 
-/// Which snapshot is to be taken.
-pub(super) struct Order<'a> {
+/// The parameters of a snapshot.
+pub(super) struct SnapshotRequest<'a> {
     pub(super) client: &'a Client,
     pub(super) settings: &'a Settings,
-    pub(super) checking: Checking,
+    pub(super) checking: VerifyMode,
     pub(super) name: Name,
-    /// To whom it is encrypted, if it is to be.
+    /// The recipients; empty if the snapshot isn't encrypted.
     pub(super) recipients: &'a [Recipient],
 }
 
-impl Order<'_> {
+impl SnapshotRequest<'_> {
     /// Takes the snapshot.
     ///
-    /// Stopped, or with the lock lost, it leaves nothing behind. From the moment in which the lock was found to be
-    /// still ours, it may have its name at some places, and the others are waited for for a moment.
+    /// If the agent is stopped or loses the lock, the uploads are aborted. Once the lock is confirmed, the snapshot may become visible
+    /// at some destinations; a stopping agent then waits for the others for a few seconds.
     pub(super) async fn take(
         &self,
-        mandate: &LeaderLock<'_>,
-        stop: Stop<'_>,
-    ) -> Result<Taken, NotTaken> {
-        let mut shipments = Vec::new();
+        lock: &LeaderLock<'_>,
+        stop: StopSignal<'_>,
+    ) -> Result<TakenSnapshot, TakeError> {
+        let mut uploads = Vec::new();
         let filled = tokio::select! {
             biased;
-            () = stop.clone() => Err(NotTaken::Stopped),
-            loss = mandate.lost() => Err(NotTaken::Lost(loss.to_string())),
-            filled = self.fill(mandate, &mut shipments) => filled,
+            () = stop.clone() => Err(TakeError::Stopped),
+            loss = lock.lost() => Err(TakeError::LockLost(loss.to_string())),
+            filled = self.transfer(lock, &mut uploads) => filled,
         };
         let (size, received) = match filled {
             Ok(filled) => filled,
             Err(why) => {
-                abandon(shipments).await;
+                abort_all(uploads).await;
                 return Err(why);
             }
         };
         let places = tokio::select! {
             biased;
-            places = publish(shipments) => places,
+            places = publish_all(uploads) => places,
             () = async {
                 stop.await;
-                sleep(STOP_TIME).await;
-            } => return Err(NotTaken::Stopped),
+                sleep(STOP_TIMEOUT).await;
+            } => return Err(TakeError::Stopped),
         };
         if places.iter().all(Result::is_err) {
-            return Err(NotTaken::Unclear(all(&places)));
+            return Err(TakeError::MaybePublished(join_errors(&places)));
         }
-        Ok(Taken { size, received, places })
+        Ok(TakenSnapshot { size, received, destinations: places })
     }
 
-    /// Everything up to the moment in which it gets its name.
-    async fn fill(
+    /// Transfers and verifies the snapshot, up to its publication.
+    async fn transfer(
         &self,
-        mandate: &LeaderLock<'_>,
-        shipments: &mut Vec<Shipment>,
-    ) -> Result<(u64, Proof), NotTaken> {
-        let download = self.download().await.map_err(NotTaken::Failed)?;
-        let begun = self.settings.places.iter().map(|to| begin(to, self.name));
-        shipments.extend(join_all(begun).await);
+        lock: &LeaderLock<'_>,
+        uploads: &mut Vec<DestinationUpload>,
+    ) -> Result<(u64, SnapshotDigest), TakeError> {
+        let download = self.download().await.map_err(TakeError::Failed)?;
+        let begun = self.settings.destinations.iter().map(|to| begin_upload(to, self.name));
+        uploads.extend(join_all(begun).await);
 
-        let (checker, archive) = Checker::watch(self.checking, digest, arriving(download));
+        let (verifier, archive) =
+            StreamVerifier::tee(self.checking, digest, download_stream(download));
         let mut content =
-            if self.recipients.is_empty() { archive } else { sealed(archive, self.recipients) };
-        let sent = ship(&mut content, shipments).await;
+            if self.recipients.is_empty() { archive } else { encrypt(archive, self.recipients) };
+        let sent = upload_all(&mut content, uploads).await;
         drop(content);
-        let received = checker.finish().await;
-        // What is wrong on the way explains what is wrong with the archive, and not the other way round.
-        let size = sent.map_err(NotTaken::Failed)?;
+        let received = verifier.finish().await;
+        // A transfer error also makes the archive invalid, so it is reported first.
+        let size = sent.map_err(TakeError::Failed)?;
         let received = received.map_err(|why| {
-            NotTaken::Failed(format!("what the servers sent is no sound snapshot: {why}"))
+            TakeError::Failed(format!("the servers sent an invalid snapshot: {why}"))
         })?;
-        match mandate.confirm().await {
+        match lock.confirm().await {
             Ok(()) => Ok((size, received)),
-            Err(Doubt::Lost(why)) => Err(NotTaken::Lost(why)),
-            Err(Doubt::Unseen(why)) => Err(NotTaken::Failed(format!(
-                "it was not published since nobody can say whether the lock is still held: {why}"
+            Err(NotConfirmed::Lost(why)) => Err(TakeError::LockLost(why)),
+            Err(NotConfirmed::Unknown(why)) => Err(TakeError::Failed(format!(
+                "the snapshot was not published, since the lock can't be confirmed: {why}"
             ))),
         }
     }
@@ -147,17 +147,17 @@ impl Order<'_> {
         download.map_err(|why| {
             let hint = match why {
                 client::Error::Unexpected { code: 403, .. } => {
-                    "; a management token is needed to save all of the state"
+                    "; saving a snapshot requires a management token"
                 }
                 _ => "",
             };
-            format!("the servers gave no snapshot: {why}{hint}")
+            format!("cannot get a snapshot from the servers: {why}{hint}")
         })
     }
 }
 
-/// What the servers send.
-fn arriving(download: SnapshotDownload) -> Content {
+/// Converts a download to a stream.
+fn download_stream(download: SnapshotDownload) -> Content {
     let pieces = stream::try_unfold(download, |mut download| async {
         match download.chunk().await {
             Ok(Some(piece)) => Ok(Some((piece, download))),
@@ -168,32 +168,37 @@ fn arriving(download: SnapshotDownload) -> Content {
     pieces.boxed()
 }
 
-async fn begin(place: &Place, name: Name) -> Shipment {
-    let upload = in_time(STORE_SILENCE, &place.store, place.store.begin(name)).await;
-    Shipment { store: Arc::clone(&place.store), upload }
+async fn begin_upload(place: &Destination, name: Name) -> DestinationUpload {
+    let upload = with_timeout(STORE_TIMEOUT, &place.store, place.store.begin_upload(name)).await;
+    DestinationUpload { store: Arc::clone(&place.store), upload }
 }
 
-/// Sends the content to every place that takes it, as fast as the slowest, and says how long it was.
-async fn ship(content: &mut Content, shipments: &mut [Shipment]) -> Result<u64, String> {
+/// Uploads the content to all destinations at the speed of the slowest one, and returns its length.
+async fn upload_all(
+    content: &mut Content,
+    uploads: &mut [DestinationUpload],
+) -> Result<u64, String> {
     let mut size = 0;
     loop {
-        if shipments.iter().all(|shipment| shipment.upload.is_err()) {
-            let failures: Vec<_> = shipments.iter().map(Shipment::state).collect();
-            return Err(all(&failures));
+        if uploads.iter().all(|destination| destination.upload.is_err()) {
+            let failures: Vec<_> = uploads.iter().map(DestinationUpload::result).collect();
+            return Err(join_errors(&failures));
         }
         let piece = match content.next().await {
             None => return Ok(size),
             Some(Ok(piece)) => piece,
-            Some(Err(why)) => return Err(format!("the snapshot broke off on its way: {why}")),
+            Some(Err(why)) => {
+                return Err(format!("the download of the snapshot was interrupted: {why}"));
+            }
         };
         size += piece.len() as u64;
-        let writes = shipments.iter_mut().map(|to| to.write(piece.clone()));
+        let writes = uploads.iter_mut().map(|to| to.write(piece.clone()));
         join_all(writes).await;
     }
 }
 
-impl Shipment {
-    fn state(&self) -> Result<(), String> {
+impl DestinationUpload {
+    fn result(&self) -> Result<(), String> {
         self.upload.as_ref().map(drop).map_err(Clone::clone)
     }
 
@@ -201,32 +206,32 @@ impl Shipment {
         let Ok(upload) = &mut self.upload else {
             return;
         };
-        let written = in_time(STORE_SILENCE, &self.store, upload.write(piece)).await;
+        let written = with_timeout(STORE_TIMEOUT, &self.store, upload.write(piece)).await;
         if let Err(why) = written
             && let Ok(upload) = std::mem::replace(&mut self.upload, Err(why))
         {
-            // What it has of it is of no use.
-            let _ = timeout(STOP_TIME, upload.abandon()).await;
+            // The incomplete upload is useless.
+            let _ = timeout(STOP_TIMEOUT, upload.abort()).await;
         }
     }
 }
 
-async fn publish(shipments: Vec<Shipment>) -> Vec<Result<(), String>> {
-    let publish = |shipment: Shipment| async move {
-        let upload = shipment.upload?;
-        in_time(PUBLISH_TIME, &shipment.store, upload.publish()).await
+async fn publish_all(uploads: Vec<DestinationUpload>) -> Vec<Result<(), String>> {
+    let publish = |destination: DestinationUpload| async move {
+        let upload = destination.upload?;
+        with_timeout(PUBLISH_TIMEOUT, &destination.store, upload.publish()).await
     };
-    join_all(shipments.into_iter().map(publish)).await
+    join_all(uploads.into_iter().map(publish)).await
 }
 
-async fn abandon(shipments: Vec<Shipment>) {
-    let uploads = shipments.into_iter().filter_map(|to| to.upload.ok());
-    let abandoned = uploads.map(|upload| timeout(STOP_TIME, upload.abandon()));
+async fn abort_all(uploads: Vec<DestinationUpload>) {
+    let uploads = uploads.into_iter().filter_map(|to| to.upload.ok());
+    let abandoned = uploads.map(|upload| timeout(STOP_TIMEOUT, upload.abort()));
     join_all(abandoned).await;
 }
 
-/// What a store comes to, which is named in what it says went wrong.
-pub(super) async fn in_time<T>(
+/// Runs an operation on a store with a timeout, and adds the store to its error.
+pub(super) async fn with_timeout<T>(
     time: Duration,
     store: &Arc<dyn Store>,
     work: impl Future<Output = Result<T, StoreError>>,
@@ -235,14 +240,14 @@ pub(super) async fn in_time<T>(
         Ok(Ok(done)) => Ok(done),
         Ok(Err(why)) => Err(format!("{}: {why}", store.describe())),
         Err(_) => Err(format!(
-            "{}: it hasn't answered for {time:?}; check whether it can be reached",
+            "{}: no response within {time:?}; check whether the store is reachable",
             store.describe()
         )),
     }
 }
 
-/// All that went wrong, in one line.
-pub(super) fn all(places: &[Result<(), String>]) -> String {
+/// Joins all errors in one line.
+pub(super) fn join_errors(places: &[Result<(), String>]) -> String {
     let failures: Vec<&str> =
         (places.iter()).filter_map(|place| place.as_ref().err().map(String::as_str)).collect();
     failures.join("; ")

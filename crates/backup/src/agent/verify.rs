@@ -1,4 +1,4 @@
-//! The proof of a snapshot where it lies: it is downloaded, opened, loaded, and compared with what was received.
+//! Verifies a stored snapshot: reads it back, decrypts and loads it, and compares the result with what was received.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -8,83 +8,87 @@ use bytes::Bytes;
 use futures::StreamExt;
 use tokio::time::timeout;
 
-use super::checker::Checker;
-use super::take::{STORE_SILENCE, in_time};
-use super::{Checking, Outcome};
-use crate::seal::{Identities, Opened};
+use super::take::{STORE_TIMEOUT, with_timeout};
+use super::verifier::StreamVerifier;
+use super::{Outcome, VerifyMode};
+use crate::seal::{Identities, SnapshotReader};
 use crate::stores::Store;
-use crate::{Name, Proof, Unreadable, prove};
+use crate::{Name, SnapshotDigest, SnapshotError, verify_restore};
 
-/// What a snapshot should turn out to be.
+/// The expected properties of a stored snapshot.
 #[derive(Debug)]
 pub(super) struct Expected<'a> {
     pub(super) name: Name,
-    /// How long it is where it lies.
+    /// The size of the stored file, in bytes.
     pub(super) size: u64,
-    /// What was received.
-    pub(super) received: &'a Proof,
-    /// What opens it, if it is encrypted.
+    /// The metadata and digest of what was received.
+    pub(super) received: &'a SnapshotDigest,
+    /// The identity that decrypts it, if it is encrypted.
     pub(super) identities: Option<&'a Identities>,
 }
 
-/// Why a snapshot can't be said to be what was sent.
-enum Doubt {
-    /// It could not be read.
-    Unread(String),
-    /// It was, and isn't.
-    Wrong(String),
+/// Why verification failed.
+enum VerifyError {
+    /// The snapshot can't be read.
+    Unreadable(String),
+    /// The stored snapshot is invalid or a different one.
+    Mismatch(String),
 }
 
-/// Looks at a snapshot where it lies.
+/// Verifies a stored snapshot.
 pub(super) async fn verify(
     store: &Arc<dyn Store>,
     expected: &Expected<'_>,
-    checking: Checking,
+    checking: VerifyMode,
 ) -> Outcome {
-    match look(store, expected, checking).await {
+    match check_stored(store, expected, checking).await {
         Ok(()) => Outcome::Verified,
-        Err(Doubt::Unread(why)) => Outcome::Unverified(why),
-        Err(Doubt::Wrong(why)) => {
+        Err(VerifyError::Unreadable(why)) => Outcome::Unverified(why),
+        Err(VerifyError::Mismatch(why)) => {
             let place = store.describe();
-            Outcome::Wrong(format!("{place}: {} {why}", expected.name))
+            Outcome::Invalid(format!("{place}: {} {why}", expected.name))
         }
     }
 }
 
-async fn look(
+async fn check_stored(
     store: &Arc<dyn Store>,
     expected: &Expected<'_>,
-    checking: Checking,
-) -> Result<(), Doubt> {
-    let stored = in_time(STORE_SILENCE, store, store.get(expected.name));
-    let stored = stored.await.map_err(Doubt::Unread)?;
+    checking: VerifyMode,
+) -> Result<(), VerifyError> {
+    let stored = with_timeout(STORE_TIMEOUT, store, store.get(expected.name));
+    let stored = stored.await.map_err(VerifyError::Unreadable)?;
     let identities = expected.identities.cloned();
     let work = move |read: Box<dyn Read + Send>| load(read, identities.as_ref());
-    let (checker, mut content) = Checker::watch(checking, work, stored);
-    let arrived = pass(store, &mut content).await;
+    let (verifier, mut content) = StreamVerifier::tee(checking, work, stored);
+    let arrived = drain(store, &mut content).await;
     drop(content);
-    let judgement = checker.finish().await;
-    // An archive that broke off on its way is no news about what lies there.
-    let size = arrived.map_err(Doubt::Unread)?;
-    let loaded = judgement.map_err(|why| Doubt::Wrong(format!("can't be restored: {why}")))?;
+    let verdict = verifier.finish().await;
+    // If the download was interrupted, the snapshot may still be valid.
+    let size = arrived.map_err(VerifyError::Unreadable)?;
+    let loaded =
+        verdict.map_err(|why| VerifyError::Mismatch(format!("can't be restored: {why}")))?;
     if let Some(text) = difference(expected.received, &loaded) {
-        return Err(Doubt::Wrong(text));
+        return Err(VerifyError::Mismatch(text));
     }
     if size != expected.size {
         let sent = expected.size;
-        let text = format!("has {size} bytes there, and {sent} were sent");
-        return Err(Doubt::Wrong(text));
+        let text = format!("has {size} bytes, but {sent} were sent");
+        return Err(VerifyError::Mismatch(text));
     }
     Ok(())
 }
 
-/// Takes all of it, and says how long it was.
-async fn pass(store: &Arc<dyn Store>, content: &mut crate::stores::Content) -> Result<u64, String> {
+/// Reads the whole stream and returns its length.
+async fn drain(
+    store: &Arc<dyn Store>,
+    content: &mut crate::stores::Content,
+) -> Result<u64, String> {
     let mut size = 0;
     loop {
         let broken = |why: io::Error| format!("{}: {why}", store.describe());
-        let piece: Option<io::Result<Bytes>> = (timeout(STORE_SILENCE, content.next()).await)
-            .map_err(|_| broken(io::Error::other("it stopped in the middle of the snapshot")))?;
+        let piece: Option<io::Result<Bytes>> = (timeout(STORE_TIMEOUT, content.next()).await)
+            .map_err(|_| broken(io::Error::other("the download of the snapshot stalled")))?;
         match piece.transpose().map_err(broken)? {
             Some(piece) => size += piece.len() as u64,
             None => return Ok(size),
@@ -92,21 +96,25 @@ async fn pass(store: &Arc<dyn Store>, content: &mut crate::stores::Content) -> R
     }
 }
 
-fn load(input: impl Read, identities: Option<&Identities>) -> Result<Proof, Unreadable> {
+fn load(
+    input: impl Read,
+    identities: Option<&Identities>,
+) -> Result<SnapshotDigest, SnapshotError> {
     match identities {
-        None => prove(input),
+        None => verify_restore(input),
         Some(_) => {
-            let opened = Opened::new(input, identities);
-            prove(opened.map_err(|why| Unreadable::State(why.to_string()))?)
+            let opened = SnapshotReader::new(input, identities);
+            verify_restore(opened.map_err(|why| SnapshotError::State(why.to_string()))?)
         }
     }
 }
 
-/// In which way what was loaded isn't what was received.
-fn difference(received: &Proof, loaded: &Proof) -> Option<String> {
+/// Describes how the loaded state differs from what was received.
+fn difference(received: &SnapshotDigest, loaded: &SnapshotDigest) -> Option<String> {
     if received.meta != loaded.meta || received.state_size != loaded.state_size {
         let (index, found) = (received.meta.index, loaded.meta.index);
-        let text = format!("is another snapshot there: of index {found}, and {index} was sent");
+        let text =
+            format!("is a different snapshot: it has index {found}, but index {index} was sent");
         return Some(text);
     }
     if received.digest == loaded.digest {
@@ -114,8 +122,8 @@ fn difference(received: &Proof, loaded: &Proof) -> Option<String> {
     }
     let kinds: BTreeSet<&str> =
         (received.digest.counts.keys()).chain(loaded.digest.counts.keys()).copied().collect();
-    let count = |proof: &Proof, kind: &str| {
-        let count = proof.digest.counts.get(kind);
+    let count = |snapshot_digest: &SnapshotDigest, kind: &str| {
+        let count = snapshot_digest.digest.counts.get(kind);
         count.copied().unwrap_or_default()
     };
     let differing: Vec<String> = (kinds.into_iter())
@@ -123,9 +131,9 @@ fn difference(received: &Proof, loaded: &Proof) -> Option<String> {
         .map(|kind| format!("{} {kind} of {}", count(loaded, kind), count(received, kind)))
         .collect();
     Some(if differing.is_empty() {
-        "loads as another state than was received".to_owned()
+        "has a different state than was received".to_owned()
     } else {
-        format!("loads as another state: {}", differing.join(", "))
+        format!("has a different state: {}", differing.join(", "))
     })
 }
 
@@ -136,21 +144,20 @@ mod tests {
     use crate::fixtures::sound;
 
     #[test]
-    fn in_which_way_they_differ() {
-        let mut proofs = sound();
-        let one = digest(&proofs.remove(0).1[..]).unwrap();
+    fn describes_digest_differences() {
+        let mut digests = sound();
+        let one = digest(&digests.remove(0).1[..]).unwrap();
         assert_eq!(difference(&one, &one), None);
         let mut other = one.clone();
         other.digest.sum[0] ^= 1;
-        let text = "loads as another state than was received";
+        let text = "has a different state than was received";
         assert_eq!(difference(&one, &other).as_deref(), Some(text));
         let (&kind, &count) = one.digest.counts.iter().next().unwrap();
         other.digest.counts.insert(kind, count + 1);
         other.digest.counts.insert("zebras", 1);
-        let text =
-            format!("loads as another state: {} {kind} of {count}, 1 zebras of 0", count + 1);
+        let text = format!("has a different state: {} {kind} of {count}, 1 zebras of 0", count + 1);
         assert_eq!(difference(&one, &other), Some(text));
         other.meta.index += 1;
-        assert!(difference(&one, &other).unwrap().contains("another snapshot"));
+        assert!(difference(&one, &other).unwrap().contains("a different snapshot"));
     }
 }

@@ -1,4 +1,4 @@
-//! The secret halves of recipients, from the files that age-keygen writes.
+//! Identities: the secret keys in files of age-keygen.
 
 use std::fmt;
 use std::fs::File;
@@ -12,84 +12,82 @@ use zeroize::Zeroizing;
 
 use super::Recipient;
 
-/// The largest file that is read: some three hundred identities with their comments.
+/// The maximum size of a file, enough for about three hundred identities with comments.
 const SIZE_MAX: usize = 64 << 10;
 
-/// Secrets that open what was encrypted to their recipients. They are wiped from memory when they are dropped.
+/// Secret keys that decrypt what was encrypted to their recipients. They are erased from memory when dropped.
 #[derive(Clone)]
 pub struct Identities(pub(super) Vec<x25519::Identity>);
 
-/// Why a file gives no identities. What it holds is never told, only where.
+/// Why identities can't be read. Errors contain line numbers, but never the contents of the file.
 #[derive(Debug, thiserror::Error)]
-pub enum BadIdentities {
-    /// It can't be read.
-    #[error("it can't be read: {0}")]
-    Source(#[from] io::Error),
-    /// It is far longer than such files are.
-    #[error("it is longer than {SIZE_MAX} bytes, so it is no file of identities")]
+pub enum IdentitiesError {
+    /// The file can't be read.
+    #[error("cannot be read: {0}")]
+    Read(#[from] io::Error),
+    /// The file is too large.
+    #[error("larger than {SIZE_MAX} bytes, the maximum for a file of identities")]
     TooLong,
-    /// It is in an encoding that has no ASCII in it.
+    /// The file has an unsupported text encoding.
     #[error(transparent)]
     Text(#[from] wire::text::TextError),
-    /// It is encrypted itself.
-    #[error("it is protected by a passphrase; decrypt it first, with age -d")]
-    Protected,
-    /// A line is something else.
-    #[error("line {line}: {what}")]
+    /// The file is encrypted.
+    #[error("protected by a passphrase; decrypt the file first with age -d")]
+    PassphraseProtected,
+    /// A line isn't an identity.
+    #[error("line {line}: {reason}")]
     Line {
-        /// Which one, from 1.
+        /// The line number, from 1.
         line: usize,
-        /// What is there in place of an identity.
-        what: NotAnIdentity,
+        /// Why the line isn't an identity.
+        reason: InvalidIdentity,
     },
-    /// There are only comments.
-    #[error("there is no identity in it, which would begin with AGE-SECRET-KEY-1")]
-    None,
+    /// The file has no identities.
+    #[error("no identity found; an identity begins with AGE-SECRET-KEY-1")]
+    Empty,
 }
 
-/// What stands where an identity should.
+/// Why a line isn't a supported identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum NotAnIdentity {
-    /// The public half.
-    #[error(
-        "this is a recipient, to which one encrypts; what decrypts begins with AGE-SECRET-KEY-1"
-    )]
+pub enum InvalidIdentity {
+    /// It is a recipient, the public key.
+    #[error("this is a recipient, the public key; an identity begins with AGE-SECRET-KEY-1")]
     Recipient,
-    /// A key for ssh, or for TLS.
-    #[error("this is a key of another program; identities are what age-keygen makes")]
+    /// It is an SSH or TLS key.
+    #[error("this is a key for another program; create an identity with age-keygen")]
     OtherProgram,
-    /// A key that needs hardware, or that only age itself knows.
-    #[error("this identity is not of age's own classic kind; decrypt the snapshot with age itself")]
-    Kind,
-    /// It is none of all that, or isn't whole.
-    #[error("this is no identity, or not a whole one")]
+    /// It is an identity of a plugin or another unsupported type.
+    #[error("unsupported type of identity; decrypt the snapshot with age")]
+    UnsupportedType,
+    /// It isn't an identity, or is incomplete.
+    #[error("invalid or incomplete identity")]
     Damaged,
 }
 
 impl Identities {
-    /// Reads a file as age-keygen writes it: one identity a line, with empty lines and comments.
+    /// Reads a file of age-keygen: one identity per line, with empty lines and comments.
     ///
     /// # Errors
-    /// [`BadIdentities`], without the name of the file.
-    pub fn from_file(path: &Path) -> Result<Self, BadIdentities> {
+    /// If the file can't be read or has no valid identities. The error doesn't contain the path.
+    pub fn from_file(path: &Path) -> Result<Self, IdentitiesError> {
         Self::read(File::open(path)?)
     }
 
-    /// Reads what such a file holds.
+    /// Reads identities in the same format from any source.
     ///
     /// # Errors
-    /// [`BadIdentities`].
-    pub fn read(input: impl Read) -> Result<Self, BadIdentities> {
-        // All the room there may be at once, since a buffer that grows leaves copies behind.
+    /// If it can't be read or has no valid identities.
+    pub fn read(input: impl Read) -> Result<Self, IdentitiesError> {
+        // Allocates the maximum at once: a growing buffer would leave copies of the secrets in memory.
         let mut bytes = Zeroizing::new(Vec::with_capacity(SIZE_MAX + 1));
         input.take(SIZE_MAX as u64 + 1).read_to_end(&mut bytes)?;
         if bytes.len() > SIZE_MAX {
-            return Err(BadIdentities::TooLong);
+            return Err(IdentitiesError::TooLong);
         }
         let bytes = Zeroizing::new(wire::text::decode_ascii(&bytes)?.into_owned());
         let is_protected = |start: &[u8]| bytes.starts_with(start);
         if is_protected(super::opened::MAGIC) || is_protected(super::opened::ARMOR) {
-            return Err(BadIdentities::Protected);
+            return Err(IdentitiesError::PassphraseProtected);
         }
         let mut identities = Vec::new();
         for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
@@ -97,23 +95,24 @@ impl Identities {
             if line.is_empty() || line.starts_with(b"#") {
                 continue;
             }
-            let identity =
-                identity(line).map_err(|what| BadIdentities::Line { line: index + 1, what })?;
+            let identity = identity(line)
+                .map_err(|what| IdentitiesError::Line { line: index + 1, reason: what })?;
             identities.push(identity);
         }
         if identities.is_empty() {
-            return Err(BadIdentities::None);
+            return Err(IdentitiesError::Empty);
         }
         Ok(Self(identities))
     }
 
-    /// Makes one, as age-keygen does.
+    /// Generates an identity.
     pub fn generate() -> Self {
         Self(vec![x25519::Identity::generate()])
     }
 
-    /// What a file of them says: lines of remark, the public one of each among them, and the secrets.
-    pub fn file(&self, now: Timestamp) -> SecretString {
+    /// Returns the contents of an identity file as age-keygen writes it: comments with the creation time and the recipients, and the
+    /// secret keys.
+    pub fn to_file(&self, now: Timestamp) -> SecretString {
         let mut text = format!("# created: {now:.0}\n");
         for identity in &self.0 {
             text.push_str(&format!("# public key: {}\n", identity.to_public()));
@@ -123,35 +122,35 @@ impl Identities {
         text.into()
     }
 
-    /// To whom one encrypts so that these open it.
+    /// Returns the recipients of these identities.
     pub fn recipients(&self) -> Vec<Recipient> {
         self.0.iter().map(|it| Recipient(it.to_public())).collect()
     }
 }
 
-fn identity(line: &[u8]) -> Result<x25519::Identity, NotAnIdentity> {
+fn identity(line: &[u8]) -> Result<x25519::Identity, InvalidIdentity> {
     let parsed = std::str::from_utf8(line).ok().and_then(|text| text.parse().ok());
     parsed.ok_or_else(|| {
         let starts = |with: &str| {
             line.get(..with.len()).is_some_and(|start| start.eq_ignore_ascii_case(with.as_bytes()))
         };
         if starts("AGE-SECRET-KEY-1") {
-            NotAnIdentity::Damaged
+            InvalidIdentity::Damaged
         } else if starts("AGE-SECRET-KEY-") || starts("AGE-PLUGIN-") {
-            NotAnIdentity::Kind
+            InvalidIdentity::UnsupportedType
         } else if starts("age1") {
-            NotAnIdentity::Recipient
+            InvalidIdentity::Recipient
         } else if starts("-----BEGIN") || starts("ssh-") {
-            NotAnIdentity::OtherProgram
+            InvalidIdentity::OtherProgram
         } else {
-            NotAnIdentity::Damaged
+            InvalidIdentity::Damaged
         }
     })
 }
 
 impl fmt::Debug for Identities {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Whose they are is no secret, and helps.
+        // Recipients are public, and identify the keys.
         write!(f, "Identities of {:?}", self.recipients())
     }
 }

@@ -1,4 +1,4 @@
-//! A snapshot's file, read whether it is encrypted or not.
+//! Reads snapshots that may be encrypted.
 
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Chain, Cursor, Read};
@@ -9,181 +9,180 @@ use age::{DecryptError, Decryptor, Identity};
 
 use super::Identities;
 
-/// How the first line of an encrypted file begins.
+/// The prefix of a binary age file.
 pub(super) const MAGIC: &[u8] = b"age-encryption.org/";
-/// How it begins where the file was made to be text.
+/// The first line of an armored (ASCII) age file.
 pub(super) const ARMOR: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
-/// The whole first line, with the one version there is.
+/// The first line of the supported format version.
 const FIRST_LINE: &[u8] = b"age-encryption.org/v1\n";
 
-/// So much of the start of a magic text, and no more of the file, tells that it was cut.
-const MAGIC_PART_MIN: usize = 4;
-/// The longest header that is read: some five hundred recipients.
+/// An input that ends within a magic prefix of at least this length is a truncated age file.
+const MAGIC_PREFIX_MIN: usize = 4;
+/// The maximum size of a header, enough for about five hundred recipients.
 const HEADER_SIZE_MAX: usize = 64 << 10;
-/// The longest line of a file that was made to be text; such lines have 64 characters.
+/// The maximum length of a line in an armored file; valid lines have at most 64 characters.
 const LINE_SIZE_MAX: usize = 128;
 
 /// Why an encrypted snapshot can't be read.
 #[derive(Debug, thiserror::Error)]
-pub enum SealError {
-    /// Nobody said with what to open it.
-    #[error("this snapshot is encrypted; give -identity FILE")]
+pub enum DecryptionError {
+    /// No identity was given.
+    #[error("the snapshot is encrypted; specify the key with -identity FILE")]
     NoIdentity,
-    /// It was encrypted to others.
-    #[error("none of the identities opens this snapshot; it was encrypted to other recipients")]
+    /// It is encrypted to other recipients.
+    #[error("no identity matches: the snapshot is encrypted to other recipients")]
     WrongIdentity,
-    /// It was encrypted by hand, with a passphrase.
-    #[error(
-        "this snapshot is encrypted with a passphrase, not to a recipient; decrypt it first, with age -d"
-    )]
+    /// It is encrypted with a passphrase.
+    #[error("the snapshot is encrypted with a passphrase; decrypt it first with age -d")]
     Passphrase,
-    /// It is of a version of the format that we don't know.
-    #[error("this snapshot is encrypted in a later version of the age format")]
+    /// The version of the format isn't supported.
+    #[error("the snapshot uses an unsupported version of the age format")]
     Version,
-    /// Its header makes no sense, or isn't as it was written.
+    /// The header is malformed or was modified.
     #[error("the header of the encrypted snapshot is damaged")]
     Header,
-    /// It ends too early.
-    #[error("the encrypted snapshot is cut off")]
-    Cut,
-    /// It isn't as it was written.
+    /// The file is truncated.
+    #[error("the encrypted snapshot is truncated")]
+    Truncated,
+    /// The contents were modified.
     #[error("the encrypted snapshot is damaged")]
-    Damaged,
-    /// It can't be read from where it is.
+    Corrupt,
+    /// An I/O error.
     #[error("{0}")]
-    Source(io::Error),
+    Read(io::Error),
 }
 
-impl From<io::Error> for SealError {
+impl From<io::Error> for DecryptionError {
     fn from(why: io::Error) -> Self {
         match why.kind() {
-            io::ErrorKind::UnexpectedEof => Self::Cut,
-            io::ErrorKind::InvalidData => Self::Damaged,
-            _ => Self::Source(why),
+            io::ErrorKind::UnexpectedEof => Self::Truncated,
+            io::ErrorKind::InvalidData => Self::Corrupt,
+            _ => Self::Read(why),
         }
     }
 }
 
-impl From<SealError> for io::Error {
-    fn from(why: SealError) -> Self {
+impl From<DecryptionError> for io::Error {
+    fn from(why: DecryptionError) -> Self {
         match why {
-            SealError::Source(why) => why,
+            DecryptionError::Read(why) => why,
             _ => Self::new(io::ErrorKind::InvalidData, why),
         }
     }
 }
 
-/// Reads a snapshot's file: what is encrypted is decrypted on the way, what isn't passes as it is.
+/// Reads a snapshot and decrypts it if it is encrypted.
 ///
-/// Nothing is given out that isn't as it was written. That it is all there is known at the end, which whoever takes an archive apart reads up to.
-/// It holds one chunk of 64 KiB and its buffers, however long the file is.
-pub struct Opened<R: Read> {
+/// All decrypted data is authenticated. Truncation is detected only at the end, up to which archives are always read.
+/// Memory use is constant: a chunk of 64 KiB and the buffers.
+pub struct SnapshotReader<R: Read> {
     body: Body<R>,
-    /// Once it failed it goes on failing, so that nobody reads on behind what was damaged.
+    /// Set after an error, so that no data behind a corrupt chunk is returned.
     has_failed: bool,
 }
 
 enum Body<R: Read> {
     Plain(Peeked<R>),
-    Sealed(Box<Decrypted<R>>),
+    Encrypted(Box<Decrypted<R>>),
 }
 
-/// The file, with the start of it that was looked at.
+/// The input, preceded by the bytes that were read to detect the format.
 type Peeked<R> = Chain<Cursor<Vec<u8>>, R>;
 
-impl<R: Read> Opened<R> {
-    /// Reads the start of a file. `identities` are looked at only if it is encrypted.
+impl<R: Read> SnapshotReader<R> {
+    /// Detects whether the input is encrypted; `identities` are used only in that case.
     ///
     /// # Errors
-    /// [`SealError`] if it is encrypted and none of them opens it, or if its start can't be read.
-    pub fn new(input: R, identities: Option<&Identities>) -> Result<Self, SealError> {
-        let (start, input) = peek(input).map_err(SealError::Source)?;
+    /// If the input can't be read, or is encrypted and no identity matches.
+    pub fn new(input: R, identities: Option<&Identities>) -> Result<Self, DecryptionError> {
+        let (start, input) = peek(input).map_err(DecryptionError::Read)?;
         let is_text = start.starts_with(ARMOR);
         let body = if is_text || start.starts_with(MAGIC) {
             let whole = Cursor::new(start).chain(input);
-            Body::Sealed(open(Unwrapped::new(whole, is_text), identities)?)
-        } else if is_cut(&start, MAGIC) || is_cut(&start, ARMOR) {
-            return Err(SealError::Cut);
+            Body::Encrypted(open_encrypted(Dearmored::new(whole, is_text), identities)?)
+        } else if is_truncated_magic(&start, MAGIC) || is_truncated_magic(&start, ARMOR) {
+            return Err(DecryptionError::Truncated);
         } else {
             Body::Plain(Cursor::new(start).chain(input))
         };
         Ok(Self { body, has_failed: false })
     }
 
-    /// Whether the file is encrypted.
-    pub fn is_sealed(&self) -> bool {
-        matches!(self.body, Body::Sealed(_))
+    /// Returns whether the snapshot is encrypted.
+    pub fn is_encrypted(&self) -> bool {
+        matches!(self.body, Body::Encrypted(_))
     }
 }
 
-impl<R: Read> Read for Opened<R> {
+impl<R: Read> Read for SnapshotReader<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let sealed = match &mut self.body {
             Body::Plain(plain) => return plain.read(into),
-            Body::Sealed(sealed) => sealed,
+            Body::Encrypted(sealed) => sealed,
         };
         if self.has_failed {
-            return Err(SealError::Damaged.into());
+            return Err(DecryptionError::Corrupt.into());
         }
         sealed.read(into).map_err(|why| {
             self.has_failed = true;
-            SealError::from(why).into()
+            DecryptionError::from(why).into()
         })
     }
 }
 
-impl<R: Read> fmt::Debug for Opened<R> {
+impl<R: Read> fmt::Debug for SnapshotReader<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Opened")
-            .field("is_sealed", &self.is_sealed())
+            .field("is_sealed", &self.is_encrypted())
             .field("has_failed", &self.has_failed)
             .finish_non_exhaustive()
     }
 }
 
-/// As much as is needed to tell what a file is, if there is so much.
+/// Reads enough bytes to detect the format, if there are so many.
 fn peek<R: Read>(mut input: R) -> io::Result<(Vec<u8>, R)> {
     let mut start = Vec::new();
     input.by_ref().take(ARMOR.len() as u64).read_to_end(&mut start)?;
     Ok((start, input))
 }
 
-fn is_cut(start: &[u8], magic: &[u8]) -> bool {
-    start.len() >= MAGIC_PART_MIN && magic.starts_with(start)
+fn is_truncated_magic(start: &[u8], magic: &[u8]) -> bool {
+    start.len() >= MAGIC_PREFIX_MIN && magic.starts_with(start)
 }
 
-/// What follows the header, behind the header itself, which the library wants to see too.
-type Decrypted<R> = StreamReader<Chain<Cursor<Vec<u8>>, BufReader<Unwrapped<R>>>>;
+/// The decrypted contents. The library requires the header as well, so it is put in front again.
+type Decrypted<R> = StreamReader<Chain<Cursor<Vec<u8>>, BufReader<Dearmored<R>>>>;
 
-/// Reads the header, and finds the identity that opens the rest.
-fn open<R: Read>(
-    input: Unwrapped<R>,
+/// Reads the header and selects the matching identity.
+fn open_encrypted<R: Read>(
+    input: Dearmored<R>,
     identities: Option<&Identities>,
-) -> Result<Box<Decrypted<R>>, SealError> {
+) -> Result<Box<Decrypted<R>>, DecryptionError> {
     let mut input = BufReader::with_capacity(64 << 10, input);
     let header = header(&mut input)?;
-    let decryptor = Decryptor::new_buffered(Cursor::new(header).chain(input)).map_err(refused)?;
+    let decryptor =
+        Decryptor::new_buffered(Cursor::new(header).chain(input)).map_err(decryption_error)?;
     if decryptor.is_scrypt() {
-        return Err(SealError::Passphrase);
+        return Err(DecryptionError::Passphrase);
     }
-    let identities = identities.ok_or(SealError::NoIdentity)?;
+    let identities = identities.ok_or(DecryptionError::NoIdentity)?;
     decryptor
         .decrypt(identities.0.iter().map(|it| it as &dyn Identity))
         .map(Box::new)
-        .map_err(refused)
+        .map_err(decryption_error)
 }
 
-fn refused(why: DecryptError) -> SealError {
+fn decryption_error(why: DecryptError) -> DecryptionError {
     match why {
-        DecryptError::NoMatchingKeys => SealError::WrongIdentity,
-        DecryptError::UnknownFormat => SealError::Version,
+        DecryptError::NoMatchingKeys => DecryptionError::WrongIdentity,
+        DecryptError::UnknownFormat => DecryptionError::Version,
         DecryptError::Io(why) => why.into(),
-        _ => SealError::Header,
+        _ => DecryptionError::Header,
     }
 }
 
-/// The header up to the line with its own hash, in bounds that the library doesn't set.
-fn header(input: &mut impl BufRead) -> Result<Vec<u8>, SealError> {
+/// Reads the header up to its MAC, with a size limit that the library lacks.
+fn header(input: &mut impl BufRead) -> Result<Vec<u8>, DecryptionError> {
     let mut header = Vec::new();
     loop {
         let start = header.len();
@@ -192,13 +191,13 @@ fn header(input: &mut impl BufRead) -> Result<Vec<u8>, SealError> {
         let line = &header[start..];
         if !line.ends_with(b"\n") {
             return Err(if header.len() < HEADER_SIZE_MAX {
-                SealError::Cut
+                DecryptionError::Truncated
             } else {
-                SealError::Header
+                DecryptionError::Header
             });
         }
         if start == 0 && line != FIRST_LINE {
-            return Err(SealError::Version);
+            return Err(DecryptionError::Version);
         }
         if line.starts_with(b"---") {
             return Ok(header);
@@ -206,16 +205,16 @@ fn header(input: &mut impl BufRead) -> Result<Vec<u8>, SealError> {
     }
 }
 
-/// An encrypted file as bytes, whether it was made to be text or not.
-enum Unwrapped<R: Read> {
+/// An age file in binary form, decoded if it is armored.
+enum Dearmored<R: Read> {
     Bytes(Peeked<R>),
-    Text(Box<ArmoredReader<BufReader<Lines<Peeked<R>>>>>),
+    Text(Box<ArmoredReader<BufReader<LineLimit<Peeked<R>>>>>),
 }
 
-impl<R: Read> Unwrapped<R> {
+impl<R: Read> Dearmored<R> {
     fn new(input: Peeked<R>, is_text: bool) -> Self {
         if is_text {
-            let lines = Lines { input, length: 0 };
+            let lines = LineLimit { input, length: 0 };
             Self::Text(Box::new(ArmoredReader::new(lines)))
         } else {
             Self::Bytes(input)
@@ -223,7 +222,7 @@ impl<R: Read> Unwrapped<R> {
     }
 }
 
-impl<R: Read> Read for Unwrapped<R> {
+impl<R: Read> Read for Dearmored<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Bytes(bytes) => bytes.read(into),
@@ -232,14 +231,14 @@ impl<R: Read> Read for Unwrapped<R> {
     }
 }
 
-/// Refuses text with long lines, each of which the library would hold in memory as a whole.
-struct Lines<R> {
+/// Rejects long lines in armored files, since the library buffers whole lines.
+struct LineLimit<R> {
     input: R,
-    /// Of the line that has not ended yet.
+    /// The length of the current line so far.
     length: usize,
 }
 
-impl<R: Read> Read for Lines<R> {
+impl<R: Read> Read for LineLimit<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.input.read(into)?;
         for line in into[..read].split_inclusive(|byte| *byte == b'\n') {

@@ -1,4 +1,4 @@
-//! Encryption of a stream on its way.
+//! Encrypts a stream of bytes.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,18 +12,18 @@ use futures::stream;
 use super::Recipient;
 use crate::stores::Content;
 
-/// How much is encrypted before it is passed on, however long the pieces are that come in.
-const PIECE_SIZE: usize = 256 << 10;
+/// The maximum number of bytes that are encrypted before they are passed on, whatever the size of the incoming chunks.
+const CHUNK_SIZE: usize = 256 << 10;
 
-/// Encrypts a stream so that each of the recipients can open it.
+/// Encrypts a stream to all of the recipients.
 ///
-/// It ends in an error where `content` does, and at once if there are no recipients: what was to be a secret must not pass as it is.
-/// What was encrypted before an error, or before this was dropped, isn't taken for a whole file by anybody who opens it.
-pub fn sealed(content: Content, recipients: &[Recipient]) -> Content {
-    let written = Written::default();
+/// The result ends with an error if `content` does. Without recipients it is an error, so that content meant to be secret is never
+/// passed on in plain text. If the stream is cut off by an error or dropped, readers detect that it is incomplete.
+pub fn encrypt(content: Content, recipients: &[Recipient]) -> Content {
+    let written = SharedBuffer::default();
     let state = encryptor(recipients)
         .and_then(|encryptor| encryptor.wrap_output(written.clone()))
-        .map(|writer| Sealing { content, writer, written, left: Bytes::new() });
+        .map(|writer| Encryption { content, writer, written, pending: Bytes::new() });
     stream::unfold(Some(state), async |state| match state? {
         Ok(sealing) => sealing.next().await,
         Err(why) => Some((Err(why), None)),
@@ -35,31 +35,31 @@ fn encryptor(recipients: &[Recipient]) -> io::Result<Encryptor> {
     Encryptor::with_recipients(recipients.iter().map(|it| &it.0 as _)).map_err(|why| match why {
         EncryptError::MissingRecipients => io::Error::new(
             io::ErrorKind::InvalidInput,
-            "there is nobody to encrypt the snapshot to",
+            "there are no recipients to encrypt the snapshot to",
         ),
         EncryptError::Io(why) => why,
-        // Keys of the one kind that we take go together, and have no labels.
+        // X25519 recipients are always compatible with each other and have no labels.
         _ => io::Error::other("the snapshot can't be encrypted to these recipients"),
     })
 }
 
-/// A stream that is being encrypted.
-struct Sealing {
+/// The state of an encryption in progress.
+struct Encryption {
     content: Content,
-    writer: StreamWriter<Written>,
-    written: Written,
-    /// What came and is still to be encrypted.
-    left: Bytes,
+    writer: StreamWriter<SharedBuffer>,
+    written: SharedBuffer,
+    /// Received bytes that aren't encrypted yet.
+    pending: Bytes,
 }
 
-/// The next piece, and what is to be done after it.
-type Step = Option<(io::Result<Bytes>, Option<io::Result<Sealing>>)>;
+/// The next encrypted chunk, and the state for the one after it.
+type Step = Option<(io::Result<Bytes>, Option<io::Result<Encryption>>)>;
 
-impl Sealing {
+impl Encryption {
     async fn next(mut self) -> Step {
         loop {
-            while !self.left.is_empty() {
-                let piece = self.left.split_to(self.left.len().min(PIECE_SIZE));
+            while !self.pending.is_empty() {
+                let piece = self.pending.split_to(self.pending.len().min(CHUNK_SIZE));
                 if let Err(why) = self.writer.write_all(&piece) {
                     return Some((Err(why), None));
                 }
@@ -68,7 +68,7 @@ impl Sealing {
                 }
             }
             match self.content.next().await {
-                Some(Ok(bytes)) => self.left = bytes,
+                Some(Ok(bytes)) => self.pending = bytes,
                 Some(Err(why)) => return Some((Err(why), None)),
                 None => {
                     let finished = self.writer.finish();
@@ -82,18 +82,18 @@ impl Sealing {
     }
 }
 
-/// Where the encrypted bytes go. The writer keeps its end for itself until it finishes, so there are two.
+/// The buffer for encrypted bytes. The age writer owns its output until it is finished, so both sides share the buffer.
 #[derive(Debug, Clone, Default)]
-struct Written(Arc<Mutex<Vec<u8>>>);
+struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
-impl Written {
+impl SharedBuffer {
     fn take(&self) -> Option<Bytes> {
         let mut written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         (!written.is_empty()).then(|| Bytes::from(std::mem::take(&mut *written)))
     }
 }
 
-impl Write for Written {
+impl Write for SharedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         written.extend_from_slice(bytes);

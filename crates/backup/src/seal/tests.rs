@@ -1,4 +1,4 @@
-//! Round trips, damage of every kind, and what real tools wrote.
+//! Round trips, all kinds of damage, and files that age itself wrote.
 
 use std::io::{self, Read, Write};
 
@@ -8,7 +8,7 @@ use futures::{StreamExt, TryStreamExt, executor::block_on, stream};
 use super::*;
 use crate::fixtures;
 
-/// A key pair of no use to anybody, as age-keygen wrote it.
+/// A key pair that only these tests use, in the format of age-keygen.
 const KEYGEN: &str = "# created: 2026-11-23T02:10:00Z\n\
     # public key: age13zkp9lppt3c53kcdv6nk5w24re9cu3d7c2ps353sefk9t9g70fvse2svtf\n\
     AGE-SECRET-KEY-1RJ2JAYD44W0XMDYKVDGN6E24XLW70CL8QYWNYQM8FU9RZGTQJH5S8A9ESF\n";
@@ -21,17 +21,17 @@ fn seal_in_pieces(bytes: &[u8], size: usize, recipients: &[Recipient]) -> Vec<u8
     let pieces: Vec<io::Result<Bytes>> =
         bytes.chunks(size).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect();
     let pieces: Vec<Bytes> =
-        block_on(sealed(stream::iter(pieces).boxed(), recipients).try_collect()).unwrap();
+        block_on(encrypt(stream::iter(pieces).boxed(), recipients).try_collect()).unwrap();
     pieces.concat()
 }
 
 fn open(bytes: &[u8], identities: Option<&Identities>) -> io::Result<Vec<u8>> {
     let mut plain = Vec::new();
-    Opened::new(bytes, identities)?.read_to_end(&mut plain)?;
+    SnapshotReader::new(bytes, identities)?.read_to_end(&mut plain)?;
     Ok(plain)
 }
 
-/// The same file, made to be text.
+/// Converts a binary file to an armored one.
 fn armored(bytes: &[u8]) -> Vec<u8> {
     let mut writer =
         age::armor::ArmoredWriter::wrap_output(Vec::new(), age::armor::Format::AsciiArmor).unwrap();
@@ -39,7 +39,7 @@ fn armored(bytes: &[u8]) -> Vec<u8> {
     writer.finish().unwrap()
 }
 
-fn identities(text: &str) -> Result<Identities, BadIdentities> {
+fn identities(text: &str) -> Result<Identities, IdentitiesError> {
     Identities::read(text.as_bytes())
 }
 
@@ -49,7 +49,7 @@ fn other() -> Identities {
 }
 
 #[test]
-fn what_was_sealed_is_opened_again() {
+fn encryption_round_trips() {
     let (one, two) = (Identities::generate(), Identities::generate());
     let recipients = [one.recipients(), two.recipients()].concat();
     for (name, bytes) in fixtures::sound() {
@@ -59,17 +59,21 @@ fn what_was_sealed_is_opened_again() {
             assert_eq!(open(&sealed, Some(identities)).unwrap(), bytes, "{name}");
         }
         assert_eq!(open(&armored(&sealed), Some(&one)).unwrap(), bytes, "{name}");
-        // What is not encrypted passes, whoever reads it.
+        // Unencrypted snapshots are read with or without identities.
         assert_eq!(open(&bytes, None).unwrap(), bytes, "{name}");
         assert_eq!(open(&bytes, Some(&one)).unwrap(), bytes, "{name}");
-        let opened = Opened::new(&sealed[..], Some(&one)).unwrap();
-        assert_eq!(crate::prove(opened).unwrap(), crate::prove(&bytes[..]).unwrap(), "{name}");
+        let opened = SnapshotReader::new(&sealed[..], Some(&one)).unwrap();
+        assert_eq!(
+            crate::verify_restore(opened).unwrap(),
+            crate::verify_restore(&bytes[..]).unwrap(),
+            "{name}"
+        );
     }
 }
 
-/// Release 1.1.1 of age wrote these, the second with `-a`.
+/// Both files were written by age 1.1.1, the second one with `-a`.
 #[test]
-fn what_age_wrote_is_opened() {
+fn decrypts_files_written_by_age() {
     let one = identities(KEYGEN).unwrap();
     let plain = fixtures::snapshot("empty.snap");
     for sealed in
@@ -79,9 +83,9 @@ fn what_age_wrote_is_opened() {
     }
 }
 
-/// Lengths around those of a chunk, in pieces of lengths that don't fit them.
+/// Lengths around multiples of the chunk size, written in pieces of other sizes.
 #[test]
-fn every_length_comes_back() {
+fn every_length_round_trips() {
     const CHUNK: usize = 64 << 10;
     let one = Identities::generate();
     let content: Vec<u8> = (0..=u8::MAX).cycle().take(9 * CHUNK).collect();
@@ -99,15 +103,15 @@ fn the_right_identity_is_asked_for() {
     let sealed = seal(b"a snapshot", &one.recipients());
     for sealed in [armored(&sealed), sealed] {
         let why = |identities| open(&sealed, identities).unwrap_err().to_string();
-        assert_eq!(why(None), "this snapshot is encrypted; give -identity FILE");
+        assert_eq!(why(None), "the snapshot is encrypted; specify the key with -identity FILE");
         assert_eq!(
             why(Some(&other())),
-            "none of the identities opens this snapshot; it was encrypted to other recipients"
+            "no identity matches: the snapshot is encrypted to other recipients"
         );
     }
 }
 
-/// Every bit of a small file, and of a large one every bit of its header and ends, and of places between.
+/// Flips every bit of a small file. In a large one it flips the bits of the header and the end, and samples in between.
 #[test]
 fn every_flipped_bit_is_refused() {
     let one = Identities::generate();
@@ -118,18 +122,18 @@ fn every_flipped_bit_is_refused() {
         let edges = (0..400).chain(sealed.len() - 100..sealed.len());
         let between = (0..sealed.len()).step_by(step);
         for place in edges.chain(between).filter(|place| *place < sealed.len()) {
-            // A large file has all its bits flipped, but not each at each place.
+            // In a large file, each sampled byte has one of its bits flipped.
             let bits = if step == 1 { 0..8 } else { place % 8..place % 8 + 1 };
             for bit in bits {
                 let mut flipped = sealed.clone();
                 flipped[place] ^= 1 << bit;
-                let refused = match Opened::new(&flipped[..], Some(&one)) {
+                let refused = match SnapshotReader::new(&flipped[..], Some(&one)) {
                     Err(_) => true,
-                    Ok(mut opened) if opened.is_sealed() => {
+                    Ok(mut opened) if opened.is_encrypted() => {
                         io::copy(&mut opened, &mut io::sink()).is_err()
                     }
-                    // The very first bytes say that it is encrypted at all: without them it is nothing, and no archive.
-                    Ok(opened) => crate::prove(opened).is_err(),
+                    // Without the magic prefix it isn't detected as encrypted, and is no valid archive either.
+                    Ok(opened) => crate::verify_restore(opened).is_err(),
                 };
                 assert!(refused, "{name}: {place} {bit}");
             }
@@ -138,7 +142,7 @@ fn every_flipped_bit_is_refused() {
 }
 
 #[test]
-fn every_flipped_bit_of_text_is_refused_or_says_the_same() {
+fn bit_flips_in_armor_are_rejected_or_harmless() {
     let one = Identities::generate();
     let bytes = fixtures::snapshot("empty.snap");
     let text = armored(&seal(&bytes, &one.recipients()));
@@ -147,17 +151,17 @@ fn every_flipped_bit_of_text_is_refused_or_says_the_same() {
         for bit in 0..8 {
             let mut flipped = text.clone();
             flipped[place] ^= 1 << bit;
-            match Opened::new(&flipped[..], Some(&one)) {
+            match SnapshotReader::new(&flipped[..], Some(&one)) {
                 Err(_) => refused += 1,
-                Ok(opened) if !opened.is_sealed() => {
-                    crate::prove(opened).unwrap_err();
+                Ok(opened) if !opened.is_encrypted() => {
+                    crate::verify_restore(opened).unwrap_err();
                     refused += 1;
                 }
                 Ok(mut opened) => {
                     let mut plain = Vec::new();
                     match opened.read_to_end(&mut plain) {
                         Err(_) => refused += 1,
-                        // The last line may end otherwise.
+                        // Only the end of the last line isn't significant.
                         Ok(_) => assert_eq!(plain, bytes, "{place} {bit}"),
                     }
                 }
@@ -177,11 +181,11 @@ fn every_cut_is_refused() {
         assert!(why.starts_with("the encrypted snapshot is "), "{end}: {why}");
     }
     let text = armored(&sealed);
-    // The line break at the end is nothing that could be missed.
+    // The trailing line break is optional.
     for end in 4..text.len() - 1 {
         open(&text[..end], Some(&one)).unwrap_err();
     }
-    // Whole chunks that are missing at the end are missed too.
+    // Missing chunks at the end are detected as well.
     let long = seal(&vec![7; 3 << 16], &one.recipients());
     let header = long.len() - 3 * ((64 << 10) + 16);
     for chunks in 0..3 {
@@ -190,7 +194,7 @@ fn every_cut_is_refused() {
 }
 
 #[test]
-fn what_follows_is_refused() {
+fn trailing_data_is_rejected() {
     let one = Identities::generate();
     for length in [0, 10, 64 << 10] {
         let sealed = seal(&vec![1; length], &one.recipients());
@@ -201,22 +205,22 @@ fn what_follows_is_refused() {
     }
 }
 
-/// Once it failed it doesn't go on behind the damage.
+/// After an error no further data is returned.
 #[test]
-fn a_failure_lasts() {
+fn reads_keep_failing_after_an_error() {
     let one = Identities::generate();
     let mut sealed = seal(&vec![1; 5 << 16], &one.recipients());
     let middle = sealed.len() / 2;
     sealed[middle] ^= 1;
-    let mut opened = Opened::new(&sealed[..], Some(&one)).unwrap();
+    let mut opened = SnapshotReader::new(&sealed[..], Some(&one)).unwrap();
     opened.read_to_end(&mut Vec::new()).unwrap_err();
     opened.read(&mut [0; 100]).unwrap_err();
     opened.read(&mut [0; 100]).unwrap_err();
 }
 
-/// Claims and floods in a header, or in text, cost nothing.
+/// Endless headers and lines are rejected without buffering them.
 #[test]
-fn nothing_is_believed_to_be_long() {
+fn input_lengths_are_bounded() {
     let one = Identities::generate();
     let endless = |line: &'static [u8]| {
         let mut first = true;
@@ -225,8 +229,8 @@ fn nothing_is_believed_to_be_long() {
         })
     };
     for line in [&b"-> X25519 a\n\n"[..], b"->", b"x", b"\n"] {
-        let why = Opened::new(Pieces(endless(line), b""), Some(&one)).unwrap_err();
-        assert!(matches!(why, SealError::Header), "{why}");
+        let why = SnapshotReader::new(Pieces(endless(line), b""), Some(&one)).unwrap_err();
+        assert!(matches!(why, DecryptionError::Header), "{why}");
     }
     let mut first = true;
     let text = std::iter::from_fn(move || {
@@ -236,11 +240,11 @@ fn nothing_is_believed_to_be_long() {
             b"AAAA"
         })
     });
-    let why = Opened::new(Pieces(text, b""), Some(&one)).unwrap_err();
-    assert!(matches!(why, SealError::Damaged), "{why}");
+    let why = SnapshotReader::new(Pieces(text, b""), Some(&one)).unwrap_err();
+    assert!(matches!(why, DecryptionError::Corrupt), "{why}");
 }
 
-/// Reads what an iterator gives.
+/// Reads the chunks of an iterator.
 struct Pieces<I>(I, &'static [u8]);
 
 impl<I: Iterator<Item = &'static [u8]>> Read for Pieces<I> {
@@ -262,21 +266,27 @@ fn passphrases_and_later_versions_are_told_apart() {
     writer.write_all(b"text").unwrap();
     let sealed = writer.finish().unwrap();
     for identities in [None, Some(&one)] {
-        assert!(matches!(Opened::new(&sealed[..], identities), Err(SealError::Passphrase)));
+        assert!(matches!(
+            SnapshotReader::new(&sealed[..], identities),
+            Err(DecryptionError::Passphrase)
+        ));
     }
     let later = b"age-encryption.org/v2\nand so on, whatever that will be\n";
-    assert!(matches!(Opened::new(&later[..], Some(&one)), Err(SealError::Version)));
-    // Files of identities may be protected themselves.
-    assert!(matches!(Identities::read(&sealed[..]), Err(BadIdentities::Protected)));
-    assert!(matches!(Identities::read(&armored(&sealed)[..]), Err(BadIdentities::Protected)));
+    assert!(matches!(SnapshotReader::new(&later[..], Some(&one)), Err(DecryptionError::Version)));
+    // Identity files may be encrypted as well.
+    assert!(matches!(Identities::read(&sealed[..]), Err(IdentitiesError::PassphraseProtected)));
+    assert!(matches!(
+        Identities::read(&armored(&sealed)[..]),
+        Err(IdentitiesError::PassphraseProtected)
+    ));
 }
 
 #[test]
-fn an_error_on_the_way_ends_what_is_sealed() {
+fn a_source_error_ends_the_encrypted_stream() {
     let one = Identities::generate();
     let pieces =
         vec![Ok(Bytes::from(vec![1; 200_000])), Err(io::Error::other("the server is gone"))];
-    let mut sealed = sealed(stream::iter(pieces).boxed(), &one.recipients());
+    let mut sealed = encrypt(stream::iter(pieces).boxed(), &one.recipients());
     let (bytes, why) = block_on(async {
         let mut bytes = Vec::new();
         loop {
@@ -290,18 +300,18 @@ fn an_error_on_the_way_ends_what_is_sealed() {
     assert!(block_on(sealed.next()).is_none());
     assert_eq!(
         open(&bytes, Some(&one)).unwrap_err().to_string(),
-        "the encrypted snapshot is cut off"
+        "the encrypted snapshot is truncated"
     );
 }
 
 #[test]
-fn nothing_is_sealed_for_nobody() {
+fn encryption_requires_a_recipient() {
     let content = stream::iter([Ok(Bytes::from_static(b"secret"))]).boxed();
-    let pieces: Vec<_> = block_on(sealed(content, &[]).collect());
+    let pieces: Vec<_> = block_on(encrypt(content, &[]).collect());
     assert_eq!(pieces.len(), 1);
     assert_eq!(
         pieces[0].as_ref().unwrap_err().to_string(),
-        "there is nobody to encrypt the snapshot to"
+        "there are no recipients to encrypt the snapshot to"
     );
 }
 
@@ -314,13 +324,13 @@ fn recipients_are_read() {
     assert_eq!(one.recipients(), std::slice::from_ref(&recipient));
     assert_eq!(format!(" {text}\n").parse::<Recipient>().unwrap(), recipient);
     let cases = [
-        (KEYGEN.lines().last().unwrap(), BadRecipient::Identity),
-        ("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIFJf", BadRecipient::Ssh),
-        ("age1pq1qqqq", BadRecipient::Kind),
-        ("age1yubikey1qqqq", BadRecipient::Kind),
-        (&text[..50], BadRecipient::Mistyped),
-        ("ops@example.com", BadRecipient::Mistyped),
-        ("", BadRecipient::Mistyped),
+        (KEYGEN.lines().last().unwrap(), InvalidRecipient::Identity),
+        ("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIFJf", InvalidRecipient::Ssh),
+        ("age1pq1qqqq", InvalidRecipient::UnsupportedType),
+        ("age1yubikey1qqqq", InvalidRecipient::UnsupportedType),
+        (&text[..50], InvalidRecipient::Malformed),
+        ("ops@example.com", InvalidRecipient::Malformed),
+        ("", InvalidRecipient::Malformed),
     ];
     for (text, expected) in cases {
         assert_eq!(text.parse::<Recipient>().unwrap_err(), expected, "{text}");
@@ -339,37 +349,37 @@ fn identities_are_read() {
     }
     let secret = KEYGEN.lines().last().unwrap();
     let cases = [
-        ("", "there is no identity in it, which would begin with AGE-SECRET-KEY-1"),
-        ("# nothing\n\n", "there is no identity in it, which would begin with AGE-SECRET-KEY-1"),
-        (&secret[..70], "line 1: this is no identity, or not a whole one"),
+        ("", "no identity found; an identity begins with AGE-SECRET-KEY-1"),
+        ("# nothing\n\n", "no identity found; an identity begins with AGE-SECRET-KEY-1"),
+        (&secret[..70], "line 1: invalid or incomplete identity"),
         (
             "\nage13zkp9lppt3c53kcdv6nk5w24re9cu3d7c2ps353sefk9t9g70fvse2svtf",
-            "line 2: this is a recipient, to which one encrypts; what decrypts begins with AGE-SECRET-KEY-1",
+            "line 2: this is a recipient, the public key; an identity begins with AGE-SECRET-KEY-1",
         ),
         (
             "-----BEGIN OPENSSH PRIVATE KEY-----\n",
-            "line 1: this is a key of another program; identities are what age-keygen makes",
+            "line 1: this is a key for another program; create an identity with age-keygen",
         ),
         (
             "AGE-PLUGIN-YUBIKEY-1QQQQ",
-            "line 1: this identity is not of age's own classic kind; decrypt the snapshot with age itself",
+            "line 1: unsupported type of identity; decrypt the snapshot with age",
         ),
-        ("\u{1f511}", "line 1: this is no identity, or not a whole one"),
+        ("\u{1f511}", "line 1: invalid or incomplete identity"),
     ];
     for (text, expected) in cases {
         assert_eq!(identities(text).unwrap_err().to_string(), expected, "{text}");
     }
     let long = io::repeat(b'#');
-    assert!(matches!(Identities::read(long), Err(BadIdentities::TooLong)));
+    assert!(matches!(Identities::read(long), Err(IdentitiesError::TooLong)));
     let missing = Identities::from_file(std::path::Path::new("/nonexistent/key")).unwrap_err();
-    assert!(missing.to_string().starts_with("it can't be read: "), "{missing}");
+    assert!(missing.to_string().starts_with("cannot be read: "), "{missing}");
 }
 
-/// Neither what is shown for debugging nor an error holds a secret.
+/// Generated identities can be read back.
 #[test]
-fn what_is_made_is_read() {
+fn generated_identities_are_parsed() {
     let made = Identities::generate();
-    let file = made.file(jiff::Timestamp::UNIX_EPOCH);
+    let file = made.to_file(jiff::Timestamp::UNIX_EPOCH);
     let text = file.expose_secret();
     let public = format!("# public key: {}", made.recipients()[0]);
     let lines: Vec<&str> = text.lines().collect();

@@ -1,57 +1,57 @@
-//! Azure Blob Storage, in each of Microsoft's clouds.
+//! Azure Blob Storage, in all Azure clouds.
 
 use std::fmt;
 use std::sync::Arc;
 
 use cloud::azure::ManagedIdentity;
-use cloud::{Renewed, Secret};
+use cloud::{CredentialCache, Secret};
 use futures::future::BoxFuture;
 use object_store::CredentialProvider;
 use object_store::azure::{AzureConfigKey, AzureCredential, MicrosoftAzureBuilder};
 
-use super::told::refused;
-use super::{Objects, Patience, StoreError, http, retries};
-use crate::location::Environment;
+use super::errors::credentials_error;
+use super::{Bucket, StoreError, Timeouts, http, retry_config};
+use crate::location::EnvLookup;
 
 /// Azure Blob Storage.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Azure {
     /// The storage account.
     pub account_name: String,
-    /// Its key; empty to use the service principal, else the environment (`AZURE_…`), else the machine's identity.
+    /// The account key. If it is empty, the service principal, the environment (`AZURE_…`) or the managed identity is used.
     pub account_key: String,
     /// The container.
     pub container_name: String,
-    /// How names begin.
+    /// The prefix of object names.
     pub prefix: String,
-    /// Which of Microsoft's clouds.
+    /// The Azure cloud.
     pub environment: AzureCloud,
-    /// A service principal.
+    /// The client id of a service principal.
     pub service_principal_id: String,
-    /// Its secret.
+    /// The client secret of the service principal.
     pub service_principal_secret: String,
-    /// Its tenant.
+    /// The tenant of the service principal.
     pub tenant_id: String,
-    /// Where the store is, if it isn't Microsoft's.
+    /// The endpoint of another store or cloud; empty for the default one.
     pub endpoint: String,
 }
 
-/// Microsoft's clouds.
+/// The Azure clouds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum AzureCloud {
-    /// Nearly everybody's.
+    /// The global cloud.
     #[default]
     Public,
-    /// China's.
+    /// Azure China.
     China,
-    /// Germany's.
+    /// Azure Germany.
     German,
-    /// The government of the United States'.
+    /// Azure for the US government.
     UsGovernment,
 }
 
 impl AzureCloud {
-    /// From the name that settings give it, without regard to case.
+    /// Parses the name in the settings, case-insensitively.
     pub fn parse(name: &str) -> Option<Self> {
         Some(match name.to_ascii_uppercase().as_str() {
             "" | "AZUREPUBLICCLOUD" => Self::Public,
@@ -62,7 +62,7 @@ impl AzureCloud {
         })
     }
 
-    /// Where its accounts are, and where its principals sign in.
+    /// Returns the storage domain and the login endpoint.
     fn hosts(self) -> (&'static str, &'static str) {
         match self {
             Self::Public => ("core.windows.net", "https://login.microsoftonline.com"),
@@ -84,7 +84,7 @@ impl fmt::Debug for Azure {
     }
 }
 
-/// What the environment may say of who we are, for the library.
+/// The environment variables for the library's credentials.
 const VARIABLES: [(&str, AzureConfigKey); 8] = [
     ("AZURE_STORAGE_ACCOUNT_KEY", AzureConfigKey::AccessKey),
     ("AZURE_STORAGE_ACCESS_KEY", AzureConfigKey::AccessKey),
@@ -99,18 +99,18 @@ const VARIABLES: [(&str, AzureConfigKey); 8] = [
 impl Azure {
     pub(super) fn open(
         &self,
-        environment: Environment<'_>,
-        patience: Patience,
-    ) -> Result<Objects, StoreError> {
+        environment: EnvLookup<'_>,
+        timeouts: Timeouts,
+    ) -> Result<Bucket, StoreError> {
         if self.account_name.is_empty() || self.container_name.is_empty() {
             return Err(StoreError::settings(
-                "Azure Blob Storage needs an account name and a container name",
+                "Azure Blob Storage requires an account name and a container name",
             ));
         }
         let has_principal = !self.service_principal_secret.is_empty();
         if has_principal && (self.service_principal_id.is_empty() || self.tenant_id.is_empty()) {
             return Err(StoreError::settings(
-                "a service principal of Azure needs its id, its secret and its tenant",
+                "an Azure service principal requires an id, a secret and a tenant",
             ));
         }
         let (suffix, authority) = self.environment.hosts();
@@ -120,14 +120,14 @@ impl Azure {
             endpoint => endpoint.to_owned(),
         };
         let mut builder = MicrosoftAzureBuilder::new()
-            .with_http_connector(http::Connector { patience })
+            .with_http_connector(http::Connector { timeouts })
             .with_client_options(http::options(&endpoint))
-            .with_retry(retries(patience))
+            .with_retry(retry_config(timeouts))
             .with_account(&self.account_name)
             .with_container_name(&self.container_name)
             .with_authority_host(authority.trim_end_matches('/'))
             .with_endpoint(endpoint);
-        // What the settings name goes before all of the environment.
+        // Credentials in the settings take precedence over the environment.
         if !self.account_key.is_empty() {
             builder = builder.with_access_key(&self.account_key);
         } else if has_principal {
@@ -142,7 +142,7 @@ impl Azure {
                     builder = builder.with_config(key, value);
                 }
             }
-            // Without a secret they say which of the machine's identities is meant, or whom a token of Kubernetes stands for.
+            // Without a secret, the id selects one of the machine's managed identities, or belongs to a Kubernetes token.
             for (key, value) in [
                 (AzureConfigKey::ClientId, &self.service_principal_id),
                 (AzureConfigKey::AuthorityId, &self.tenant_id),
@@ -151,29 +151,32 @@ impl Azure {
                     builder = builder.with_config(key, value);
                 }
             }
-            if !names_credentials(&builder) {
+            if !has_credentials(&builder) {
                 let client_id = builder.get_config_value(&AzureConfigKey::ClientId);
-                let identity = Identity {
-                    identity: ManagedIdentity::of(environment, client_id),
-                    token: Renewed::default(),
+                let identity = ManagedIdentityTokens {
+                    identity: ManagedIdentity::from_env(environment, client_id),
+                    token: CredentialCache::default(),
                 };
                 builder = builder.with_credentials(Arc::new(identity));
             }
         }
         let store = builder.build().map_err(|why| {
-            StoreError::Settings(format!("Azure's settings can't be: {}", super::told::chain(&why)))
+            StoreError::Settings(format!(
+                "invalid settings for Azure: {}",
+                super::errors::error_chain(&why)
+            ))
         })?;
         let described = format!(
             "Azure Blob -> Account: {:?} Container: {:?} Prefix: {:?}",
             self.account_name, self.container_name, self.prefix
         );
-        let objects = Objects::new(std::sync::Arc::new(store), &self.prefix, None, described)?;
-        Ok(objects.with_patience(patience))
+        let objects = Bucket::new(std::sync::Arc::new(store), &self.prefix, None, described)?;
+        Ok(objects.with_timeouts(timeouts))
     }
 }
 
-/// Whether the settings or the environment name credentials. Without any, those of the machine's identity are used.
-fn names_credentials(builder: &MicrosoftAzureBuilder) -> bool {
+/// Returns whether the settings or the environment have credentials; otherwise the managed identity is used.
+fn has_credentials(builder: &MicrosoftAzureBuilder) -> bool {
     use AzureConfigKey as Key;
     let has = |keys: &[Key]| keys.iter().all(|key| builder.get_config_value(key).is_some());
     has(&[Key::AccessKey])
@@ -182,16 +185,16 @@ fn names_credentials(builder: &MicrosoftAzureBuilder) -> bool {
         || has(&[Key::ClientId, Key::AuthorityId, Key::FederatedTokenFile])
 }
 
-/// Tokens of the machine's identity.
+/// Provides tokens of the machine's managed identity.
 ///
-/// The library asks for them through the environment's proxy, and not again after the statuses 404 and 410.
+/// The library's own provider uses the environment's proxy, and doesn't retry after the statuses 404 and 410.
 #[derive(Debug)]
-struct Identity {
+struct ManagedIdentityTokens {
     identity: ManagedIdentity,
-    token: Renewed<Secret>,
+    token: CredentialCache<Secret>,
 }
 
-impl CredentialProvider for Identity {
+impl CredentialProvider for ManagedIdentityTokens {
     type Credential = AzureCredential;
 
     fn get_credential<'here, 'call>(
@@ -203,7 +206,7 @@ impl CredentialProvider for Identity {
         Box::pin(async {
             let lease = self.identity.token("https://storage.azure.com");
             let token = self.token.get(lease).await;
-            let token = token.map_err(|why| refused("Azure", &why))?;
+            let token = token.map_err(|why| credentials_error("Azure", &why))?;
             let token = token.reveal().to_owned();
             Ok(Arc::new(AzureCredential::BearerToken(token)))
         })

@@ -2,60 +2,60 @@
 
 use std::sync::Arc;
 
-use cloud::google::{self, Surroundings};
-use cloud::http::Http;
-use cloud::{Renewed, Secret};
+use cloud::google::{self, Environment};
+use cloud::http::HttpClient;
+use cloud::{CredentialCache, Secret};
 use futures::future::BoxFuture;
 use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{CredentialProvider, StaticCredentialProvider};
 
-use super::told::refused;
-use super::{Objects, Patience, StoreError, http, retries};
-use crate::location::Environment;
+use super::errors::credentials_error;
+use super::{Bucket, StoreError, Timeouts, http, retry_config};
+use crate::location::EnvLookup;
 
-/// Google Cloud Storage, with the application's default credentials: the file that `GOOGLE_APPLICATION_CREDENTIALS` names,
-/// else what Google's tools keep, else what the machine has.
+/// Google Cloud Storage, with Application Default Credentials: the file that `GOOGLE_APPLICATION_CREDENTIALS` names, the file of the
+/// gcloud CLI, or the machine's service account.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Gcs {
     /// The bucket.
     pub bucket: String,
-    /// How names begin.
+    /// The prefix of object names.
     pub prefix: String,
-    /// Where the store is, if it isn't Google's; it is told who we are only if `GOOGLE_APPLICATION_CREDENTIALS` is set.
+    /// The endpoint of another store, such as an emulator; it gets credentials only if `GOOGLE_APPLICATION_CREDENTIALS` is set.
     pub endpoint: String,
 }
 
 impl Gcs {
     pub(super) fn open(
         &self,
-        environment: Environment<'_>,
-        patience: Patience,
-    ) -> Result<Objects, StoreError> {
+        environment: EnvLookup<'_>,
+        timeouts: Timeouts,
+    ) -> Result<Bucket, StoreError> {
         if self.bucket.is_empty() {
-            return Err(StoreError::settings("Google Cloud Storage needs a bucket"));
+            return Err(StoreError::settings("Google Cloud Storage requires a bucket"));
         }
         let mut builder = GoogleCloudStorageBuilder::new()
-            .with_http_connector(http::Connector { patience })
+            .with_http_connector(http::Connector { timeouts })
             .with_client_options(http::options(&self.endpoint))
-            .with_retry(retries(patience))
+            .with_retry(retry_config(timeouts))
             .with_bucket_name(&self.bucket);
         let is_emulation = !self.endpoint.is_empty();
         if is_emulation {
             builder = builder.with_base_url(&self.endpoint);
         }
         if is_emulation && environment("GOOGLE_APPLICATION_CREDENTIALS").is_none() {
-            // An emulation asks nobody who he is, unless somebody says it.
-            let nobody = GcpCredential { bearer: String::new() };
-            let nobody = Arc::new(StaticCredentialProvider::new(nobody));
+            // Emulators accept anonymous requests.
+            let anonymous = GcpCredential { bearer: String::new() };
+            let anonymous = Arc::new(StaticCredentialProvider::new(anonymous));
             builder = builder
                 .with_skip_signature(true)
-                // The library skips it only for some requests.
-                .with_credentials(nobody);
+                // The library ignores `skip_signature` for some requests.
+                .with_credentials(anonymous);
         } else {
-            let identity = google::Identity::new(Surroundings::of(environment), None);
+            let identity = google::TokenSource::new(Environment::from_env(environment), None);
             let is_ours = match identity.file() {
                 None => true,
-                Some(file) => google::is_exchanged(file).map_err(|why| {
+                Some(file) => google::requires_token_exchange(file).map_err(|why| {
                     StoreError::Settings(format!(
                         "cannot read the credentials in {}: {why}",
                         file.display()
@@ -63,30 +63,33 @@ impl Gcs {
                 })?,
             };
             builder = match identity.file() {
-                // The library signs for service accounts by itself, without asking for a token.
+                // The library can sign requests for service accounts itself, without requesting a token.
                 Some(file) if !is_ours => builder.with_config(
                     GoogleConfigKey::ApplicationCredentials,
                     file.display().to_string(),
                 ),
-                _ => builder
-                    .with_credentials(Arc::new(Identity { identity, token: Renewed::default() })),
+                _ => builder.with_credentials(Arc::new(Identity {
+                    identity,
+                    token: CredentialCache::default(),
+                })),
             };
         }
         let store = builder.build().map_err(StoreError::settings)?;
         let described =
             format!("Google Cloud Storage -> Bucket: {:?} Prefix: {:?}", self.bucket, self.prefix);
-        let objects = Objects::new(Arc::new(store), &self.prefix, None, described)?;
-        Ok(objects.with_patience(patience))
+        let objects = Bucket::new(Arc::new(store), &self.prefix, None, described)?;
+        Ok(objects.with_timeouts(timeouts))
     }
 }
 
-/// Tokens of the machine's account, and of files that the library doesn't know: those of external and impersonated accounts.
+/// Provides tokens for the machine's service account, and for external and impersonated accounts, which the library doesn't
+/// support.
 ///
-/// The library asks for the machine's through the environment's proxy.
+/// The library's own provider requests the machine's token through the environment's proxy.
 #[derive(Debug)]
 struct Identity {
-    identity: google::Identity,
-    token: Renewed<Secret>,
+    identity: google::TokenSource,
+    token: CredentialCache<Secret>,
 }
 
 impl CredentialProvider for Identity {
@@ -100,13 +103,13 @@ impl CredentialProvider for Identity {
     {
         Box::pin(async {
             let lease = async {
-                let http = Http::default();
-                // What the library asks for.
+                let http = HttpClient::default();
+                // The scope that the library uses.
                 let scope = "https://www.googleapis.com/auth/cloud-platform";
                 self.identity.token(&http, scope).await
             };
             let token = self.token.get(lease).await;
-            let token = token.map_err(|why| refused("GCS", &why))?;
+            let token = token.map_err(|why| credentials_error("GCS", &why))?;
             let bearer = token.reveal().to_owned();
             Ok(Arc::new(GcpCredential { bearer }))
         })

@@ -1,4 +1,4 @@
-//! HTTP as all clouds are asked: on ring and the system's authorities, with nobody waited for who is silent, and no length believed.
+//! The HTTP client for all clouds: TLS with ring and the system's authorities, idle timeouts, and limits for response sizes.
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -22,18 +22,18 @@ use object_store::client::{
 use rustls::ClientConfig;
 use tokio::time::{Instant, timeout_at};
 
-use super::Patience;
+use super::Timeouts;
 
-/// How much of a request is handed to the network at once, to see whether the store takes it.
-const PIECE: usize = 64 << 10;
+/// The size of the chunks in which a request body is sent. Progress is measured in chunks.
+const CHUNK_SIZE: usize = 64 << 10;
 
-/// The longest answer that isn't an object: a page of a listing, a refusal, a token.
-const ANSWER_MAX: usize = 8 << 20;
+/// The maximum size of a response that isn't an object: a page of a listing, an error, a token.
+const RESPONSE_SIZE_MAX: usize = 8 << 20;
 
-/// Makes the connections of a store.
+/// Creates the HTTP client of a store.
 #[derive(Debug)]
 pub(super) struct Connector {
-    pub(super) patience: Patience,
+    pub(super) timeouts: Timeouts,
 }
 
 impl HttpConnector for Connector {
@@ -45,7 +45,7 @@ impl HttpConnector for Connector {
     }
 }
 
-/// Without TLS only where an operator wrote `http://`.
+/// Permits unencrypted HTTP only if the configured endpoint is an `http://` URL.
 pub(super) fn options(endpoint: &str) -> ClientOptions {
     ClientOptions::new().with_allow_http(endpoint.starts_with("http://"))
 }
@@ -53,18 +53,18 @@ pub(super) fn options(endpoint: &str) -> ClientOptions {
 impl Connector {
     pub(super) fn client(&self, https_only: bool) -> object_store::Result<HttpClient> {
         let failed = |why| object_store::Error::Generic { store: "HTTP", source: why };
-        Ok(HttpClient::new(Watched {
-            client: client(https_only, self.patience).map_err(failed)?,
-            patience: self.patience,
+        Ok(HttpClient::new(IdleTimeoutClient {
+            client: client(https_only, self.timeouts).map_err(failed)?,
+            timeouts: self.timeouts,
         }))
     }
 }
 
 fn client(
     https_only: bool,
-    patience: Patience,
+    timeouts: Timeouts,
 ) -> Result<reqwest::Client, Box<dyn StdError + Send + Sync>> {
-    let verifier = x509::ServerVerifier::of_system()?;
+    let verifier = x509::ServerVerifier::from_system()?;
     let tls = ClientConfig::builder_with_provider(x509::provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
@@ -72,22 +72,22 @@ fn client(
         .with_no_client_auth();
     Ok(reqwest::Client::builder()
         .https_only(https_only)
-        // Signatures are for one host, and credentials are not carried to another.
+        // A signature is valid for one host, and credentials must not be sent to another one.
         .redirect(reqwest::redirect::Policy::none())
-        .connect_timeout(patience.silence.min(Duration::from_secs(10)))
+        .connect_timeout(timeouts.idle.min(Duration::from_secs(10)))
         .tls_backend_preconfigured(tls)
         .build()?)
 }
 
-/// A client that gives up who is silent: who takes no byte of a request, or sends none of an answer, for too long.
-/// A line that is merely slow is waited for.
+/// An HTTP client with an idle timeout: a request fails if the store neither accepts nor sends bytes for too long.
+/// Slow connections don't time out as long as there is progress.
 #[derive(Debug)]
-struct Watched {
+struct IdleTimeoutClient {
     client: reqwest::Client,
-    patience: Patience,
+    timeouts: Timeouts,
 }
 
-impl HttpService for Watched {
+impl HttpService for IdleTimeoutClient {
     fn call<'here, 'call>(
         &'here self,
         request: HttpRequest,
@@ -99,72 +99,72 @@ impl HttpService for Watched {
     }
 }
 
-impl Watched {
+impl IdleTimeoutClient {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (parts, body) = request.into_parts();
         let url: reqwest::Url = (parts.uri.to_string().parse())
-            .map_err(|why| HttpError::new(HttpErrorKind::Unknown, SaidBy(why)))?;
+            .map_err(|why| HttpError::new(HttpErrorKind::Unknown, ErrorChain(why)))?;
         let is_object = parts.method == Method::GET && parts.uri.query().is_none();
-        // Joining the parts of an upload takes stores minutes, and not all send a sign of life meanwhile.
+        // Completing a multipart upload takes minutes, and not every store sends data in the meantime.
         let joins_parts = parts.method == Method::POST
             && (parts.uri.query()).is_some_and(|query| query.contains("uploadId="));
         let silence = match joins_parts {
-            true => self.patience.silence.max(self.patience.request),
-            false => self.patience.silence,
+            true => self.timeouts.idle.max(self.timeouts.request),
+            false => self.timeouts.idle,
         };
-        let taken = Arc::new(AtomicU64::new(0));
+        let chunks_sent = Arc::new(AtomicU64::new(0));
         let mut request = reqwest::Request::new(parts.method, url);
         *request.headers_mut() = parts.headers;
-        // Sent in pieces, a body has no length of its own, and clouds refuse what comes without one.
+        // A streamed body has no length of its own, and clouds reject requests without one.
         let length = body.content_length();
         if length > 0 {
             (request.headers_mut()).insert(CONTENT_LENGTH, HeaderValue::from(length));
         }
         *request.body_mut() = Some(match body.as_bytes() {
-            Some(bytes) if bytes.len() <= PIECE => bytes.clone().into(),
-            _ => reqwest::Body::wrap_stream(pieces(body, Arc::clone(&taken)).await?),
+            Some(bytes) if bytes.len() <= CHUNK_SIZE => bytes.clone().into(),
+            _ => reqwest::Body::wrap_stream(request_chunks(body, Arc::clone(&chunks_sent)).await?),
         });
         let answer = self.client.execute(request);
-        let answer = patiently(answer, &taken, silence)
+        let answer = with_idle_timeout(answer, &chunks_sent, silence)
             .await
             .map_err(|silent| HttpError::new(HttpErrorKind::Timeout, silent))?
-            .map_err(failed)?;
+            .map_err(http_error)?;
         let is_object = is_object && answer.status().is_success();
         let answer: http::Response<reqwest::Body> = answer.into();
         let (parts, body) = answer.into_parts();
-        let body = Answer {
-            pieces: Mutex::new(heard(body, silence)),
-            left: (!is_object).then_some(ANSWER_MAX),
+        let body = ResponseBody {
+            pieces: Mutex::new(response_chunks(body, silence)),
+            left: (!is_object).then_some(RESPONSE_SIZE_MAX),
         };
         let body = HttpResponseBody::new(body);
         Ok(HttpResponse::from_parts(parts, body))
     }
 }
 
-/// Waits for an answer for as long as the request is being taken, and then for as long as somebody may be silent.
-async fn patiently<T>(
+/// Waits for a response with an idle timeout. While the request body is being sent, each chunk restarts the timeout.
+async fn with_idle_timeout<T>(
     answer: impl Future<Output = T>,
-    taken: &AtomicU64,
-    silence: Duration,
-) -> Result<T, Silent> {
+    chunks_sent: &AtomicU64,
+    idle_timeout: Duration,
+) -> Result<T, IdleTimeout> {
     tokio::pin!(answer);
     let mut taken_before = 0;
     loop {
-        if let Ok(answer) = timeout_at(Instant::now() + silence, &mut answer).await {
+        if let Ok(answer) = timeout_at(Instant::now() + idle_timeout, &mut answer).await {
             return Ok(answer);
         }
-        let taken_now = taken.load(Ordering::Relaxed);
+        let taken_now = chunks_sent.load(Ordering::Relaxed);
         if taken_now == taken_before {
-            return Err(Silent(silence));
+            return Err(IdleTimeout(idle_timeout));
         }
         taken_before = taken_now;
     }
 }
 
-/// A request's body piece by piece; counts those that were taken.
-async fn pieces(
+/// Splits a request body into chunks, and counts those that were sent.
+async fn request_chunks(
     body: object_store::client::HttpRequestBody,
-    taken: Arc<AtomicU64>,
+    chunks_sent: Arc<AtomicU64>,
 ) -> Result<impl Stream<Item = Result<Bytes, HttpError>> + Send + 'static, HttpError> {
     let mut body = Box::pin(body);
     let mut parts = Vec::new();
@@ -173,47 +173,50 @@ async fn pieces(
     }
     let pieces = parts.into_iter().flat_map(|mut part| {
         std::iter::from_fn(move || {
-            let size = part.len().min(PIECE);
+            let size = part.len().min(CHUNK_SIZE);
             (size > 0).then(|| part.split_to(size))
         })
     });
     Ok(stream::iter(pieces.map(move |piece| {
-        taken.fetch_add(1, Ordering::Relaxed);
+        chunks_sent.fetch_add(1, Ordering::Relaxed);
         Ok(piece)
     })))
 }
 
-/// An answer's body, until nothing was heard for too long.
-fn heard(body: reqwest::Body, silence: Duration) -> BoxStream<'static, Result<Bytes, HttpError>> {
+/// Returns a response body that fails after an idle timeout.
+fn response_chunks(
+    body: reqwest::Body,
+    silence: Duration,
+) -> BoxStream<'static, Result<Bytes, HttpError>> {
     let state = Some(Box::pin(body));
     stream::unfold(state, move |body| async move {
         let mut body = body?;
         let frame = poll_fn(|context| body.as_mut().poll_frame(context));
         match timeout_at(Instant::now() + silence, frame).await {
             Ok(None) => None,
-            // Trailers are nobody's concern.
+            // Trailers are ignored.
             Ok(Some(Ok(frame))) => Some((Ok(frame.into_data().unwrap_or_default()), Some(body))),
-            Ok(Some(Err(why))) => Some((Err(failed(why)), None)),
+            Ok(Some(Err(why))) => Some((Err(http_error(why)), None)),
             Err(_) => {
-                let silent = HttpError::new(HttpErrorKind::Timeout, Silent(silence));
+                let silent = HttpError::new(HttpErrorKind::Timeout, IdleTimeout(silence));
                 Some((Err(silent), None))
             }
         }
     })
-    // Who collects it asks once more at the end.
+    // The stream may be polled again after its end.
     .fuse()
     .boxed()
 }
 
-/// An answer's body. It says nothing of its length beforehand, so nobody makes room for what was merely promised.
-struct Answer {
-    /// Nobody locks it: it makes of a stream what may be shared, as bodies may.
+/// A response body without a size hint, so that the library doesn't allocate memory for a length that was only announced.
+struct ResponseBody {
+    /// The mutex is never locked; it makes the stream `Sync`, as bodies must be.
     pieces: Mutex<BoxStream<'static, Result<Bytes, HttpError>>>,
-    /// How much more of it may come, unless it is an object.
+    /// The remaining number of bytes; unlimited for objects.
     left: Option<usize>,
 }
 
-impl Body for Answer {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = HttpError;
 
@@ -232,7 +235,7 @@ impl Body for Answer {
             match left.checked_sub(piece.len()) {
                 Some(rest) => *left = rest,
                 None => {
-                    let why = HttpError::new(HttpErrorKind::Decode, TooLong);
+                    let why = HttpError::new(HttpErrorKind::Decode, ResponseTooLarge);
                     return Poll::Ready(Some(Err(why)));
                 }
             }
@@ -241,38 +244,38 @@ impl Body for Answer {
     }
 }
 
-/// What went wrong with a request, and so whether it may be sent again.
-fn failed(why: reqwest::Error) -> HttpError {
+/// Converts an error, whose kind decides whether the request is retried.
+fn http_error(why: reqwest::Error) -> HttpError {
     let kind = if why.is_timeout() {
         HttpErrorKind::Timeout
     } else if why.is_connect() {
         HttpErrorKind::Connect
     } else {
-        // What may be done twice is done again.
+        // The library retries idempotent requests after this.
         HttpErrorKind::Interrupted
     };
-    HttpError::new(kind, SaidBy(why.without_url()))
+    HttpError::new(kind, ErrorChain(why.without_url()))
 }
 
-/// An error with all that lies below it, in one line.
+/// An error that is displayed with its causes in one line.
 #[derive(Debug)]
-struct SaidBy<E>(E);
+struct ErrorChain<E>(E);
 
-impl<E: StdError + 'static> fmt::Display for SaidBy<E> {
+impl<E: StdError + 'static> fmt::Display for ErrorChain<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&super::told::chain(&self.0))
+        f.write_str(&super::errors::error_chain(&self.0))
     }
 }
 
-impl<E: StdError + 'static> StdError for SaidBy<E> {}
+impl<E: StdError + 'static> StdError for ErrorChain<E> {}
 
 #[derive(Debug, thiserror::Error)]
-#[error("the store was silent for {0:?}")]
-struct Silent(Duration);
+#[error("the store sent no data for {0:?}")]
+struct IdleTimeout(Duration);
 
 #[derive(Debug, thiserror::Error)]
-#[error("the store's answer is longer than any that makes sense")]
-struct TooLong;
+#[error("the store's response is too large")]
+struct ResponseTooLarge;
 
 #[cfg(test)]
 mod tests {
@@ -281,7 +284,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn who_is_slow_is_waited_for_and_who_is_silent_is_not() {
+    async fn idle_peers_time_out_and_slow_peers_do_not() {
         let silence = Duration::from_secs(60);
         let begun = Instant::now();
         let taken = AtomicU64::new(0);
@@ -292,7 +295,7 @@ mod tests {
             }
             "done"
         };
-        assert_eq!(patiently(slow, &taken, silence).await.unwrap(), "done");
+        assert_eq!(with_idle_timeout(slow, &taken, silence).await.unwrap(), "done");
         assert_eq!(begun.elapsed().as_secs(), 1000);
 
         let begun = Instant::now();
@@ -302,7 +305,7 @@ mod tests {
             taken.fetch_add(1, Ordering::Relaxed);
             std::future::pending::<()>().await;
         };
-        assert!(patiently(stuck, &taken, silence).await.is_err());
+        assert!(with_idle_timeout(stuck, &taken, silence).await.is_err());
         assert!(begun.elapsed() <= 2 * silence);
     }
 }

@@ -1,4 +1,4 @@
-//! A folder of this machine.
+//! A store in a local directory.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -11,23 +11,23 @@ use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use tempfile::NamedTempFile;
 
-use super::{Content, NOTE_MAX, Store, StoreError, Stored, Upload, check_note};
+use super::{Content, NOTE_SIZE_MAX, Store, StoreError, StoredSnapshot, Upload, check_note_size};
 use crate::Name;
 
-/// Snapshots as files of one folder, which is made when the first is written.
+/// Keeps snapshots as files in a directory, which is created with the first upload.
 #[derive(Debug, Clone)]
 pub struct Local {
     folder: PathBuf,
 }
 
-/// How unfinished files begin; a folder listing hides them, and rotation doesn't know them.
+/// The prefix of incomplete files. The leading dot hides them in listings, and rotation ignores them.
 const UNFINISHED: &str = ".consul-unfinished-";
 
-/// How much is read at once.
+/// The size of a read, in bytes.
 const PIECE: usize = 256 << 10;
 
 impl Local {
-    /// The store in this folder.
+    /// Creates a store for this directory.
     pub fn new(folder: &Path) -> Self {
         Self { folder: folder.to_owned() }
     }
@@ -36,16 +36,16 @@ impl Local {
         let folder = self.folder.display();
         let hint = match why.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                "; make room or keep fewer snapshots"
+                "; free some space or keep fewer snapshots"
             }
-            io::ErrorKind::PermissionDenied => "; let this user write there",
-            io::ErrorKind::ReadOnlyFilesystem => "; name a folder that can be written to",
+            io::ErrorKind::PermissionDenied => "; give this user write permission",
+            io::ErrorKind::ReadOnlyFilesystem => "; choose a writable directory",
             _ => "",
         };
         StoreError::failed(format_args!("cannot {what} {folder}"), format_args!("{why}{hint}"))
     }
 
-    fn list_now(&self) -> Result<Vec<Stored>, StoreError> {
+    fn list_now(&self) -> Result<Vec<StoredSnapshot>, StoreError> {
         let failed = |why| self.failed("list the snapshots in", &why);
         let entries = match fs::read_dir(&self.folder) {
             Ok(entries) => entries,
@@ -60,21 +60,21 @@ impl Local {
             let Some(file_name) = file_name.to_str() else {
                 continue;
             };
-            notes.extend(Name::of_note(file_name));
+            notes.extend(Name::from_note_name(file_name));
             let Ok(name) = file_name.parse() else {
                 continue;
             };
             let metadata = match entry.metadata() {
                 Ok(metadata) if metadata.is_file() => metadata,
                 Ok(_) => continue,
-                // Somebody removed it meanwhile.
+                // It was removed in the meantime.
                 Err(why) if why.kind() == io::ErrorKind::NotFound => continue,
                 Err(why) => return Err(failed(why)),
             };
-            found.push(Stored {
+            found.push(StoredSnapshot {
                 name,
                 size: metadata.len(),
-                written: metadata.modified().map_err(failed)?,
+                modified_at: metadata.modified().map_err(failed)?,
                 has_note: false,
             });
         }
@@ -97,16 +97,16 @@ impl Local {
     fn unfinished(&self) -> io::Result<NamedTempFile> {
         fs::create_dir_all(&self.folder)?;
         self.remove_stale();
-        // Only its owner may read it: it holds every secret of the cluster.
+        // The file is created with mode 0600, since a snapshot contains all secrets of the cluster.
         let file = tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(&self.folder)?;
-        // Says that somebody is at it, as long as we live. Where files can't be locked, it is merely not said.
+        // The lock marks the file as in use for the lifetime of this process. Some file systems don't support locks.
         if let Err(why) = file.as_file().try_lock() {
             tracing::debug!("cannot lock {}: {why}", file.path().display());
         }
         Ok(file)
     }
 
-    /// Removes what those left behind that were killed while they wrote. Failing at it harms nobody.
+    /// Removes incomplete files of processes that were killed. Errors are ignored, since the files do no harm.
     fn remove_stale(&self) {
         let Ok(entries) = fs::read_dir(&self.folder) else {
             return;
@@ -116,42 +116,41 @@ impl Local {
             let is_unfinished = name.to_str().is_some_and(|name| name.starts_with(UNFINISHED));
             if is_unfinished && is_stale(&entry.path()) {
                 match fs::remove_file(entry.path()) {
-                    Ok(()) => tracing::info!(
-                        "removed {}, which was never finished",
-                        entry.path().display()
-                    ),
+                    Ok(()) => {
+                        tracing::info!("removed the incomplete file {}", entry.path().display())
+                    }
                     Err(why) => tracing::debug!("cannot remove {}: {why}", entry.path().display()),
                 }
             }
         }
     }
 
-    /// Makes a name that was given or taken away survive a crash.
+    /// Makes created, renamed and removed directory entries durable.
     fn sync_folder(&self) -> io::Result<()> {
         File::open(&self.folder)?.sync_all()
     }
 
     fn write_note_now(&self, name: Name, note: &[u8]) -> Result<(), StoreError> {
-        let what = || format!("cannot write the note {}", name.note());
-        check_note(what, note.len() as u64)?;
+        let what = || format!("cannot write {}", name.note_name());
+        check_note_size(what, note.len() as u64)?;
         let write = || {
             let mut file = self.unfinished()?;
             file.write_all(note)?;
             file.as_file().sync_all()?;
-            file.persist(self.folder.join(name.note()))?;
+            file.persist(self.folder.join(name.note_name()))?;
             self.sync_folder()
         };
         write().map_err(|why| self.failed("write a note to", &why))
     }
 
     fn read_note_now(&self, name: Name) -> Result<Option<Bytes>, StoreError> {
-        let path = self.folder.join(name.note());
-        let what = || format!("cannot read the note {}", path.display());
+        let path = self.folder.join(name.note_name());
+        let what = || format!("cannot read {}", path.display());
         let mut note = Vec::new();
         let read = File::open(&path)
-            .and_then(|file| file.take(NOTE_MAX as u64 + 1).read_to_end(&mut note));
+            .and_then(|file| file.take(NOTE_SIZE_MAX as u64 + 1).read_to_end(&mut note));
         match read {
-            Ok(_) => check_note(what, note.len() as u64).map(|()| Some(note.into())),
+            Ok(_) => check_note_size(what, note.len() as u64).map(|()| Some(note.into())),
             Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(why) => Err(StoreError::failed(what(), why)),
         }
@@ -182,16 +181,18 @@ impl Local {
     }
 
     fn remove_now(&self, name: Name) -> Result<(), StoreError> {
-        // The note goes first: a snapshot without one is found again and removed later, a note without a snapshot is not.
-        // A snapshot that stays gets its note back.
+        // The note is removed first: a snapshot without a note is found again by the next rotation, a note without a snapshot isn't.
+        // If the snapshot can't be removed, its note is restored.
         let note = self.read_note_now(name).ok().flatten();
-        for file in [name.note(), name.to_string()] {
+        for file in [name.note_name(), name.to_string()] {
             match fs::remove_file(self.folder.join(file)) {
                 Err(why) if why.kind() != io::ErrorKind::NotFound => {
                     if let Some(note) = note
                         && let Err(why) = self.write_note_now(name, &note)
                     {
-                        tracing::warn!("The note of a snapshot that stays is lost: {why}");
+                        tracing::warn!(
+                            "Cannot restore the note of a snapshot that could not be removed: {why}"
+                        );
                     }
                     return Err(self.failed("remove an old snapshot from", &why));
                 }
@@ -202,31 +203,31 @@ impl Local {
     }
 }
 
-/// How old an unfinished file is before it can be stale: somebody may have made it and not have locked it yet.
+/// The minimum age of a stale file: a younger one may not be locked yet.
 const STALE_AFTER: Duration = Duration::from_secs(3600);
 
-/// Whether nobody writes such a file any more: it is old, and nobody holds the lock that ends with who writes.
+/// Returns whether an incomplete file is old and no running process holds its lock.
 fn is_stale(path: &Path) -> bool {
-    let look = || -> io::Result<bool> {
-        // Not followed: a link is nothing of ours.
+    let check = || -> io::Result<bool> {
+        // Doesn't follow symbolic links, which this program never creates.
         let metadata = fs::symlink_metadata(path)?;
         let age = metadata.modified()?.elapsed().unwrap_or_default();
         Ok(metadata.is_file() && age > STALE_AFTER && File::open(path)?.try_lock().is_ok())
     };
-    look().unwrap_or(false)
+    check().unwrap_or(false)
 }
 
-// Nothing here waits but for the disk, and but for the sync at the end that is never long.
+// These operations block on the disk for a short time only; the final sync may take longer and gets its own thread.
 impl Store for Local {
     fn describe(&self) -> String {
         format!("Local -> Path: {:?}", self.folder)
     }
 
-    fn list(&self) -> BoxFuture<'_, Result<Vec<Stored>, StoreError>> {
+    fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>> {
         Box::pin(async { self.list_now() })
     }
 
-    fn begin(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
+    fn begin_upload(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
         Box::pin(async move {
             let unfinished: Box<dyn Upload> = Box::new(self.begin_now(name)?);
             Ok(unfinished)
@@ -250,7 +251,7 @@ impl Store for Local {
     }
 }
 
-/// A file without its final name.
+/// An upload to a temporary file.
 #[derive(Debug)]
 struct Unfinished {
     store: Local,
@@ -263,7 +264,7 @@ impl Unfinished {
         let Self { store, path, file } = self;
         let failed = |why| store.failed("write a snapshot to", &why);
         file.as_file().sync_all().map_err(failed)?;
-        // A name is only given once; what has it already is somebody's snapshot.
+        // Fails if the name exists, so that no snapshot is overwritten.
         file.persist_noclobber(&path).map_err(|why| failed(why.error))?;
         store.sync_folder().map_err(failed)
     }
@@ -279,7 +280,7 @@ impl Upload for Unfinished {
 
     fn publish(self: Box<Self>) -> BoxFuture<'static, Result<(), StoreError>> {
         Box::pin(async move {
-            // A busy disk may take longer for this than a lock may go without renewal, so it has a thread of its own.
+            // On a busy disk this may take longer than the lock can go without renewal, so it runs on another thread.
             let store = self.store.clone();
             match tokio::task::spawn_blocking(move || self.publish_now()).await {
                 Ok(published) => published,
@@ -290,8 +291,8 @@ impl Upload for Unfinished {
         })
     }
 
-    fn abandon(self: Box<Self>) -> BoxFuture<'static, ()> {
-        // The file goes with its handle.
+    fn abort(self: Box<Self>) -> BoxFuture<'static, ()> {
+        // Dropping the handle removes the file.
         Box::pin(async move { drop(self) })
     }
 }
@@ -303,7 +304,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_nobody_finishes_is_removed_and_what_somebody_writes_is_not() {
+    async fn abandoned_uploads_are_removed_and_active_ones_kept() {
         let folder = tempfile::tempdir().unwrap();
         let file = |name: &str, age: u64| {
             let path = folder.path().join(name);
@@ -319,17 +320,17 @@ mod tests {
         let (strange, _) = file(".other", 7200);
         let store = Local::new(folder.path());
         let name = Name { id: 1, encrypted: false };
-        let upload = store.begin(name).await.unwrap();
+        let upload = store.begin_upload(name).await.unwrap();
         assert!(!stale.exists());
         assert!(young.exists() && held.exists() && strange.exists());
-        // Another one leaves the file of this upload alone, however long it takes.
+        // A second upload keeps the file of the running one, whatever its age.
         let ours = fs::read_dir(folder.path()).unwrap().flatten();
         for entry in ours.filter(|entry| entry.path() != stale) {
             let file = File::options().write(true).open(entry.path()).unwrap();
             let long_ago = SystemTime::now() - Duration::from_secs(7200);
             file.set_modified(long_ago).unwrap();
         }
-        store.begin(name).await.unwrap().abandon().await;
+        store.begin_upload(name).await.unwrap().abort().await;
         assert!(!young.exists() && held.exists());
         upload.publish().await.unwrap();
         assert_eq!(store.list().await.unwrap().len(), 1);
@@ -337,40 +338,40 @@ mod tests {
     }
 
     #[test]
-    fn full_disks_are_told_with_what_to_do() {
+    fn full_disk_errors_include_a_remedy() {
         let store = Local::new(Path::new("/backups"));
-        let told =
+        let message_of =
             |kind: io::ErrorKind| store.failed("write a snapshot to", &kind.into()).to_string();
         for (kind, expected) in [
             (
                 io::ErrorKind::StorageFull,
-                "cannot write a snapshot to /backups: no storage space; make room or keep fewer snapshots",
+                "cannot write a snapshot to /backups: no storage space; free some space or keep fewer snapshots",
             ),
             (
                 io::ErrorKind::PermissionDenied,
-                "cannot write a snapshot to /backups: permission denied; let this user write there",
+                "cannot write a snapshot to /backups: permission denied; give this user write permission",
             ),
         ] {
-            assert_eq!(told(kind), expected);
+            assert_eq!(message_of(kind), expected);
         }
     }
 
     #[tokio::test]
-    async fn a_name_is_given_once_and_only_its_owner_reads_it() {
+    async fn files_are_private_and_never_overwritten() {
         use std::os::unix::fs::PermissionsExt;
 
         let folder = tempfile::tempdir().unwrap();
         let store = Local::new(folder.path());
         let name = Name { id: 1, encrypted: false };
         for (content, expected) in [("first", true), ("second", false)] {
-            let mut upload = store.begin(name).await.unwrap();
+            let mut upload = store.begin_upload(name).await.unwrap();
             upload.write(Bytes::from_static(content.as_bytes())).await.unwrap();
             assert_eq!(upload.publish().await.is_ok(), expected);
         }
         let file = folder.path().join("consul-1.snap");
         assert_eq!(fs::read(&file).unwrap(), b"first");
         assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
-        // Nothing is left of the other one.
+        // The temporary file of the second upload was removed.
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 }

@@ -1,7 +1,7 @@
-//! Where snapshots are kept: a folder, or a bucket in a cloud.
+//! Stores for snapshots: a local directory, or a bucket in a cloud.
 //!
-//! A store is [`Store`]; each kind is a file here, and [`open`] knows them all.
-//! Nothing half-written is ever visible under a snapshot's name: an [`Upload`] becomes one at [`Upload::publish`] and not before.
+//! Each kind of store implements [`Store`] in a file of its own; [`open`] selects one by its settings.
+//! An upload is never visible under the snapshot's name before [`Upload::publish`].
 
 use std::fmt;
 use std::io;
@@ -13,65 +13,65 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 use crate::Name;
-use crate::location::Environment;
+use crate::location::EnvLookup;
 
 mod azure;
+mod errors;
 mod gcs;
 mod http;
 mod local;
 mod objects;
 mod parts;
 mod s3;
-mod told;
 
 pub use azure::{Azure, AzureCloud};
 pub use gcs::Gcs;
 pub use local::Local;
-pub use objects::Objects;
+pub use objects::Bucket;
 pub use s3::S3;
 
-/// The bytes of a snapshot on their way. An error ends them; without one at the end they are complete.
+/// The bytes of a snapshot as a stream. It is complete if it ends without an error.
 pub type Content = BoxStream<'static, io::Result<Bytes>>;
 
-/// A snapshot that lies in a store.
+/// A snapshot in a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stored {
-    /// What it is called.
+pub struct StoredSnapshot {
+    /// The snapshot's name.
     pub name: Name,
-    /// How long it is, in bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// When the store was given it.
-    pub written: SystemTime,
-    /// Whether a note lies beside it; [`Store::read_note`] reads it.
+    /// When it was stored.
+    pub modified_at: SystemTime,
+    /// Whether there is a note; [`Store::read_note`] reads it.
     pub has_note: bool,
 }
 
-/// The longest note. A longer one is neither written nor read.
-pub const NOTE_MAX: usize = 64 << 10;
+/// The maximum size of a note, in bytes, for reading and writing.
+pub const NOTE_SIZE_MAX: usize = 64 << 10;
 
-/// Why a store didn't do as asked, in one line that says what to do.
+/// Why an operation on a store failed. The message is one line and says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// There is nothing of that name.
-    #[error("{0} is not there")]
+    /// The object doesn't exist.
+    #[error("{0} not found")]
     NotFound(String),
-    /// It doesn't know us, or doesn't let us.
-    #[error("{what}: {why}; check the credentials and what they are allowed to do")]
-    Refused {
-        /// What was tried.
-        what: String,
-        /// What the store said.
-        why: String,
+    /// The store denied access.
+    #[error("{action}: {reason}; check the credentials and their permissions")]
+    AccessDenied {
+        /// The operation that failed.
+        action: String,
+        /// The message of the store.
+        reason: String,
     },
-    /// Anything else.
+    /// Any other error.
     #[error("{what}: {why}")]
     Failed {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
-        /// What the store, the disk or the network said.
+        /// The message of the store, the disk or the network.
         why: String,
     },
-    /// The settings can't be.
+    /// The settings are invalid.
     #[error("{0}")]
     Settings(String),
 }
@@ -86,59 +86,59 @@ impl StoreError {
     }
 }
 
-/// A place for snapshots.
+/// A store for snapshots.
 pub trait Store: Send + Sync + fmt::Debug + 'static {
-    /// What it is and where, for people.
+    /// Describes the kind and location of the store for users.
     fn describe(&self) -> String;
 
-    /// All snapshots that lie there, the oldest first. What isn't called like one isn't told of.
-    fn list(&self) -> BoxFuture<'_, Result<Vec<Stored>, StoreError>>;
+    /// Lists all snapshots, oldest first. Objects with other names are ignored.
+    fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>>;
 
-    /// Begins to write one.
-    fn begin(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>>;
+    /// Starts to upload a snapshot.
+    fn begin_upload(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>>;
 
-    /// Reads one.
+    /// Reads a snapshot.
     fn get(&self, name: Name) -> BoxFuture<'_, Result<Content, StoreError>>;
 
-    /// Puts a note beside a snapshot, or another one in its place: a short JSON document that tells what is known of it.
+    /// Creates or replaces the note of a snapshot, a short JSON document with metadata.
     fn write_note(&self, name: Name, note: Bytes) -> BoxFuture<'_, Result<(), StoreError>>;
 
-    /// Reads the note beside a snapshot, if there is one.
+    /// Reads the note of a snapshot, if there is one.
     fn read_note(&self, name: Name) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>>;
 
-    /// Removes one and its note; that they aren't there is no failure.
+    /// Removes a snapshot and its note. It is no error if they don't exist.
     fn remove(&self, name: Name) -> BoxFuture<'_, Result<(), StoreError>>;
 }
 
-/// Refuses a note that is too long to be one.
-fn check_note(what: impl FnOnce() -> String, size: u64) -> Result<(), StoreError> {
-    if size <= NOTE_MAX as u64 {
+/// Returns an error for a note that exceeds the maximum size.
+fn check_note_size(what: impl FnOnce() -> String, size: u64) -> Result<(), StoreError> {
+    if size <= NOTE_SIZE_MAX as u64 {
         return Ok(());
     }
     Err(StoreError::failed(
         what(),
-        format_args!("it has {size} bytes, and notes have no more than {NOTE_MAX}"),
+        format_args!("it has {size} bytes, and the maximum is {NOTE_SIZE_MAX}"),
     ))
 }
 
-/// A snapshot that is being written. Dropped, it leaves nothing that could be taken for one.
+/// An upload in progress. If it is dropped, no snapshot becomes visible.
 pub trait Upload: Send + fmt::Debug {
-    /// Adds bytes at the end; waits while the store is slower than who writes.
+    /// Appends bytes; waits if the store is slower than the caller.
     fn write(&mut self, bytes: Bytes) -> BoxFuture<'_, Result<(), StoreError>>;
 
-    /// Gives it its name. When this returns, it is there for all to see, and safely so.
+    /// Makes the snapshot visible under its name. When this returns, it is stored durably.
     fn publish(self: Box<Self>) -> BoxFuture<'static, Result<(), StoreError>>;
 
-    /// Takes away what was written so far, as far as that can be done.
-    fn abandon(self: Box<Self>) -> BoxFuture<'static, ()>;
+    /// Cancels the upload and removes what was written, if possible.
+    fn abort(self: Box<Self>) -> BoxFuture<'static, ()>;
 }
 
-/// Settings of a store of any kind.
+/// The settings of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Destination {
-    /// A folder of this machine.
+pub enum StoreSettings {
+    /// A local directory.
     Local(PathBuf),
-    /// Amazon S3, or what speaks like it.
+    /// Amazon S3 or a compatible store.
     S3(S3),
     /// Google Cloud Storage.
     Gcs(Gcs),
@@ -146,97 +146,97 @@ pub enum Destination {
     Azure(Azure),
 }
 
-/// How long stores in clouds are waited for.
+/// Timeouts and retries for stores in clouds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Patience {
-    /// How long one may be silent while it is its turn: neither take bytes nor send any. Default: 60 s.
-    pub silence: Duration,
-    /// How often a request is tried again that failed for no fault of ours. Default: 5.
+pub struct Timeouts {
+    /// How long a connection may be idle, neither accepting nor sending bytes, while a request is in progress. Default: 60 s.
+    pub idle: Duration,
+    /// The maximum number of retries after transient errors. Default: 5.
     pub retries: usize,
-    /// How long such tries go on; beyond it, the next one is not begun. Default: 60 s.
-    pub retry_time: Duration,
-    /// The longest for a request that carries little, with all its tries. Default: 3 min.
+    /// The time after which no further retry is started. Default: 60 s.
+    pub retry_period: Duration,
+    /// The timeout of a small request, including retries. Default: 3 min.
     pub request: Duration,
-    /// The longest for one part of an upload, with all its tries, and for joining the parts. Default: 15 min.
+    /// The timeout for uploading one part, including retries, and for completing the upload. Default: 15 min.
     pub part: Duration,
 }
 
-impl Default for Patience {
+impl Default for Timeouts {
     fn default() -> Self {
         Self {
-            silence: Duration::from_secs(60),
+            idle: Duration::from_secs(60),
             retries: 5,
-            retry_time: Duration::from_secs(60),
+            retry_period: Duration::from_secs(60),
             request: Duration::from_secs(180),
             part: Duration::from_secs(900),
         }
     }
 }
 
-fn retries(patience: Patience) -> object_store::RetryConfig {
+fn retry_config(timeouts: Timeouts) -> object_store::RetryConfig {
     object_store::RetryConfig {
-        max_retries: patience.retries,
-        retry_timeout: patience.retry_time,
+        max_retries: timeouts.retries,
+        retry_timeout: timeouts.retry_period,
         ..object_store::RetryConfig::default()
     }
 }
 
-/// What this process was started with; an empty variable is none.
-fn of_process(name: &str) -> Option<String> {
+/// Looks up a variable of this process's environment; an empty one counts as unset.
+fn process_env(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Opens a store, with this process's environment; asks nobody yet.
+/// Opens a store with this process's environment, without sending a request.
 ///
 /// # Errors
-/// [`StoreError::Settings`] if the settings can't be.
-pub fn open(destination: &Destination) -> Result<Box<dyn Store>, StoreError> {
-    open_with(destination, &of_process, Patience::default())
+/// [`StoreError::Settings`] if the settings are invalid.
+pub fn open(destination: &StoreSettings) -> Result<Box<dyn Store>, StoreError> {
+    open_with(destination, &process_env, Timeouts::default())
 }
 
-/// Opens a store; asks nobody yet.
+/// Opens a store without sending a request.
 ///
 /// # Errors
-/// [`StoreError::Settings`] if the settings can't be.
+/// [`StoreError::Settings`] if the settings are invalid.
 pub fn open_with(
-    destination: &Destination,
-    environment: Environment<'_>,
-    patience: Patience,
+    destination: &StoreSettings,
+    environment: EnvLookup<'_>,
+    timeouts: Timeouts,
 ) -> Result<Box<dyn Store>, StoreError> {
-    Ok(match objects(destination, environment, patience)? {
+    Ok(match open_bucket(destination, environment, timeouts)? {
         Ok(objects) => Box::new(objects),
         Err(folder) => Box::new(Local::new(folder)),
     })
 }
 
-/// Opens the one object of this key, whatever it is called: each name stands for it. Asks nobody yet.
+/// Opens a store with a single object: this key is used for every name. It sends no request.
 ///
 /// # Errors
-/// [`StoreError::Settings`] if the settings can't be, or there can't be such a key.
+/// [`StoreError::Settings`] if the settings or the key are invalid.
 pub fn open_object(
-    destination: &Destination,
+    destination: &StoreSettings,
     key: &str,
-    environment: Environment<'_>,
+    environment: EnvLookup<'_>,
 ) -> Result<Box<dyn Store>, StoreError> {
-    match objects(destination, environment, Patience::default())? {
-        Ok(objects) => Ok(Box::new(objects.at(key)?)),
+    match open_bucket(destination, environment, Timeouts::default())? {
+        Ok(objects) => Ok(Box::new(objects.with_static_key(key)?)),
         Err(folder) => {
             let folder = folder.display();
-            Err(StoreError::Settings(format!("{folder} has no objects")))
+            Err(StoreError::Settings(format!("{folder} is a directory, not a bucket")))
         }
     }
 }
 
-/// The bucket, or else the folder.
-fn objects<'a>(
-    destination: &'a Destination,
-    environment: Environment<'_>,
-    patience: Patience,
-) -> Result<Result<Objects, &'a Path>, StoreError> {
+/// Opens a bucket; returns the path if the store is a local directory.
+fn open_bucket<'a>(
+    destination: &'a StoreSettings,
+    environment: EnvLookup<'_>,
+    timeouts: Timeouts,
+) -> Result<Result<Bucket, &'a Path>, StoreError> {
     Ok(match destination {
-        Destination::Local(folder) => Err(folder),
-        Destination::S3(settings) => Ok(settings.open(environment, patience)?),
-        Destination::Gcs(settings) => Ok(settings.open(environment, patience)?),
-        Destination::Azure(settings) => Ok(settings.open(environment, patience)?),
+        StoreSettings::Local(folder) => Err(folder),
+        StoreSettings::S3(settings) => Ok(settings.open(environment, timeouts)?),
+        StoreSettings::Gcs(settings) => Ok(settings.open(environment, timeouts)?),
+        StoreSettings::Azure(settings) => Ok(settings.open(environment, timeouts)?),
     })
 }

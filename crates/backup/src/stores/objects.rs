@@ -1,4 +1,4 @@
-//! Objects in a bucket, whichever cloud it belongs to.
+//! A store in a bucket of any cloud.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -15,41 +15,41 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use tokio::time::{sleep, timeout};
 
-use super::parts::{Parts, Target};
-use super::told::{chain, told};
-use super::{Content, Patience, Store, StoreError, Stored, Upload, check_note};
+use super::errors::{error_chain, store_error};
+use super::parts::{MultipartUploader, Target};
+use super::{Content, Store, StoreError, StoredSnapshot, Timeouts, Upload, check_note_size};
 use crate::Name;
-use crate::name::NOTE;
+use crate::name::NOTE_SUFFIX;
 
-/// Where our names begin among others.
+/// The prefix of snapshot names.
 const NAMES_AFTER: &str = "consul-";
 
-/// How often the same page of a listing is asked for again, each time with the retries of a request.
-const PAGE_RETRIES: u32 = 3;
+/// How often a page of a listing is requested again, in addition to the retries of each request.
+const PAGE_RETRIES_MAX: u32 = 3;
 
-/// How long a listing may take; nobody waits for a store whose pages never end.
-const LIST_MAX: Duration = Duration::from_secs(900);
+/// The timeout of a complete listing, in case the store's pages never end.
+const LIST_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// How many objects may lie beside the snapshots before we say that this is no place for them.
+/// The maximum number of objects under the prefix.
 const OBJECTS_MAX: u32 = 1_000_000;
 
-/// Snapshots as objects under a prefix.
+/// Keeps snapshots as objects under a prefix.
 #[derive(Debug, Clone)]
-pub struct Objects {
+pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     prefix: Path,
-    /// The one name of all snapshots, if they overwrite each other.
-    only: Option<Path>,
-    /// For people: which cloud, which bucket.
-    described: String,
-    patience: Patience,
+    /// The single key of all snapshots, if each one replaces the last.
+    static_key: Option<Path>,
+    /// The cloud and the bucket, for users.
+    description: String,
+    timeouts: Timeouts,
 }
 
-impl Objects {
-    /// The snapshots under a prefix of a bucket.
+impl Bucket {
+    /// Creates a store for the snapshots under a prefix of a bucket.
     ///
     /// # Errors
-    /// [`StoreError::Settings`] if prefix or name can't be.
+    /// [`StoreError::Settings`] if the prefix or the key is invalid.
     pub fn new(
         store: Arc<dyn ObjectStore>,
         prefix: &str,
@@ -59,54 +59,54 @@ impl Objects {
         Ok(Self {
             store,
             prefix: path(prefix.trim_matches('/'))?,
-            only: only.map(path).transpose()?,
-            described,
-            patience: Patience::default(),
+            static_key: only.map(path).transpose()?,
+            description: described,
+            timeouts: Timeouts::default(),
         })
     }
 
-    /// The same bucket, with this key for every name.
-    pub(super) fn at(mut self, key: &str) -> Result<Self, StoreError> {
-        self.only = Some(path(key)?);
+    /// Uses this key for every name.
+    pub(super) fn with_static_key(mut self, key: &str) -> Result<Self, StoreError> {
+        self.static_key = Some(path(key)?);
         Ok(self)
     }
 
     fn key(&self, name: Name) -> Path {
-        match &self.only {
+        match &self.static_key {
             Some(only) => only.clone(),
             None => self.prefix.clone().join(name.to_string()),
         }
     }
 
     fn note_key(&self, name: Name) -> Path {
-        Path::from(format!("{}{NOTE}", self.key(name)))
+        Path::from(format!("{}{NOTE_SUFFIX}", self.key(name)))
     }
 
-    fn what(&self, what: &str) -> String {
-        format!("cannot {what} ({})", self.described)
+    fn action(&self, what: &str) -> String {
+        format!("cannot {what} ({})", self.description)
     }
 
-    /// Other patience than the default.
+    /// Replaces the default timeouts.
     #[must_use]
-    pub fn with_patience(mut self, patience: Patience) -> Self {
-        self.patience = patience;
+    pub fn with_timeouts(mut self, timeouts: Timeouts) -> Self {
+        self.timeouts = timeouts;
         self
     }
 
-    async fn list_all(&self) -> Result<Vec<Stored>, StoreError> {
-        if self.only.is_some() {
+    async fn list_all(&self) -> Result<Vec<StoredSnapshot>, StoreError> {
+        if self.static_key.is_some() {
             return Ok(Vec::new());
         }
-        let what = self.what("list the snapshots");
-        let mut listed = Listed::default();
+        let what = self.action("list the snapshots");
+        let mut listed = Listing::default();
         let list = async {
-            // Whatever comes before our names is not asked for.
+            // Starts the listing at the prefix of snapshot names.
             let mut after = self.prefix.clone().join(NAMES_AFTER);
             let mut failures = 0;
             loop {
                 let mut pages = self.store.list_with_offset(Some(&self.prefix), &after);
                 let why = loop {
-                    let longest = self.patience.request;
+                    let longest = self.timeouts.request;
                     match timeout(longest, pages.try_next()).await {
                         Ok(Ok(None)) => return Ok(()),
                         Ok(Ok(Some(object))) => {
@@ -117,43 +117,45 @@ impl Objects {
                             }
                         }
                         Ok(Err(why)) => break why,
-                        Err(_) => return Err(StoreError::failed(&what, Late(longest))),
+                        Err(_) => return Err(StoreError::failed(&what, TimedOut(longest))),
                     }
                 };
-                // A page that broke off is asked for again, and nothing that was listed so far.
+                // Continues after the last object that was listed.
                 failures += 1;
-                if failures > PAGE_RETRIES || !(is_broken_off(&why) || has_ended_credentials(&why))
+                if failures > PAGE_RETRIES_MAX
+                    || !(is_interrupted(&why) || is_unauthenticated(&why))
                 {
-                    return Err(told(what.clone(), why));
+                    return Err(store_error(what.clone(), why));
                 }
             }
         };
-        match timeout(LIST_MAX, list).await {
+        match timeout(LIST_TIMEOUT, list).await {
             Ok(done) => done?,
-            Err(_) => return Err(StoreError::failed(what, Late(LIST_MAX))),
+            Err(_) => return Err(StoreError::failed(what, TimedOut(LIST_TIMEOUT))),
         }
-        Ok(listed.found())
+        Ok(listed.into_snapshots())
     }
 
     async fn open(&self, name: Name) -> Result<Content, StoreError> {
         let key = self.key(name);
-        let what = self.what(&format!("read {key}"));
-        let longest = self.patience.request;
-        let got = signed_step(&what, longest, || self.store.get(&key)).await?;
+        let what = self.action(&format!("read {key}"));
+        let longest = self.timeouts.request;
+        let got = request_with_reauth(&what, longest, || self.store.get(&key)).await?;
         let size = got.meta.size;
         let state = Some((got.into_stream(), 0));
         Ok(stream::unfold(state, move |state| {
             let what = what.clone();
             async move {
                 let (mut pieces, read) = state?;
-                match step(&what, longest, pieces.try_next()).await {
+                match with_time_limit(&what, longest, pieces.try_next()).await {
                     Ok(Some(piece)) => {
                         let read = read + piece.len() as u64;
                         Some((Ok(piece), Some((pieces, read))))
                     }
                     Ok(None) if read == size => None,
                     Ok(None) => {
-                        let why = format!("{what}: the store said {size} bytes and sent {read}");
+                        let why =
+                            format!("{what}: the store announced {size} bytes and sent {read}");
                         Some((Err(io::Error::other(why)), None))
                     }
                     Err(why) => Some((Err(io::Error::other(why)), None)),
@@ -166,58 +168,64 @@ impl Objects {
 
     async fn put_note(&self, name: Name, note: Bytes) -> Result<(), StoreError> {
         let key = self.note_key(name);
-        let what = || self.what(&format!("write {key}"));
-        check_note(what, note.len() as u64)?;
+        let what = || self.action(&format!("write {key}"));
+        check_note_size(what, note.len() as u64)?;
         let put = || self.store.put(&key, note.clone().into());
-        signed_step(&what(), self.patience.request, put).await.map(|_| ())
+        request_with_reauth(&what(), self.timeouts.request, put).await.map(|_| ())
     }
 
     async fn get_note(&self, name: Name) -> Result<Option<Bytes>, StoreError> {
         let key = self.note_key(name);
-        let what = || self.what(&format!("read {key}"));
-        let got = match signed_step(&what(), self.patience.request, || self.store.get(&key)).await {
+        let what = || self.action(&format!("read {key}"));
+        let got = match request_with_reauth(&what(), self.timeouts.request, || self.store.get(&key))
+            .await
+        {
             Ok(got) => got,
             Err(StoreError::NotFound(_)) => return Ok(None),
             Err(why) => return Err(why),
         };
-        check_note(what, got.meta.size)?;
-        // The length that was told is not believed.
+        check_note_size(what, got.meta.size)?;
+        // The announced size may be wrong, so the limit is checked while reading.
         let mut note = BytesMut::new();
         let mut pieces = got.into_stream();
-        while let Some(piece) = step(&what(), self.patience.request, pieces.try_next()).await? {
-            check_note(what, (note.len() + piece.len()) as u64)?;
+        while let Some(piece) =
+            with_time_limit(&what(), self.timeouts.request, pieces.try_next()).await?
+        {
+            check_note_size(what, (note.len() + piece.len()) as u64)?;
             note.extend_from_slice(&piece);
         }
         Ok(Some(note.freeze()))
     }
 
     async fn delete_one(&self, key: &Path, what: &str) -> Result<(), StoreError> {
-        // The library takes an answer of Azure's for what it should be, and panics where it isn't.
+        // The library panics if Azure's response is about other objects than the requested ones.
         let request = || async {
             let request = AssertUnwindSafe(self.store.delete(key)).catch_unwind();
             request.await.unwrap_or_else(|_| {
                 Err(object_store::Error::Generic {
                     store: "bucket",
-                    source: "the answer is about objects that it was not asked for".into(),
+                    source: "the response is about other objects than the requested one".into(),
                 })
             })
         };
-        signed_step(what, self.patience.request, request).await
+        request_with_reauth(what, self.timeouts.request, request).await
     }
 
-    /// The note goes first: a snapshot without one is found again and removed later, a note without a snapshot is not.
-    /// A snapshot that stays, because a hold or a policy keeps it, gets its note back.
+    /// The note is removed first: a snapshot without a note is found again by the next rotation, a note without a snapshot isn't.
+    /// If the snapshot can't be removed, because of a legal hold or a retention policy, its note is restored.
     async fn delete(&self, name: Name) -> Result<(), StoreError> {
         let note = self.get_note(name).await.ok().flatten();
         for key in [self.note_key(name), self.key(name)] {
-            let what = self.what(&format!("remove {key}"));
+            let what = self.action(&format!("remove {key}"));
             match self.delete_one(&key, &what).await {
                 Ok(()) | Err(StoreError::NotFound(_)) => {}
                 Err(why) => {
                     if let Some(note) = note
                         && let Err(why) = self.put_note(name, note).await
                     {
-                        tracing::warn!("The note of a snapshot that stays is lost: {why}");
+                        tracing::warn!(
+                            "Cannot restore the note of a snapshot that could not be removed: {why}"
+                        );
                     }
                     return Err(why);
                 }
@@ -228,23 +236,23 @@ impl Objects {
 }
 
 fn path(text: &str) -> Result<Path, StoreError> {
-    Path::parse(text).map_err(|why| StoreError::Settings(format!("{text:?} can't be a key: {why}")))
+    Path::parse(text).map_err(|why| StoreError::Settings(format!("invalid key {text:?}: {why}")))
 }
 
-/// What a listing found so far. A store may tell of an object twice.
+/// The results of a listing so far. A store may list an object twice.
 #[derive(Debug, Default)]
-struct Listed {
-    snapshots: BTreeMap<Name, Stored>,
+struct Listing {
+    snapshots: BTreeMap<Name, StoredSnapshot>,
     notes: BTreeSet<Name>,
     count: u32,
 }
 
-impl Listed {
+impl Listing {
     fn add(&mut self, object: &ObjectMeta, prefix: &Path, what: &str) -> Result<(), StoreError> {
         self.count += 1;
         if self.count > OBJECTS_MAX {
             let why = format!(
-                "more than {OBJECTS_MAX} objects lie there; give the snapshots a prefix of their own"
+                "there are more than {OBJECTS_MAX} objects; use a separate prefix for snapshots"
             );
             return Err(StoreError::Settings(format!("{what}: {why}")));
         }
@@ -253,12 +261,12 @@ impl Listed {
         let Some(file_name) = object.location.filename().filter(|_| is_direct) else {
             return Ok(());
         };
-        self.notes.extend(Name::of_note(file_name));
+        self.notes.extend(Name::from_note_name(file_name));
         if let Ok(name) = file_name.parse() {
-            let stored = Stored {
+            let stored = StoredSnapshot {
                 name,
                 size: object.size,
-                written: SystemTime::from(object.last_modified),
+                modified_at: SystemTime::from(object.last_modified),
                 has_note: false,
             };
             self.snapshots.insert(name, stored);
@@ -266,30 +274,33 @@ impl Listed {
         Ok(())
     }
 
-    fn found(self) -> Vec<Stored> {
+    fn into_snapshots(self) -> Vec<StoredSnapshot> {
         let Self { snapshots, notes, .. } = self;
-        let noted = |stored: Stored| Stored { has_note: notes.contains(&stored.name), ..stored };
+        let noted = |stored: StoredSnapshot| StoredSnapshot {
+            has_note: notes.contains(&stored.name),
+            ..stored
+        };
         snapshots.into_values().map(noted).collect()
     }
 }
 
-impl Store for Objects {
+impl Store for Bucket {
     fn describe(&self) -> String {
-        self.described.clone()
+        self.description.clone()
     }
 
-    fn list(&self) -> BoxFuture<'_, Result<Vec<Stored>, StoreError>> {
+    fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>> {
         Box::pin(self.list_all())
     }
 
-    fn begin(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
+    fn begin_upload(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
         let target = Target {
             store: Arc::clone(&self.store),
-            what: self.what(&format!("write {}", self.key(name))),
+            action: self.action(&format!("write {}", self.key(name))),
             key: self.key(name),
-            is_new: self.only.is_none(),
+            is_new: self.static_key.is_none(),
         };
-        let upload: Box<dyn Upload> = Box::new(Parts::new(target, self.patience));
+        let upload: Box<dyn Upload> = Box::new(MultipartUploader::new(target, self.timeouts));
         Box::pin(async { Ok(upload) })
     }
 
@@ -310,54 +321,54 @@ impl Store for Objects {
     }
 }
 
-/// Makes a request of a store and waits no longer than `longest`.
-pub(super) async fn step<T>(
+/// Sends a request with a time limit that includes retries.
+pub(super) async fn with_time_limit<T>(
     what: &str,
-    longest: Duration,
+    time_limit: Duration,
     request: impl Future<Output = object_store::Result<T>>,
 ) -> Result<T, StoreError> {
-    match timeout(longest, request).await {
+    match timeout(time_limit, request).await {
         Ok(Ok(done)) => Ok(done),
-        Ok(Err(why)) => Err(told(what.to_owned(), why)),
-        Err(_) => Err(StoreError::failed(what, Late(longest))),
+        Ok(Err(why)) => Err(store_error(what.to_owned(), why)),
+        Err(_) => Err(StoreError::failed(what, TimedOut(time_limit))),
     }
 }
 
-/// Like [`step`], and makes the request again if the store says that the credentials have ended.
+/// Like [`with_time_limit`], and sends the request again if the store reports that the credentials have expired.
 ///
-/// The library signs a request once, however often it sends it, so only a new request has new credentials.
-pub(super) async fn signed_step<T, F>(
+/// The library signs a request only once, whatever the number of retries, so only a new request has new credentials.
+pub(super) async fn request_with_reauth<T, F>(
     what: &str,
-    longest: Duration,
+    time_limit: Duration,
     mut request: impl FnMut() -> F,
 ) -> Result<T, StoreError>
 where
     F: Future<Output = object_store::Result<T>>,
 {
     let tries = async {
-        for pause in CREDENTIAL_PAUSES {
+        for pause in REAUTH_DELAYS {
             match request().await {
-                Err(why) if has_ended_credentials(&why) => sleep(pause).await,
+                Err(why) if is_unauthenticated(&why) => sleep(pause).await,
                 done => return done,
             }
         }
         request().await
     };
-    step(what, longest, tries).await
+    with_time_limit(what, time_limit, tries).await
 }
 
-/// How long is waited for other credentials before a request is signed once more.
-pub(super) const CREDENTIAL_PAUSES: [Duration; 2] =
+/// The delays before a request is signed again.
+pub(super) const REAUTH_DELAYS: [Duration; 2] =
     [Duration::from_millis(200), Duration::from_secs(2)];
 
-/// Whether the store refused credentials that were good once.
-fn has_ended_credentials(why: &object_store::Error) -> bool {
+/// Returns whether the store rejected the credentials, which may have expired.
+fn is_unauthenticated(why: &object_store::Error) -> bool {
     matches!(why, object_store::Error::Unauthenticated { .. })
-        || chain(why).contains("status code: 401")
+        || error_chain(why).contains("status code: 401")
 }
 
-/// Whether an answer ended too early, for which the library doesn't ask once more.
-fn is_broken_off(why: &object_store::Error) -> bool {
+/// Returns whether the response was cut off, which the library doesn't retry.
+fn is_interrupted(why: &object_store::Error) -> bool {
     let mut below: Option<&(dyn Error + 'static)> = Some(why);
     while let Some(inner) = below {
         if let Some(why) = inner.downcast_ref::<HttpError>() {
@@ -369,5 +380,5 @@ fn is_broken_off(why: &object_store::Error) -> bool {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the store didn't do it within {0:?}")]
-struct Late(Duration);
+#[error("the store didn't finish within {0:?}")]
+struct TimedOut(Duration);

@@ -1,4 +1,4 @@
-//! The upload of an object in parts.
+//! Multipart uploads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,101 +15,101 @@ use object_store::{
 };
 use tokio::time::sleep;
 
-use super::objects::{CREDENTIAL_PAUSES, signed_step, step};
-use super::{Patience, StoreError, Upload};
+use super::objects::{REAUTH_DELAYS, request_with_reauth, with_time_limit};
+use super::{StoreError, Timeouts, Upload};
 
 const MIB: usize = 1 << 20;
 
-/// Sizes of parts: so many of each size, one after the other.
+/// The sizes of parts: how many parts have each size, in order.
 ///
-/// How long a snapshot is shows only at its end, and S3 and Google take 10,000 parts, each but the last of 5 MiB or more
-/// (<https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>,
-/// <https://cloud.google.com/storage/quotas#requests>), so the parts grow with it. Cloudflare's R2 wants all of one size
-/// (<https://developers.cloudflare.com/r2/objects/multipart-objects/>), so they don't before 39 GiB.
-const SIZES: [(usize, usize); 3] = [(5_000, 8 * MIB), (2_500, 32 * MIB), (2_499, 128 * MIB)];
+/// The size of a snapshot isn't known in advance, and S3 and Google Cloud Storage accept 10,000 parts, each but the last one with
+/// at least 5 MiB (<https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>,
+/// <https://cloud.google.com/storage/quotas#requests>). So the parts grow during the upload. Cloudflare R2 requires parts of
+/// equal size (<https://developers.cloudflare.com/r2/objects/multipart-objects/>), so they don't grow before 39 GiB.
+const PART_SIZES: [(usize, usize); 3] = [(5_000, 8 * MIB), (2_500, 32 * MIB), (2_499, 128 * MIB)];
 
-/// How many parts may be on their way; with the one that is being filled they are all that is in memory.
-const PARTS_MAX: usize = 2;
+/// The maximum number of parts in flight. Together with the part that is being filled they limit the memory use.
+const PARTS_IN_FLIGHT_MAX: usize = 2;
 
-/// The longest pause before a part is sent again.
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The maximum delay before a part is sent again.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// The size of the part with this number, counted from 0, unless there can't be so many.
+/// Returns the size of a part by its number from 0; `None` beyond the last one.
 fn part_size(number: usize) -> Option<usize> {
     let mut before = 0;
-    SIZES.into_iter().find_map(|(count, size)| {
+    PART_SIZES.into_iter().find_map(|(count, size)| {
         before += count;
         (number < before).then_some(size)
     })
 }
 
-/// Where an upload goes.
+/// The target of an upload.
 pub(super) struct Target {
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) key: Path,
-    /// Whether nothing else has or had this key.
+    /// Whether the key was never used before.
     pub(super) is_new: bool,
-    /// What is being done, for error messages.
-    pub(super) what: String,
+    /// The operation, for error messages.
+    pub(super) action: String,
 }
 
 impl Target {
-    async fn look(&self, longest: Duration) -> Result<ObjectMeta, StoreError> {
-        signed_step(&self.what, longest, || self.store.head(&self.key)).await
+    async fn head(&self, longest: Duration) -> Result<ObjectMeta, StoreError> {
+        request_with_reauth(&self.action, longest, || self.store.head(&self.key)).await
     }
 
-    /// Removes what is no whole snapshot; the text says if it is still there.
+    /// Removes an incomplete object; returns a text for the error message if that fails.
     async fn remove(&self, longest: Duration) -> String {
-        match signed_step(&self.what, longest, || self.store.delete(&self.key)).await {
+        match request_with_reauth(&self.action, longest, || self.store.delete(&self.key)).await {
             Ok(()) => String::new(),
-            Err(why) => format!("; it is still there: {why}"),
+            Err(why) => format!("; the incomplete object can't be removed: {why}"),
         }
     }
 }
 
-/// An upload in parts. Until the last request joins them, a store shows nothing.
-pub(super) struct Parts {
+/// An upload in parts. The object becomes visible with the last request, which joins them.
+pub(super) struct MultipartUploader {
     to: Target,
-    patience: Patience,
-    filling: BytesMut,
-    /// Begun with the first part that is full; what is shorter goes in one request.
+    timeouts: Timeouts,
+    buffer: BytesMut,
+    /// Created with the first full part; a smaller object is sent in one request.
     upload: Option<Box<dyn MultipartUpload>>,
-    on_their_way: FuturesUnordered<UploadPart>,
-    /// Number of parts sent so far.
-    count: usize,
-    sent: u64,
+    in_flight: FuturesUnordered<UploadPart>,
+    /// The number of parts sent so far.
+    parts_sent: usize,
+    bytes_sent: u64,
 }
 
-impl std::fmt::Debug for Parts {
+impl std::fmt::Debug for MultipartUploader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Parts")
             .field("key", &self.to.key)
-            .field("on_their_way", &self.on_their_way.len())
+            .field("on_their_way", &self.in_flight.len())
             .finish_non_exhaustive()
     }
 }
 
-impl Parts {
-    pub(super) fn new(to: Target, patience: Patience) -> Self {
+impl MultipartUploader {
+    pub(super) fn new(to: Target, timeouts: Timeouts) -> Self {
         Self {
             to,
-            patience,
-            filling: BytesMut::new(),
+            timeouts,
+            buffer: BytesMut::new(),
             upload: None,
-            on_their_way: FuturesUnordered::new(),
-            count: 0,
-            sent: 0,
+            in_flight: FuturesUnordered::new(),
+            parts_sent: 0,
+            bytes_sent: 0,
         }
     }
 
-    async fn add(&mut self, mut bytes: Bytes) -> Result<(), StoreError> {
+    async fn append(&mut self, mut bytes: Bytes) -> Result<(), StoreError> {
         while !bytes.is_empty() {
             let size = self.next_size()?;
-            let room = size - self.filling.len();
-            self.filling.extend_from_slice(&bytes.split_to(room.min(bytes.len())));
-            if self.filling.len() == size {
+            let room = size - self.buffer.len();
+            self.buffer.extend_from_slice(&bytes.split_to(room.min(bytes.len())));
+            if self.buffer.len() == size {
                 let next = BytesMut::with_capacity(size);
-                let part = std::mem::replace(&mut self.filling, next);
+                let part = std::mem::replace(&mut self.buffer, next);
                 self.send(part.freeze()).await?;
             }
         }
@@ -117,10 +117,10 @@ impl Parts {
     }
 
     fn next_size(&self) -> Result<usize, StoreError> {
-        part_size(self.count).ok_or_else(|| {
-            let longest = self.sent >> 30;
-            let why = format!("it is longer than the {longest} GiB that stores take in parts");
-            StoreError::failed(&self.to.what, why)
+        part_size(self.parts_sent).ok_or_else(|| {
+            let longest = self.bytes_sent >> 30;
+            let why = format!("it exceeds {longest} GiB, the maximum size of a multipart upload");
+            StoreError::failed(&self.to.action, why)
         })
     }
 
@@ -128,125 +128,131 @@ impl Parts {
         let mut upload = match self.upload.take() {
             Some(upload) => upload,
             None => {
-                let policy = Arc::new(PartRetry(self.patience));
+                let policy = Arc::new(PartRetryPolicy(self.timeouts));
                 let options = PutMultipartOptions::default().with_retry_policy(policy);
                 let begin = || (self.to.store).put_multipart_opts(&self.to.key, options.clone());
-                signed_step(&self.to.what, self.patience.request, begin).await?
+                request_with_reauth(&self.to.action, self.timeouts.request, begin).await?
             }
         };
-        self.count += 1;
-        self.sent += part.len() as u64;
-        self.on_their_way.push(upload.put_part(part.into()));
+        self.parts_sent += 1;
+        self.bytes_sent += part.len() as u64;
+        self.in_flight.push(upload.put_part(part.into()));
         self.upload = Some(upload);
-        self.wait_for(PARTS_MAX - 1).await
+        self.wait_until_in_flight(PARTS_IN_FLIGHT_MAX - 1).await
     }
 
-    /// Waits until no more than so many parts are on their way.
-    async fn wait_for(&mut self, count: usize) -> Result<(), StoreError> {
-        while self.on_their_way.len() > count {
-            let longest = self.patience.part;
-            let next = self.on_their_way.next();
+    /// Waits until at most this many parts are in flight.
+    async fn wait_until_in_flight(&mut self, count: usize) -> Result<(), StoreError> {
+        while self.in_flight.len() > count {
+            let longest = self.timeouts.part;
+            let next = self.in_flight.next();
             let next = async { next.await.unwrap_or(Ok(())) };
-            step(&self.to.what, longest, next).await?;
+            with_time_limit(&self.to.action, longest, next).await?;
         }
         Ok(())
     }
 
     async fn finish(&mut self) -> Result<(), StoreError> {
-        let rest = std::mem::take(&mut self.filling).freeze();
+        let rest = std::mem::take(&mut self.buffer).freeze();
         if self.upload.is_none() {
-            self.sent = rest.len() as u64;
+            self.bytes_sent = rest.len() as u64;
             let put = || self.to.store.put(&self.to.key, rest.clone().into());
-            return signed_step(&self.to.what, self.patience.part, put).await.map(|_| ());
+            return request_with_reauth(&self.to.action, self.timeouts.part, put).await.map(|_| ());
         }
         if !rest.is_empty() {
             self.send(rest).await?;
         }
-        self.wait_for(0).await?;
+        self.wait_until_in_flight(0).await?;
         let Some(mut upload) = self.upload.take() else {
             return Ok(());
         };
         // "Processing of a CompleteMultipartUpload request could take several minutes to finalize."
         // <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CompleteMultipartUpload.html>
-        let completed = step(&self.to.what, self.patience.part, upload.complete()).await;
+        let completed =
+            with_time_limit(&self.to.action, self.timeouts.part, upload.complete()).await;
         if completed.is_err() {
             self.upload = Some(upload);
         }
         completed.map(|_| ())
     }
 
-    async fn give_up(&mut self) {
-        self.on_their_way.clear();
+    async fn abort_upload(&mut self) {
+        self.in_flight.clear();
         if let Some(mut upload) = self.upload.take()
-            && let Err(why) = step(&self.to.what, self.patience.request, upload.abort()).await
+            && let Err(why) =
+                with_time_limit(&self.to.action, self.timeouts.request, upload.abort()).await
         {
-            // No snapshot can come of it; a lifecycle rule of the bucket removes the parts some day.
-            tracing::warn!("cannot take back an upload that was broken off: {why}");
+            // An incomplete upload never becomes visible. A lifecycle rule of the bucket can remove its parts.
+            tracing::warn!("cannot abort an incomplete multipart upload: {why}");
         }
     }
 
-    /// Publishes, and looks at what is there then.
-    async fn publish_now(&mut self) -> Result<(), StoreError> {
-        let longest = self.patience.request;
+    /// Completes the upload and checks the resulting object.
+    async fn complete_and_check(&mut self) -> Result<(), StoreError> {
+        let longest = self.timeouts.request;
         let before = match self.to.is_new {
-            true => Before::Nothing,
-            false => match self.to.look(longest).await {
-                Ok(object) => Before::Object(object),
-                Err(StoreError::NotFound(_)) => Before::Nothing,
-                Err(_) => Before::Unknown,
+            true => PreviousObject::None,
+            false => match self.to.head(longest).await {
+                Ok(object) => PreviousObject::Object(object),
+                Err(StoreError::NotFound(_)) => PreviousObject::None,
+                Err(_) => PreviousObject::Unknown,
             },
         };
         let published = self.finish().await;
         if published.is_err() {
-            self.give_up().await;
+            self.abort_upload().await;
         }
-        let shown = self.to.look(longest).await;
+        let shown = self.to.head(longest).await;
         match (published, shown) {
-            (Ok(()), Ok(shown)) if shown.size != self.sent => {
+            (Ok(()), Ok(shown)) if shown.size != self.bytes_sent => {
                 let left = match self.to.is_new {
                     true => self.to.remove(longest).await,
                     false => String::new(),
                 };
-                let (sent, has) = (self.sent, shown.size);
-                let why = format!("the store was sent {sent} bytes and has {has}{left}");
-                Err(StoreError::failed(&self.to.what, why))
+                let (sent, has) = (self.bytes_sent, shown.size);
+                let why = format!("{sent} bytes were sent, but the store has {has}{left}");
+                Err(StoreError::failed(&self.to.action, why))
             }
-            // Who may write need not be allowed to look.
+            // The credentials may permit writing but not reading.
             (Ok(()), _) => Ok(()),
-            // The answer was lost, not the request, and all of it is there.
-            (Err(_), Ok(shown)) if shown.size == self.sent && before.is_other(&shown) => Ok(()),
+            // Only the response was lost: the complete object is there.
+            (Err(_), Ok(shown))
+                if shown.size == self.bytes_sent && before.is_replaced_by(&shown) =>
+            {
+                Ok(())
+            }
             (Err(why), _) => Err(why),
         }
     }
 }
 
-impl Upload for Parts {
+impl Upload for MultipartUploader {
     fn write(&mut self, bytes: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
-        Box::pin(self.add(bytes))
+        Box::pin(self.append(bytes))
     }
 
     fn publish(mut self: Box<Self>) -> BoxFuture<'static, Result<(), StoreError>> {
-        Box::pin(async move { self.publish_now().await })
+        Box::pin(async move { self.complete_and_check().await })
     }
 
-    fn abandon(mut self: Box<Self>) -> BoxFuture<'static, ()> {
-        Box::pin(async move { self.give_up().await })
+    fn abort(mut self: Box<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move { self.abort_upload().await })
     }
 }
 
-/// What had the key before an upload was published.
-enum Before {
-    Nothing,
+/// The object that had the key before the upload was completed.
+enum PreviousObject {
+    None,
     Object(ObjectMeta),
-    /// The store doesn't let us look.
+    /// The store denied the request.
     Unknown,
 }
 
-impl Before {
-    /// Whether an object that is there has come since.
-    fn is_other(&self, shown: &ObjectMeta) -> bool {
+impl PreviousObject {
+    /// Returns whether the current object is a different one.
+    fn is_replaced_by(&self, shown: &ObjectMeta) -> bool {
         match self {
-            Self::Nothing => true,
+            Self::None => true,
             Self::Object(before) => {
                 before.e_tag != shown.e_tag || before.last_modified != shown.last_modified
             }
@@ -255,19 +261,19 @@ impl Before {
     }
 }
 
-/// Sends a part again, with a new signature, where the library's own retries don't reach.
+/// Retries parts, with a new signature, where the library's own retries don't.
 ///
-/// Those begin no further try once [`Patience::retry_time`] is over, which a part on a slow line takes by itself, and
-/// they never sign a request anew.
+/// The library starts no further attempt after [`Timeouts::retry_period`], which a single part on a slow connection may exceed, and
+/// it never signs a request again.
 #[derive(Debug)]
-struct PartRetry(Patience);
+struct PartRetryPolicy(Timeouts);
 
-impl PartRetry {
-    fn pause(&self, context: &RetryContext) -> Option<Duration> {
+impl PartRetryPolicy {
+    fn delay(&self, context: &RetryContext) -> Option<Duration> {
         let attempt = context.attempt;
-        let is_passing = match context.failure {
+        let is_transient = match context.failure {
             RetryFailure::Status(StatusCode::UNAUTHORIZED) => {
-                return CREDENTIAL_PAUSES.get(attempt - 1).copied();
+                return REAUTH_DELAYS.get(attempt - 1).copied();
             }
             RetryFailure::Status(status) => {
                 status.is_server_error()
@@ -280,19 +286,19 @@ impl PartRetry {
             _ => false,
         };
         let attempts = u32::try_from(attempt).unwrap_or(u32::MAX);
-        let has_run_out_of_time = context.elapsed > self.0.retry_time.saturating_mul(attempts);
-        (is_passing && has_run_out_of_time && attempt <= self.0.retries)
-            .then(|| PAUSE_MAX.min(Duration::from_secs(1 << attempts.min(5))))
+        let has_run_out_of_time = context.elapsed > self.0.retry_period.saturating_mul(attempts);
+        (is_transient && has_run_out_of_time && attempt <= self.0.retries)
+            .then(|| RETRY_DELAY_MAX.min(Duration::from_secs(1 << attempts.min(5))))
     }
 }
 
-impl RetryPolicy for PartRetry {
+impl RetryPolicy for PartRetryPolicy {
     fn retry<'here, 'call>(&'here self, context: RetryContext) -> BoxFuture<'call, bool>
     where
         'here: 'call,
     {
         Box::pin(async move {
-            let Some(pause) = self.pause(&context) else {
+            let Some(pause) = self.delay(&context) else {
                 return false;
             };
             sleep(pause).await;
@@ -306,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_grow_with_the_snapshot_and_are_no_more_than_stores_take() {
+    fn part_sizes_grow_to_stay_within_the_part_limit() {
         let sizes: Vec<usize> = (0..).map_while(part_size).collect();
         assert_eq!(sizes.len(), 9_999);
         assert!(sizes.is_sorted() && sizes[0] == 8 * MIB);

@@ -1,4 +1,4 @@
-//! Amazon S3 and what speaks like it: where the bucket is, who we are there, and how it encrypts.
+//! Amazon S3 and compatible stores: endpoints, credentials and server-side encryption.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -6,51 +6,51 @@ use std::net::IpAddr;
 use cloud::aws::{self, Sts};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 
-use super::{Objects, Patience, StoreError, http, retries};
-use crate::location::Environment;
+use super::{Bucket, StoreError, Timeouts, http, retry_config};
+use crate::location::EnvLookup;
 
 mod credentials;
 mod service;
 
-/// Amazon S3, or what speaks like it.
+/// Amazon S3 or a compatible store.
 ///
-/// What is empty comes from where Amazon's own tools look for it: the environment (`AWS_…`), the files in `~/.aws`, the
-/// container's or the machine's role.
+/// Empty settings are looked up as the AWS CLI does: in the environment (`AWS_…`), in the files in `~/.aws`, and in the role of the
+/// container or machine.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct S3 {
-    /// The region; needed for Amazon's own.
+    /// The region; required for Amazon S3.
     pub region: String,
     /// The bucket.
     pub bucket: String,
-    /// How keys begin.
+    /// The prefix of keys.
     pub key_prefix: String,
-    /// Whose credentials; needs the secret as well.
+    /// The access key id; requires the secret access key.
     pub access_key_id: String,
-    /// Their secret.
+    /// The secret access key.
     pub secret_access_key: String,
-    /// A token for credentials that end.
+    /// The session token of temporary credentials.
     pub session_token: String,
-    /// Where the store is, if it isn't Amazon's: an `http://` or `https://` URL.
+    /// The `http://` or `https://` URL of a store other than Amazon S3.
     pub endpoint: String,
-    /// Whether the bucket is named in the path instead of in the host, as it is anyhow where no host can be named so.
+    /// Whether the bucket is part of the path instead of the host name. It always is where the host name can't contain it.
     pub force_path_style: bool,
-    /// Whether the store encrypts what it keeps, with keys of its own.
+    /// Whether the store encrypts objects with its own keys.
     pub server_side_encryption: bool,
-    /// Whether it does so with KMS.
+    /// Whether the store encrypts objects with KMS.
     pub enable_kms: bool,
-    /// With which of KMS's keys; empty for its default one.
+    /// The KMS key; empty for the default one.
     pub kms_key: String,
-    /// The one key of all snapshots, which then overwrite each other; empty for a new one each.
+    /// A single key for all snapshots, each of which replaces the last; empty for a new key each.
     pub static_snapshot_name: String,
-    /// A role to take on, with the other credentials or with a token.
+    /// A role to assume, with the other credentials or with a web identity token.
     pub role_arn: String,
-    /// What its sessions are called.
+    /// The session name for the role.
     pub role_session_name: String,
-    /// The file with the token that proves who may take it on.
+    /// The file with the web identity token for the role.
     pub web_identity_token_file: String,
-    /// Where roles are given, if not at Amazon's.
+    /// The STS endpoint, if it isn't the region's.
     pub sts_endpoint: String,
-    /// Where this machine's own credentials are asked for, if not where every instance of EC2 does.
+    /// The endpoint of the instance metadata service, if it isn't the default one.
     pub iam_endpoint: String,
 }
 
@@ -66,49 +66,49 @@ impl fmt::Debug for S3 {
     }
 }
 
-/// The name of the roles' sessions, unless settings give another one.
+/// The default session name.
 const SESSION_NAME: &str = "consul-snapshot";
 
 impl S3 {
     pub(super) fn open(
         &self,
-        environment: Environment<'_>,
-        patience: Patience,
-    ) -> Result<Objects, StoreError> {
+        environment: EnvLookup<'_>,
+        timeouts: Timeouts,
+    ) -> Result<Bucket, StoreError> {
         if self.bucket.is_empty() {
-            return Err(StoreError::settings("S3 needs a bucket"));
+            return Err(StoreError::settings("S3 requires a bucket"));
         }
-        let place = self.place(environment)?;
-        let source = credentials::source(self, environment)?;
+        let endpoints = self.endpoints(environment)?;
+        let source = credentials::credential_source(self, environment)?;
         let mut builder = AmazonS3Builder::new()
-            .with_http_connector(service::S3Connector(http::Connector { patience }))
-            .with_client_options(http::options(&place.endpoint))
-            .with_retry(retries(patience))
-            .with_region(&place.region)
+            .with_http_connector(service::S3Connector(http::Connector { timeouts }))
+            .with_client_options(http::options(&endpoints.endpoint))
+            .with_retry(retry_config(timeouts))
+            .with_region(&endpoints.region)
             .with_bucket_name(&self.bucket)
-            .with_endpoint(&place.endpoint)
-            .with_virtual_hosted_style_request(place.is_host)
-            // One at a time is all that is ever removed, and not every store knows how to remove many.
+            .with_endpoint(&endpoints.endpoint)
+            .with_virtual_hosted_style_request(endpoints.is_virtual_hosted)
+            // Objects are removed one by one, and not every store supports bulk deletion.
             .with_config(AmazonS3ConfigKey::DisableBulkDelete, "true")
-            .with_credentials(credentials::provider(source, place.sts.clone()));
+            .with_credentials(credentials::provider(source, endpoints.sts.clone()));
         if self.enable_kms || self.server_side_encryption {
             let kind = if self.enable_kms { "aws:kms" } else { "AES256" };
-            builder = encrypted(builder, "aws_server_side_encryption", kind)?;
+            builder = with_encryption_option(builder, "aws_server_side_encryption", kind)?;
         }
         if self.enable_kms && !self.kms_key.is_empty() {
-            builder = encrypted(builder, "aws_sse_kms_key_id", &self.kms_key)?;
+            builder = with_encryption_option(builder, "aws_sse_kms_key_id", &self.kms_key)?;
         }
         let store = builder.build().map_err(StoreError::settings)?;
         let described = format!(
             "Amazon S3 -> Region: {:?} Bucket: {:?} Key Prefix: {:?}",
-            place.region, self.bucket, self.key_prefix
+            endpoints.region, self.bucket, self.key_prefix
         );
         let only = Some(self.static_snapshot_name.as_str()).filter(|name| !name.is_empty());
-        let objects = Objects::new(std::sync::Arc::new(store), &self.key_prefix, only, described)?;
-        Ok(objects.with_patience(patience))
+        let objects = Bucket::new(std::sync::Arc::new(store), &self.key_prefix, only, described)?;
+        Ok(objects.with_timeouts(timeouts))
     }
 
-    fn place(&self, environment: Environment<'_>) -> Result<Place, StoreError> {
+    fn endpoints(&self, environment: EnvLookup<'_>) -> Result<Endpoints, StoreError> {
         let var = |names: &[&str]| names.iter().find_map(|name| environment(name));
         let given = |setting: &str, names: &[&str]| {
             let setting = Some(setting.to_owned()).filter(|setting| !setting.is_empty());
@@ -117,56 +117,56 @@ impl S3 {
         let endpoint =
             given(&self.endpoint, &["AWS_S3_ENDPOINT", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]);
         let region = given(&self.region, &["AWS_REGION", "AWS_DEFAULT_REGION"]);
-        // Stores that aren't Amazon's have no part in its profiles.
+        // The region in AWS profiles applies only to AWS.
         let region = match &endpoint {
             None => region.or_else(|| aws::region(environment)),
             Some(_) => region,
         };
         if region.is_none() && endpoint.is_none() {
             return Err(StoreError::settings(
-                "S3 needs a region, or an endpoint that isn't Amazon's",
+                "S3 requires a region, or the endpoint of another store",
             ));
         }
-        // What stores that aren't Amazon's take for granted.
+        // Other stores use this region by default.
         let region = region.unwrap_or_else(|| "us-east-1".to_owned());
-        let mut sts = Sts::of(&region, environment);
+        let mut sts = Sts::for_region(&region, environment);
         if !self.sts_endpoint.is_empty() {
             sts.endpoint.clone_from(&self.sts_endpoint);
         }
-        sts.endpoint = address(&sts.endpoint)?.into();
+        sts.endpoint = parse_endpoint(&sts.endpoint)?.into();
         let endpoint =
             endpoint.unwrap_or_else(|| format!("https://s3.{region}.{}", aws::domain(&region)));
-        let mut endpoint = address(&endpoint)?;
+        let mut endpoint = parse_endpoint(&endpoint)?;
         let in_path = self.force_path_style
             || var(&["AWS_S3_FORCE_PATH_STYLE"])
                 .is_some_and(|value| value == "true" || value == "1");
-        let is_host = !in_path && can_be_host(&endpoint, &self.bucket);
+        let is_host = !in_path && supports_virtual_host(&endpoint, &self.bucket);
         if is_host {
             let host = endpoint.host_str().unwrap_or_default();
             let host = format!("{}.{host}", self.bucket);
             endpoint.set_host(Some(&host)).map_err(StoreError::settings)?;
         }
-        Ok(Place {
+        Ok(Endpoints {
             region,
             endpoint: endpoint.as_str().trim_end_matches('/').to_owned(),
-            is_host,
+            is_virtual_hosted: is_host,
             sts,
         })
     }
 }
 
-/// Where everything is.
+/// The endpoints of the bucket and of STS.
 #[derive(Debug)]
-struct Place {
+struct Endpoints {
     region: String,
     endpoint: String,
-    /// Whether the bucket is part of the endpoint's host already.
-    is_host: bool,
+    /// Whether the bucket is part of the host name.
+    is_virtual_hosted: bool,
     sts: Sts,
 }
 
-/// An address as people write it: without a scheme it is one of HTTPS.
-fn address(text: &str) -> Result<reqwest::Url, StoreError> {
+/// Parses an endpoint. The default scheme is HTTPS.
+fn parse_endpoint(text: &str) -> Result<reqwest::Url, StoreError> {
     let full = match text.contains("://") {
         true => text.to_owned(),
         false => format!("https://{text}"),
@@ -175,26 +175,26 @@ fn address(text: &str) -> Result<reqwest::Url, StoreError> {
     match url {
         Ok(url) if matches!(url.scheme(), "http" | "https") && url.has_host() => Ok(url),
         _ => Err(StoreError::Settings(format!(
-            "{text:?} can't be the address of a store: it is like https://host or http://host:port"
+            "invalid endpoint {text:?}: expected https://host or http://host:port"
         ))),
     }
 }
 
-/// Whether a host can have the bucket's name before its own. An address or a bare name can't, and no certificate names what
-/// has dots in it.
-fn can_be_host(endpoint: &reqwest::Url, bucket: &str) -> bool {
+/// Returns whether the bucket can be a subdomain of the endpoint. IP addresses and single-label names have no subdomains, and
+/// wildcard certificates don't match a bucket with dots.
+fn supports_virtual_host(endpoint: &reqwest::Url, bucket: &str) -> bool {
     let host = endpoint.host_str().unwrap_or_default();
     let is_address = host.starts_with('[') || host.parse::<IpAddr>().is_ok();
     let is_label = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     host.contains('.') && !is_address && bucket.bytes().all(is_label)
 }
 
-fn encrypted(
+fn with_encryption_option(
     builder: AmazonS3Builder,
     key: &str,
     value: &str,
 ) -> Result<AmazonS3Builder, StoreError> {
-    // The keys have no public names in the library but these.
+    // The library has no public constants for these options.
     let key: AmazonS3ConfigKey = key.parse().map_err(StoreError::settings)?;
     Ok(builder.with_config(key, value))
 }

@@ -1,17 +1,17 @@
-//! Credentials that others lend: roles, tokens, containers, instances; each asked as the public documents of its API say.
+//! Temporary credentials from roles, tokens, containers and instances, according to the public API documentation.
 
 use std::sync::{Arc, Mutex};
 
-use backup::stores::{Destination, S3, Store, open_with};
+use backup::stores::{S3, Store, StoreSettings, open_with};
 use futures::StreamExt;
 use http::{Extensions, HeaderMap, Method, StatusCode, Uri};
 use s3s::route::S3Route;
 use s3s::{Body, S3Request, S3Response, S3Result, s3_error};
 
-use crate::server::{LENT, S3Server, Server, answer, patience};
+use crate::server::{S3Server, Server, TEMPORARY_KEYS, answer, timeouts};
 use crate::suite::{ids, named, write};
 
-/// The service that gives out roles, in the same server. It checks signatures as the rest of it does.
+/// An STS endpoint on the S3 server, which checks its signatures as well.
 #[derive(Clone, Default)]
 struct Sts {
     asked: Arc<Mutex<Vec<String>>>,
@@ -28,20 +28,20 @@ impl S3Route for Sts {
     }
 
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
-        let who = request.credentials.map(|known| known.access_key);
+        let caller = request.credentials.map(|known| known.access_key);
         let pieces: Vec<_> = request.input.map(|piece| piece.unwrap()).collect().await;
         let form = String::from_utf8(pieces.concat()).unwrap();
         let action = form.split('&').next().unwrap();
         let has_proof = match action {
-            "Action=AssumeRole" => who.is_some() && request.service.as_deref() == Some("sts"),
+            "Action=AssumeRole" => caller.is_some() && request.service.as_deref() == Some("sts"),
             "Action=AssumeRoleWithWebIdentity" => form.contains("&WebIdentityToken=to%2Fken"),
             _ => false,
         };
-        self.asked.lock().unwrap().push(format!("{} {form}", who.unwrap_or_default()));
+        self.asked.lock().unwrap().push(format!("{} {form}", caller.unwrap_or_default()));
         if !has_proof {
             return Err(s3_error!(AccessDenied, "no proof"));
         }
-        let (id, secret) = LENT;
+        let (id, secret) = TEMPORARY_KEYS;
         Ok(S3Response::new(Body::from(format!(
             "<{action}Response xmlns=\"https://sts.amazonaws.com/doc/2011-06-15/\"><Result><Credentials>\
              <AccessKeyId>{id}</AccessKeyId><SecretAccessKey>{secret}</SecretAccessKey>\
@@ -59,21 +59,21 @@ async fn with_sts() -> (S3Server, Sts) {
     (server, sts)
 }
 
-/// Uses the store a bit; all of it must be signed with what was lent.
-async fn uses_what_was_lent(store: &dyn Store, server: &S3Server) {
+/// Uses the store and checks that all requests are signed with the temporary credentials.
+async fn uses_temporary_keys(store: &dyn Store, server: &S3Server) {
     write(store, named(1), b"x").await.unwrap();
     write(store, named(2), b"y").await.unwrap();
     assert_eq!(ids(store).await, [1, 2]);
     let to_bucket = server.server.seen().into_iter().filter(|seen| seen.path != "/");
     for seen in to_bucket {
         let authorization = seen.header("authorization").unwrap();
-        assert!(authorization.contains(LENT.0), "{authorization}");
+        assert!(authorization.contains(TEMPORARY_KEYS.0), "{authorization}");
         assert_eq!(seen.header("x-amz-security-token"), Some("session"));
     }
 }
 
 #[tokio::test]
-async fn a_role_is_taken_on_with_keys() {
+async fn assumes_a_role_with_keys() {
     let (server, sts) = with_sts().await;
     let settings = S3 {
         role_arn: "arn:aws:iam::1:role/backup".into(),
@@ -81,9 +81,9 @@ async fn a_role_is_taken_on_with_keys() {
         sts_endpoint: server.server.url.clone(),
         ..server.settings()
     };
-    let store = open_with(&Destination::S3(settings.clone()), &|_| None, patience()).unwrap();
-    uses_what_was_lent(&*store, &server).await;
-    // Asked once.
+    let store = open_with(&StoreSettings::S3(settings.clone()), &|_| None, timeouts()).unwrap();
+    uses_temporary_keys(&*store, &server).await;
+    // The credentials were requested once.
     assert_eq!(
         *sts.asked.lock().unwrap(),
         [
@@ -93,22 +93,22 @@ async fn a_role_is_taken_on_with_keys() {
     );
 
     let wrong = S3 { secret_access_key: "wrong".into(), ..settings };
-    let store = open_with(&Destination::S3(wrong), &|_| None, patience()).unwrap();
+    let store = open_with(&StoreSettings::S3(wrong), &|_| None, timeouts()).unwrap();
     let why = store.list().await.unwrap_err().to_string();
     assert!(
-        why.contains("the secret access key is not that of the access key id; check both"),
+        why.contains("the secret access key doesn't match the access key id; check both"),
         "{why}"
     );
 }
 
 #[tokio::test]
-async fn a_role_is_taken_on_with_a_token() {
+async fn assumes_a_role_with_a_web_identity_token() {
     let (server, sts) = with_sts().await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token");
     let settings =
         S3 { access_key_id: String::new(), secret_access_key: String::new(), ..server.settings() };
-    // As Kubernetes says it, in the environment.
+    // Kubernetes sets these variables.
     let environment = |name: &str| {
         Some(match name {
             "AWS_WEB_IDENTITY_TOKEN_FILE" => file.display().to_string(),
@@ -117,28 +117,28 @@ async fn a_role_is_taken_on_with_a_token() {
             _ => return None,
         })
     };
-    let store = open_with(&Destination::S3(settings), &environment, patience()).unwrap();
+    let store = open_with(&StoreSettings::S3(settings), &environment, timeouts()).unwrap();
     let why = store.list().await.unwrap_err().to_string();
     assert!(why.contains("cannot read the token in "), "{why}");
     std::fs::write(&file, "wrong").unwrap();
     let why = store.list().await.unwrap_err().to_string();
     assert!(
-        why.contains("cannot get the role arn:r: STS refused: status 403 AccessDenied: no proof"),
+        why.contains("cannot assume role arn:r: STS returned status 403: AccessDenied: no proof"),
         "{why}"
     );
-    // Somebody puts the right one there; it is read each time.
+    // The token file is read each time, so a corrected token is used.
     std::fs::write(&file, "to/ken\n").unwrap();
-    uses_what_was_lent(&*store, &server).await;
+    uses_temporary_keys(&*store, &server).await;
     let asked = sts.asked.lock().unwrap();
     assert_eq!(asked.len(), 2);
     assert!(asked[1].starts_with(" Action=AssumeRoleWithWebIdentity&"), "{asked:?}");
     assert!(asked[1].contains("RoleSessionName=consul-snapshot"), "{asked:?}");
 }
 
-/// A container's or an instance's metadata, told to who asks as they have to.
+/// Starts the metadata service of a container and an instance, which checks headers.
 async fn metadata() -> Server {
     Server::start(Arc::new(|seen, _| {
-        let (id, secret) = LENT;
+        let (id, secret) = TEMPORARY_KEYS;
         let lent = format!(
             "{{\"Code\":\"Success\",\"LastUpdated\":\"2020-01-01T00:00:00Z\",\"Type\":\"AWS-HMAC\",\"AccessKeyId\":\"{id}\",\
              \"SecretAccessKey\":\"{secret}\",\"Token\":\"session\",\"Expiration\":\"2099-01-01T00:00:00Z\"}}"
@@ -168,7 +168,7 @@ fn without_keys(server: &S3Server) -> S3 {
 }
 
 #[tokio::test]
-async fn a_container_lends_its_credentials() {
+async fn uses_container_credentials() {
     let server = S3Server::start().await;
     let metadata = metadata().await;
     let environment = |token: &'static str| {
@@ -181,27 +181,27 @@ async fn a_container_lends_its_credentials() {
             })
         }
     };
-    let destination = Destination::S3(without_keys(&server));
-    let store = open_with(&destination, &environment("let me in"), patience()).unwrap();
-    uses_what_was_lent(&*store, &server).await;
+    let destination = StoreSettings::S3(without_keys(&server));
+    let store = open_with(&destination, &environment("let me in"), timeouts()).unwrap();
+    uses_temporary_keys(&*store, &server).await;
     assert_eq!(metadata.seen().len(), 1);
-    let store = open_with(&destination, &environment("please"), patience()).unwrap();
+    let store = open_with(&destination, &environment("please"), timeouts()).unwrap();
     let why = store.list().await.unwrap_err().to_string();
-    assert!(why.contains("the container's credentials service refused: status 403"), "{why}");
+    assert!(why.contains("the container's credentials service returned status 403"), "{why}");
 }
 
 #[tokio::test]
-async fn an_instance_lends_its_credentials() {
+async fn uses_instance_credentials() {
     let server = S3Server::start().await;
     let metadata = metadata().await;
     let settings = S3 { iam_endpoint: metadata.url.clone(), ..without_keys(&server) };
-    let store = open_with(&Destination::S3(settings), &|_| None, patience()).unwrap();
-    uses_what_was_lent(&*store, &server).await;
+    let store = open_with(&StoreSettings::S3(settings), &|_| None, timeouts()).unwrap();
+    uses_temporary_keys(&*store, &server).await;
     assert_eq!(metadata.seen().len(), 3);
 }
 
 #[tokio::test]
-async fn an_instance_takes_on_a_role() {
+async fn assumes_a_role_with_instance_credentials() {
     let (server, sts) = with_sts().await;
     let metadata = metadata().await;
     let settings = S3 {
@@ -210,24 +210,21 @@ async fn an_instance_takes_on_a_role() {
         iam_endpoint: metadata.url.clone(),
         ..without_keys(&server)
     };
-    let store = open_with(&Destination::S3(settings), &|_| None, patience()).unwrap();
-    uses_what_was_lent(&*store, &server).await;
+    let store = open_with(&StoreSettings::S3(settings), &|_| None, timeouts()).unwrap();
+    uses_temporary_keys(&*store, &server).await;
     assert_eq!(sts.asked.lock().unwrap().len(), 1);
-    assert!(sts.asked.lock().unwrap()[0].starts_with(LENT.0));
+    assert!(sts.asked.lock().unwrap()[0].starts_with(TEMPORARY_KEYS.0));
 }
 
 #[tokio::test]
-async fn who_has_no_credentials_is_told_where_they_come_from() {
+async fn missing_credentials_error_lists_the_sources() {
     let server = S3Server::start().await;
-    let nobody = Server::start(Arc::new(|_, _| {
+    let no_credentials = Server::start(Arc::new(|_, _| {
         Box::pin(async { answer(StatusCode::NOT_FOUND, String::new()) })
     }))
     .await;
-    let settings = S3 { iam_endpoint: nobody.url.clone(), ..without_keys(&server) };
-    let store = open_with(&Destination::S3(settings), &|_| None, patience()).unwrap();
+    let settings = S3 { iam_endpoint: no_credentials.url.clone(), ..without_keys(&server) };
+    let store = open_with(&StoreSettings::S3(settings), &|_| None, timeouts()).unwrap();
     let why = store.list().await.unwrap_err().to_string();
-    assert!(
-        why.contains("no credentials were given, and this machine doesn't get any from a cloud"),
-        "{why}"
-    );
+    assert!(why.contains("no credentials are configured, and this machine provides none"), "{why}");
 }

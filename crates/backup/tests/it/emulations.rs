@@ -1,23 +1,26 @@
-//! Google's and Azure's stores: against stand-ins that check what the public descriptions of their APIs ask for, and against
-//! Azurite where it is installed.
+//! Google Cloud Storage and Azure Blob Storage: against mock servers that follow the public API documentation, and against Azurite
+//! if it is installed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use backup::stores::{Azure, Destination, Gcs, open_with};
+use backup::stores::{Azure, Gcs, StoreSettings, open_with};
 use bytes::Bytes;
 use futures::StreamExt;
 use http::{Response, StatusCode};
 use ring::hmac;
 use s3s::Body;
 
-use crate::server::{BUCKET, S3Server, Seen, Server, answer, open, patience, refusal};
-use crate::suite::{Kept, PROMISES, content, ids, named, write};
+use crate::server::{BUCKET, S3Server, SeenRequest, Server, answer, open, refusal, timeouts};
+use crate::suite::{Fixture, TEST_CASES, content, ids, named, write};
 
-// Google's store speaks Amazon's language at this address: <https://cloud.google.com/storage/docs/xml-api/overview>.
+// Google Cloud Storage supports the S3 protocol: <https://cloud.google.com/storage/docs/xml-api/overview>.
 store_suite!(google, async {
     let server = S3Server::with(|_| {}).await;
-    Kept { store: open(&Destination::Gcs(google_at(&server))).unwrap(), keeps: Box::new(server) }
+    Fixture {
+        store: open(&StoreSettings::Gcs(google_at(&server))).unwrap(),
+        resources: Box::new(server),
+    }
 });
 
 fn google_at(server: &S3Server) -> Gcs {
@@ -26,11 +29,14 @@ fn google_at(server: &S3Server) -> Gcs {
 
 store_suite!(azure, async {
     let server = azure_server().await;
-    Kept { store: open(&Destination::Azure(azure_at(&server))).unwrap(), keeps: Box::new(server) }
+    Fixture {
+        store: open(&StoreSettings::Azure(azure_at(&server))).unwrap(),
+        resources: Box::new(server),
+    }
 });
 
 const ACCOUNT: &str = "acme";
-/// Its key, and the same in base64.
+/// The account's key, and the same in base64.
 const KEY: &[u8] = b"an account's key";
 const KEY_TEXT: &str = "YW4gYWNjb3VudCdzIGtleQ==";
 
@@ -45,7 +51,7 @@ fn azure_at(server: &Server) -> Azure {
     }
 }
 
-/// What lies in Azure's container.
+/// The contents of an Azure container.
 #[derive(Default)]
 struct Container {
     blobs: BTreeMap<String, Bytes>,
@@ -65,10 +71,13 @@ async fn azure_server() -> Server {
 }
 
 fn refused(status: StatusCode, code: &str) -> Response<Body> {
-    answer(status, format!("<Error><Code>{code}</Code><Message>Told by Azure.</Message></Error>"))
+    answer(
+        status,
+        format!("<Error><Code>{code}</Code><Message>Message from Azure.</Message></Error>"),
+    )
 }
 
-fn azure_answer(seen: &Seen, body: Bytes, container: &mut Container) -> Response<Body> {
+fn azure_answer(seen: &SeenRequest, body: Bytes, container: &mut Container) -> Response<Body> {
     if !is_signed(seen, body.len()) {
         return refused(StatusCode::FORBIDDEN, "AuthenticationFailed");
     }
@@ -121,11 +130,11 @@ fn tagged(status: StatusCode, content: Bytes) -> Response<Body> {
 }
 
 fn now() -> String {
-    // Only its form matters to the client, and its age to the suite.
+    // The client checks only the format, the suite the age.
     httpdate::fmt_http_date(std::time::SystemTime::now())
 }
 
-/// A page of at most a thousand.
+/// Returns a page of at most a thousand blobs.
 fn list(prefix: &str, marker: &str, from: &str, container: &Container) -> Response<Body> {
     let from = marker.max(from);
     let mut found = (container.blobs.iter())
@@ -144,7 +153,7 @@ fn list(prefix: &str, marker: &str, from: &str, container: &Container) -> Respon
     answer(StatusCode::OK, text)
 }
 
-/// Many requests in one, each to delete a blob, as <https://learn.microsoft.com/rest/api/storageservices/blob-batch> has them.
+/// Handles a batch request to delete blobs (<https://learn.microsoft.com/rest/api/storageservices/blob-batch>).
 fn batch(body: &[u8], container: &mut Container) -> Response<Body> {
     let body = std::str::from_utf8(body).unwrap();
     let asked = body.lines().filter_map(|line| {
@@ -168,13 +177,13 @@ fn batch(body: &[u8], container: &mut Container) -> Response<Body> {
     answer
 }
 
-fn query(seen: &Seen) -> BTreeMap<String, String> {
+fn query(seen: &SeenRequest) -> BTreeMap<String, String> {
     let url = reqwest::Url::parse(&format!("http://x/?{}", seen.query)).unwrap();
     url.query_pairs().into_owned().collect()
 }
 
-/// Shared Key as <https://learn.microsoft.com/rest/api/storageservices/authorize-with-shared-key> describes it.
-fn is_signed(seen: &Seen, length: usize) -> bool {
+/// Checks a Shared Key signature (<https://learn.microsoft.com/rest/api/storageservices/authorize-with-shared-key>).
+fn is_signed(seen: &SeenRequest, length: usize) -> bool {
     let header = |name: &str| seen.header(name).unwrap_or_default();
     let length = match length {
         0 => String::new(),
@@ -217,33 +226,33 @@ fn is_signed(seen: &Seen, length: usize) -> bool {
 }
 
 #[tokio::test]
-async fn azure_tells_what_is_wrong() {
+async fn azure_errors_are_explained() {
     let server = azure_server().await;
     let good = azure_at(&server);
     for (settings, expected) in [
         (
             Azure { account_key: "b3RoZXI=".into(), ..good.clone() },
-            "the account's key or the service principal is wrong; check it (the store says: Told by Azure.)",
+            "wrong account key or service principal; check the credentials (the store returned: Message from Azure.)",
         ),
         (
             Azure { container_name: "nobodys".into(), ..good },
-            "there is no such bucket; make it, or mend its name in the settings (the store says: Told by Azure.)",
+            "the bucket doesn't exist; create it, or correct its name in the settings (the store returned: Message from Azure.)",
         ),
     ] {
-        let store = open(&Destination::Azure(settings)).unwrap();
-        let told = [
+        let store = open(&StoreSettings::Azure(settings)).unwrap();
+        let errors = [
             write(&*store, named(1), b"x").await.unwrap_err(),
             write(&*store, named(1), &content(9 << 20)).await.unwrap_err(),
             store.list().await.unwrap_err(),
         ];
-        for why in told {
+        for why in errors {
             assert!(why.to_string().ends_with(expected), "{why}");
         }
     }
 }
 
 #[tokio::test]
-async fn an_answer_about_something_else_ends_nobody() {
+async fn an_unexpected_response_does_not_panic() {
     let server = Server::start(Arc::new(|_, _| {
         Box::pin(async {
             let text = "--batch\r\nContent-Type: application/http\r\nContent-ID: 7\r\n\r\nHTTP/1.1 404 Not Found\r\n\r\n\
@@ -255,14 +264,14 @@ async fn an_answer_about_something_else_ends_nobody() {
         })
     }))
     .await;
-    let store = open(&Destination::Azure(azure_at(&server))).unwrap();
+    let store = open(&StoreSettings::Azure(azure_at(&server))).unwrap();
     let why = store.remove(named(1)).await.unwrap_err().to_string();
-    assert!(why.ends_with("the answer is about objects that it was not asked for"), "{why}");
+    assert!(why.ends_with("the response is about other objects than the requested one"), "{why}");
 }
 
 #[tokio::test]
-async fn a_service_principal_signs_in_where_its_cloud_says() {
-    // Where it signs in, and then the store.
+async fn a_service_principal_uses_the_authority_of_its_cloud() {
+    // The server is both the login endpoint and the store.
     let server = Server::start(Arc::new(|seen, request| {
         Box::pin(async move {
             let pieces: Vec<_> = request.into_body().map(|piece| piece.unwrap()).collect().await;
@@ -289,7 +298,7 @@ async fn a_service_principal_signs_in_where_its_cloud_says() {
         })
     }))
     .await;
-    // As Kubernetes writes it, with a slash.
+    // Kubernetes sets the URL with a trailing slash.
     let authority = format!("{}/", server.url);
     let environment = move |name: &str| (name == "AZURE_AUTHORITY_HOST").then(|| authority.clone());
     for (secret, is_right) in [("its secret", true), ("another", false)] {
@@ -300,15 +309,15 @@ async fn a_service_principal_signs_in_where_its_cloud_says() {
             tenant_id: "tenant".into(),
             ..azure_at(&server)
         };
-        let store = open_with(&Destination::Azure(settings), &environment, patience()).unwrap();
+        let store = open_with(&StoreSettings::Azure(settings), &environment, timeouts()).unwrap();
         let listed = store.list().await;
         assert_eq!(listed.is_ok(), is_right, "{listed:?}");
     }
 }
 
-/// The identity service of a machine answers 410 while it is updated, and says when its tokens end.
+/// The managed identity service returns 410 during an update, and reports when its tokens expire.
 #[tokio::test]
-async fn a_machines_identity_is_used_where_nothing_is_named() {
+async fn the_machine_identity_is_the_default() {
     let server = Server::start(Arc::new(|seen, _| {
         Box::pin(async move {
             let token =
@@ -335,14 +344,14 @@ async fn a_machines_identity_is_used_where_nothing_is_named() {
         service_principal_id: "mine".into(),
         ..azure_at(&server)
     };
-    let store = open_with(&Destination::Azure(settings), &environment, patience()).unwrap();
+    let store = open_with(&StoreSettings::Azure(settings), &environment, timeouts()).unwrap();
     assert_eq!(ids(&*store).await, [0; 0]);
     assert_eq!(ids(&*store).await, [0; 0]);
     assert_eq!(server.count("GET", "resource=https%3A%2F%2Fstorage.azure.com"), 2);
 }
 
 #[tokio::test]
-async fn an_expired_token_of_azure_is_no_wrong_key() {
+async fn an_expired_azure_token_is_not_reported_as_a_wrong_key() {
     let server = Server::start(Arc::new(|_, _| {
         let detail = "Signature not valid in the specified time frame: Start [a] - Expiry [b] - Current [c]";
         let text = format!(
@@ -356,12 +365,15 @@ async fn an_expired_token_of_azure_is_no_wrong_key() {
         (name == "AZURE_STORAGE_SAS_TOKEN").then(|| "sv=2022-11-02&se=2001-01-01&sig=x".to_owned())
     };
     let settings = Azure { account_key: String::new(), ..azure_at(&server) };
-    let store = open_with(&Destination::Azure(settings), &environment, patience()).unwrap();
+    let store = open_with(&StoreSettings::Azure(settings), &environment, timeouts()).unwrap();
     let why = store.list().await.unwrap_err().to_string();
-    assert!(why.contains("the SAS token has expired, or isn't valid yet; make a new one"), "{why}");
+    assert!(
+        why.contains("the SAS token has expired or isn't valid yet; create a new one"),
+        "{why}"
+    );
 }
 
-/// A file of workload identity federation, whose token is exchanged for one of Google's.
+/// A credentials file for workload identity federation, whose token is exchanged for a Google token.
 #[tokio::test]
 async fn google_takes_the_identity_of_another_provider() {
     let server = Server::start(Arc::new(|seen, _| {
@@ -388,21 +400,21 @@ async fn google_takes_the_identity_of_another_provider() {
         folder.path().display()
     );
     std::fs::write(&file, external).unwrap();
-    let settings = Destination::Gcs(Gcs {
+    let settings = StoreSettings::Gcs(Gcs {
         bucket: "b".into(),
         endpoint: server.url.clone(),
         ..Gcs::default()
     });
     let environment =
         |name: &str| (name == "GOOGLE_APPLICATION_CREDENTIALS").then(|| file.display().to_string());
-    let store = open_with(&settings, &environment, patience()).unwrap();
+    let store = open_with(&settings, &environment, timeouts()).unwrap();
     assert_eq!(ids(&*store).await, [0; 0]);
     assert_eq!(server.count("POST", ""), 1);
 }
 
-/// The application's default credentials, as Google's tools write them: a service account and its key, made for this test.
+/// Application Default Credentials: a service account with a key that only this test uses.
 #[tokio::test]
-async fn google_is_told_who_we_are() {
+async fn google_requests_are_authenticated() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("account.json");
     std::fs::write(&file, include_str!("emulations/account.json")).unwrap();
@@ -413,14 +425,14 @@ async fn google_is_told_who_we_are() {
         })
     }))
     .await;
-    let settings = Destination::Gcs(Gcs {
+    let settings = StoreSettings::Gcs(Gcs {
         bucket: "b".into(),
         endpoint: server.url.clone(),
         ..Gcs::default()
     });
     let environment =
         |name: &str| (name == "GOOGLE_APPLICATION_CREDENTIALS").then(|| file.display().to_string());
-    let store = open_with(&settings, &environment, patience()).unwrap();
+    let store = open_with(&settings, &environment, timeouts()).unwrap();
     assert_eq!(ids(&*store).await, [0; 0]);
     let seen = server.seen().remove(0);
     let token = seen.header("authorization").unwrap();
@@ -430,20 +442,20 @@ async fn google_is_told_who_we_are() {
     assert_eq!(claims["iss"], "backup@acme.iam.gserviceaccount.com");
 
     std::fs::write(&file, "{}").unwrap();
-    let opened = open_with(&settings, &environment, patience()).map(|_| ());
+    let opened = open_with(&settings, &environment, timeouts()).map(|_| ());
     assert!(opened.is_err(), "{opened:?}");
 }
 
-/// The account of Azurite and of every other emulation of Azure, which is public.
+/// The public account of Azurite and other Azure emulators.
 const AZURITE: (&str, &str) = (
     "devstoreaccount1",
     "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==",
 );
 
-/// Azurite on a port that was free, until it is dropped.
+/// A running Azurite on a free port.
 struct Azurite {
     process: std::process::Child,
-    /// Takes what it says further on; it dies where nobody does.
+    /// Reads its output, since it exits when its output is closed.
     reader: Option<std::thread::JoinHandle<()>>,
     url: String,
 }
@@ -457,7 +469,7 @@ impl Drop for Azurite {
 }
 
 impl Azurite {
-    /// Nothing where it isn't installed.
+    /// Starts Azurite; `None` if it isn't installed.
     fn start() -> Option<Self> {
         use std::process::{Command, Stdio};
 
@@ -473,21 +485,21 @@ impl Azurite {
             .stderr(Stdio::null())
             .spawn()
             .ok()?;
-        let said = std::io::BufReader::new(process.stdout.take().unwrap());
-        let mut said = std::io::BufRead::lines(said);
-        let url = said.find_map(|line| {
+        let stdout = std::io::BufReader::new(process.stdout.take().unwrap());
+        let mut stdout = std::io::BufRead::lines(stdout);
+        let url = stdout.find_map(|line| {
             let line = line.unwrap();
             let (_, url) = line.split_once("successfully listens on ")?;
             Some(format!("{}/{}", url.trim(), AZURITE.0))
         });
         Some(Self {
             process,
-            reader: Some(std::thread::spawn(move || said.map_while(Result::ok).for_each(drop))),
-            url: url.expect("it says where it listens"),
+            reader: Some(std::thread::spawn(move || stdout.map_while(Result::ok).for_each(drop))),
+            url: url.expect("Azurite prints its address"),
         })
     }
 
-    /// Makes a container, which our stores don't.
+    /// Creates a container, which the store itself never does.
     async fn make(&self, container: &str) {
         let key = base64_simd::STANDARD.decode_to_vec(AZURITE.1).unwrap();
         let date = now();
@@ -514,7 +526,7 @@ impl Azurite {
     }
 }
 
-/// Nothing is asked over it.
+/// A TLS configuration for a client that only sends unencrypted requests.
 fn tls() -> rustls::ClientConfig {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     rustls::ClientConfig::builder_with_provider(provider)
@@ -525,13 +537,13 @@ fn tls() -> rustls::ClientConfig {
 }
 
 #[tokio::test]
-async fn azurite_keeps_the_promises() {
+async fn azurite_passes_the_suite() {
     let Some(azurite) = Azurite::start() else {
-        eprintln!("azurite-blob is not installed, so nothing is tested");
+        eprintln!("skipped: azurite-blob is not installed");
         return;
     };
-    for (name, promise) in PROMISES {
-        // Containers have no underscores.
+    for (name, test_case) in TEST_CASES {
+        // Container names can't contain underscores.
         let container = &name.replace('_', "-");
         azurite.make(container).await;
         let settings = Azure {
@@ -542,6 +554,6 @@ async fn azurite_keeps_the_promises() {
             endpoint: azurite.url.clone(),
             ..Azure::default()
         };
-        promise(&*open(&Destination::Azure(settings)).unwrap()).await;
+        test_case(&*open(&StoreSettings::Azure(settings)).unwrap()).await;
     }
 }

@@ -1,6 +1,6 @@
-//! Stores against servers of their protocols in the test's own process, which can be made to fail.
+//! Tests of stores against servers of their protocols, which run in the test's process and inject faults.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a panic reports where the test failed")]
 
 #[macro_use]
 mod suite;

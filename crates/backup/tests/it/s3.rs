@@ -1,35 +1,35 @@
-//! The promises of stores, kept by a folder, by memory and by S3; and what is S3's own.
+//! The test suite for a local directory, an in-memory store and S3, and tests that are specific to S3.
 
 use std::sync::Arc;
 
-use backup::stores::{Destination, Local, Objects, S3, StoreError};
+use backup::stores::{Bucket, Local, S3, StoreError, StoreSettings};
 
 use crate::server::{S3Server, open};
-use crate::suite::{Kept, content, ids, named, read, write};
+use crate::suite::{Fixture, content, ids, named, read, write};
 
 store_suite!(folder, async {
     let folder = tempfile::tempdir().unwrap();
-    Kept {
+    Fixture {
         store: Box::new(Local::new(&folder.path().join("made/when/needed"))),
-        keeps: Box::new(folder),
+        resources: Box::new(folder),
     }
 });
 
 store_suite!(memory, async {
     let memory = Arc::new(object_store::memory::InMemory::new());
-    Kept {
-        store: Box::new(Objects::new(memory, "/a/b/", None, "memory".into()).unwrap()),
-        keeps: Box::new(()),
+    Fixture {
+        store: Box::new(Bucket::new(memory, "/a/b/", None, "memory".into()).unwrap()),
+        resources: Box::new(()),
     }
 });
 
 store_suite!(amazon, async {
     let server = S3Server::start().await;
-    Kept { store: server.open(), keeps: Box::new(server) }
+    Fixture { store: server.open(), resources: Box::new(server) }
 });
 
 #[tokio::test]
-async fn what_is_not_ours_is_not_seen() {
+async fn foreign_objects_are_not_listed() {
     let server = S3Server::start().await;
     let store = server.open();
     write(&*store, named(5), b"x").await.unwrap();
@@ -50,9 +50,9 @@ async fn what_is_not_ours_is_not_seen() {
 }
 
 #[tokio::test]
-async fn one_name_for_all() {
+async fn a_static_name_is_reused() {
     let server = S3Server::start().await;
-    let store = open(&Destination::S3(S3 {
+    let store = open(&StoreSettings::S3(S3 {
         static_snapshot_name: "dc1/consul/latest.snap".into(),
         ..server.settings()
     }))
@@ -67,12 +67,12 @@ async fn one_name_for_all() {
 }
 
 #[tokio::test]
-async fn the_store_encrypts_as_it_is_told() {
+async fn server_side_encryption_follows_the_settings() {
     for (is_kms, key, kind) in
         [(false, "", "AES256"), (true, "", "aws:kms"), (true, "k-1", "aws:kms")]
     {
         let server = S3Server::start().await;
-        let store = open(&Destination::S3(S3 {
+        let store = open(&StoreSettings::S3(S3 {
             server_side_encryption: true,
             enable_kms: is_kms,
             kms_key: key.into(),
@@ -82,7 +82,7 @@ async fn the_store_encrypts_as_it_is_told() {
         write(&*store, named(1), b"short").await.unwrap();
         write(&*store, named(2), &content(9 << 20)).await.unwrap();
         let asked: Vec<(String, Option<String>)> = (server.server.seen().iter())
-            // A whole object, and the beginning of one in parts.
+            // Uploads in one request, and the start of multipart uploads.
             .filter(|seen| seen.is("PUT", "x-id=PutObject") || seen.is("PUT", "") && seen.query.is_empty() || seen.is("POST", "uploads"))
             .map(|seen| {
                 let word = |name| seen.header(name).map(str::to_owned);
@@ -96,7 +96,7 @@ async fn the_store_encrypts_as_it_is_told() {
 }
 
 #[tokio::test]
-async fn who_we_are_and_where_the_bucket_is_must_be_right() {
+async fn wrong_credentials_or_bucket_locations_are_rejected() {
     let server = S3Server::start().await;
     let good = server.settings();
     let bad = |change: fn(&mut S3)| {
@@ -107,14 +107,14 @@ async fn who_we_are_and_where_the_bucket_is_must_be_right() {
     for (settings, expected) in [
         (
             bad(|s3| s3.access_key_id = "AKIAOTHER".into()),
-            "the store knows no such access key id; check it (the store says: no such key)",
+            "unknown access key id; check the credentials (the store returned: no such key)",
         ),
         (
             bad(|s3| s3.secret_access_key = "other".into()),
-            "the secret access key is not that of the access key id; check both",
+            "the secret access key doesn't match the access key id; check both",
         ),
     ] {
-        let store = open(&Destination::S3(settings)).unwrap();
+        let store = open(&StoreSettings::S3(settings)).unwrap();
         let short = write(&*store, named(1), b"x").await.unwrap_err();
         let long = write(&*store, named(1), &content(9 << 20)).await.unwrap_err();
         let listed = store.list().await.unwrap_err();
@@ -127,10 +127,10 @@ async fn who_we_are_and_where_the_bucket_is_must_be_right() {
         }
     }
     assert_eq!(server.files(), (Vec::new(), Vec::new()));
-    let store = open(&Destination::S3(S3 { bucket: "nobodys".into(), ..good })).unwrap();
+    let store = open(&StoreSettings::S3(S3 { bucket: "nobodys".into(), ..good })).unwrap();
     let why = store.list().await.unwrap_err().to_string();
     assert!(
-        why.contains("there is no such bucket; make it, or mend its name in the settings"),
+        why.contains("the bucket doesn't exist; create it, or correct its name in the settings"),
         "{why}"
     );
 }

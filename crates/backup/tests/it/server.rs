@@ -1,11 +1,11 @@
-//! An S3 server in this process, and what goes wrong with it on request.
+//! An HTTP server and an S3 server in the test's process, with fault injection.
 
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use backup::stores::{Destination, Patience, S3, Store, StoreError, open_with};
+use backup::stores::{S3, Store, StoreError, StoreSettings, Timeouts, open_with};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
@@ -19,16 +19,16 @@ use s3s::service::S3ServiceBuilder;
 use s3s::{Body, S3Result, s3_error};
 use tempfile::TempDir;
 
-/// A request that came.
+/// A received request.
 #[derive(Debug, Clone)]
-pub(crate) struct Seen {
+pub(crate) struct SeenRequest {
     pub(crate) method: Method,
     pub(crate) path: String,
     pub(crate) query: String,
     pub(crate) headers: HeaderMap,
 }
 
-impl Seen {
+impl SeenRequest {
     pub(crate) fn is(&self, method: &str, query: &str) -> bool {
         self.method == method && self.query.contains(query)
     }
@@ -38,21 +38,21 @@ impl Seen {
     }
 }
 
-/// What goes wrong with a request.
+/// A fault for a request.
 #[derive(Debug, Clone)]
 pub(crate) enum Fault {
-    /// It is answered so, and nothing is done.
+    /// Responds with this status and body, without handling the request.
     Answer(StatusCode, String),
-    /// Nobody answers.
+    /// Never responds.
     Hang,
-    /// It is done, and the connection breaks instead of the answer.
+    /// Handles the request, and closes the connection instead of responding.
     Lose,
-    /// The answer's body breaks off after so many bytes.
+    /// Closes the connection after this many bytes of the response body.
     Cut(usize),
-    /// The answer's body is silent after so many bytes.
+    /// Stalls after this many bytes of the response body.
     Stall(usize),
-    /// The answer has another header.
-    Lie(&'static str, String),
+    /// Replaces a response header.
+    WrongHeader(&'static str, String),
 }
 
 pub(crate) fn refusal(status: u16, code: &str, message: &str) -> Fault {
@@ -62,15 +62,16 @@ pub(crate) fn refusal(status: u16, code: &str, message: &str) -> Fault {
     Fault::Answer(StatusCode::from_u16(status).unwrap(), body)
 }
 
-type Rule = Box<dyn FnMut(&Seen) -> Option<Fault> + Send>;
-type Handler = Arc<dyn Fn(Seen, Request<Body>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
+type Rule = Box<dyn FnMut(&SeenRequest) -> Option<Fault> + Send>;
+type Handler =
+    Arc<dyn Fn(SeenRequest, Request<Body>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
 
-/// A server of HTTP that ends with the test.
+/// An HTTP server that ends with the test.
 #[derive(Clone)]
 pub(crate) struct Server {
     pub(crate) url: String,
     rule: Arc<Mutex<Rule>>,
-    seen: Arc<Mutex<Vec<Seen>>>,
+    seen: Arc<Mutex<Vec<SeenRequest>>>,
 }
 
 impl Server {
@@ -94,7 +95,7 @@ impl Server {
                 let connection =
                     http1::Builder::new().serve_connection(TokioIo::new(socket), service);
                 tokio::spawn(async move {
-                    // What breaks was meant to.
+                    // Connection errors are part of the tests.
                     let _ = connection.await;
                 });
             }
@@ -102,18 +103,18 @@ impl Server {
         server
     }
 
-    /// From now on this goes wrong.
-    pub(crate) fn fault(&self, rule: impl FnMut(&Seen) -> Option<Fault> + Send + 'static) {
+    /// Replaces the rule that selects faults.
+    pub(crate) fn fault(&self, rule: impl FnMut(&SeenRequest) -> Option<Fault> + Send + 'static) {
         *self.rule.lock().unwrap() = Box::new(rule);
     }
 
-    /// How many requests there were of a method whose query has this in it.
+    /// Returns the number of requests with this method and this text in the query.
     pub(crate) fn count(&self, method: &str, query: &str) -> usize {
         let seen = self.seen.lock().unwrap();
         seen.iter().filter(|seen| seen.is(method, query)).count()
     }
 
-    pub(crate) fn seen(&self) -> Vec<Seen> {
+    pub(crate) fn seen(&self) -> Vec<SeenRequest> {
         self.seen.lock().unwrap().clone()
     }
 
@@ -122,7 +123,7 @@ impl Server {
         request: Request<Incoming>,
         handler: Handler,
     ) -> Result<Response<Body>, Infallible> {
-        let seen = Seen {
+        let seen = SeenRequest {
             method: request.method().clone(),
             path: request.uri().path().to_owned(),
             query: request.uri().query().unwrap_or_default().to_owned(),
@@ -133,7 +134,7 @@ impl Server {
         let request = request.map(Body::from);
         let answer = match fault {
             Some(Fault::Answer(status, body)) => {
-                // Read, so that the other side is done writing.
+                // Reads the body, so that the client can finish sending.
                 drop(all(request.into_body()).await);
                 return Ok(answer(status, body));
             }
@@ -144,9 +145,9 @@ impl Server {
         let (mut parts, body) = answer.into_parts();
         let body = all(body).await;
         Ok(match fault {
-            Some(Fault::Lie(name, value)) => {
+            Some(Fault::WrongHeader(name, value)) => {
                 parts.headers.insert(name, value.parse().unwrap());
-                // As a stream, whose length nobody compares with what is said.
+                // The length of a streamed body isn't compared with the header.
                 let is_head = body.is_empty();
                 let body = stream::iter([Ok(body)]).boxed();
                 let body = Body::http_body_unsync(Pieces(body));
@@ -155,7 +156,7 @@ impl Server {
             Some(Fault::Cut(after)) => Response::from_parts(parts, broken(body, after, true)),
             Some(Fault::Stall(after)) => Response::from_parts(parts, broken(body, after, false)),
             _ => {
-                // A head that promises something, and nothing after it.
+                // A response head without the announced body.
                 parts.headers.insert("content-length", "1000".parse().unwrap());
                 Response::from_parts(parts, broken(Bytes::new(), 0, true))
             }
@@ -168,7 +169,7 @@ async fn all(body: Body) -> Bytes {
     pieces.concat().into()
 }
 
-/// A body that ends early, with the connection or by silence.
+/// Returns a truncated body, which ends with an error or stalls.
 fn broken(body: Bytes, after: usize, is_cut: bool) -> Body {
     let first = body.slice(..after.min(body.len()));
     let rest = stream::once(async move {
@@ -202,12 +203,12 @@ pub(crate) fn answer(status: StatusCode, body: impl Into<Body>) -> Response<Body
     answer
 }
 
-/// What the S3 server lets in.
+/// The access key that the S3 server accepts.
 const ID: &str = "AKIATEST";
 const SECRET: &str = "secret/of+the=test";
 
-/// Keys that a role lends.
-pub(crate) const LENT: (&str, &str) = ("ASIALENT", "lent");
+/// The temporary access key of a role.
+pub(crate) const TEMPORARY_KEYS: (&str, &str) = ("ASIALENT", "lent");
 
 struct Keys;
 
@@ -216,7 +217,7 @@ impl S3Auth for Keys {
     async fn get_secret_key(&self, id: &str) -> S3Result<SecretKey> {
         match id {
             ID => Ok(SECRET.into()),
-            id if id == LENT.0 => Ok(LENT.1.into()),
+            id if id == TEMPORARY_KEYS.0 => Ok(TEMPORARY_KEYS.1.into()),
             _ => Err(s3_error!(InvalidAccessKeyId, "no such key")),
         }
     }
@@ -235,7 +236,7 @@ impl S3Server {
         Self::with_keys(|_| {}).await
     }
 
-    /// One that does more than S3.
+    /// Starts a server with additional settings.
     pub(crate) async fn with_keys(more: impl FnOnce(&mut S3ServiceBuilder)) -> Self {
         Self::with(|builder| {
             builder.set_auth(Keys);
@@ -253,7 +254,7 @@ impl S3Server {
         let service = builder.build();
         let server = Server::start(Arc::new(move |_, mut request| {
             let service = service.clone();
-            // Google's store is told who we are by this; ours for it lets everybody in.
+            // Google Cloud Storage uses bearer tokens, which this server doesn't support.
             let is_bearer = |value: &http::HeaderValue| value.as_bytes().starts_with(b"Bearer");
             if request.headers().get("authorization").is_some_and(is_bearer) {
                 request.headers_mut().remove("authorization");
@@ -282,15 +283,15 @@ impl S3Server {
     }
 
     pub(crate) fn open(&self) -> Box<dyn Store> {
-        open(&Destination::S3(self.settings())).unwrap()
+        open(&StoreSettings::S3(self.settings())).unwrap()
     }
 
-    /// Where the objects of the usual prefix are files.
+    /// Returns the directory with the objects under the usual prefix.
     pub(crate) fn objects(&self) -> PathBuf {
         self.folder.path().join(BUCKET).join("dc1/consul")
     }
 
-    /// What lies in the bucket, and what of broken uploads lies around it.
+    /// Returns the objects in the bucket, and the files of incomplete uploads.
     pub(crate) fn files(&self) -> (Vec<String>, Vec<String>) {
         let names = |folder: PathBuf| {
             let Ok(entries) = std::fs::read_dir(folder) else {
@@ -307,16 +308,16 @@ impl S3Server {
     }
 }
 
-/// Patient enough for a machine with much to do, and quick to try again.
-pub(crate) fn patience() -> Patience {
-    Patience { silence: Duration::from_secs(30), retries: 3, ..Patience::default() }
+/// Timeouts for a busy machine, with quick retries.
+pub(crate) fn timeouts() -> Timeouts {
+    Timeouts { idle: Duration::from_secs(30), retries: 3, ..Timeouts::default() }
 }
 
-/// For stores that never answer.
-pub(crate) fn impatience() -> Patience {
-    Patience { silence: Duration::from_millis(500), retries: 0, ..Patience::default() }
+/// Short timeouts, for stores that never respond.
+pub(crate) fn short_timeouts() -> Timeouts {
+    Timeouts { idle: Duration::from_millis(500), retries: 0, ..Timeouts::default() }
 }
 
-pub(crate) fn open(destination: &Destination) -> Result<Box<dyn Store>, StoreError> {
-    open_with(destination, &|_| None, patience())
+pub(crate) fn open(destination: &StoreSettings) -> Result<Box<dyn Store>, StoreError> {
+    open_with(destination, &|_| None, timeouts())
 }

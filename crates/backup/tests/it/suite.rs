@@ -1,34 +1,34 @@
-//! What every store promises, whatever it is made of.
+//! A test suite for all kinds of stores.
 
-use backup::stores::{NOTE_MAX, Store, StoreError};
+use backup::stores::{NOTE_SIZE_MAX, Store, StoreError};
 use backup::{Name, Retention};
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::{self, StreamExt, TryStreamExt};
 
-/// A store to be tested, and what keeps it alive.
-pub(crate) struct Kept {
+/// A store to test, and the resources that must outlive it.
+pub(crate) struct Fixture {
     pub(crate) store: Box<dyn Store>,
-    pub(crate) keeps: Box<dyn std::any::Any>,
+    pub(crate) resources: Box<dyn std::any::Any>,
 }
 
-/// The promises: what is named is called with what is given, and with all of them.
+/// Lists the tests of the suite: calls another macro with the given arguments and all names.
 macro_rules! promises {
     ($made:ident $($given:expr)*) => {
         $made!($($given)*;
-            nothing_is_there_at_first
-            what_was_written_is_read
+            a_new_store_is_empty
+            snapshots_round_trip
             nothing_is_shown_before_it_is_published
-            what_is_broken_off_leaves_nothing
-            uploads_do_not_know_each_other
-            notes_lie_beside_snapshots
-            what_was_removed_is_gone
+            an_aborted_upload_leaves_nothing
+            concurrent_uploads_are_independent
+            notes_are_stored_next_to_snapshots
+            a_removed_snapshot_is_gone
             a_thousand_and_more_are_listed_and_rotated
         );
     };
 }
 
-/// Makes a test of each promise, for a kind of store; the second argument makes a new and empty one.
+/// Creates the tests for a kind of store; the second argument is an expression for a new, empty store.
 macro_rules! store_suite {
     ($kind:ident, $new:expr) => {
         mod $kind {
@@ -41,49 +41,49 @@ macro_rules! store_suite {
 }
 
 macro_rules! store_tests {
-    ($new:expr; $($promise:ident)*) => {
+    ($new:expr; $($test_case:ident)*) => {
         $(
             #[tokio::test]
-            async fn $promise() {
-                let kept: crate::suite::Kept = $new.await;
-                crate::suite::$promise(&*kept.store).await;
-                drop(kept.keeps);
+            async fn $test_case() {
+                let fixture: crate::suite::Fixture = $new.await;
+                crate::suite::$test_case(&*fixture.store).await;
+                drop(fixture.resources);
             }
         )*
     };
 }
 
-/// A promise as it is kept by a store that is new and empty.
-pub(crate) type Promise = for<'a> fn(&'a dyn Store) -> BoxFuture<'a, ()>;
+/// A test of the suite; it requires an empty store.
+pub(crate) type TestCase = for<'a> fn(&'a dyn Store) -> BoxFuture<'a, ()>;
 
 macro_rules! listed {
-    (; $($promise:ident)*) => {
-        /// All of them by name, for stores that aren't made anew within the test.
-        pub(crate) const PROMISES: &[(&str, Promise)] =
-            &[$((stringify!($promise), |store| Box::pin($promise(store)))),*];
+    (; $($test_case:ident)*) => {
+        /// All tests by name, for stores that aren't created in a test of their own.
+        pub(crate) const TEST_CASES: &[(&str, TestCase)] =
+            &[$((stringify!($test_case), |store| Box::pin($test_case(store)))),*];
     };
 }
 
 promises!(listed);
 
-/// As long as the parts of an upload are.
+/// The size of an upload's parts.
 const PART: usize = 8 << 20;
 
 pub(crate) fn named(id: u64) -> Name {
     Name { id, encrypted: false }
 }
 
-/// So many bytes, not all alike.
+/// Returns this many bytes of a pattern.
 pub(crate) fn content(size: usize) -> Bytes {
     let pattern: Vec<u8> = (0..=250).collect();
     pattern.iter().copied().cycle().take(size).collect()
 }
 
 pub(crate) async fn write(store: &dyn Store, name: Name, content: &[u8]) -> Result<(), StoreError> {
-    let mut upload = store.begin(name).await?;
+    let mut upload = store.begin_upload(name).await?;
     for piece in content.chunks(1_000_003) {
         if let Err(why) = upload.write(Bytes::copy_from_slice(piece)).await {
-            upload.abandon().await;
+            upload.abort().await;
             return Err(why);
         }
     }
@@ -101,7 +101,7 @@ pub(crate) async fn ids(store: &dyn Store) -> Vec<u64> {
     listed.iter().map(|stored| stored.name.id).collect()
 }
 
-pub(crate) async fn nothing_is_there_at_first(store: &dyn Store) {
+pub(crate) async fn a_new_store_is_empty(store: &dyn Store) {
     assert_eq!(store.list().await.unwrap(), []);
     let got = store.get(named(1)).await.map(|_| ());
     assert!(matches!(got, Err(StoreError::NotFound(_))), "{got:?}");
@@ -110,8 +110,8 @@ pub(crate) async fn nothing_is_there_at_first(store: &dyn Store) {
     assert_ne!(store.describe(), "");
 }
 
-pub(crate) async fn what_was_written_is_read(store: &dyn Store) {
-    // Nothing, less than a part, some parts, and a little more.
+pub(crate) async fn snapshots_round_trip(store: &dyn Store) {
+    // No bytes, less than a part, several parts, and one byte more.
     for (id, size) in [(4, 0), (3, 10), (1, 2 * PART), (2, 3 * PART + 1)] {
         write(store, named(id), &content(size)).await.unwrap();
         assert!(read(store, named(id)).await.unwrap() == content(size), "{size}");
@@ -128,36 +128,36 @@ pub(crate) async fn what_was_written_is_read(store: &dyn Store) {
 
 pub(crate) async fn nothing_is_shown_before_it_is_published(store: &dyn Store) {
     for size in [10, 2 * PART + 10] {
-        let mut upload = store.begin(named(1)).await.unwrap();
+        let mut upload = store.begin_upload(named(1)).await.unwrap();
         upload.write(content(size)).await.unwrap();
         assert_eq!(store.list().await.unwrap(), []);
         assert!(store.get(named(1)).await.is_err());
         upload.publish().await.unwrap();
         let listed = store.list().await.unwrap();
         assert_eq!((listed.len(), listed[0].size), (1, size as u64));
-        let age = listed[0].written.elapsed().unwrap_or_default();
+        let age = listed[0].modified_at.elapsed().unwrap_or_default();
         assert!(age.as_secs() < 600, "{age:?}");
         store.remove(named(1)).await.unwrap();
     }
 }
 
-pub(crate) async fn what_is_broken_off_leaves_nothing(store: &dyn Store) {
+pub(crate) async fn an_aborted_upload_leaves_nothing(store: &dyn Store) {
     for size in [10, 2 * PART + 10] {
-        let mut upload = store.begin(named(1)).await.unwrap();
+        let mut upload = store.begin_upload(named(1)).await.unwrap();
         upload.write(content(size)).await.unwrap();
-        upload.abandon().await;
-        let mut upload = store.begin(named(2)).await.unwrap();
+        upload.abort().await;
+        let mut upload = store.begin_upload(named(2)).await.unwrap();
         upload.write(content(size)).await.unwrap();
         drop(upload);
     }
     assert_eq!(store.list().await.unwrap(), []);
     assert!(store.get(named(1)).await.is_err());
-    // The same again goes well.
+    // A new upload with the same name succeeds.
     write(store, named(1), b"now").await.unwrap();
     assert_eq!(read(store, named(1)).await.unwrap(), &b"now"[..]);
 }
 
-pub(crate) async fn uploads_do_not_know_each_other(store: &dyn Store) {
+pub(crate) async fn concurrent_uploads_are_independent(store: &dyn Store) {
     let written = (1..=3).map(|id| async move {
         let size = PART + usize::try_from(id).unwrap();
         write(store, named(id), &content(size)).await.unwrap();
@@ -169,18 +169,18 @@ pub(crate) async fn uploads_do_not_know_each_other(store: &dyn Store) {
     }
 }
 
-pub(crate) async fn notes_lie_beside_snapshots(store: &dyn Store) {
+pub(crate) async fn notes_are_stored_next_to_snapshots(store: &dyn Store) {
     for id in 1..=3 {
         write(store, named(id), b"x").await.unwrap();
     }
     assert_eq!(store.read_note(named(2)).await.unwrap(), None);
-    // One in place of another, as long as they may be, and none longer.
-    for note in [b"{\"a\":1}".to_vec(), vec![b' '; NOTE_MAX], b"{}".to_vec()] {
+    // Notes can be replaced, and have a maximum size.
+    for note in [b"{\"a\":1}".to_vec(), vec![b' '; NOTE_SIZE_MAX], b"{}".to_vec()] {
         let note = Bytes::from(note);
         store.write_note(named(2), note.clone()).await.unwrap();
         assert_eq!(store.read_note(named(2)).await.unwrap(), Some(note));
     }
-    let long = Bytes::from(vec![b' '; NOTE_MAX + 1]);
+    let long = Bytes::from(vec![b' '; NOTE_SIZE_MAX + 1]);
     store.write_note(named(3), long).await.unwrap_err();
     let noted: Vec<(u64, bool)> = (store.list().await.unwrap().iter())
         .map(|stored| (stored.name.id, stored.has_note))
@@ -191,7 +191,7 @@ pub(crate) async fn notes_lie_beside_snapshots(store: &dyn Store) {
     assert_eq!(ids(store).await, [1, 3]);
 }
 
-pub(crate) async fn what_was_removed_is_gone(store: &dyn Store) {
+pub(crate) async fn a_removed_snapshot_is_gone(store: &dyn Store) {
     for id in 1..=3 {
         write(store, named(id), b"x").await.unwrap();
     }

@@ -1,16 +1,16 @@
-//! Uploads to S3 as Amazon documents it: Object Lock, passing refusals, slow lines, long lists of parts.
+//! Uploads to S3: Object Lock, transient errors, slow connections, long lists of parts.
 
 use std::time::Duration;
 
-use backup::stores::{Destination, Patience, S3, open_with};
+use backup::stores::{S3, StoreSettings, Timeouts, open_with};
 use http::StatusCode;
 
-use crate::server::{Fault, S3Server, Seen, open, patience, refusal};
+use crate::server::{Fault, S3Server, SeenRequest, open, refusal, timeouts};
 use crate::suite::{content, ids, named, read, write};
 
 const PART: usize = 8 << 20;
 
-fn is_upload(seen: &Seen) -> bool {
+fn is_upload(seen: &SeenRequest) -> bool {
     seen.method == "PUT" && !seen.path.ends_with(".json")
 }
 
@@ -33,23 +33,23 @@ async fn a_bucket_with_object_lock_takes_snapshots() {
     }
     store.write_note(named(2), "{}".into()).await.unwrap();
     assert_eq!(ids(&*store).await, [1, 2]);
-    // The md5 of the note, as `openssl md5 -binary | base64` has it; the server compares those of the others.
+    // The MD5 digest of the note, from `openssl md5 -binary | base64`. The server checks those of the other uploads.
     let note = server.server.seen().into_iter().rfind(|seen| seen.method == "PUT");
     let digest = note.unwrap().header("content-md5").unwrap().to_owned();
     assert_eq!(digest, "mZFLkyvTelC5g8XnyQrpOw==");
 }
 
-/// Answers the first such request so.
+/// Injects a fault into the first matching request.
 fn once(
     fault: Fault,
-    matches: fn(&Seen) -> bool,
-) -> impl FnMut(&Seen) -> Option<Fault> + Send + 'static {
+    matches: fn(&SeenRequest) -> bool,
+) -> impl FnMut(&SeenRequest) -> Option<Fault> + Send + 'static {
     let mut fault = Some(fault);
     move |seen| if matches(seen) { fault.take() } else { None }
 }
 
 #[tokio::test]
-async fn what_amazons_tools_retry_is_retried() {
+async fn retries_the_same_errors_as_aws_tools() {
     for (status, code) in
         [(400, "RequestTimeout"), (400, "BadDigest"), (400, "ExpiredToken"), (503, "SlowDown")]
     {
@@ -66,14 +66,14 @@ async fn what_amazons_tools_retry_is_retried() {
 }
 
 #[tokio::test]
-async fn joining_the_parts_may_fail_behind_a_good_status() {
+async fn multipart_completion_may_fail_despite_status_200() {
     let server = S3Server::start().await;
     let store = server.open();
     let failed = |code| {
         let Fault::Answer(_, body) = refusal(200, code, "We tried.") else { unreachable!() };
         Fault::Answer(StatusCode::OK, format!("\n \n {body}"))
     };
-    let joins = |seen: &Seen| seen.is("POST", "uploadId");
+    let joins = |seen: &SeenRequest| seen.is("POST", "uploadId");
     server.server.fault(once(failed("InternalError"), joins));
     write(&*store, named(1), &content(PART + 1)).await.unwrap();
     server.server.fault(once(failed("InvalidPart"), joins));
@@ -86,9 +86,9 @@ async fn joining_the_parts_may_fail_behind_a_good_status() {
 #[tokio::test]
 async fn a_part_is_sent_again_however_long_it_took() {
     let server = S3Server::start().await;
-    // The time for tries is over before the first one fails.
-    let patience = Patience { retry_time: Duration::ZERO, ..patience() };
-    let store = open_with(&Destination::S3(server.settings()), &|_| None, patience).unwrap();
+    // The retry period ends before the first attempt fails.
+    let timeouts = Timeouts { retry_period: Duration::ZERO, ..timeouts() };
+    let store = open_with(&StoreSettings::S3(server.settings()), &|_| None, timeouts).unwrap();
     let refused = refusal(500, "InternalError", "Once.");
     server.server.fault(once(refused, |seen| seen.is("PUT", "partNumber=2")));
     write(&*store, named(1), &content(2 * PART)).await.unwrap();
@@ -99,13 +99,13 @@ async fn a_part_is_sent_again_however_long_it_took() {
 async fn a_long_list_of_parts_has_a_length() {
     let server = S3Server::start().await;
     let store = server.open();
-    // Some stores have long names for parts, so few parts make a long list.
+    // With long ETags, a few parts result in a long list.
     server.server.fault(|seen| {
         let is_list = seen.is("POST", "uploadId");
         let is_chunked = seen.header("transfer-encoding").is_some();
         let why = "A header you provided implies functionality that is not implemented";
         match seen.method.as_str() {
-            "PUT" => Some(Fault::Lie("etag", format!("\"{}\"", "e".repeat(7_000)))),
+            "PUT" => Some(Fault::WrongHeader("etag", format!("\"{}\"", "e".repeat(7_000)))),
             "POST" if is_list && is_chunked => Some(refusal(501, "NotImplemented", why)),
             "POST" if is_list => Some(Fault::Answer(
                 StatusCode::OK,
@@ -125,7 +125,7 @@ async fn a_long_list_of_parts_has_a_length() {
 #[tokio::test]
 async fn an_object_that_is_overwritten_is_known_when_the_answer_is_lost() {
     let server = S3Server::start().await;
-    let store = open(&Destination::S3(S3 {
+    let store = open(&StoreSettings::S3(S3 {
         static_snapshot_name: "dc1/consul/latest.snap".into(),
         ..server.settings()
     }))
@@ -136,7 +136,7 @@ async fn an_object_that_is_overwritten_is_known_when_the_answer_is_lost() {
     server.server.fault(once(Fault::Lose, |seen| seen.is("POST", "uploadId")));
     write(&*store, named(2), &other).await.unwrap();
     assert!(read(&*store, named(2)).await.unwrap() == other);
-    // What was there before is no proof of what was sent.
+    // The previous object with the same size doesn't count as a successful upload.
     server.server.fault(|seen| {
         let refused = refusal(400, "InvalidRequest", "No.");
         seen.is("POST", "uploadId").then_some(refused)
@@ -145,7 +145,7 @@ async fn an_object_that_is_overwritten_is_known_when_the_answer_is_lost() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_is_held_keeps_its_note() {
+async fn an_undeletable_snapshot_keeps_its_note() {
     let server = S3Server::start().await;
     let store = server.open();
     write(&*store, named(1), b"held").await.unwrap();

@@ -9,7 +9,7 @@ use crate::Meta;
 fn plan(parameters: Value) -> Result<Plan, PlanError> {
     match parameters {
         Value::Object(parameters) => Plan::parse(parameters),
-        other => panic!("{other} is no object"),
+        other => panic!("{other} is not an object"),
     }
 }
 
@@ -61,7 +61,7 @@ fn plans() {
 }
 
 #[test]
-fn what_is_no_plan() {
+fn invalid_parameters_are_refused() {
     let cases = [
         (json!({}), "Watch type must be specified"),
         (json!({"type": "", "key": "a"}), "Watch type must be specified"),
@@ -155,10 +155,9 @@ fn json_as_the_original_has_it() {
 }
 
 #[test]
-fn the_manuals_example_is_so() {
+fn the_example_in_the_manual_is_correct() {
     const MANUAL: &str = include_str!("../../../../docs/watches.md");
-    let (_, rest) = MANUAL.split_once("```json key\n").unwrap();
-    let (example, _) = rest.split_once("\n```").unwrap();
+    let example = manual::example(MANUAL, "json key");
     let pair = serde_json::from_str(example).unwrap();
     assert_eq!(Watched::Key(Some(pair)).json().unwrap(), example);
 }
@@ -182,16 +181,16 @@ fn answer(index: u64, value: Watched) -> Answer<Watched> {
 }
 
 #[test]
-fn fires_when_there_is_something_new() {
-    // What is answered, whether that is told, and the index that is asked for next.
+fn only_new_values_are_changes() {
+    // Each case has a response, whether it is reported as a change, and the index of the next query.
     let cases = [
         (services(5, &[]), true, 5),
         (services(5, &[]), false, 5),
         (services(6, &[]), false, 6),
         (services(7, &["a"]), true, 7),
-        // The same index is the same state.
+        // The same index means the same state.
         (services(7, &["b"]), false, 7),
-        // A restore, or another server that is behind.
+        // After a restore, or from a server that lags behind.
         (services(3, &["a"]), false, 0),
         (services(3, &["a"]), false, 3),
         (services(2, &["b"]), true, 0),
@@ -202,50 +201,50 @@ fn fires_when_there_is_something_new() {
     ];
     let mut progress = Progress::default();
     for (number, (answer, fires, next)) in cases.into_iter().enumerate() {
-        let change = progress.answered(answer);
+        let change = progress.on_response(answer);
         assert_eq!((change.is_some(), progress.index), (fires, next), "{number}");
     }
 
     let mut progress = Progress::default();
-    let first = progress.answered(services(0, &[])).unwrap();
+    let first = progress.on_response(services(0, &[])).unwrap();
     assert_eq!((first.index, progress.index), (1, 1));
 }
 
 #[test]
-fn events_are_told_once() {
+fn events_are_returned_once() {
     let cases = [
         (events(1, &[]), Some(&[][..])),
         (events(9, &[9]), Some(&[9])),
         (events(9, &[9]), None),
-        // Its index is a hash, so less is no step back.
+        // The index is a hash, so a smaller one doesn't mean an older state.
         (events(4, &[9, 3, 4]), Some(&[3, 4])),
         (events(5, &[3, 4, 5]), Some(&[5])),
-        // What was seen last is forgotten.
+        // The agent no longer has the last known event.
         (events(8, &[7, 8]), Some(&[7, 8])),
-        // The agent was started anew.
+        // The agent was restarted.
         (events(1, &[]), Some(&[])),
     ];
     let mut progress = Progress::default();
-    for (number, (answer, told)) in cases.into_iter().enumerate() {
+    for (number, (answer, new)) in cases.into_iter().enumerate() {
         let index = answer.meta.index;
-        let change = progress.answered(answer).map(|change| (*change.value).clone());
-        let told = told.map(|ids| events(index, ids).value);
-        assert_eq!(change, told, "{number}");
+        let change = progress.on_response(answer).map(|change| (*change.value).clone());
+        let new = new.map(|ids| events(index, ids).value);
+        assert_eq!(change, new, "{number}");
         assert_eq!(progress.index, index);
     }
 }
 
-/// Answers from a list, and notes what it was asked.
+/// Responds from a list, and records the queries.
 struct Script {
     answers: Mutex<VecDeque<Result<Answer<Watched>, Error>>>,
-    asked: Mutex<Vec<(u64, u64)>>,
+    queries: Mutex<Vec<(u64, u64)>>,
     start: Instant,
 }
 
 impl Source for &Script {
     async fn ask(&self, _: &Plan, index: u64) -> Result<Answer<Watched>, Error> {
         let second = self.start.elapsed().as_secs();
-        self.asked.lock().unwrap().push((second, index));
+        self.queries.lock().unwrap().push((second, index));
         let next = self.answers.lock().unwrap().pop_front();
         match next {
             Some(answer) => answer,
@@ -255,7 +254,7 @@ impl Source for &Script {
 }
 
 #[tokio::test(start_paused = true)]
-async fn goes_on_after_failures() {
+async fn continues_after_failures() {
     let failed = || Err(Error::Body("broken".to_owned()));
     let answers = [
         Ok(services(4, &[])),
@@ -273,13 +272,13 @@ async fn goes_on_after_failures() {
     ];
     let script = Script {
         answers: Mutex::new(answers.into()),
-        asked: Mutex::default(),
+        queries: Mutex::default(),
         start: Instant::now(),
     };
     let mut watch = Watch::new(&script, plan(json!({"type": "services"})).unwrap());
-    let mut told = Vec::new();
-    while told.len() < 11 {
-        told.push(match watch.next().await {
+    let mut results = Vec::new();
+    while results.len() < 11 {
+        results.push(match watch.next().await {
             Ok(change) => format!("{} {}", change.index, change.value.json().unwrap()),
             Err(failure) => failure.to_string(),
         });
@@ -298,14 +297,14 @@ async fn goes_on_after_failures() {
         retry("3m0s"),
         r#"1 {"a":null}"#.to_owned(),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(results, expected);
 
-    // One that is given up in the middle loses nothing of its pause.
+    // A cancelled call doesn't shorten the pause.
     let cut = tokio::time::timeout(Duration::from_millis(10), watch.next());
     cut.await.unwrap_err();
     let cut = tokio::time::timeout(Duration::from_secs(9), watch.next());
     cut.await.unwrap_err();
-    let asked = std::mem::take(&mut *script.asked.lock().unwrap());
+    let queries = std::mem::take(&mut *script.queries.lock().unwrap());
     let expected = [
         (0, 0),
         (0, 4),
@@ -319,8 +318,8 @@ async fn goes_on_after_failures() {
         (300, 5),
         (480, 5),
         (660, 5),
-        // Without an index the next question waits a little.
+        // After a response without an index there is a pause.
         (661, 0),
     ];
-    assert_eq!(asked, expected);
+    assert_eq!(queries, expected);
 }

@@ -1,6 +1,6 @@
-//! Sessions, locks and semaphores against a stand-in for the servers that can be made to fail.
+//! Sessions, locks and semaphores against a fake server that can be made to fail.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a panic reports where the test failed")]
 
 mod lock;
 mod semaphore;

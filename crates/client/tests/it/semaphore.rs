@@ -1,11 +1,11 @@
-//! The recipe of a semaphore.
+//! The protocol of semaphores.
 
 use std::time::Duration;
 
 use client::{Cleanup, HeldSlot, LockError, Loss, SEMAPHORE_FLAGS, Semaphore, SemaphoreOptions};
 use tokio::time::timeout;
 
-use crate::servers::{Fault, PATIENCE, Servers};
+use crate::servers::{DEADLINE, Fault, Servers};
 
 const KEY: &str = "p/.lock";
 
@@ -16,17 +16,17 @@ fn semaphore(servers: &Servers, limit: u64) -> Semaphore {
 }
 
 async fn acquire(semaphore: &Semaphore) -> Result<HeldSlot, LockError> {
-    timeout(PATIENCE, semaphore.acquire()).await.unwrap()
+    timeout(DEADLINE, semaphore.acquire()).await.unwrap()
 }
 
 async fn lost(held: &HeldSlot) -> Loss {
-    let loss = timeout(PATIENCE, held.lost()).await.unwrap();
+    let loss = timeout(DEADLINE, held.lost()).await.unwrap();
     assert!(!held.is_held());
     loss
 }
 
 #[tokio::test]
-async fn what_stands_in_the_keys() {
+async fn the_keys_of_a_semaphore() {
     let servers = Servers::start();
     let two = semaphore(&servers, 2);
     let (a, b) = (acquire(&two).await.unwrap(), acquire(&two).await.unwrap());
@@ -49,7 +49,7 @@ async fn what_stands_in_the_keys() {
 }
 
 #[tokio::test]
-async fn who_does_not_fit() {
+async fn conflicting_uses_are_refused() {
     let servers = Servers::start();
     let held = acquire(&semaphore(&servers, 2)).await.unwrap();
     let why = acquire(&semaphore(&servers, 3)).await.unwrap_err().to_string();
@@ -65,7 +65,7 @@ async fn who_does_not_fit() {
         let why = acquire(&semaphore(&servers, 2)).await.unwrap_err();
         assert!(matches!(why, LockError::Value(_)), "{value}: {why}");
     }
-    // As it is written by a client that has removed the last holder.
+    // Clients that remove the last holder write null.
     servers.set(KEY, r#"{"Limit":2,"Holders":null}"#, SEMAPHORE_FLAGS, "");
     acquire(&semaphore(&servers, 2)).await.unwrap();
 }
@@ -77,20 +77,20 @@ async fn a_slot_becomes_free_when_its_holder_goes_or_dies() {
     let first = acquire(&one).await.unwrap();
     let wait = |semaphore: Semaphore| tokio::spawn(async move { acquire(&semaphore).await });
     let waiting = wait(one.clone());
-    servers.has_been_asked("GET /v1/kv/p/?recurse=&index=", 1).await;
+    servers.wait_for_requests("GET /v1/kv/p/?recurse=&index=", 1).await;
     assert!(!waiting.is_finished());
     first.release().await.unwrap();
     let second = waiting.await.unwrap().unwrap();
 
     let waiting = wait(one.clone());
-    servers.has_been_asked("PUT /v1/kv/p/session-3", 1).await;
+    servers.wait_for_requests("PUT /v1/kv/p/session-3", 1).await;
     servers.invalidate(second.session());
     let third = waiting.await.unwrap().unwrap();
     assert_eq!(lost(&second).await, Loss::Taken);
     assert!(!second.release().await.unwrap());
     assert!(third.is_held());
 
-    // Who gives up leaves nothing behind.
+    // A cancelled attempt leaves nothing behind.
     for time in [Duration::ZERO, Duration::from_millis(20)] {
         let taken = one.acquire_unless(std::future::pending(), Some(time)).await;
         assert!(taken.unwrap().is_none());
@@ -101,7 +101,7 @@ async fn a_slot_becomes_free_when_its_holder_goes_or_dies() {
 }
 
 #[tokio::test]
-async fn a_race_is_run_again_and_a_failure_leaves_nothing() {
+async fn a_lost_race_is_retried_and_a_failure_leaves_nothing_behind() {
     let servers = Servers::start();
     let many = semaphore(&servers, 20);
     let all: Vec<_> = (0..20)

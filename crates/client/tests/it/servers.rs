@@ -1,4 +1,4 @@
-//! Servers that keep keys and sessions as the protocol says, in one process, and fail when they are told to.
+//! Fake servers with keys and sessions, in one process, which fail on request.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -9,32 +9,32 @@ use std::time::{Duration, Instant};
 use client::{Client, Config};
 use serde_json::{Value, json};
 
-/// Longer than anything takes that works.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+/// Far longer than anything here takes.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
-/// What goes wrong with a request.
+/// A fault that is injected into a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// It is answered with this status and nothing happens.
+    /// The response has this status, and nothing is done.
     Status(u16),
-    /// It is never answered, and nothing happens.
+    /// There is no response, and nothing is done.
     Silence,
-    /// It is done, and the connection breaks before the answer.
+    /// The request is carried out, and the connection breaks before the response.
     LostAnswer,
 }
 
 #[derive(Debug, Default)]
 struct State {
     keys: BTreeMap<String, Pair>,
-    /// By id, what becomes of its keys.
+    /// The sessions by id, as they were created.
     sessions: BTreeMap<String, Value>,
     index: u64,
-    made: u64,
-    /// Requests whose line begins so, how many of them, and what becomes of them.
+    created: u64,
+    /// The prefix of request lines, the number of requests, and their fault.
     faults: Vec<(String, usize, Fault)>,
-    /// Keys that can't be locked.
+    /// Keys with a lock-delay.
     delayed: Vec<String>,
-    asked: Vec<String>,
+    requests: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -46,13 +46,13 @@ struct Pair {
     modified: u64,
 }
 
-/// Running servers. Their threads end with the connections, and with the process.
+/// The running servers. Their threads end with the connections, and with the process.
 #[derive(Debug, Clone)]
 pub(crate) struct Servers {
     address: std::net::SocketAddr,
     state: Arc<(Mutex<State>, Condvar)>,
-    /// Told of each request.
-    news: Arc<tokio::sync::Notify>,
+    /// Notified of each request.
+    request_arrived: Arc<tokio::sync::Notify>,
 }
 
 impl Servers {
@@ -60,7 +60,7 @@ impl Servers {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let state = Arc::<(Mutex<State>, Condvar)>::default();
-        let servers = Self { address, state, news: Arc::default() };
+        let servers = Self { address, state, request_arrived: Arc::default() };
         let serving = servers.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming() {
@@ -87,17 +87,17 @@ impl Servers {
         state.index
     }
 
-    /// From now on this becomes of so many requests that begin so.
+    /// Injects a fault into the next `count` requests whose line begins with `line`.
     pub(crate) fn fail(&self, line: &str, count: usize, fault: Fault) {
         self.state().faults.push((line.to_owned(), count, fault));
     }
 
-    /// Nothing goes wrong any more.
+    /// Removes all faults.
     pub(crate) fn heal(&self) {
         self.state().faults.clear();
     }
 
-    /// Whether a lock-delay is in force for a key.
+    /// Sets whether a lock-delay is in force for a key.
     pub(crate) fn delay(&self, key: &str, is_delayed: bool) {
         let mut state = self.state();
         state.delayed.retain(|other| other != key);
@@ -106,41 +106,41 @@ impl Servers {
         }
     }
 
-    /// What was asked so far.
-    pub(crate) fn asked(&self) -> Vec<String> {
-        self.state().asked.clone()
+    /// The lines of all requests so far.
+    pub(crate) fn requests(&self) -> Vec<String> {
+        self.state().requests.clone()
     }
 
-    /// Waits until so many requests that begin so have come.
-    pub(crate) async fn has_been_asked(&self, line: &str, count: usize) {
-        let so_many = || {
-            let asked = self.asked();
-            asked.iter().filter(|asked| asked.starts_with(line)).count() >= count
+    /// Waits until `count` requests whose line begins with `line` have arrived.
+    pub(crate) async fn wait_for_requests(&self, line: &str, count: usize) {
+        let have_arrived = || {
+            let requests = self.requests();
+            requests.iter().filter(|requests| requests.starts_with(line)).count() >= count
         };
         let waiting = async {
             loop {
-                let news = self.news.notified();
-                if so_many() {
+                let request_arrived = self.request_arrived.notified();
+                if have_arrived() {
                     return;
                 }
-                news.await;
+                request_arrived.await;
             }
         };
-        let waited = tokio::time::timeout(PATIENCE, waiting).await;
-        assert!(waited.is_ok(), "no {count} times {line}: {:?}", self.asked());
+        let waited = tokio::time::timeout(DEADLINE, waiting).await;
+        assert!(waited.is_ok(), "fewer than {count} requests {line}: {:?}", self.requests());
     }
 
-    /// The ids of the sessions that there are.
+    /// The ids of all sessions.
     pub(crate) fn sessions(&self) -> Vec<String> {
         self.state().sessions.keys().cloned().collect()
     }
 
-    /// What a session was created with.
+    /// The options that a session was created with.
     pub(crate) fn session(&self, id: &str) -> Value {
         self.state().sessions[id].clone()
     }
 
-    /// Ends a session as a check that fails would.
+    /// Invalidates a session, as a failed check does.
     pub(crate) fn invalidate(&self, id: &str) {
         let mut state = self.state();
         let Some(session) = state.sessions.remove(id) else {
@@ -164,7 +164,7 @@ impl Servers {
         Some((value, pair.flags, pair.session.clone()))
     }
 
-    /// Writes a key as somebody would who knows of no lock.
+    /// Overwrites a key without regard to locks.
     pub(crate) fn set(&self, key: &str, value: &str, flags: u64, session: &str) {
         let mut state = self.state();
         let modified = self.changed(&mut state);
@@ -184,20 +184,20 @@ impl Servers {
             let fault = self.fault(&line);
             match fault {
                 Some(Fault::Silence) => {
-                    // Until the client has had enough.
+                    // Until the client closes the connection.
                     let _ = input.read_to_end(&mut Vec::new());
                     return;
                 }
-                Some(Fault::Status(status)) => answer(stream, status, 0, "told to fail"),
+                Some(Fault::Status(status)) => answer(stream, status, 0, "injected fault"),
                 Some(Fault::LostAnswer) => {
-                    // A read that waits would wait here, and nothing becomes of it.
+                    // A blocking query would block here, and has no effect.
                     if !line.starts_with("GET") {
-                        self.react(&line, &body);
+                        self.handle(&line, &body);
                     }
                     return;
                 }
                 None => {
-                    let (status, index, text) = self.react(&line, &body);
+                    let (status, index, text) = self.handle(&line, &body);
                     answer(stream, status, index, &text);
                 }
             }
@@ -206,8 +206,8 @@ impl Servers {
 
     fn fault(&self, line: &str) -> Option<Fault> {
         let mut state = self.state();
-        state.asked.push(line.to_owned());
-        self.news.notify_waiters();
+        state.requests.push(line.to_owned());
+        self.request_arrived.notify_waiters();
         let (_, count, fault) = state
             .faults
             .iter_mut()
@@ -216,7 +216,7 @@ impl Servers {
         Some(*fault)
     }
 
-    fn react(&self, line: &str, body: &[u8]) -> (u16, u64, String) {
+    fn handle(&self, line: &str, body: &[u8]) -> (u16, u64, String) {
         let (method, target) = line.split_once(' ').unwrap();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let query: BTreeMap<&str, &str> = query
@@ -236,10 +236,10 @@ impl Servers {
         let mut state = self.state();
         match verb {
             "create" => {
-                state.made += 1;
-                let id = format!("session-{}", state.made);
-                let wish = serde_json::from_slice(body).unwrap();
-                state.sessions.insert(id.clone(), wish);
+                state.created += 1;
+                let id = format!("session-{}", state.created);
+                let options = serde_json::from_slice(body).unwrap();
+                state.sessions.insert(id.clone(), options);
                 (200, 0, json!({"ID": id}).to_string())
             }
             "renew" if state.sessions.contains_key(id) => {
@@ -280,7 +280,7 @@ impl Servers {
                 })
             })
             .collect();
-        // One index for all keys: whoever waits is woken by everything, as with the original's missing keys.
+        // One index for all keys: each change wakes all blocking queries, as in the original for missing keys.
         let index = state.index.max(1);
         if found.is_empty() {
             (404, index, String::new())
@@ -357,6 +357,6 @@ fn answer(mut stream: &TcpStream, status: u16, index: u64, text: &str) {
         "HTTP/1.1 {status} Status\r\nX-Consul-Index: {index}\r\nContent-Length: {}\r\n\r\n",
         text.len()
     );
-    // Who has gone needs no answer.
+    // The client may have closed the connection.
     let _ = stream.write_all(format!("{head}{text}").as_bytes());
 }

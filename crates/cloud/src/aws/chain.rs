@@ -1,128 +1,127 @@
-//! Where credentials come from: the first source that there is, found out without asking anybody.
+//! The credential chain: finds the source of credentials without any request.
 
 use std::path::PathBuf;
 
 use super::profiles::{Profile, Profiles};
 use super::region::profile_name;
 use super::sts::Role;
-use super::{Credentials, Metadata};
-use crate::{Environment, Error, Secret};
+use super::{Credentials, MetadataService};
+use crate::{EnvLookup, Error, Secret};
 
-/// What the program's own settings say. What is `None` comes from the environment, from the files of Amazon's tools, or from
-/// this machine.
+/// The program's own settings. An unset one comes from the environment, the AWS configuration files or this machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// Keys.
+    /// Static keys.
     pub keys: Option<Credentials>,
-    /// A token for keys of the environment.
+    /// A session token for keys from the environment.
     pub session_token: Option<Secret>,
-    /// A role to take on with a token, or else with whatever credentials there are.
+    /// A role to assume, with a web identity token or else with the other credentials.
     pub role_arn: Option<String>,
-    /// What its sessions are called.
+    /// The name of the role's sessions.
     pub role_session_name: Option<String>,
-    /// The file with the token that proves who may take it on.
+    /// The file with the web identity token for the role.
     pub web_identity_token_file: Option<PathBuf>,
-    /// Where the metadata service of instances is.
+    /// The URL of the instance metadata service.
     pub metadata_endpoint: Option<String>,
 }
 
-/// How credentials are obtained.
+/// A source of credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
-    /// They are known.
+    /// Static keys.
     Keys(Credentials),
-    /// A role is taken on with other credentials.
-    Role {
+    /// A role, assumed with other credentials.
+    AssumedRole {
         /// The role.
         role: Role,
-        /// Where the other credentials come from.
-        with: Box<Self>,
+        /// The source of these other credentials.
+        base: Box<Self>,
     },
-    /// A role is taken on with a token of an identity provider.
+    /// A role, assumed with the token of an identity provider.
     WebIdentity {
         /// The role.
         role: Role,
         /// The file with the token.
         file: PathBuf,
     },
-    /// A program prints them (`credential_process`).
+    /// The output of a program (`credential_process`).
     Process {
-        /// The profile that names it.
+        /// The profile that configures it.
         profile: String,
-        /// Its command line.
+        /// The command line.
         line: String,
     },
-    /// The container's orchestrator gives them.
+    /// The credentials endpoint of a container.
     Container(Container),
-    /// The EC2 instance gives them.
-    Instance(Metadata),
+    /// The metadata service of an EC2 instance.
+    Instance(MetadataService),
 }
 
-/// Where the orchestrator of a container gives credentials, and what it wants to hear.
+/// The credentials endpoint that an orchestrator provides to a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Container {
-    /// The address.
+    /// The URL.
     pub url: String,
     /// The value of the `Authorization` header.
     pub authorization: Option<Authorization>,
 }
 
-/// What proves to the orchestrator that it is this container.
+/// The `Authorization` header for a container's credentials endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Authorization {
-    /// The value itself.
+    /// A fixed value.
     Value(Secret),
-    /// The file that has it, which is read each time.
+    /// The file with the value, which is read for each request.
     File(PathBuf),
 }
 
 const TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 
-/// The name of sessions that nobody named.
+/// The default session name.
 const SESSION_NAME: &str = "consul";
 
-/// How long a session lasts unless a profile says something else; each role allows an hour.
+/// The default duration of a session, which every role allows.
 const SESSION_SECONDS: u32 = 3600;
 
 impl Source {
-    /// Finds the source, in the order that the documentation of the module lists.
+    /// Finds the first source in the order that the [module](super) documents.
     ///
     /// # Errors
-    /// When a source is configured that can't be used, or there is none at all.
-    pub fn find(settings: &Settings, environment: Environment<'_>) -> Result<Self, Error> {
-        let search = Search { settings, environment };
+    /// If a configured source can't be used, or there is none.
+    pub fn resolve(settings: &Settings, environment: EnvLookup<'_>) -> Result<Self, Error> {
+        let search = Resolver { settings, environment };
         let has_token = environment(TOKEN_FILE).is_some();
         let source = if let Some(keys) = &settings.keys {
-            Self::Keys(keys.clone().checked("the settings")?)
+            Self::Keys(keys.clone().validated("the settings")?)
         } else if let Some(file) = &settings.web_identity_token_file {
             return search.web_identity(file.clone(), "a web identity token", None, None);
         } else if let Some(keys) = search.keys()? {
             Self::Keys(keys)
         } else {
-            search.rest(has_token)?
+            search.profile_or_machine(has_token)?
         };
-        // Where there is a token, the role is meant for it.
+        // `AWS_ROLE_ARN` then belongs to the token.
         let is_by_token = settings.keys.is_none() && has_token;
         Ok(match &settings.role_arn {
             Some(arn) if !is_by_token => {
-                Self::Role { role: search.role(arn.clone(), None), with: Box::new(source) }
+                Self::AssumedRole { role: search.role(arn.clone(), None), base: Box::new(source) }
             }
             _ => source,
         })
     }
 }
 
-struct Search<'a> {
+struct Resolver<'a> {
     settings: &'a Settings,
-    environment: Environment<'a>,
+    environment: EnvLookup<'a>,
 }
 
-impl Search<'_> {
+impl Resolver<'_> {
     fn var(&self, name: &str) -> Option<String> {
         (self.environment)(name)
     }
 
-    /// Keys of the environment.
+    /// Returns the keys in the environment.
     fn keys(&self) -> Result<Option<Credentials>, Error> {
         let either = |one, other| self.var(one).or_else(|| self.var(other));
         let id = either("AWS_ACCESS_KEY_ID", "AWS_ACCESS_KEY");
@@ -135,17 +134,17 @@ impl Search<'_> {
                     secret_access_key: Secret::new(secret),
                     session_token: self.settings.session_token.clone().or_else(token),
                 };
-                keys.checked("the environment").map(Some)
+                keys.validated("the environment").map(Some)
             }
             (None, None) => Ok(None),
             _ => Err(Error::Credentials(
-                "the environment has one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; set both or neither".to_owned(),
+                "only one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY is set; set both or neither".to_owned(),
             )),
         }
     }
 
-    /// The profile, the container and the instance.
-    fn rest(&self, has_token: bool) -> Result<Source, Error> {
+    /// Searches the profile, the container and the instance.
+    fn profile_or_machine(&self, has_token: bool) -> Result<Source, Error> {
         let by_token = || {
             let file = self.var(TOKEN_FILE).unwrap_or_default();
             self.web_identity(file.into(), TOKEN_FILE, None, None)
@@ -159,17 +158,17 @@ impl Search<'_> {
         let profile = match profiles.get(chosen) {
             Some(profile) => profile,
             None if has_token => return by_token(),
-            // Whoever names the default profile doesn't choose an account.
+            // The default profile may be missing even if it is named.
             None if chosen == "default" => Profile::empty(chosen),
-            None => return Err(profiles.missing("the profile", chosen)),
+            None => return Err(profiles.not_found("profile", chosen)),
         };
-        if is_role(&profile) {
-            return self.profile_role(&profiles, profile, &mut vec![chosen.to_owned()]);
+        if requires_base_credentials(&profile) {
+            return self.assumed_role(&profiles, profile, &mut vec![chosen.to_owned()]);
         }
         if has_token {
             return by_token();
         }
-        if let Some(source) = self.profile_itself(profile)? {
+        if let Some(source) = self.profile_credentials(profile)? {
             return Ok(source);
         }
         if let Some(container) = self.container()? {
@@ -178,79 +177,79 @@ impl Search<'_> {
         self.instance()
     }
 
-    /// What a profile has by itself, without a role of another one.
-    fn profile_itself(&self, profile: Profile<'_>) -> Result<Option<Source>, Error> {
+    /// Returns the profile's own credentials, other than those of a role with `source_profile` or `credential_source`.
+    fn profile_credentials(&self, profile: Profile<'_>) -> Result<Option<Source>, Error> {
         let name = profile.name;
         if let Some(file) = profile.get("web_identity_token_file") {
-            let what = format!("web_identity_token_file of the profile {name:?}");
+            let what = format!("web_identity_token_file of profile {name:?}");
             let arn = profile.get("role_arn").map(str::to_owned);
             let session = profile.get("role_session_name");
             return self.web_identity(file.into(), &what, arn, session).map(Some);
         }
-        if let Some(keys) = profile_keys(name, |key| profile.in_credentials(key))? {
+        if let Some(keys) = keys_in(name, |key| profile.in_credentials(key))? {
             return Ok(Some(Source::Keys(keys)));
         }
-        // The machine's own role would be another account.
+        // Falling through to the machine's role would use another account.
         let signs_in = ["sso_session", "sso_start_url", "login_session"];
         if signs_in.iter().any(|key| profile.get(key).is_some()) {
             return Err(Error::Credentials(format!(
-                "the profile {name:?} signs in through a browser, which this program can't; give it \
-                 credential_process = aws configure export-credentials --profile {name}, in a profile of its own"
+                "profile {name:?} requires a browser sign-in, which is not supported; create another profile with \
+                 credential_process = aws configure export-credentials --profile {name}"
             )));
         }
         if let Some(line) = profile.get("credential_process") {
             return Ok(Some(Source::Process { profile: name.to_owned(), line: line.to_owned() }));
         }
-        let keys = profile_keys(name, |key| profile.in_config(key))?;
+        let keys = keys_in(name, |key| profile.in_config(key))?;
         Ok(keys.map(Source::Keys))
     }
 
-    /// The role of a profile, which is taken on with credentials from elsewhere (botocore, `AssumeRoleProvider`).
-    fn profile_role(
+    /// Returns the source for a profile with a role and other credentials to assume it (botocore, `AssumeRoleProvider`).
+    fn assumed_role(
         &self,
         profiles: &Profiles,
         profile: Profile<'_>,
         visited: &mut Vec<String>,
     ) -> Result<Source, Error> {
         let name = profile.name;
-        let wrong = |why: String| Error::Credentials(format!("the profile {name:?} {why}"));
+        let wrong = |why: String| Error::Credentials(format!("profile {name:?} {why}"));
         if profile.get("mfa_serial").is_some() {
             return Err(wrong(
-                "wants a code of a person (mfa_serial), whom this program can't ask".to_owned(),
+                "requires an MFA code (mfa_serial), which is not supported".to_owned(),
             ));
         }
         let with = match (profile.get("source_profile"), profile.get("credential_source")) {
             (Some(_), Some(_)) => {
-                return Err(wrong("has both source_profile and credential_source".to_owned()));
+                return Err(wrong("sets both source_profile and credential_source".to_owned()));
             }
             (None, None) => {
                 return Err(wrong(
-                    "has role_arn, but neither source_profile nor credential_source".to_owned(),
+                    "sets role_arn, but neither source_profile nor credential_source".to_owned(),
                 ));
             }
             (None, Some(source)) => self
-                .named_source(source)
-                .map_err(|why| why.within(format!("credential_source of the profile {name:?}")))?,
+                .credential_source(source)
+                .map_err(|why| why.context(format!("credential_source of profile {name:?}")))?,
             (Some(source), None) => {
                 let found = profiles.get(source).ok_or_else(|| {
-                    let what = format!("source_profile of the profile {name:?}:");
-                    profiles.missing(&what, source)
+                    let what = format!("source_profile of profile {name:?}:");
+                    profiles.not_found(&what, source)
                 })?;
                 let has_keys = ["aws_access_key_id", "aws_secret_access_key"]
                     .iter()
                     .any(|key| found.get(key).is_some());
-                // A profile may name itself, to take on a role with its own keys.
+                // A profile may name itself as `source_profile` to assume a role with its own keys.
                 if visited.iter().any(|known| known == source) && !(source == name && has_keys) {
                     return Err(wrong(format!(
-                        "has no keys at its end: its source_profile leads back to {source:?}"
+                        "has no credentials: its source_profile leads back to {source:?}"
                     )));
                 }
                 visited.push(source.to_owned());
-                if is_role(&found) && !has_keys {
-                    self.profile_role(profiles, found, visited)?
+                if requires_base_credentials(&found) && !has_keys {
+                    self.assumed_role(profiles, found, visited)?
                 } else {
-                    self.profile_itself(found)?.ok_or_else(|| {
-                        wrong(format!("needs credentials in its source_profile {source:?}"))
+                    self.profile_credentials(found)?.ok_or_else(|| {
+                        wrong(format!("requires credentials in its source_profile {source:?}"))
                     })?
                 }
             }
@@ -262,25 +261,25 @@ impl Search<'_> {
         role.external_id = profile.get("external_id").map(str::to_owned);
         let duration = profile.get("duration_seconds");
         role.duration = duration.and_then(|text| text.parse().ok()).unwrap_or(SESSION_SECONDS);
-        Ok(Source::Role { role, with: Box::new(with) })
+        Ok(Source::AssumedRole { role, base: Box::new(with) })
     }
 
-    fn named_source(&self, name: &str) -> Result<Source, Error> {
+    fn credential_source(&self, name: &str) -> Result<Source, Error> {
         let none = |why: &str| Error::Credentials(why.to_owned());
         match &name.to_ascii_lowercase()[..] {
             "environment" => {
                 let keys = self.keys()?;
-                keys.map(Source::Keys).ok_or_else(|| none("the environment has no keys"))
+                keys.map(Source::Keys).ok_or_else(|| none("no keys in the environment"))
             }
             "ecscontainer" => {
                 let container = self.container()?;
                 container
                     .map(Source::Container)
-                    .ok_or_else(|| none("this is no container with credentials"))
+                    .ok_or_else(|| none("no container credentials in the environment"))
             }
             "ec2instancemetadata" => self.instance(),
             _ => Err(Error::Credentials(format!(
-                "{name:?} is none of Environment, EcsContainer and Ec2InstanceMetadata"
+                "unknown source {name:?}: expected Environment, EcsContainer or Ec2InstanceMetadata"
             ))),
         }
     }
@@ -295,9 +294,7 @@ impl Search<'_> {
         let arn =
             arn.or_else(|| self.settings.role_arn.clone()).or_else(|| self.var("AWS_ROLE_ARN"));
         let arn = arn.ok_or_else(|| {
-            Error::Credentials(format!(
-                "{what} proves who may take on a role; name the role as well"
-            ))
+            Error::Credentials(format!("{what} requires a role; set its ARN as well"))
         })?;
         Ok(Source::WebIdentity { role: self.role(arn, session), file })
     }
@@ -309,13 +306,13 @@ impl Search<'_> {
             .or_else(|| self.var("AWS_ROLE_SESSION_NAME"));
         Role {
             arn,
-            session: session.unwrap_or_else(|| SESSION_NAME.to_owned()),
+            session_name: session.unwrap_or_else(|| SESSION_NAME.to_owned()),
             external_id: None,
             duration: SESSION_SECONDS,
         }
     }
 
-    /// The credentials of ECS, of EKS and of others that do it the same way ("Container credential provider").
+    /// Returns the container credentials endpoint of ECS, EKS and compatible orchestrators ("Container credential provider").
     fn container(&self) -> Result<Option<Container>, Error> {
         let url = match self.var("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") {
             Some(path) => format!("http://169.254.170.2{path}"),
@@ -326,8 +323,8 @@ impl Search<'_> {
         };
         if !is_trusted(&url) {
             return Err(Error::Credentials(format!(
-                "AWS_CONTAINER_CREDENTIALS_FULL_URI: {url:?} is neither an https:// address nor one of this machine or its \
-                 orchestrator, and credentials don't travel in the clear"
+                "AWS_CONTAINER_CREDENTIALS_FULL_URI: {url:?} must be an https:// URL or an address of this machine or its \
+                 orchestrator: credentials are not requested over unencrypted connections"
             )));
         }
         let file = self.var("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
@@ -342,24 +339,26 @@ impl Search<'_> {
 
     fn instance(&self) -> Result<Source, Error> {
         let endpoint = self.settings.metadata_endpoint.as_deref();
-        let metadata = Metadata::of(self.environment, endpoint);
+        let metadata = MetadataService::from_env(self.environment, endpoint);
         metadata.map(Source::Instance).ok_or_else(|| {
             Error::Credentials(
-                "there are no credentials in the settings, in the environment or in the files of Amazon's tools, and \
-                 AWS_EC2_METADATA_DISABLED forbids to ask this machine"
+                "no credentials in the settings, the environment or the AWS configuration files, and \
+                 AWS_EC2_METADATA_DISABLED disables the instance metadata service"
                     .to_owned(),
             )
         })
     }
 }
 
-/// Whether the profile is one of a role that needs other credentials.
-fn is_role(profile: &Profile<'_>) -> bool {
+/// Returns whether the profile has a role that requires other credentials.
+fn requires_base_credentials(profile: &Profile<'_>) -> bool {
     profile.get("role_arn").is_some() && profile.get("web_identity_token_file").is_none()
 }
 
-/// The keys of a profile. Half of them are an error, not a reason to go on with those of another account.
-fn profile_keys<'a>(
+/// Returns the keys of a profile.
+///
+/// An incomplete pair is an error: falling through to the next source would use another account.
+fn keys_in<'a>(
     name: &str,
     get: impl Fn(&str) -> Option<&'a str>,
 ) -> Result<Option<Credentials>, Error> {
@@ -372,16 +371,16 @@ fn profile_keys<'a>(
                 secret_access_key: Secret::new(secret),
                 session_token: token.map(Secret::new),
             };
-            keys.checked(&format!("the profile {name:?}")).map(Some)
+            keys.validated(&format!("profile {name:?}")).map(Some)
         }
         _ => Err(Error::Credentials(format!(
-            "the profile {name:?} has one of aws_access_key_id and aws_secret_access_key; it needs both"
+            "profile {name:?} sets only one of aws_access_key_id and aws_secret_access_key; set both"
         ))),
     }
 }
 
-/// Whether credentials may be asked for there: over TLS, or at the addresses that botocore allows besides (`utils.py`,
-/// `ContainerMetadataFetcher`).
+/// Returns whether credentials may be requested from this URL: over TLS, or from the addresses that botocore allows as well
+/// (`utils.py`, `ContainerMetadataFetcher`).
 fn is_trusted(url: &str) -> bool {
     let Ok(url) = reqwest::Url::parse(url) else {
         return false;

@@ -1,6 +1,6 @@
-//! The metadata service of EC2 instances, in its second version and, where there is none, in its first.
+//! The instance metadata service (IMDS) of EC2: version 2, and version 1 as a fallback.
 //!
-//! "Use the Instance Metadata Service" (EC2 User Guide); how to fall back: botocore, `utils.py`, `IMDSFetcher`.
+//! "Use the Instance Metadata Service" (EC2 User Guide). The fallback follows botocore (`utils.py`, `IMDSFetcher`).
 
 use std::time::Duration;
 
@@ -9,28 +9,30 @@ use tokio::sync::OnceCell;
 
 use super::Credentials;
 use super::region::setting;
-use crate::http::{FACT_MAX, Http, REQUEST_TIME_MAX, no_refusal, send, text};
-use crate::{Environment, Error, Lease, Secret, is_word, lease};
+use crate::http::{
+    HttpClient, REQUEST_TIMEOUT, RESPONSE_SIZE_MAX, into_text, no_error_details, send,
+};
+use crate::{EnvLookup, Error, Expiring, Secret, credential_cache, is_visible_ascii};
 
 const SERVICE: &str = "the EC2 metadata service";
 
-/// How long the answer to a request for a token is waited for (`metadata_service_timeout` of Amazon's tools).
+/// The timeout for a session token (`metadata_service_timeout` of the AWS tools).
 ///
-/// It never arrives in a container behind a hop limit of 1, which is the default; other answers do.
-const TOKEN_TIME_MAX: Duration = Duration::from_secs(1);
+/// With the default hop limit of 1 this response never reaches a container, while other responses do.
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Where the metadata service is, and how it may be asked.
+/// The location of the metadata service and the versions that may be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Metadata {
-    /// Its address, without a slash at the end.
+pub struct MetadataService {
+    /// The base URL, without a trailing slash.
     pub endpoint: String,
-    /// Whether it may be asked in its first version, without a token.
+    /// Whether version 1, which has no session tokens, may be used.
     pub allows_v1: bool,
 }
 
-impl Metadata {
-    /// What the environment says of it, and before that `endpoint`; `None` if it must not be asked.
-    pub fn of(environment: Environment<'_>, endpoint: Option<&str>) -> Option<Self> {
+impl MetadataService {
+    /// Returns the service at `endpoint` or else as the environment describes it; `None` if the environment disables it.
+    pub fn from_env(environment: EnvLookup<'_>, endpoint: Option<&str>) -> Option<Self> {
         let is = |value: Option<String>, expected: &str| {
             value.is_some_and(|value| value.trim().eq_ignore_ascii_case(expected))
         };
@@ -55,31 +57,31 @@ impl Metadata {
         })
     }
 
-    /// Begins to ask.
-    pub fn ask<'a>(&'a self, http: &'a Http) -> Session<'a> {
+    /// Starts a session.
+    pub fn session<'a>(&'a self, http: &'a HttpClient) -> Session<'a> {
         Session { metadata: self, http, token: OnceCell::new() }
     }
 }
 
-/// Some questions that share a token.
+/// A series of requests with one session token.
 #[derive(Debug)]
 pub struct Session<'a> {
-    metadata: &'a Metadata,
-    http: &'a Http,
-    /// `None` once it is known that there are none.
+    metadata: &'a MetadataService,
+    http: &'a HttpClient,
+    /// `None` if the service has no tokens.
     token: OnceCell<Option<Secret>>,
 }
 
 impl Session<'_> {
-    /// The region that this instance is in.
+    /// Returns the region of this instance.
     ///
     /// # Errors
-    /// When the service can't be asked, or names none.
+    /// If the request fails or the response has no valid region.
     pub async fn region(&self) -> Result<String, Error> {
-        let region = match self.fact("/latest/meta-data/placement/region").await {
-            // Older metadata services know the zone alone, whose last letter is its own.
-            Err(Error::Refused { status: 404, .. }) => {
-                let zone = self.fact("/latest/meta-data/placement/availability-zone").await?;
+        let region = match self.get("/latest/meta-data/placement/region").await {
+            // Older metadata services provide only the availability zone, which is the region and a letter.
+            Err(Error::Status { status: 404, .. }) => {
+                let zone = self.get("/latest/meta-data/placement/availability-zone").await?;
                 zone.trim_end_matches(|c: char| c.is_ascii_lowercase()).to_owned()
             }
             answer => answer?,
@@ -87,26 +89,26 @@ impl Session<'_> {
         if super::is_region(&region) {
             Ok(region)
         } else {
-            Err(Error::Malformed { service: SERVICE, why: "it names no region".to_owned() })
+            Err(Error::Malformed { service: SERVICE, reason: "no valid region".to_owned() })
         }
     }
 
-    /// The credentials of the role that this instance was given.
+    /// Returns the credentials of the instance's role.
     ///
     /// # Errors
-    /// When the service can't be asked, or there is no role.
-    pub async fn credentials(&self) -> Result<Lease<Credentials>, Error> {
+    /// If the request fails or the instance has no role.
+    pub async fn credentials(&self) -> Result<Expiring<Credentials>, Error> {
         self.credentials_at("/latest/meta-data/iam/security-credentials/").await
     }
 
-    /// The same, below another path.
+    /// Returns the credentials of the instance's role from another path.
     ///
     /// # Errors
-    /// When the service can't be asked, or there is no role.
-    pub async fn credentials_at(&self, path: &str) -> Result<Lease<Credentials>, Error> {
-        let none = || Error::Credentials("this instance has no role".to_owned());
-        let roles = match self.fact(path).await {
-            Err(Error::Refused { status: 404, .. }) => return Err(none()),
+    /// If the request fails or the instance has no role.
+    pub async fn credentials_at(&self, path: &str) -> Result<Expiring<Credentials>, Error> {
+        let none = || Error::Credentials("this instance has no IAM role".to_owned());
+        let roles = match self.get(path).await {
+            Err(Error::Status { status: 404, .. }) => return Err(none()),
             answer => answer?,
         };
         let role = roles.lines().next().unwrap_or_default().trim();
@@ -115,24 +117,24 @@ impl Session<'_> {
         if !is_role {
             return Err(none());
         }
-        let answer = self.fact(&format!("{}/{role}", path.trim_end_matches('/'))).await?;
-        super::provider::given(SERVICE, answer.as_bytes())
+        let answer = self.get(&format!("{}/{role}", path.trim_end_matches('/'))).await?;
+        super::provider::parse_response(SERVICE, answer.as_bytes())
     }
 
-    /// The answer to one question, without blanks around it.
+    /// Requests a path and returns the trimmed response.
     ///
     /// # Errors
-    /// When the service can't be asked.
-    pub async fn fact(&self, path: &str) -> Result<String, Error> {
-        let token = self.token.get_or_try_init(|| self.token(TOKEN_TIME_MAX)).await?;
-        match self.get(path, token.as_ref()).await {
-            // It wants a token after all, and is only slow to give one.
+    /// If the request fails.
+    pub async fn get(&self, path: &str) -> Result<String, Error> {
+        let token = self.token.get_or_try_init(|| self.token(TOKEN_TIMEOUT)).await?;
+        match self.get_with_token(path, token.as_ref()).await {
+            // The service requires a token after all, and only responded slowly.
             Err(why) if why.status() == Some(401) && token.is_none() => {
-                match self.token(REQUEST_TIME_MAX).await? {
-                    Some(token) => self.get(path, Some(&token)).await,
-                    None => Err(why.within(
-                        "it wants a token, whose answer doesn't arrive here; for containers the instance's \
-                         HttpPutResponseHopLimit has to be 2",
+                match self.token(REQUEST_TIMEOUT).await? {
+                    Some(token) => self.get_with_token(path, Some(&token)).await,
+                    None => Err(why.context(
+                        "a session token is required, but the response with it doesn't arrive; for containers set the instance's \
+                         HttpPutResponseHopLimit to 2",
                     )),
                 }
             }
@@ -140,56 +142,57 @@ impl Session<'_> {
         }
     }
 
-    async fn get(&self, path: &str, token: Option<&Secret>) -> Result<String, Error> {
+    async fn get_with_token(&self, path: &str, token: Option<&Secret>) -> Result<String, Error> {
         let url = format!("{}{path}", self.metadata.endpoint);
         let mut request = self.http.local_request(SERVICE, Method::GET, &url)?;
         if let Some(token) = token {
             request = request.header("x-aws-ec2-metadata-token", token.reveal());
         }
-        let answer = crate::http::send_again(
+        let answer = crate::http::send_with_retries(
             SERVICE,
             request,
-            FACT_MAX,
-            no_refusal,
-            // Where nobody answers, nobody will.
-            TOKEN_TIME_MAX,
+            RESPONSE_SIZE_MAX,
+            no_error_details,
+            // If the service is unreachable, this isn't an EC2 instance.
+            TOKEN_TIMEOUT,
         );
-        text(SERVICE, answer.await?)
+        into_text(SERVICE, answer.await?)
     }
 
-    /// A token for the questions that follow, or none where the service has none to give.
-    async fn token(&self, time_max: Duration) -> Result<Option<Secret>, Error> {
+    /// Requests a session token; `None` if the service has none and version 1 is allowed.
+    async fn token(&self, timeout: Duration) -> Result<Option<Secret>, Error> {
         let url = format!("{}/latest/api/token", self.metadata.endpoint);
         let request = self
             .http
             .local_request(SERVICE, Method::PUT, &url)?
             .header("x-aws-ec2-metadata-token-ttl-seconds", "60");
-        let sent = send(SERVICE, request, FACT_MAX, no_refusal);
-        let why = match tokio::time::timeout(time_max, sent).await {
+        let sent = send(SERVICE, request, RESPONSE_SIZE_MAX, no_error_details);
+        let why = match tokio::time::timeout(timeout, sent).await {
             Ok(Ok(answer)) => {
-                let token = text(SERVICE, answer)?;
-                if is_word(&token) {
+                let token = into_text(SERVICE, answer)?;
+                if is_visible_ascii(&token) {
                     return Ok(Some(Secret::new(token)));
                 }
-                Error::Malformed { service: SERVICE, why: "it gives no token".to_owned() }
+                Error::Malformed { service: SERVICE, reason: "no token".to_owned() }
             }
-            // The request itself was wrong; asking without a token would not be right either.
+            // The request was malformed, so it must not fall back to version 1.
             Ok(Err(why)) if why.status() == Some(400) => return Err(why),
             Ok(Err(why)) => why,
             Err(_) => Error::Unreachable {
                 service: SERVICE,
-                why: format!("no token within {} s", time_max.as_secs()),
+                reason: format!("no token within {} s", timeout.as_secs()),
             },
         };
         if self.metadata.allows_v1 {
             Ok(None)
         } else {
-            Err(why.within("AWS_EC2_METADATA_V1_DISABLED forbids to ask without a token"))
+            Err(why
+                .context("AWS_EC2_METADATA_V1_DISABLED disables requests without a session token"))
         }
     }
 }
 
-/// How long credentials last that end at `expiration`, as Amazon's services write it.
-pub(super) fn lasts(expiration: Option<&str>) -> Option<Duration> {
-    expiration?.parse().ok().map(lease::until)
+/// Returns the lifetime of credentials that expire at `expiration`, a timestamp as AWS services write it.
+pub(super) fn time_until_expiration(expiration: Option<&str>) -> Option<Duration> {
+    expiration?.parse().ok().map(credential_cache::time_until)
 }

@@ -1,11 +1,11 @@
-//! Credentials for Amazon's services, in the order and with the failures of Amazon's own tools.
+//! Credentials for AWS, found in the same order and with the same errors as by the AWS CLI.
 //!
-//! The order is that of the AWS CLI ("Configuration settings and precedence" in its manual; botocore, `credentials.py`,
+//! The order is documented in "Configuration settings and precedence" in its manual (botocore, `credentials.py`,
 //! `create_credential_resolver`):
 //!
 //! | | source |
 //! | --- | --- |
-//! | 1 | what the program's settings name |
+//! | 1 | the program's settings |
 //! | 2 | keys in the environment |
 //! | 3 | the profile's `role_arn`, with `source_profile` or `credential_source` |
 //! | 4 | a web identity token of the environment or the profile |
@@ -15,7 +15,7 @@
 //! | 8 | the container's credentials |
 //! | 9 | the role of the EC2 instance |
 //!
-//! A source that is configured and fails ends the search: the next one would be another account.
+//! If a configured source fails, the search ends with an error: the next source would belong to another account.
 
 mod chain;
 mod metadata;
@@ -27,44 +27,44 @@ mod signature;
 mod sts;
 
 pub use chain::{Authorization, Container, Settings, Source};
-pub use metadata::{Metadata, Session};
+pub use metadata::{MetadataService, Session};
 pub use provider::Provider;
-pub(crate) use query::now;
-pub use query::{Signer, query};
+pub(crate) use query::signing_time;
+pub use query::{Signer, query_request};
 pub use region::{domain, is_region, region};
 pub use signature::{Request, sign};
 pub use sts::{Role, Sts};
 
-use crate::{Error, Secret, is_word};
+use crate::{Error, Secret, is_visible_ascii};
 
-/// What Amazon knows us by.
+/// An AWS access key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Credentials {
-    /// The public half.
+    /// The key's id.
     pub access_key_id: String,
-    /// The secret half.
+    /// The secret key.
     pub secret_access_key: Secret,
-    /// What temporary credentials need besides.
+    /// The session token of temporary credentials.
     pub session_token: Option<Secret>,
 }
 
 impl Credentials {
-    /// The same, if they can go into headers.
+    /// Returns the credentials if they can be sent in headers.
     ///
     /// # Errors
-    /// When they can't, with `source` in the message and nothing of their content.
-    pub fn checked(self, source: &str) -> Result<Self, Error> {
+    /// If they contain invalid characters. The message names `source` and doesn't quote the credentials.
+    pub fn validated(self, source: &str) -> Result<Self, Error> {
         let token = self.session_token.as_ref();
         let all = [
             Some(&self.access_key_id[..]),
             Some(self.secret_access_key.reveal()),
             token.map(Secret::reveal),
         ];
-        if all.into_iter().flatten().all(is_word) {
+        if all.into_iter().flatten().all(is_visible_ascii) {
             Ok(self)
         } else {
             Err(Error::Credentials(format!(
-                "an access key, its secret or its token in {source} is empty, or has blanks or other characters that none has"
+                "invalid access key id, secret key or session token in {source}: it is empty, or has spaces or other invalid characters"
             )))
         }
     }

@@ -1,31 +1,36 @@
-//! Profiles in the files of Amazon's tools, `~/.aws/config` and `~/.aws/credentials`.
+//! Profiles in the AWS configuration files, `~/.aws/config` and `~/.aws/credentials`.
 //!
-//! The format is described in "Using shared config and credentials files" (AWS SDKs and Tools Reference Guide); where that
-//! is silent, this follows the AWS CLI, which reads them with Python's `configparser` (botocore, `configloader.py`):
-//! `[profile NAME]` in `config` (but `[default]`), `[NAME]` in `credentials`; a remark may follow the name; names of settings
-//! in any case; `=` or `:`; a line that is indented further than its setting goes on with that setting's value.
-//! Remarks after values are left out, as other SDKs do, and so are quotation marks around a value: neither can be in a key.
+//! "Using shared config and credentials files" (AWS SDKs and Tools Reference Guide) describes the format. Where it leaves
+//! details open, this module follows the AWS CLI, which reads the files with Python's `configparser` (botocore,
+//! `configloader.py`):
+//!
+//! - A section is `[profile NAME]` in `config` (but `[default]`), and `[NAME]` in `credentials`. A comment may follow.
+//! - Keys are case-insensitive and separated from their value by `=` or `:`.
+//! - A line that is indented further than its key continues the value.
+//!
+//! Unlike `configparser` and like other SDKs, it strips trailing comments and quotation marks from values: neither can be part
+//! of a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::{Environment, Error, read_file};
+use crate::{EnvLookup, Error, read_file};
 
 type Values = BTreeMap<String, String>;
 
-/// The profiles of both files.
+/// The profiles in both files.
 #[derive(Debug, Default)]
 pub(super) struct Profiles {
     config: BTreeMap<String, Values>,
     credentials: BTreeMap<String, Values>,
-    /// Where they were looked for.
+    /// The paths of the files, for error messages.
     files: Vec<PathBuf>,
-    /// Sections of `config` that would be profiles if they began with the word.
-    unmarked: BTreeSet<String>,
+    /// Sections of `config` without the required prefix `profile`.
+    unprefixed: BTreeSet<String>,
 }
 
-/// One profile, as both files describe it.
+/// A profile, merged from both files.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Profile<'a> {
     pub(super) name: &'a str,
@@ -34,8 +39,8 @@ pub(super) struct Profile<'a> {
 }
 
 impl Profiles {
-    /// Reads both files; one that isn't there has no profiles.
-    pub(super) fn read(environment: Environment<'_>) -> Result<Self, Error> {
+    /// Reads both files; a missing file has no profiles.
+    pub(super) fn read(environment: EnvLookup<'_>) -> Result<Self, Error> {
         let home = environment("HOME").map(PathBuf::from);
         let locate = |variable: &str, name: &str| match environment(variable) {
             Some(path) => match (path.strip_prefix("~/"), &home) {
@@ -48,10 +53,10 @@ impl Profiles {
         if let Some(path) = locate("AWS_CONFIG_FILE", "config") {
             for (header, values) in sections(&path)? {
                 let name = match header.strip_prefix("profile") {
-                    Some(rest) if rest.starts_with(char::is_whitespace) => unquoted(rest.trim()),
+                    Some(rest) if rest.starts_with(char::is_whitespace) => unquote(rest.trim()),
                     _ if header == "default" => "default",
                     _ => {
-                        profiles.unmarked.insert(header);
+                        profiles.unprefixed.insert(header);
                         continue;
                     }
                 };
@@ -62,7 +67,7 @@ impl Profiles {
         }
         if let Some(path) = locate("AWS_SHARED_CREDENTIALS_FILE", "credentials") {
             for (header, values) in sections(&path)? {
-                let name = unquoted(&header).to_owned();
+                let name = unquote(&header).to_owned();
                 profiles.credentials.entry(name).or_default().extend(values);
             }
             profiles.files.push(path);
@@ -70,43 +75,43 @@ impl Profiles {
         Ok(profiles)
     }
 
-    /// The profile of this name, if one of the files has it.
+    /// Returns the profile with this name, if one of the files has it.
     pub(super) fn get<'a>(&'a self, name: &'a str) -> Option<Profile<'a>> {
         let (config, credentials) = (self.config.get(name), self.credentials.get(name));
         (config.is_some() || credentials.is_some()).then_some(Profile { name, config, credentials })
     }
 
-    /// Says that a profile isn't there, and which are.
-    pub(super) fn missing(&self, what: &str, name: &str) -> Error {
+    /// Returns the error for a missing profile, which lists the available ones.
+    pub(super) fn not_found(&self, what: &str, name: &str) -> Error {
         let files: Vec<String> = self.files.iter().map(|path| path.display().to_string()).collect();
         let files = match files.is_empty() {
-            true => "any file, as HOME is not set".to_owned(),
+            true => "any file, since HOME is not set".to_owned(),
             false => files.join(" or "),
         };
         let names: BTreeSet<&str> =
             self.config.keys().chain(self.credentials.keys()).map(String::as_str).collect();
         let known = match names.is_empty() {
-            true => "there are no profiles".to_owned(),
+            true => "no profiles are defined".to_owned(),
             false => {
                 let names: Vec<&str> = names.into_iter().take(50).collect();
-                format!("there are: {}", names.join(", "))
+                format!("available profiles: {}", names.join(", "))
             }
         };
-        let hint = match self.unmarked.contains(name) {
-            true => format!("; in the config file its section has to be called [profile {name}]"),
+        let hint = match self.unprefixed.contains(name) {
+            true => format!("; in the config file its section must be [profile {name}]"),
             false => String::new(),
         };
-        Error::Credentials(format!("{what} {name:?} is not in {files}; {known}{hint}"))
+        Error::Credentials(format!("{what} {name:?} not found in {files}; {known}{hint}"))
     }
 }
 
 impl<'a> Profile<'a> {
-    /// A profile without settings.
+    /// Returns a profile without settings.
     pub(super) fn empty(name: &'a str) -> Self {
         Self { name, config: None, credentials: None }
     }
 
-    /// A setting; what `credentials` says goes before `config`. An empty one is none.
+    /// Returns a setting; `credentials` takes precedence over `config`. An empty one counts as unset.
     pub(super) fn get(&self, key: &str) -> Option<&'a str> {
         self.in_credentials(key).or_else(|| self.in_config(key))
     }
@@ -122,22 +127,22 @@ impl<'a> Profile<'a> {
 
 fn value<'a>(values: Option<&'a Values>, key: &str) -> Option<&'a str> {
     let value = values?.get(key)?;
-    // Quotation marks of a command belong to its words.
+    // In a command line the quotation marks delimit words.
     let value = match key {
         "credential_process" => value,
-        _ => unquoted(value),
+        _ => unquote(value),
     };
     Some(value).filter(|value| !value.is_empty())
 }
 
-fn unquoted(text: &str) -> &str {
+fn unquote(text: &str) -> &str {
     ['"', '\'']
         .into_iter()
         .find_map(|mark| text.strip_prefix(mark)?.strip_suffix(mark))
         .unwrap_or(text)
 }
 
-/// The sections of a file: their headers and their settings.
+/// Reads the sections of a file: their headers and settings.
 fn sections(path: &Path) -> Result<Vec<(String, Values)>, Error> {
     let text = match read_file(path) {
         Ok(text) => text,
@@ -148,14 +153,16 @@ fn sections(path: &Path) -> Result<Vec<(String, Values)>, Error> {
     };
     parse(&text).map_err(|line| {
         Error::Credentials(format!(
-            "{}, line {line}: the name of a section needs a closing bracket",
+            "{}, line {line}: missing closing bracket in a section header",
             path.display()
         ))
     })
 }
 
-/// Amazon's tools take what isn't a regular file, such as `/dev/null`, as a file that isn't there.
-/// So is a file below a folder that this user may not enter: that is the home of another user.
+/// Returns whether a read error means that the file is missing.
+///
+/// As for the AWS tools, that includes what isn't a regular file, such as `/dev/null`. It also includes files in a directory
+/// that this user can't access, since that is another user's home.
 fn is_absent(path: &Path, why: ErrorKind) -> bool {
     match why {
         ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::InvalidInput => true,
@@ -164,11 +171,14 @@ fn is_absent(path: &Path, why: ErrorKind) -> bool {
     }
 }
 
-/// The sections of a text, or the number of the line whose header is broken: what follows it would count for the section
-/// before, and so for another account.
+/// Parses the sections of a file.
+///
+/// # Errors
+/// The number of a line with an incomplete header. Ignoring it would assign the lines below to the section before, and so to
+/// another account.
 fn parse(text: &str) -> Result<Vec<(String, Values)>, usize> {
     let mut sections: Vec<(String, Values)> = Vec::new();
-    // The setting that the next line may go on with, and how far it is indented.
+    // The key of the last setting, which the next line may continue, and its indentation.
     let mut last: Option<(String, usize)> = None;
     for (number, line) in text.lines().enumerate() {
         let content = line.trim();
@@ -192,13 +202,13 @@ fn parse(text: &str) -> Result<Vec<(String, Values)>, usize> {
         {
             if let Some(value) = values.get_mut(key) {
                 value.push('\n');
-                value.push_str(without_remark(content));
+                value.push_str(strip_comment(content));
             }
             continue;
         }
         if let Some((key, value)) = content.split_once(['=', ':']) {
             let key = key.trim().to_ascii_lowercase();
-            let value = without_remark(value.trim()).to_owned();
+            let value = strip_comment(value.trim()).to_owned();
             values.insert(key.clone(), value);
             last = Some((key, indent));
         }
@@ -206,8 +216,8 @@ fn parse(text: &str) -> Result<Vec<(String, Values)>, usize> {
     Ok(sections)
 }
 
-/// The value before a remark, which begins with `#` or `;` after a blank and outside of quotation marks.
-fn without_remark(value: &str) -> &str {
+/// Strips a trailing comment, which begins with `#` or `;` after a space and outside of quotation marks.
+fn strip_comment(value: &str) -> &str {
     let mut quoted = None;
     let mut after_blank = true;
     for (at, c) in value.char_indices() {
@@ -227,7 +237,7 @@ mod tests {
     use super::*;
     use crate::Variables;
 
-    /// The profiles of two texts.
+    /// Reads profiles from the contents of both files.
     fn read(config: &str, credentials: &str) -> Result<Profiles, Error> {
         let home = tempfile::tempdir().unwrap();
         let folder = home.path().join(".aws");
@@ -257,9 +267,9 @@ mod tests {
         assert!(profiles.get("sso-session x").is_none());
     }
 
-    /// Nested settings are no settings of the profile, and longer values go on in the next line.
+    /// Nested settings aren't settings of the profile, and indented lines continue a value.
     #[test]
-    fn indented_lines_go_on_with_a_value() {
+    fn indented_lines_continue_a_value() {
         let config = "[default]\n  region = eu-west-1\n  s3 =\n    region = nested\n    # remark\n    [nested]\n  output = json\n\
                       credential_process = \"/opt/my tools/get\"\n    --user 'a ; b' # remark\nrole_arn = \"arn:x\"\n";
         let profiles = read(config, "").unwrap();
@@ -278,9 +288,7 @@ mod tests {
         let why = read("", "[default]\naws_access_key_id = a\n\n[staging\naws_access_key_id = b\n");
         let why = why.unwrap_err().to_string();
         assert!(
-            why.ends_with(
-                "/.aws/credentials, line 4: the name of a section needs a closing bracket"
-            ),
+            why.ends_with("/.aws/credentials, line 4: missing closing bracket in a section header"),
             "{why}"
         );
     }
@@ -315,13 +323,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named_with_what_is_there() {
+    fn a_missing_profile_error_lists_the_known_ones() {
         let profiles = read("[profile a]\n[backup]\n", "[b]\n[a]\n").unwrap();
-        let why = profiles.missing("the profile", "backup").to_string();
-        assert!(why.starts_with("the profile \"backup\" is not in /"), "{why}");
+        let why = profiles.not_found("profile", "backup").to_string();
+        assert!(why.starts_with("profile \"backup\" not found in /"), "{why}");
         assert!(
             why.ends_with(
-                "there are: a, b; in the config file its section has to be called [profile backup]"
+                "available profiles: a, b; in the config file its section must be [profile backup]"
             ),
             "{why}"
         );

@@ -1,4 +1,4 @@
-//! Credentials that are obtained when they are needed, and renewed before they end.
+//! Fetches credentials from their source on demand and refreshes them before they expire.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,78 +9,78 @@ use serde::Deserialize;
 
 use super::chain::{Authorization, Container};
 use super::{Credentials, Source, Sts};
-use crate::http::{FACT_MAX, Http, no_refusal, send_again};
-use crate::{Error, Lease, Renewed, Secret, command, read_file};
+use crate::http::{HttpClient, RESPONSE_SIZE_MAX, no_error_details, send_with_retries};
+use crate::{CredentialCache, Error, Expiring, Secret, command, read_file};
 
-const CONTAINERS: &str = "the container's credentials service";
+const SERVICE: &str = "the container's credentials service";
 
-/// How long a container's service is asked again that fails for a moment only.
-const CONTAINER_PERIOD: Duration = Duration::from_secs(10);
+/// How long to retry transient errors of the container's credentials service.
+const RETRY_PERIOD: Duration = Duration::from_secs(10);
 
-/// How long a program may take that prints credentials. Amazon's SDK for Go waits as long, others without end.
-const PROCESS_TIME_MAX: Duration = Duration::from_secs(60);
+/// The timeout of a `credential_process`. The AWS SDK for Go uses the same; other SDKs have none.
+const PROCESS_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Gives the current credentials of a source.
+/// Provides the current credentials of a source.
 #[derive(Debug)]
 pub struct Provider {
     source: Source,
     sts: Sts,
-    current: Renewed<Credentials>,
+    current: CredentialCache<Credentials>,
 }
 
 impl Provider {
-    /// One that asks nobody yet; `sts` is where roles are taken on.
+    /// Creates a provider without sending a request; roles are assumed at `sts`.
     pub fn new(source: Source, sts: Sts) -> Self {
-        Self { source, sts, current: Renewed::default() }
+        Self { source, sts, current: CredentialCache::default() }
     }
 
-    /// Credentials that work for a while.
+    /// Returns valid credentials.
     ///
     /// # Errors
-    /// When the source doesn't give any.
+    /// If the source provides none.
     pub async fn credentials(&self) -> Result<Arc<Credentials>, Error> {
         self.current
             .get(async {
-                let http = Http::default();
-                self.lease(&http, &self.source).await
+                let http = HttpClient::default();
+                self.fetch(&http, &self.source).await
             })
             .await
     }
 
-    fn lease<'a>(
+    fn fetch<'a>(
         &'a self,
-        http: &'a Http,
+        http: &'a HttpClient,
         source: &'a Source,
-    ) -> BoxFuture<'a, Result<Lease<Credentials>, Error>> {
+    ) -> BoxFuture<'a, Result<Expiring<Credentials>, Error>> {
         async move {
             match source {
-                Source::Keys(keys) => Ok(Lease {
+                Source::Keys(keys) => Ok(Expiring {
                     value: keys.clone(),
-                    lasts: None,
+                    expires_in: None,
                 }),
-                Source::Role { role, with } => {
-                    let own = self.lease(http, with).await?;
-                    self.sts.assume(http, role, &own.value).await
+                Source::AssumedRole { role, base: with } => {
+                    let own = self.fetch(http, with).await?;
+                    self.sts.assume_role(http, role, &own.value).await
                 }
                 Source::WebIdentity { role, file } => {
-                    self.sts.assume_by_token(http, role, file).await
+                    self.sts.assume_role_with_web_identity(http, role, file).await
                 }
                 Source::Process { profile, line } => {
                     let failed = |why: String| {
                         Error::Credentials(format!(
-                            "credential_process of the profile {profile:?}: {why}"
+                            "credential_process of profile {profile:?}: {why}"
                         ))
                     };
-                    let output = command::run(line, &[], PROCESS_TIME_MAX)
+                    let output = command::run(line, &[], PROCESS_TIMEOUT)
                         .await
                         .map_err(failed)?;
-                    printed(&output).map_err(|why| failed(why.to_string()))
+                    parse_output(&output).map_err(|why| failed(why.to_string()))
                 }
-                Source::Container(container) => ask_container(http, container).await,
+                Source::Container(container) => fetch_from_container(http, container).await,
                 Source::Instance(metadata) => {
-                    metadata.ask(http).credentials().await.map_err(|why| {
-                        why.within(
-                            "no credentials were given, and this machine doesn't get any from a cloud; name them in the \
+                    metadata.session(http).credentials().await.map_err(|why| {
+                        why.context(
+                            "no credentials are configured, and this machine provides none; set them in the \
                              settings or the environment",
                         )
                     })
@@ -91,15 +91,18 @@ impl Provider {
     }
 }
 
-async fn ask_container(http: &Http, container: &Container) -> Result<Lease<Credentials>, Error> {
-    let mut request = http.local_request(CONTAINERS, Method::GET, &container.url)?;
+async fn fetch_from_container(
+    http: &HttpClient,
+    container: &Container,
+) -> Result<Expiring<Credentials>, Error> {
+    let mut request = http.local_request(SERVICE, Method::GET, &container.url)?;
     let authorization = match &container.authorization {
         None => None,
         Some(Authorization::Value(value)) => Some(value.clone()),
         Some(Authorization::File(file)) => {
             let text = read_file(file).map_err(|why| {
                 Error::Credentials(format!(
-                    "cannot read the container's token in {}: {why}",
+                    "cannot read the container's authorization token in {}: {why}",
                     file.display()
                 ))
             })?;
@@ -109,12 +112,17 @@ async fn ask_container(http: &Http, container: &Container) -> Result<Lease<Crede
     if let Some(value) = &authorization {
         request = request.header("authorization", value.reveal().trim());
     }
-    let answer = send_again(CONTAINERS, request, FACT_MAX, no_refusal, CONTAINER_PERIOD).await?;
-    given(CONTAINERS, &answer)
+    let answer =
+        send_with_retries(SERVICE, request, RESPONSE_SIZE_MAX, no_error_details, RETRY_PERIOD)
+            .await?;
+    parse_response(SERVICE, &answer)
 }
 
-/// The credentials in an answer of a container's or an instance's service.
-pub(super) fn given(service: &'static str, answer: &[u8]) -> Result<Lease<Credentials>, Error> {
+/// Parses the credentials in a response of the container or instance metadata service.
+pub(super) fn parse_response(
+    service: &'static str,
+    answer: &[u8],
+) -> Result<Expiring<Credentials>, Error> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Given {
@@ -123,21 +131,21 @@ pub(super) fn given(service: &'static str, answer: &[u8]) -> Result<Lease<Creden
         token: Option<String>,
         expiration: Option<String>,
     }
-    // What serde says of a mistake quotes what it read, which may be the secret.
+    // serde's errors quote the input, which may contain the secret.
     let given: Given = serde_json::from_slice(answer).map_err(|_| {
-        // The metadata service answers with status 200 when the role can't be taken on.
+        // If the role can't be assumed, the metadata service returns an error code with status 200.
         let code = serde_json::from_slice::<serde_json::Value>(answer).ok();
         let code = code.as_ref().and_then(|answer| answer["Code"].as_str());
-        let code = code.filter(|code| *code != "Success" && crate::is_word(code));
+        let code = code.filter(|code| *code != "Success" && crate::is_visible_ascii(code));
         Error::Malformed {
             service,
-            why: match code {
-                Some(code) => format!("it holds no credentials but the code {code:.64}"),
-                None => "it holds no credentials".to_owned(),
+            reason: match code {
+                Some(code) => format!("no credentials, error code {code:.64}"),
+                None => "no credentials".to_owned(),
             },
         }
     })?;
-    lease(
+    expiring_credentials(
         service,
         given.access_key_id,
         given.secret_access_key,
@@ -146,8 +154,8 @@ pub(super) fn given(service: &'static str, answer: &[u8]) -> Result<Lease<Creden
     )
 }
 
-/// The credentials that a program printed ("Process credential provider").
-fn printed(output: &[u8]) -> Result<Lease<Credentials>, Error> {
+/// Parses the output of a `credential_process` ("Process credential provider").
+fn parse_output(output: &[u8]) -> Result<Expiring<Credentials>, Error> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Printed {
@@ -159,37 +167,40 @@ fn printed(output: &[u8]) -> Result<Lease<Credentials>, Error> {
     }
     let wrong = |why: &str| Error::Credentials(why.to_owned());
     let printed: Printed = serde_json::from_slice(output).map_err(|_| {
-        wrong("what it printed is no JSON with Version, AccessKeyId and SecretAccessKey")
+        wrong("its output is not JSON with Version, AccessKeyId and SecretAccessKey")
     })?;
     if printed.version != 1 {
-        return Err(wrong("it printed another Version than 1"));
+        return Err(wrong("its output has an unsupported Version: expected 1"));
     }
-    let lease = lease(
+    let lease = expiring_credentials(
         "its output",
         printed.access_key_id,
         printed.secret_access_key,
         printed.session_token,
         printed.expiration.as_deref(),
     )?;
-    match lease.lasts {
-        Some(Duration::ZERO) => Err(wrong("the credentials that it printed have expired")),
+    match lease.expires_in {
+        Some(Duration::ZERO) => Err(wrong("its credentials have expired")),
         _ => Ok(lease),
     }
 }
 
-fn lease(
+fn expiring_credentials(
     source: &'static str,
     access_key_id: String,
     secret: String,
     token: Option<String>,
     expiration: Option<&str>,
-) -> Result<Lease<Credentials>, Error> {
+) -> Result<Expiring<Credentials>, Error> {
     let value = Credentials {
         access_key_id,
         secret_access_key: Secret::new(secret),
         session_token: token.filter(|token| !token.is_empty()).map(Secret::new),
     };
-    Ok(Lease { value: value.checked(source)?, lasts: super::metadata::lasts(expiration) })
+    Ok(Expiring {
+        value: value.validated(source)?,
+        expires_in: super::metadata::time_until_expiration(expiration),
+    })
 }
 
 #[cfg(test)]

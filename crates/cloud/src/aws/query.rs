@@ -1,37 +1,37 @@
-//! Requests to the services that speak Amazon's query protocol, as EC2 and STS do: a form that is posted and signed.
+//! Requests in the AWS query protocol, which EC2 and STS use: a signed POST request with a form.
 
 use http::Method;
 
 use super::{Credentials, Request, sign};
 use crate::Error;
-use crate::http::{Http, form};
+use crate::http::{HttpClient, urlencode};
 
 const FORM: &str = "application/x-www-form-urlencoded; charset=utf-8";
 
-/// Who signs a request, and for which service.
+/// The credentials and scope for a signature.
 #[derive(Debug, Clone, Copy)]
 pub struct Signer<'a> {
     /// The credentials.
     pub credentials: &'a Credentials,
     /// The region of the service.
     pub region: &'a str,
-    /// The service's name in signatures, such as `ec2`.
+    /// The service's name in the signature, such as `ec2`.
     pub service: &'a str,
 }
 
-/// A request with these fields to the service at `endpoint`, which is called `name` in errors.
+/// Creates a request with these fields to the service at `endpoint`; errors call the service `name`.
 ///
 /// # Errors
-/// When `endpoint` is no address.
-pub fn query(
-    http: &Http,
+/// If `endpoint` is not a valid URL.
+pub fn query_request(
+    http: &HttpClient,
     name: &'static str,
     endpoint: &str,
     fields: &[(&str, &str)],
     signer: Option<Signer<'_>>,
 ) -> Result<reqwest::RequestBuilder, Error> {
-    let (url, host) = address(name, endpoint)?;
-    let body = form(fields);
+    let (url, host) = parse_endpoint(name, endpoint)?;
+    let body = urlencode(fields);
     let mut request = http.request(name, Method::POST, url.as_str())?.header("content-type", FORM);
     if let Some(signer) = signer {
         let signed = Request {
@@ -42,22 +42,22 @@ pub fn query(
             body: body.as_bytes(),
         };
         let Signer { credentials, region, service } = signer;
-        for (name, value) in sign(signed, credentials, region, service, &now()) {
+        for (name, value) in sign(signed, credentials, region, service, &signing_time()) {
             request = request.header(name, value);
         }
     }
     Ok(request.body(body))
 }
 
-/// A service's address, and what the `host` header says for it. Without a scheme it is one of HTTPS.
-fn address(service: &'static str, text: &str) -> Result<(reqwest::Url, String), Error> {
+/// Parses an endpoint and returns its URL and `host` header. The default scheme is HTTPS.
+fn parse_endpoint(service: &'static str, text: &str) -> Result<(reqwest::Url, String), Error> {
     let full = match text.contains("://") {
         true => text.to_owned(),
         false => format!("https://{text}"),
     };
     let wrong = || Error::Unreachable {
         service,
-        why: format!("{text:?} is no address like https://host or http://host:port"),
+        reason: format!("invalid endpoint {text:?}: expected https://host or http://host:port"),
     };
     let url = reqwest::Url::parse(&full).map_err(|_| wrong())?;
     let host = match (url.host_str(), url.port()) {
@@ -71,7 +71,7 @@ fn address(service: &'static str, text: &str) -> Result<(reqwest::Url, String), 
     }
 }
 
-/// This moment, as signatures have it.
-pub(crate) fn now() -> String {
+/// Returns the current time in the format of signatures.
+pub(crate) fn signing_time() -> String {
     jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string()
 }

@@ -1,17 +1,17 @@
-//! Regions, and the domains of the partitions that they are in.
+//! AWS regions, and the domains of their partitions.
 
 use super::profiles::Profiles;
-use crate::Environment;
+use crate::EnvLookup;
 
-/// Whether `text` can be a region. It becomes part of a host's name, so it must not be able to name another host.
+/// Returns whether `text` is a valid region. A region becomes part of a host name, so it must not be able to change the domain.
 pub fn is_region(text: &str) -> bool {
     (1..=32).contains(&text.len())
         && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
-/// The domain of a region's services.
+/// Returns the domain of a region's services.
 ///
-/// Partitions keep accounts and hosts of their own (botocore, `data/partitions.json`).
+/// Each partition has its own accounts and domain (botocore, `data/partitions.json`).
 pub fn domain(region: &str) -> &'static str {
     const PARTITIONS: [(&str, &str); 6] = [
         ("cn-", "amazonaws.com.cn"),
@@ -25,19 +25,15 @@ pub fn domain(region: &str) -> &'static str {
     found.map_or("amazonaws.com", |(_, domain)| domain)
 }
 
-/// The region that the environment names, or the profile that it chooses.
-pub fn region(environment: Environment<'_>) -> Option<String> {
+/// Returns the region from the environment or the selected profile.
+pub fn region(environment: EnvLookup<'_>) -> Option<String> {
     setting(environment, &["AWS_REGION", "AWS_DEFAULT_REGION"], "region")
 }
 
-/// A setting of Amazon's tools: the first of the variables that is set, or else what the chosen profile says.
+/// Returns a setting of the AWS tools: the first of the variables that is set, or else the value in the selected profile.
 ///
-/// A profile that isn't there says nothing here; whoever needs its credentials reports it.
-pub(super) fn setting(
-    environment: Environment<'_>,
-    variables: &[&str],
-    key: &str,
-) -> Option<String> {
+/// A missing profile isn't an error here; looking up its credentials reports it.
+pub(super) fn setting(environment: EnvLookup<'_>, variables: &[&str], key: &str) -> Option<String> {
     let mut variables = variables.iter();
     variables.find_map(|name| environment(name)).or_else(|| {
         let profiles = Profiles::read(environment).ok()?;
@@ -47,10 +43,10 @@ pub(super) fn setting(
     })
 }
 
-/// The profile that the environment chooses.
+/// Returns the name of the profile that the environment selects.
 ///
-/// The AWS CLI looks at `AWS_DEFAULT_PROFILE` first, the SDK for Go at `AWS_PROFILE`. All tools know the latter.
-pub(super) fn profile_name(environment: Environment<'_>) -> Option<String> {
+/// The AWS CLI prefers `AWS_DEFAULT_PROFILE`, the SDK for Go `AWS_PROFILE`. All tools support the latter.
+pub(super) fn profile_name(environment: EnvLookup<'_>) -> Option<String> {
     environment("AWS_PROFILE").or_else(|| environment("AWS_DEFAULT_PROFILE"))
 }
 

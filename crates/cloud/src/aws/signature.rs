@@ -1,31 +1,31 @@
-//! Signatures of requests, version 4 ("Create a signed AWS API request" in the IAM manual), as a function of their inputs.
+//! AWS Signature Version 4 ("Create a signed AWS API request" in the IAM manual), as a pure function.
 //!
-//! The signer of the `object_store` crate stamps its own clock and signs its own type of request, so Amazon's published
-//! examples could not be its tests.
+//! The signer of the `object_store` crate reads the clock and accepts only its own request type, so it can't be tested with the
+//! examples that AWS publishes.
 
 use ring::{digest, hmac};
 
 use super::Credentials;
 
-/// A request as far as it is signed.
+/// The signed parts of a request.
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
     /// The method, such as `POST`.
     pub method: &'a str,
     /// The path, at least `/`.
     pub path: &'a str,
-    /// The query, escaped and sorted by name.
+    /// The query string, percent-encoded and sorted by name.
     pub query: &'a str,
-    /// The headers to sign, in lower case and sorted by name; `host` is one of them.
-    /// `x-amz-date` and `x-amz-security-token` are added by the signature.
+    /// The headers to sign, in lower case and sorted by name, including `host`.
+    /// [`sign`] adds `x-amz-date` and `x-amz-security-token`.
     pub headers: &'a [(&'a str, &'a str)],
     /// The body.
     pub body: &'a [u8],
 }
 
-/// The headers that a signed request carries beside those that were signed.
+/// Signs a request, and returns the headers to add to it.
 ///
-/// `time` is the moment in the form `20150830T123600Z`, of which the service accepts a few minutes' difference.
+/// `time` has the form `20150830T123600Z`; the service tolerates a difference of a few minutes.
 pub fn sign(
     request: Request<'_>,
     credentials: &Credentials,
@@ -62,8 +62,8 @@ pub fn sign(
     let root = format!("AWS4{}", credentials.secret_access_key.reveal());
     let key = [date, region, service, "aws4_request"]
         .iter()
-        .fold(root.into_bytes(), |key, part| keyed(&key, part));
-    let signature = hex(&keyed(&key, &to_sign));
+        .fold(root.into_bytes(), |key, part| hmac_sha256(&key, part));
+    let signature = hex(&hmac_sha256(&key, &to_sign));
 
     let mut added = vec![
         (
@@ -81,7 +81,7 @@ pub fn sign(
     added
 }
 
-fn keyed(key: &[u8], text: &str) -> Vec<u8> {
+fn hmac_sha256(key: &[u8], text: &str) -> Vec<u8> {
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     hmac::sign(&key, text.as_bytes()).as_ref().to_vec()
 }
@@ -108,7 +108,7 @@ mod tests {
         added[0].1.clone()
     }
 
-    /// The vectors that Amazon publishes.
+    /// The test vectors that AWS publishes.
     #[test]
     fn amazons_examples() {
         let plain = Request {

@@ -1,46 +1,45 @@
-//! Roles that are taken on at the Security Token Service (AWS STS API Reference, `AssumeRole` and
-//! `AssumeRoleWithWebIdentity`).
+//! Assumes roles at the Security Token Service (AWS STS API Reference, `AssumeRole` and `AssumeRoleWithWebIdentity`).
 
 use std::path::Path;
 use std::time::Duration;
 
 use super::Credentials;
-use super::query::{Signer, query};
+use super::query::{Signer, query_request};
 use super::region::{domain, setting};
-use crate::http::{FACT_MAX, Http, send_again};
-use crate::{Environment, Error, Lease, Secret, read_file, xml};
+use crate::http::{HttpClient, RESPONSE_SIZE_MAX, send_with_retries};
+use crate::{EnvLookup, Error, Expiring, Secret, read_file, xml};
 
 const SERVICE: &str = "STS";
 
-/// How long requests are repeated that fail for a moment only.
-const PERIOD: Duration = Duration::from_secs(30);
+/// How long to retry transient errors.
+const RETRY_PERIOD: Duration = Duration::from_secs(30);
 
-/// A role, and how sessions in it are made.
+/// An IAM role, and the parameters of its sessions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Role {
-    /// Its name, `arn:aws:iam::…`.
+    /// The ARN, `arn:aws:iam::…`.
     pub arn: String,
-    /// What its sessions are called.
-    pub session: String,
-    /// What its owner wants to hear from those who take it on for others.
+    /// The session name.
+    pub session_name: String,
+    /// The external id that a role's trust policy may require from third parties.
     pub external_id: Option<String>,
-    /// How long a session lasts, in seconds.
+    /// The session duration, in seconds.
     pub duration: u32,
 }
 
-/// Where roles are given.
+/// An endpoint of STS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sts {
-    /// Its address.
+    /// The URL.
     pub endpoint: String,
-    /// The region that signatures are for.
+    /// The region for signatures.
     pub region: String,
 }
 
 impl Sts {
-    /// The service of a region, unless the environment says something else.
-    pub fn of(region: &str, environment: Environment<'_>) -> Self {
-        // `sts_regional_endpoints`: `legacy` stands for the one service of all old regions (botocore, `args.py`).
+    /// Returns the endpoint for a region, unless the environment names another one.
+    pub fn for_region(region: &str, environment: EnvLookup<'_>) -> Self {
+        // `sts_regional_endpoints = legacy` selects the global endpoint for these regions (botocore, `args.py`).
         const LEGACY: [&str; 16] = [
             "ap-northeast-1",
             "ap-south-1",
@@ -76,61 +75,68 @@ impl Sts {
         }
     }
 
-    /// Takes on a role with other credentials.
-    pub(super) async fn assume(
+    /// Assumes a role with other credentials.
+    pub(super) async fn assume_role(
         &self,
-        http: &Http,
+        http: &HttpClient,
         role: &Role,
         own: &Credentials,
-    ) -> Result<Lease<Credentials>, Error> {
+    ) -> Result<Expiring<Credentials>, Error> {
         let mut fields = vec![("Action", "AssumeRole")];
         fields.extend(role.external_id.as_deref().map(|id| ("ExternalId", id)));
-        self.ask(http, role, fields, Some(own)).await
+        self.request_credentials(http, role, fields, Some(own)).await
     }
 
-    /// Takes on a role with a token of an identity provider, which is read each time, since it is replaced before it ends.
-    pub(super) async fn assume_by_token(
+    /// Assumes a role with a web identity token. The file is read each time, since the token is replaced before it expires.
+    pub(super) async fn assume_role_with_web_identity(
         &self,
-        http: &Http,
+        http: &HttpClient,
         role: &Role,
         file: &Path,
-    ) -> Result<Lease<Credentials>, Error> {
+    ) -> Result<Expiring<Credentials>, Error> {
         let token = read_file(file).map_err(|why| {
             Error::Credentials(format!("cannot read the token in {}: {why}", file.display()))
         })?;
         let fields =
             vec![("Action", "AssumeRoleWithWebIdentity"), ("WebIdentityToken", token.trim())];
-        self.ask(http, role, fields, None).await
+        self.request_credentials(http, role, fields, None).await
     }
 
-    async fn ask(
+    async fn request_credentials(
         &self,
-        http: &Http,
+        http: &HttpClient,
         role: &Role,
         mut fields: Vec<(&str, &str)>,
         own: Option<&Credentials>,
-    ) -> Result<Lease<Credentials>, Error> {
+    ) -> Result<Expiring<Credentials>, Error> {
         let duration = role.duration.to_string();
         fields.extend([
             ("Version", "2011-06-15"),
             ("RoleArn", &role.arn),
-            ("RoleSessionName", &role.session),
+            ("RoleSessionName", &role.session_name),
             ("DurationSeconds", &duration),
         ]);
-        let what = || format!("cannot get the role {}", role.arn);
+        let what = || format!("cannot assume role {}", role.arn);
         let signer =
             own.map(|credentials| Signer { credentials, region: &self.region, service: "sts" });
-        let request = query(http, SERVICE, &self.endpoint, &fields, signer);
-        let request = request.map_err(|why| why.within(what()))?;
-        let answer = send_again(SERVICE, request, FACT_MAX, xml::refusal, PERIOD).await;
-        answer.and_then(|answer| credentials(&answer)).map_err(|why| why.within(what()))
+        let request = query_request(http, SERVICE, &self.endpoint, &fields, signer);
+        let request = request.map_err(|why| why.context(what()))?;
+        let answer = send_with_retries(
+            SERVICE,
+            request,
+            RESPONSE_SIZE_MAX,
+            xml::error_details,
+            RETRY_PERIOD,
+        )
+        .await;
+        answer.and_then(|answer| parse_credentials(&answer)).map_err(|why| why.context(what()))
     }
 }
 
-fn credentials(answer: &[u8]) -> Result<Lease<Credentials>, Error> {
-    let malformed = |why: String| Error::Malformed { service: SERVICE, why };
+fn parse_credentials(answer: &[u8]) -> Result<Expiring<Credentials>, Error> {
+    let malformed = |why: String| Error::Malformed { service: SERVICE, reason: why };
     let (mut id, mut secret, mut token, mut expiration) = (None, None, None, None);
-    xml::walk(answer, |path, text| {
+    xml::for_each_element(answer, |path, text| {
         let [.., parent, name] = path else { return };
         if parent == "Credentials" {
             let field = match &name[..] {
@@ -145,16 +151,16 @@ fn credentials(answer: &[u8]) -> Result<Lease<Credentials>, Error> {
     })
     .map_err(malformed)?;
     let (Some(access_key_id), Some(secret)) = (id, secret) else {
-        return Err(malformed("it holds no credentials".to_owned()));
+        return Err(malformed("no credentials".to_owned()));
     };
     let value = Credentials {
         access_key_id,
         secret_access_key: Secret::new(secret),
         session_token: token.map(Secret::new),
     };
-    Ok(Lease {
-        value: value.checked("the answer of STS")?,
-        lasts: super::metadata::lasts(expiration.as_deref()),
+    Ok(Expiring {
+        value: value.validated("the response of STS")?,
+        expires_in: super::metadata::time_until_expiration(expiration.as_deref()),
     })
 }
 
@@ -166,7 +172,7 @@ mod tests {
     #[test]
     fn each_region_has_its_service() {
         let of = |region: &str, variables: Variables| {
-            let sts = Sts::of(region, &|name| variables.get(name));
+            let sts = Sts::for_region(region, &|name| variables.get(name));
             format!("{} {}", sts.endpoint, sts.region)
         };
         let legacy = Variables::from([("AWS_STS_REGIONAL_ENDPOINTS", "legacy")]);

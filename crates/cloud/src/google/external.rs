@@ -1,7 +1,7 @@
-//! Identities of other providers that Google accepts (workload identity federation).
+//! External accounts: workload identity federation with other clouds and identity providers.
 //!
-//! "Workload identity federation with other clouds / providers" describes the files; how they are used:
-//! google-auth-library-python, `identity_pool.py`, `aws.py` and `pluggable.py`.
+//! "Workload identity federation with other clouds / providers" describes the files. Their use follows
+//! google-auth-library-python (`identity_pool.py`, `aws.py` and `pluggable.py`).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,27 +11,30 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Asked, PERIOD, PLATFORM};
-use crate::aws::{self, Credentials, Metadata, Request};
-use crate::http::{FACT_MAX, escaped, form, no_refusal, send_again, text};
-use crate::{Error, Lease, Secret, command, read_file};
+use super::{PLATFORM_SCOPE, RETRY_PERIOD, TokenRequest};
+use crate::aws::{self, Credentials, MetadataService, Request};
+use crate::http::{
+    RESPONSE_SIZE_MAX, into_text, no_error_details, percent_encode, send_with_retries, urlencode,
+};
+use crate::{Error, Expiring, Secret, command, read_file};
 
 const SOURCE: &str = "the source of the external account's token";
 
-/// The variables that are looked at.
+/// The environment variables that external accounts use.
 pub(super) const VARIABLES: &[&str] = &[
     "AWS_ACCESS_KEY_ID",
     "AWS_DEFAULT_REGION",
     "AWS_REGION",
     "AWS_SECRET_ACCESS_KEY",
     "AWS_SESSION_TOKEN",
-    ALLOWED,
+    ALLOW_EXECUTABLES,
 ];
 
-/// Programs are only run if it is `1`: who can write the file could run any.
-const ALLOWED: &str = "GOOGLE_EXTERNAL_ACCOUNT_ALLOW_EXECUTABLES";
+/// Executables are only run if this variable is `1`: otherwise write access to the credentials file would allow running any
+/// program.
+const ALLOW_EXECUTABLES: &str = "GOOGLE_EXTERNAL_ACCOUNT_ALLOW_EXECUTABLES";
 
-/// An identity of another provider, and where its token is.
+/// An identity of another provider, and the source of its token.
 #[derive(Deserialize)]
 pub(super) struct ExternalAccount {
     audience: String,
@@ -51,7 +54,7 @@ struct Impersonation {
     token_lifetime_seconds: Option<u32>,
 }
 
-/// Where the other provider's token is: exactly one of `file`, `url`, `executable` and `environment_id` says it.
+/// The source of the provider's token: exactly one of `file`, `url`, `executable` and `environment_id` is set.
 #[derive(Deserialize)]
 struct Source {
     file: Option<PathBuf>,
@@ -80,13 +83,13 @@ struct Executable {
 }
 
 impl ExternalAccount {
-    pub(super) async fn token(&self, asked: Asked<'_>) -> Result<Lease<Secret>, Error> {
-        let subject = self.subject_token(asked).await?;
+    pub(super) async fn token(&self, request: TokenRequest<'_>) -> Result<Expiring<Secret>, Error> {
+        let subject = self.subject_token(request).await?;
         let impersonated = self.service_account_impersonation_url.as_deref();
         let mut fields = vec![
             ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange"),
             ("audience", &self.audience),
-            ("scope", impersonated.map_or(asked.scope, |_| PLATFORM)),
+            ("scope", impersonated.map_or(request.scope, |_| PLATFORM_SCOPE)),
             ("requested_token_type", "urn:ietf:params:oauth:token-type:access_token"),
             ("subject_token", subject.reveal()),
             ("subject_token_type", &self.subject_token_type),
@@ -96,41 +99,52 @@ impl ExternalAccount {
             .as_deref()
             .map(|id| (id, self.client_secret.as_deref().unwrap_or_default()));
         let options = self.workforce_pool_user_project.as_ref();
-        let options = options.map(|project| escaped(&json!({"userProject": project}).to_string()));
-        // A client says already which project it belongs to.
+        let options =
+            options.map(|project| percent_encode(&json!({"userProject": project}).to_string()));
+        // The client id already identifies the project.
         if client.is_none() {
             fields.extend(options.as_deref().map(|options| ("options", options)));
         }
-        let own = asked.exchange(&self.token_url, &fields, client).await?;
+        let own = request.exchange(&self.token_url, &fields, client).await?;
         let Some(url) = impersonated else {
             return Ok(own);
         };
         let seconds = self.service_account_impersonation.token_lifetime_seconds;
-        asked.impersonate(url, &[], seconds.unwrap_or(3600), &own.value).await
+        request.impersonate(url, &[], seconds.unwrap_or(3600), &own.value).await
     }
 
-    async fn subject_token(&self, asked: Asked<'_>) -> Result<Secret, Error> {
+    async fn subject_token(&self, request: TokenRequest<'_>) -> Result<Secret, Error> {
         let source = &self.credential_source;
         if source.environment_id.is_some() {
-            return self.amazon(asked).await;
+            return self.aws_subject_token(request).await;
         }
         if let Some(executable) = &source.executable {
-            return self.executable(executable, asked).await;
+            return self.executable_subject_token(executable, request).await;
         }
         let content = match (&source.file, &source.url) {
             (Some(file), None) => read_file(file).map_err(|why| {
                 Error::Credentials(format!("cannot read the token in {}: {why}", file.display()))
             })?,
             (None, Some(url)) => {
-                let mut request = asked.http.request(SOURCE, Method::GET, url)?;
+                let mut request = request.http.request(SOURCE, Method::GET, url)?;
                 for (name, value) in &source.headers {
                     request = request.header(name, value);
                 }
-                text(SOURCE, send_again(SOURCE, request, FACT_MAX, no_refusal, PERIOD).await?)?
+                into_text(
+                    SOURCE,
+                    send_with_retries(
+                        SOURCE,
+                        request,
+                        RESPONSE_SIZE_MAX,
+                        no_error_details,
+                        RETRY_PERIOD,
+                    )
+                    .await?,
+                )?
             }
             _ => {
                 return Err(Error::Credentials(
-                    "credential_source needs one of file, url, executable and environment_id; certificates are not supported"
+                    "credential_source requires file, url, executable or environment_id; certificates are not supported"
                         .to_owned(),
                 ));
             }
@@ -138,26 +152,26 @@ impl ExternalAccount {
         source.format.token(&content)
     }
 
-    /// A signed question of who we are, which Google asks Amazon with.
-    async fn amazon(&self, asked: Asked<'_>) -> Result<Secret, Error> {
+    /// Creates the subject token for AWS: a signed `GetCallerIdentity` request, which Google sends to AWS.
+    async fn aws_subject_token(&self, request: TokenRequest<'_>) -> Result<Secret, Error> {
         let source = &self.credential_source;
         let wrong = |why: &str| Error::Credentials(format!("credential_source: {why}"));
         if source.environment_id.as_deref() != Some("aws1") {
-            return Err(wrong("environment_id has to be aws1"));
+            return Err(wrong("environment_id must be aws1"));
         }
-        let var = |name| asked.surroundings.variables.get(name);
+        let var = |name| request.environment.variables.get(name);
         let region =
             match (var("AWS_REGION").or_else(|| var("AWS_DEFAULT_REGION")), &source.region_url) {
                 (Some(region), _) => region,
                 (None, Some(url)) => {
                     let (metadata, path) = metadata(url)?;
-                    let zone = metadata.ask(asked.http).fact(&path).await?;
+                    let zone = metadata.session(request.http).get(&path).await?;
                     zone.trim_end_matches(|c: char| c.is_ascii_lowercase()).to_owned()
                 }
-                (None, None) => return Err(wrong("without region_url, AWS_REGION has to be set")),
+                (None, None) => return Err(wrong("region_url or AWS_REGION must be set")),
             };
         if !aws::is_region(&region) {
-            return Err(wrong("what region_url says is no region"));
+            return Err(wrong("invalid region"));
         }
         let keys = var("AWS_ACCESS_KEY_ID").zip(var("AWS_SECRET_ACCESS_KEY"));
         let credentials = match (keys, &source.url) {
@@ -166,28 +180,32 @@ impl ExternalAccount {
                 secret_access_key: Secret::new(secret),
                 session_token: var("AWS_SESSION_TOKEN").map(Secret::new),
             }
-            .checked("the environment")?,
+            .validated("the environment")?,
             (None, Some(url)) => {
                 let (metadata, path) = metadata(url)?;
-                let lease = metadata.ask(asked.http).credentials_at(&path).await?;
+                let lease = metadata.session(request.http).credentials_at(&path).await?;
                 lease.value
             }
-            (None, None) => return Err(wrong("without url, AWS_ACCESS_KEY_ID has to be set")),
+            (None, None) => return Err(wrong("url or AWS_ACCESS_KEY_ID must be set")),
         };
         let url = source.regional_cred_verification_url.as_deref();
         let url = url
             .ok_or_else(|| wrong("regional_cred_verification_url is missing"))?
             .replace("{region}", &region);
-        signed_question(&url, &self.audience, &credentials, &region, &aws::now())
+        signed_caller_identity(&url, &self.audience, &credentials, &region, &aws::signing_time())
             .map(Secret::new)
-            .ok_or_else(|| wrong("regional_cred_verification_url is no https:// address"))
+            .ok_or_else(|| wrong("regional_cred_verification_url must be an https:// URL"))
     }
 
-    /// What a program prints, or has left in a file before.
-    async fn executable(&self, executable: &Executable, asked: Asked<'_>) -> Result<Secret, Error> {
-        if asked.surroundings.variables.get(ALLOWED).as_deref() != Some("1") {
+    /// Returns the token that an executable prints, or the cached one in its output file.
+    async fn executable_subject_token(
+        &self,
+        executable: &Executable,
+        request: TokenRequest<'_>,
+    ) -> Result<Secret, Error> {
+        if request.environment.variables.get(ALLOW_EXECUTABLES).as_deref() != Some("1") {
             return Err(Error::Credentials(format!(
-                "they name a program to run; set {ALLOWED} to 1 to allow it"
+                "executables are not allowed; set {ALLOW_EXECUTABLES} to 1 to allow it"
             )));
         }
         let file = executable.output_file.as_deref();
@@ -195,7 +213,7 @@ impl ExternalAccount {
         let known = file.and_then(|file| {
             let known: Value = serde_json::from_str(&read_file(file).ok()?).ok()?;
             known["expiration_time"].as_i64()?;
-            subject_of(&known, now).ok()
+            parse_subject_token(&known, now).ok()
         });
         if let Some(token) = known {
             return Ok(token);
@@ -221,14 +239,15 @@ impl ExternalAccount {
         let output = command::run(&executable.command, &variables, time_max)
             .await
             .map_err(Error::Credentials)?;
-        let output: Value = serde_json::from_slice(&output)
-            .map_err(|_| Error::Credentials("what the program printed is no JSON".to_owned()))?;
-        subject_of(&output, now).map_err(Error::Credentials)
+        let output: Value = serde_json::from_slice(&output).map_err(|_| {
+            Error::Credentials("the output of the executable is not JSON".to_owned())
+        })?;
+        parse_subject_token(&output, now).map_err(Error::Credentials)
     }
 }
 
 impl Format {
-    /// The token in a file or an answer.
+    /// Extracts the token from a file or response.
     fn token(&self, content: &str) -> Result<Secret, Error> {
         let wrong = |why: &str| Error::Credentials(format!("credential_source: {why}"));
         let token = match self.r#type.as_deref() {
@@ -236,31 +255,32 @@ impl Format {
             Some("json") => {
                 let name = self.subject_token_field_name.as_deref();
                 let name =
-                    name.ok_or_else(|| wrong("the format json needs subject_token_field_name"))?;
+                    name.ok_or_else(|| wrong("the format json requires subject_token_field_name"))?;
                 let content: Value = serde_json::from_str(content)
-                    .map_err(|_| wrong("the token's file or answer is no JSON"))?;
+                    .map_err(|_| wrong("the file or response with the token is not JSON"))?;
                 content[name].as_str().unwrap_or_default().to_owned()
             }
-            Some(_) => return Err(wrong("the format is neither text nor json")),
+            Some(_) => return Err(wrong("the format must be text or json")),
         };
         if token.is_empty() {
-            return Err(wrong("there is no token in the file or the answer"));
+            return Err(wrong("no token in the file or response"));
         }
         Ok(Secret::new(token))
     }
 }
 
-/// The metadata service that an address is of, and the path there.
-fn metadata(url: &str) -> Result<(Metadata, String), Error> {
-    let url = reqwest::Url::parse(url).map_err(|_| {
-        Error::Credentials("credential_source: an address can't be read".to_owned())
-    })?;
-    let metadata = Metadata { endpoint: url.origin().ascii_serialization(), allows_v1: true };
+/// Splits a URL of the EC2 metadata service into the service and the path.
+fn metadata(url: &str) -> Result<(MetadataService, String), Error> {
+    let url = reqwest::Url::parse(url)
+        .map_err(|_| Error::Credentials("credential_source: invalid URL".to_owned()))?;
+    let metadata =
+        MetadataService { endpoint: url.origin().ascii_serialization(), allows_v1: true };
     Ok((metadata, url.path().to_owned()))
 }
 
-/// The request `GetCallerIdentity` as Google wants it: signed, with the audience, as escaped JSON.
-fn signed_question(
+/// Creates a signed `GetCallerIdentity` request in the form that Google requires: percent-encoded JSON, with the audience as a
+/// signed header.
+fn signed_caller_identity(
     address: &str,
     audience: &str,
     credentials: &Credentials,
@@ -277,7 +297,7 @@ fn signed_question(
     let request = Request {
         method: "POST",
         path: url.path(),
-        query: &form(&query),
+        query: &urlencode(&query),
         headers: &headers,
         body: b"",
     };
@@ -292,25 +312,29 @@ fn signed_question(
         .map(|(name, value)| json!({"key": name, "value": value}))
         .collect();
     let question = json!({"url": address, "method": "POST", "headers": headers});
-    Some(escaped(&question.to_string()))
+    Some(percent_encode(&question.to_string()))
 }
 
-/// The token that a program gave, unless it has expired.
-fn subject_of(output: &Value, now: i64) -> Result<Secret, String> {
+/// Parses the output of an executable and returns its token, unless it has expired.
+fn parse_subject_token(output: &Value, now: i64) -> Result<Secret, String> {
     if output["version"].as_i64() != Some(1) {
-        return Err("the program printed another version than 1".to_owned());
+        return Err("unsupported version in the output of the executable: expected 1".to_owned());
     }
     if output["success"] != true {
         let text = |name: &str| output[name].as_str().unwrap_or_default().to_owned();
-        return Err(format!("the program failed: {:.64} {:.200}", text("code"), text("message")));
+        return Err(format!(
+            "the executable failed: {:.64} {:.200}",
+            text("code"),
+            text("message")
+        ));
     }
     if output["expiration_time"].as_i64().is_some_and(|at| at < now) {
-        return Err("the program's token has expired".to_owned());
+        return Err("the token of the executable has expired".to_owned());
     }
     let field = match output["token_type"].as_str() {
         Some("urn:ietf:params:oauth:token-type:saml2") => "saml_response",
         _ => "id_token",
     };
     let token = output[field].as_str().filter(|token| !token.is_empty());
-    token.map(Secret::new).ok_or_else(|| format!("the program printed no {field}"))
+    token.map(Secret::new).ok_or_else(|| format!("the output of the executable has no {field}"))
 }

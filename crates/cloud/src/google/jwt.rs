@@ -1,13 +1,13 @@
-//! JSON web tokens that a service account signs for itself.
+//! JSON Web Tokens signed with the key of a service account.
 
 use ring::{rand, signature};
 
 use crate::Secret;
 
-/// A JSON web token over `claims`, signed with RS256.
+/// Creates a JSON Web Token with these claims, signed with RS256.
 ///
 /// # Errors
-/// When the key, in PEM, is none. The message says nothing of its content.
+/// If `private_key` isn't a valid RSA key in PEM format. The message doesn't quote it.
 pub(super) fn sign(header: &str, claims: &str, private_key: &Secret) -> Result<String, String> {
     let key = rsa_key(private_key.reveal())?;
     let encode = |bytes: &[u8]| base64_simd::URL_SAFE_NO_PAD.encode_to_string(bytes);
@@ -19,12 +19,12 @@ pub(super) fn sign(header: &str, claims: &str, private_key: &Secret) -> Result<S
         signed.as_bytes(),
         &mut signature,
     )
-    .map_err(|_| "the private key can't sign".to_owned())?;
+    .map_err(|_| "signing with the private key failed".to_owned())?;
     Ok(format!("{signed}.{}", encode(&signature)))
 }
 
 fn rsa_key(pem: &str) -> Result<signature::RsaKeyPair, String> {
-    let refused = || "the private key is no RSA key in PEM".to_owned();
+    let refused = || "the private key is not an RSA key in PEM format".to_owned();
     let (kind, rest) = pem
         .split_once("-----BEGIN ")
         .and_then(|(_, rest)| rest.split_once("-----"))
@@ -37,19 +37,19 @@ fn rsa_key(pem: &str) -> Result<signature::RsaKeyPair, String> {
         "RSA PRIVATE KEY" => signature::RsaKeyPair::from_der(&der),
         _ => return Err(refused()),
     }
-    .map_err(|why| format!("the private key can't be used: {why}"))
+    .map_err(|why| format!("invalid private key: {why}"))
 }
 
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
 
-    /// A key that was made for these tests and is used nowhere else.
+    /// A key that only these tests use.
     pub(in super::super) const PRIVATE_KEY: &str =
         include_str!("../../tests/fixtures/private-key.pem");
     const PUBLIC_KEY: &[u8] = include_bytes!("../../tests/fixtures/public-key.der");
 
-    /// Whether our test key has signed `token`.
+    /// Returns whether `token` is signed with the test key.
     pub(in super::super) fn is_ours(token: &str) -> bool {
         let Some((signed, proof)) = token.rsplit_once('.') else {
             return false;

@@ -1,8 +1,8 @@
-//! Tokens for Google's services, from the credentials that an application finds by default.
+//! Access tokens for Google Cloud, from Application Default Credentials (ADC).
 //!
 //! The order is that of "How Application Default Credentials works": the file that `GOOGLE_APPLICATION_CREDENTIALS` names, the
-//! file of Google's tool, the service account of the machine. A file that is there and can't be used ends the search: the
-//! machine's would be another account.
+//! file of the gcloud CLI, the service account of the machine. If a file exists but can't be used, the search ends with an
+//! error: the machine's service account would be another account.
 
 mod external;
 mod jwt;
@@ -14,45 +14,49 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::http::{FACT_MAX, Http, Refusal, form, no_refusal, send_again};
-use crate::{Environment, Error, Lease, Secret, Variables, is_word, lease, read_file};
+use crate::http::{
+    ErrorDetails, HttpClient, RESPONSE_SIZE_MAX, no_error_details, send_with_retries, urlencode,
+};
+use crate::{
+    EnvLookup, Error, Expiring, Secret, Variables, credential_cache, is_visible_ascii, read_file,
+};
 use external::ExternalAccount;
 
-const METADATA: &str = "the GCE metadata service";
-const TOKENS: &str = "Google's token service";
-const IMPERSONATION: &str = "Google's service for impersonated accounts";
+const METADATA_SERVICE: &str = "the GCE metadata service";
+const TOKEN_SERVICE: &str = "Google's token service";
+const IAM_CREDENTIALS_SERVICE: &str = "Google's IAM credentials service";
 
-/// How long requests for a token are repeated that fail for a moment only.
-const PERIOD: Duration = Duration::from_secs(10);
+/// How long to retry transient errors.
+const RETRY_PERIOD: Duration = Duration::from_secs(10);
 
-/// What a token is asked for that is only exchanged for another one.
-const PLATFORM: &str = "https://www.googleapis.com/auth/cloud-platform";
+/// The scope of a token that is only exchanged for another one.
+const PLATFORM_SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
 
-/// What this process finds around it: where services are, and where credentials lie.
+/// The endpoints and credential files that the environment defines.
 #[derive(Debug, Clone)]
-pub struct Surroundings {
-    /// The metadata service of machines: its addresses, the first that answers counts.
+pub struct Environment {
+    /// The base URLs of the metadata service, in the order in which they are tried.
     pub metadata_urls: Vec<String>,
-    /// Where users' credentials are exchanged for a token.
+    /// The token endpoint for user credentials and service accounts.
     pub token_url: String,
-    /// The file that the environment names.
+    /// The file that `GOOGLE_APPLICATION_CREDENTIALS` names.
     pub named_file: Option<PathBuf>,
-    /// The file that Google's tool leaves at home, which need not be there.
+    /// The file that the gcloud CLI writes, which may be missing.
     pub home_file: Option<PathBuf>,
-    /// What external accounts look at besides.
+    /// The environment variables for external accounts.
     pub variables: Variables,
 }
 
-impl Surroundings {
-    /// Those that the environment describes, under the names that Google's own tools use.
-    pub fn of(environment: Environment<'_>) -> Self {
+impl Environment {
+    /// Reads the environment variables that Google's own tools use.
+    pub fn from_env(environment: EnvLookup<'_>) -> Self {
         let tools = environment("CLOUDSDK_CONFIG")
             .map(PathBuf::from)
             .or_else(|| environment("HOME").map(|home| PathBuf::from(home).join(".config/gcloud")));
         let hosts =
             match environment("GCE_METADATA_HOST").or_else(|| environment("GCE_METADATA_ROOT")) {
                 Some(host) => vec![host],
-                // The name is unknown to containers with name servers of their own.
+                // Containers with their own name servers can't resolve the name.
                 None => vec![
                     "metadata.google.internal".to_owned(),
                     environment("GCE_METADATA_IP").unwrap_or_else(|| "169.254.169.254".to_owned()),
@@ -63,23 +67,33 @@ impl Surroundings {
             token_url: "https://oauth2.googleapis.com/token".to_owned(),
             named_file: environment("GOOGLE_APPLICATION_CREDENTIALS").map(PathBuf::from),
             home_file: tools.map(|folder| folder.join("application_default_credentials.json")),
-            variables: Variables::of(environment, external::VARIABLES),
+            variables: Variables::capture(environment, external::VARIABLES),
         }
     }
 
-    /// What the metadata service says of this machine.
+    /// Requests an attribute from the metadata service.
     ///
     /// # Errors
-    /// When it can't be asked, or doesn't know.
-    pub async fn metadata(&self, http: &Http, fact: &str) -> Result<Vec<u8>, Error> {
-        let mut last =
-            Error::Unreachable { service: METADATA, why: "it has no address".to_owned() };
+    /// If the service is unreachable or doesn't have the attribute.
+    pub async fn metadata(&self, http: &HttpClient, fact: &str) -> Result<Vec<u8>, Error> {
+        let mut last = Error::Unreachable {
+            service: METADATA_SERVICE,
+            reason: "no address is configured".to_owned(),
+        };
         for url in &self.metadata_urls {
             let url = format!("{}/computeMetadata/v1/{fact}", url.trim_end_matches('/'));
             let request = http
-                .local_request(METADATA, Method::GET, &url)?
+                .local_request(METADATA_SERVICE, Method::GET, &url)?
                 .header("metadata-flavor", "Google");
-            match send_again(METADATA, request, FACT_MAX, no_refusal, PERIOD).await {
+            match send_with_retries(
+                METADATA_SERVICE,
+                request,
+                RESPONSE_SIZE_MAX,
+                no_error_details,
+                RETRY_PERIOD,
+            )
+            .await
+            {
                 Err(why @ Error::Unreachable { .. }) => last = why,
                 answer => return answer,
             }
@@ -88,62 +102,62 @@ impl Surroundings {
     }
 }
 
-/// Whose tokens are asked for.
+/// Provides access tokens for an account.
 #[derive(Debug, Clone)]
-pub struct Identity {
-    surroundings: Surroundings,
-    /// The file that was chosen, which has to be there.
+pub struct TokenSource {
+    environment: Environment,
+    /// The configured file, which must exist.
     file: Option<PathBuf>,
 }
 
-impl Identity {
-    /// The one of `file`, or else the one that the surroundings have.
-    pub fn new(surroundings: Surroundings, file: Option<PathBuf>) -> Self {
-        let file = file.or_else(|| surroundings.named_file.clone());
-        Self { surroundings, file }
+impl TokenSource {
+    /// Uses the credentials in `file`, or else those that the environment defines.
+    pub fn new(environment: Environment, file: Option<PathBuf>) -> Self {
+        let file = file.or_else(|| environment.named_file.clone());
+        Self { environment, file }
     }
 
-    /// The file that counts, if it isn't this machine's own account.
+    /// Returns the credentials file in use; `None` for the machine's service account.
     pub fn file(&self) -> Option<&Path> {
-        let home = self.surroundings.home_file.as_ref();
+        let home = self.environment.home_file.as_ref();
         let file = self.file.as_ref().or(home.filter(|path| path.exists()));
         file.map(PathBuf::as_path)
     }
 
-    /// A token for `scope`. Files are read each time.
+    /// Requests a token for `scope`. The file is read each time.
     ///
     /// # Errors
-    /// When the credentials can't be used, or a service refuses.
-    pub async fn token(&self, http: &Http, scope: &str) -> Result<Lease<Secret>, Error> {
+    /// If the credentials can't be used or the request fails.
+    pub async fn token(&self, http: &HttpClient, scope: &str) -> Result<Expiring<Secret>, Error> {
         let Some(path) = self.file() else {
             let fact = "instance/service-accounts/default/token";
-            let answer = self.surroundings.metadata(http, fact).await?;
-            return token(METADATA, &answer);
+            let answer = self.environment.metadata(http, fact).await?;
+            return token(METADATA_SERVICE, &answer);
         };
-        let what = || format!("the credentials in {}", path.display());
-        let wrong = |why: String| Error::Credentials(why).within(what());
+        let what = || format!("cannot use the credentials in {}", path.display());
+        let wrong = |why: String| Error::Credentials(why).context(what());
         let text = read_file(path).map_err(|why| wrong(why.to_string()))?;
-        // What serde says of a mistake quotes what it read, which may be the secret.
-        let file: File = serde_json::from_str(&text).map_err(|_| {
+        // serde's errors quote the input, which may contain the secret.
+        let file: CredentialsFile = serde_json::from_str(&text).map_err(|_| {
             wrong(
-                "they have none of the types service_account, authorized_user, external_account, \
-                 external_account_authorized_user and impersonated_service_account, or lack a field"
+                "unsupported type or missing field; the supported types are service_account, authorized_user, external_account, \
+                 external_account_authorized_user and impersonated_service_account"
                     .to_owned(),
             )
         })?;
-        let asked = Asked { http, surroundings: &self.surroundings, scope };
-        asked.token(&file).await.map_err(|why| match why {
-            Error::Credentials(_) => why.within(what()),
+        let request = TokenRequest { http, environment: &self.environment, scope };
+        request.token(&file).await.map_err(|why| match why {
+            Error::Credentials(_) => why.context(what()),
             why => why,
         })
     }
 }
 
-/// Whether the file is of a type that `object_store` can't use: those that are exchanged for a token of another identity.
+/// Returns whether the file must be exchanged for a token of another identity, which `object_store` doesn't support.
 ///
 /// # Errors
-/// When the file can't be read.
-pub fn is_exchanged(path: &Path) -> std::io::Result<bool> {
+/// If the file can't be read.
+pub fn requires_token_exchange(path: &Path) -> std::io::Result<bool> {
     #[derive(Deserialize)]
     struct Typed {
         r#type: String,
@@ -154,15 +168,15 @@ pub fn is_exchanged(path: &Path) -> std::io::Result<bool> {
     }))
 }
 
-/// A file of credentials, in the forms that Google hands out.
+/// A credentials file, by its `type`.
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
-enum File {
+enum CredentialsFile {
     ServiceAccount(ServiceAccount),
-    AuthorizedUser(User),
+    AuthorizedUser(AuthorizedUser),
     ExternalAccount(Box<ExternalAccount>),
     ExternalAccountAuthorizedUser(ExternalUser),
-    ImpersonatedServiceAccount(Box<Impersonated>),
+    ImpersonatedServiceAccount(Box<ImpersonatedAccount>),
 }
 
 #[derive(Deserialize)]
@@ -174,13 +188,13 @@ struct ServiceAccount {
 }
 
 #[derive(Deserialize)]
-struct User {
+struct AuthorizedUser {
     client_id: String,
     client_secret: String,
     refresh_token: String,
 }
 
-/// Somebody of a workforce pool who has signed in.
+/// A signed-in user of a workforce identity pool.
 #[derive(Deserialize)]
 struct ExternalUser {
     token_url: String,
@@ -189,29 +203,29 @@ struct ExternalUser {
     refresh_token: String,
 }
 
-/// A service account that other credentials may speak for.
+/// A service account that is impersonated with other credentials.
 #[derive(Deserialize)]
-struct Impersonated {
+struct ImpersonatedAccount {
     service_account_impersonation_url: String,
     #[serde(default)]
     delegates: Vec<String>,
-    source_credentials: File,
+    source_credentials: CredentialsFile,
 }
 
-/// One request for a token, with all that it takes.
+/// A token request and its context.
 #[derive(Clone, Copy)]
-struct Asked<'a> {
-    http: &'a Http,
-    surroundings: &'a Surroundings,
+struct TokenRequest<'a> {
+    http: &'a HttpClient,
+    environment: &'a Environment,
     scope: &'a str,
 }
 
-impl Asked<'_> {
-    async fn token(self, file: &File) -> Result<Lease<Secret>, Error> {
+impl TokenRequest<'_> {
+    async fn token(self, file: &CredentialsFile) -> Result<Expiring<Secret>, Error> {
         match file {
-            File::ServiceAccount(account) => {
+            CredentialsFile::ServiceAccount(account) => {
                 let url = account.token_uri.as_ref();
-                let url = url.unwrap_or(&self.surroundings.token_url);
+                let url = url.unwrap_or(&self.environment.token_url);
                 let now = jiff::Timestamp::now().as_second();
                 let assertion =
                     account.assertion(self.scope, url, now).map_err(Error::Credentials)?;
@@ -221,25 +235,25 @@ impl Asked<'_> {
                 ];
                 self.exchange(url, &fields, None).await
             }
-            File::AuthorizedUser(user) => {
+            CredentialsFile::AuthorizedUser(user) => {
                 let fields = [
                     ("grant_type", "refresh_token"),
                     ("client_id", &user.client_id),
                     ("client_secret", &user.client_secret),
                     ("refresh_token", &user.refresh_token),
                 ];
-                let url = &self.surroundings.token_url;
+                let url = &self.environment.token_url;
                 self.exchange(url, &fields, None).await
             }
-            File::ExternalAccountAuthorizedUser(user) => {
+            CredentialsFile::ExternalAccountAuthorizedUser(user) => {
                 let fields =
                     [("grant_type", "refresh_token"), ("refresh_token", &user.refresh_token)];
                 let client = Some((&user.client_id[..], &user.client_secret[..]));
                 self.exchange(&user.token_url, &fields, client).await
             }
-            File::ExternalAccount(account) => account.token(self).await,
-            File::ImpersonatedServiceAccount(account) => {
-                let source = Asked { scope: PLATFORM, ..self };
+            CredentialsFile::ExternalAccount(account) => account.token(self).await,
+            CredentialsFile::ImpersonatedServiceAccount(account) => {
+                let source = TokenRequest { scope: PLATFORM_SCOPE, ..self };
                 let own = Box::pin(source.token(&account.source_credentials)).await?;
                 let url = &account.service_account_impersonation_url;
                 self.impersonate(url, &account.delegates, 3600, &own.value).await
@@ -247,33 +261,40 @@ impl Asked<'_> {
         }
     }
 
-    /// Exchanges a proof for a token.
+    /// Exchanges a grant for a token.
     async fn exchange(
         self,
         url: &str,
         fields: &[(&str, &str)],
         client: Option<(&str, &str)>,
-    ) -> Result<Lease<Secret>, Error> {
+    ) -> Result<Expiring<Secret>, Error> {
         let mut request = self
             .http
-            .request(TOKENS, Method::POST, url)?
+            .request(TOKEN_SERVICE, Method::POST, url)?
             .header("content-type", "application/x-www-form-urlencoded");
         if let Some((id, secret)) = client {
             request = request.basic_auth(id, Some(secret));
         }
-        let request = request.body(form(fields));
-        let answer = send_again(TOKENS, request, FACT_MAX, refusal, PERIOD).await?;
-        token(TOKENS, &answer)
+        let request = request.body(urlencode(fields));
+        let answer = send_with_retries(
+            TOKEN_SERVICE,
+            request,
+            RESPONSE_SIZE_MAX,
+            error_details,
+            RETRY_PERIOD,
+        )
+        .await?;
+        token(TOKEN_SERVICE, &answer)
     }
 
-    /// Takes on a service account (IAM Service Account Credentials API, `generateAccessToken`).
+    /// Impersonates a service account (IAM Service Account Credentials API, `generateAccessToken`).
     async fn impersonate(
         self,
         url: &str,
         delegates: &[String],
         seconds: u32,
         own: &Secret,
-    ) -> Result<Lease<Secret>, Error> {
+    ) -> Result<Expiring<Secret>, Error> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct Given {
@@ -287,26 +308,35 @@ impl Asked<'_> {
         });
         let request = self
             .http
-            .request(IMPERSONATION, Method::POST, url)?
+            .request(IAM_CREDENTIALS_SERVICE, Method::POST, url)?
             .header("content-type", "application/json")
             .bearer_auth(own.reveal())
             .body(body.to_string());
-        let answer = send_again(IMPERSONATION, request, FACT_MAX, refusal, PERIOD).await?;
+        let answer = send_with_retries(
+            IAM_CREDENTIALS_SERVICE,
+            request,
+            RESPONSE_SIZE_MAX,
+            error_details,
+            RETRY_PERIOD,
+        )
+        .await?;
         let given: Option<Given> = serde_json::from_slice(&answer).ok();
-        let given = given.filter(|given| is_word(&given.access_token));
+        let given = given.filter(|given| is_visible_ascii(&given.access_token));
         let given = given.ok_or_else(|| Error::Malformed {
-            service: IMPERSONATION,
-            why: "it holds no token".to_owned(),
+            service: IAM_CREDENTIALS_SERVICE,
+            reason: "no token".to_owned(),
         })?;
-        Ok(Lease {
+        Ok(Expiring {
             value: Secret::new(given.access_token),
-            lasts: given.expire_time.and_then(|at| Some(lease::until(at.parse().ok()?))),
+            expires_in: given
+                .expire_time
+                .and_then(|at| Some(credential_cache::time_until(at.parse().ok()?))),
         })
     }
 }
 
 impl ServiceAccount {
-    /// What this account says of itself to be given a token: it is who it is, for the next ten minutes.
+    /// Creates the signed JWT that the account exchanges for a token (RFC 7523). It is valid for ten minutes.
     fn assertion(&self, scope: &str, audience: &str, now: i64) -> Result<String, String> {
         let mut header = serde_json::json!({"alg": "RS256", "typ": "JWT"});
         if let Some(id) = &self.private_key_id {
@@ -323,23 +353,22 @@ impl ServiceAccount {
     }
 }
 
-fn token(service: &'static str, answer: &[u8]) -> Result<Lease<Secret>, Error> {
+fn token(service: &'static str, answer: &[u8]) -> Result<Expiring<Secret>, Error> {
     let answer: Value = serde_json::from_slice(answer).unwrap_or_default();
-    // It goes into a header.
-    let token = answer["access_token"].as_str().filter(|text| is_word(text));
-    let token =
-        token.ok_or_else(|| Error::Malformed { service, why: "it holds no token".to_owned() })?;
-    // Some services write the number as a text.
+    // The token is sent in a header.
+    let token = answer["access_token"].as_str().filter(|text| is_visible_ascii(text));
+    let token = token.ok_or_else(|| Error::Malformed { service, reason: "no token".to_owned() })?;
+    // Some services send the number as a string.
     let seconds = match &answer["expires_in"] {
         Value::String(text) => text.parse().ok(),
         number => number.as_u64(),
     };
-    Ok(Lease { value: Secret::new(token), lasts: seconds.map(Duration::from_secs) })
+    Ok(Expiring { value: Secret::new(token), expires_in: seconds.map(Duration::from_secs) })
 }
 
-/// `{"error": "code", "error_description": "…"}` of the token services, `{"error": {"status": "CODE", "message": "…"}}` of the
-/// others.
-fn refusal(body: &[u8]) -> Refusal {
+/// Parses an error response: `{"error": "code", "error_description": "…"}` from token services,
+/// `{"error": {"status": "CODE", "message": "…"}}` from others.
+fn error_details(body: &[u8]) -> ErrorDetails {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let error = &body["error"];
     let first = |texts: [&Value; 2]| {

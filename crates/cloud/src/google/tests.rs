@@ -2,14 +2,14 @@ use serde_json::json;
 
 use super::jwt::tests::{PRIVATE_KEY, is_ours};
 use super::*;
-use crate::stand_in::{Reply, Request, StandIn};
+use crate::mock_server::{MockServer, Request, Response};
 
 const TOKEN: &str =
     r#"{"access_token": "the-token", "expires_in": "3599", "token_type": "Bearer"}"#;
 
-/// Everything of Google's at one stand-in, and no credentials lying about.
-fn around(cloud: &StandIn) -> Surroundings {
-    Surroundings {
+/// An environment with all of Google's services at one mock server, and without credentials.
+fn around(cloud: &MockServer) -> Environment {
+    Environment {
         metadata_urls: vec![cloud.url()],
         token_url: format!("{}/token", cloud.url()),
         named_file: None,
@@ -18,16 +18,16 @@ fn around(cloud: &StandIn) -> Surroundings {
     }
 }
 
-/// The token that `surroundings` lead to, or why there is none.
-async fn token_of(surroundings: Surroundings, file: Option<PathBuf>) -> String {
-    let identity = Identity::new(surroundings, file);
-    match identity.token(&Http::default(), "the-scope").await {
+/// Returns the token for this environment, or the error.
+async fn token_of(test_environment: Environment, file: Option<PathBuf>) -> String {
+    let identity = TokenSource::new(test_environment, file);
+    match identity.token(&HttpClient::default(), "the-scope").await {
         Ok(token) => token.value.reveal().to_owned(),
         Err(why) => why.to_string(),
     }
 }
 
-/// What a form says of a field, with its escapes.
+/// Returns a field of a form, still percent-encoded.
 fn field<'a>(request: &'a Request, name: &str) -> &'a str {
     let mut fields = request.body.split('&');
     let found = fields.find_map(|field| field.strip_prefix(name)?.strip_prefix('='));
@@ -36,7 +36,7 @@ fn field<'a>(request: &'a Request, name: &str) -> &'a str {
 
 #[tokio::test]
 async fn a_service_account_signs_for_itself() {
-    let cloud = StandIn::start(|_| Reply::Say(200, TOKEN.to_owned())).await;
+    let cloud = MockServer::start(|_| Response::Status(200, TOKEN.to_owned())).await;
     let room = tempfile::tempdir().unwrap();
     let path = room.path().join("account.json");
     let url = format!("{}/own", cloud.url());
@@ -50,7 +50,7 @@ async fn a_service_account_signs_for_itself() {
     });
     std::fs::write(&path, file.to_string()).unwrap();
     assert_eq!(token_of(around(&cloud), Some(path)).await, "the-token");
-    let asked = cloud.asked().remove(0);
+    let asked = cloud.requests().remove(0);
     assert_eq!(asked.target, "/own");
     assert_eq!(
         field(&asked, "grant_type"),
@@ -77,48 +77,48 @@ async fn a_service_account_signs_for_itself() {
 const USER: &str = r#"{"type": "authorized_user", "client_id": "id", "client_secret": "cs", "refresh_token": "rt"}"#;
 
 #[tokio::test]
-async fn files_come_before_the_machine() {
-    let cloud = StandIn::start(|request| match request.target.as_str() {
+async fn files_take_precedence_over_the_metadata_service() {
+    let cloud = MockServer::start(|request| match request.target.as_str() {
         "/token" => {
             assert_eq!(
                 request.body,
                 "grant_type=refresh_token&client_id=id&client_secret=cs&refresh_token=rt"
             );
-            Reply::Say(200, r#"{"access_token": "of-the-user"}"#.to_owned())
+            Response::Status(200, r#"{"access_token": "of-the-user"}"#.to_owned())
         }
         "/computeMetadata/v1/instance/service-accounts/default/token" => {
             assert_eq!(request.header("metadata-flavor"), "Google");
-            Reply::Say(200, TOKEN.to_owned())
+            Response::Status(200, TOKEN.to_owned())
         }
         other => panic!("asked for {other}"),
     })
     .await;
     let room = tempfile::tempdir().unwrap();
     let path = room.path().join("application_default_credentials.json");
-    let mut surroundings = around(&cloud);
-    surroundings.home_file = Some(path.clone());
-    // It need not be there.
-    assert_eq!(token_of(surroundings.clone(), None).await, "the-token");
+    let mut test_environment = around(&cloud);
+    test_environment.home_file = Some(path.clone());
+    // A missing file is skipped.
+    assert_eq!(token_of(test_environment.clone(), None).await, "the-token");
     std::fs::write(&path, USER).unwrap();
-    assert_eq!(token_of(surroundings.clone(), None).await, "of-the-user");
-    // A file that was named has to be there.
-    surroundings.named_file = Some(room.path().join("none.json"));
-    let why = token_of(surroundings, None).await;
+    assert_eq!(token_of(test_environment.clone(), None).await, "of-the-user");
+    // A file that is named explicitly must exist.
+    test_environment.named_file = Some(room.path().join("none.json"));
+    let why = token_of(test_environment, None).await;
     assert!(why.contains("none.json: No such file"), "{why}");
 }
 
-/// The second address counts where nobody answers at the first.
+/// The second address is used if the first one is unreachable.
 #[tokio::test]
 async fn the_metadata_service_has_two_addresses() {
-    let cloud = StandIn::start(|_| Reply::Say(200, TOKEN.to_owned())).await;
-    let mut surroundings = around(&cloud);
-    surroundings.metadata_urls = vec!["http://127.0.0.1:0".to_owned(), cloud.url()];
-    assert_eq!(token_of(surroundings, None).await, "the-token");
+    let cloud = MockServer::start(|_| Response::Status(200, TOKEN.to_owned())).await;
+    let mut test_environment = around(&cloud);
+    test_environment.metadata_urls = vec!["http://127.0.0.1:0".to_owned(), cloud.url()];
+    assert_eq!(token_of(test_environment, None).await, "the-token");
 }
 
 #[tokio::test]
 async fn damaged_files_are_not_quoted() {
-    let cloud = StandIn::start(|_| Reply::Silence).await;
+    let cloud = MockServer::start(|_| Response::Never).await;
     let room = tempfile::tempdir().unwrap();
     let path = room.path().join("file.json");
     for file in [
@@ -131,21 +131,21 @@ async fn damaged_files_are_not_quoted() {
     ] {
         std::fs::write(&path, file).unwrap();
         let why = token_of(around(&cloud), Some(path.clone())).await;
-        assert!(why.starts_with("the credentials in "), "{why}");
+        assert!(why.starts_with("cannot use the credentials in "), "{why}");
         assert!(!why.contains("secret"), "{why}");
     }
     let folder = Some(room.path().to_owned());
     let why = token_of(around(&cloud), folder).await;
     assert!(why.ends_with("not a regular file"), "{why}");
-    assert!(cloud.asked().is_empty());
+    assert!(cloud.requests().is_empty());
 }
 
 #[tokio::test]
 async fn refused_tokens_say_why() {
-    let cloud = StandIn::start(|_| {
+    let cloud = MockServer::start(|_| {
         let refusal =
             r#"{"error": "invalid_grant", "error_description": "Token has been revoked."}"#;
-        Reply::Say(400, refusal.to_owned())
+        Response::Status(400, refusal.to_owned())
     })
     .await;
     let room = tempfile::tempdir().unwrap();
@@ -153,14 +153,13 @@ async fn refused_tokens_say_why() {
     std::fs::write(&path, USER).unwrap();
     assert_eq!(
         token_of(around(&cloud), Some(path)).await,
-        "Google's token service refused: status 400 invalid_grant: Token has been revoked."
+        "Google's token service returned status 400: invalid_grant: Token has been revoked."
     );
 }
 
-/// The token service of workload identity federation, Google's service for impersonated accounts, an identity provider, and
-/// Amazon's metadata service.
-fn federation(request: &Request) -> Reply {
-    let say = |text: String| Reply::Say(200, text);
+/// Responds as Google's token service and IAM credentials service, as an identity provider, and as the EC2 metadata service.
+fn federation(request: &Request) -> Response {
+    let say = |text: String| Response::Status(200, text);
     match request.target.as_str() {
         "/sts" => {
             let subject = field(request, "subject_token");
@@ -186,12 +185,12 @@ fn federation(request: &Request) -> Reply {
         "/roles/role" => {
             say(r#"{"AccessKeyId": "AKID", "SecretAccessKey": "s", "Token": "t"}"#.to_owned())
         }
-        _ => Reply::Say(404, String::new()),
+        _ => Response::Status(404, String::new()),
     }
 }
 
-/// The file of an external account whose token comes from `source`.
-fn external(cloud: &StandIn, source: Value) -> Value {
+/// Returns the credentials file of an external account whose token comes from `source`.
+fn external(cloud: &MockServer, source: Value) -> Value {
     json!({
         "type": "external_account",
         "audience": "//iam.googleapis.com/pool",
@@ -203,15 +202,15 @@ fn external(cloud: &StandIn, source: Value) -> Value {
 
 #[tokio::test]
 async fn identities_of_other_providers() {
-    let cloud = StandIn::start(federation).await;
+    let cloud = MockServer::start(federation).await;
     let room = tempfile::tempdir().unwrap();
     let (path, subject) = (room.path().join("file.json"), room.path().join("subject"));
     std::fs::write(&subject, "from-file\n").unwrap();
     let url = cloud.url();
     let token = async |file: Value, variables: Variables| {
         std::fs::write(&path, file.to_string()).unwrap();
-        let surroundings = Surroundings { variables, ..around(&cloud) };
-        token_of(surroundings, Some(path.clone())).await
+        let test_environment = Environment { variables, ..around(&cloud) };
+        token_of(test_environment, Some(path.clone())).await
     };
     let none = || Variables::from([]);
 
@@ -252,8 +251,8 @@ async fn identities_of_other_providers() {
 }
 
 #[tokio::test]
-async fn an_identity_of_amazons() {
-    let cloud = StandIn::start(federation).await;
+async fn exchanges_an_aws_identity() {
+    let cloud = MockServer::start(federation).await;
     let room = tempfile::tempdir().unwrap();
     let path = room.path().join("file.json");
     let source = json!({
@@ -266,8 +265,8 @@ async fn an_identity_of_amazons() {
     std::fs::write(&path, external(&cloud, source).to_string()).unwrap();
     let token = token_of(around(&cloud), Some(path)).await;
     assert!(token.starts_with("for-"), "{token}");
-    let asked = cloud.asked().pop().unwrap();
-    // Escaped once by the form, and once as Google wants it.
+    let asked = cloud.requests().pop().unwrap();
+    // Percent-encoded once as the subject token and once more in the form.
     let unescaped = |text: &str| {
         let url = format!("http://x/?v={text}");
         let url = reqwest::Url::parse(&url).unwrap();
@@ -292,12 +291,12 @@ async fn an_identity_of_amazons() {
         header("Authorization")
             .contains("/us-east-1/sts/aws4_request, SignedHeaders=host;x-amz-date;")
     );
-    // What was signed is what is sent: the query in its canonical form.
+    // The signature covers the query in its canonical form.
     let signed = aws_signature(header("x-amz-date"));
     assert!(header("Authorization").ends_with(&signed), "{question}");
 }
 
-/// The signature of that question, from its parts.
+/// Computes the signature of that request from its parts.
 fn aws_signature(time: &str) -> String {
     let request = crate::aws::Request {
         method: "POST",

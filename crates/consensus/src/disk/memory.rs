@@ -1,4 +1,4 @@
-//! Files in memory, for `-dev`: nothing survives the process.
+//! Files in memory, for `-dev`. They are lost when the process ends.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{Disk, File, Workers};
 
-/// Bytes per page. Pages of zeros take no memory, so a zeroed segment costs what was written into it.
+/// Size of a page. Pages of zeros take no memory, so an empty segment takes none.
 const PAGE: usize = 4096;
 
 /// A directory in memory.
@@ -16,7 +16,7 @@ pub struct MemoryDisk {
 }
 
 impl MemoryDisk {
-    /// An empty directory.
+    /// Creates an empty directory.
     pub fn new() -> Self {
         Self::default()
     }
@@ -33,7 +33,7 @@ struct Content {
     pages: BTreeMap<u64, Box<[u8; PAGE]>>,
 }
 
-/// A panic while the lock was held cannot leave these maps half changed in a way that matters more than the panic.
+/// Locks a mutex, even after a panic of another holder: the maps stay usable.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -77,7 +77,7 @@ impl Disk for MemoryDisk {
         Ok(())
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         String::from("memory")
     }
 
@@ -90,7 +90,7 @@ impl Disk for MemoryDisk {
     }
 }
 
-/// Splits `len` bytes at `offset` into pieces that each lie in one page: page number, place in it, length.
+/// Splits `len` bytes at `offset` into pieces of one page each: page number, offset in the page, length.
 fn pieces(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, usize)> {
     let mut offset = offset;
     let mut left = len;
@@ -98,9 +98,9 @@ fn pieces(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, usize)> 
         if left == 0 {
             return None;
         }
-        let place = usize::try_from(offset % PAGE as u64).expect("less than a page");
-        let length = left.min(PAGE - place);
-        let piece = (offset / PAGE as u64, place, length);
+        let start = usize::try_from(offset % PAGE as u64).expect("less than a page");
+        let length = left.min(PAGE - start);
+        let piece = (offset / PAGE as u64, start, length);
         offset += length as u64;
         left -= length;
         Some(piece)
@@ -119,10 +119,10 @@ impl File for MemoryFile {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let mut done = 0;
-        for (page, place, length) in pieces(offset, out.len()) {
+        for (page, start, length) in pieces(offset, out.len()) {
             let out = &mut out[done..done + length];
             match content.pages.get(&page) {
-                Some(bytes) => out.copy_from_slice(&bytes[place..place + length]),
+                Some(bytes) => out.copy_from_slice(&bytes[start..start + length]),
                 None => out.fill(0),
             }
             done += length;
@@ -134,7 +134,7 @@ impl File for MemoryFile {
         let end = offset.checked_add(bytes.len() as u64).ok_or(io::ErrorKind::FileTooLarge)?;
         let mut content = lock(&self.content);
         let mut done = 0;
-        for (page, place, length) in pieces(offset, bytes.len()) {
+        for (page, start, length) in pieces(offset, bytes.len()) {
             let bytes = &bytes[done..done + length];
             done += length;
             let is_new = !content.pages.contains_key(&page);
@@ -142,7 +142,7 @@ impl File for MemoryFile {
                 continue;
             }
             let target = content.pages.entry(page).or_insert_with(|| Box::new([0; PAGE]));
-            target[place..place + length].copy_from_slice(bytes);
+            target[start..start + length].copy_from_slice(bytes);
         }
         content.len = content.len.max(end);
         Ok(())
@@ -151,11 +151,11 @@ impl File for MemoryFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut content = lock(&self.content);
         content.pages.split_off(&len.div_ceil(PAGE as u64));
-        let place = usize::try_from(len % PAGE as u64).expect("less than a page");
-        if place > 0
+        let start = usize::try_from(len % PAGE as u64).expect("less than a page");
+        if start > 0
             && let Some(page) = content.pages.get_mut(&(len / PAGE as u64))
         {
-            page[place..].fill(0);
+            page[start..].fill(0);
         }
         content.len = len;
         Ok(())

@@ -1,8 +1,8 @@
-//! The only part with promises about durability: one directory of flat files.
+//! Storage interface: one directory of flat files, with durability guarantees.
 //!
 //! [`RealDisk`] keeps them in the file system, [`MemoryDisk`] in memory (for `-dev`),
 //! `sim::SimDisk` in memory with faults from a seed.
-//! All calls block, so where [`Disk::workers`] says so they are made from threads of their own, but for short ones.
+//! All calls block. If [`Disk::workers`] returns [`Workers::Threads`], all but short ones are made on separate threads.
 
 mod memory;
 mod real;
@@ -17,57 +17,57 @@ pub use real::RealDisk;
 
 /// One directory of flat files. File names are short and hold no `/`.
 pub trait Disk: fmt::Debug + Send + Sync + 'static {
-    /// Makes sure that nobody else uses the directory, until the disk is dropped.
+    /// Locks the directory against other processes until the disk is dropped.
     ///
     /// Fails with [`io::ErrorKind::WouldBlock`] while another process holds it.
     fn lock(&self) -> io::Result<()>;
 
-    /// The names of all files, sorted.
+    /// Returns the names of all files, sorted.
     fn list(&self) -> io::Result<Vec<String>>;
 
-    /// Opens a file that exists.
+    /// Opens an existing file.
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>>;
 
-    /// Makes an empty file, or empties one that exists. Its name is durable after [`Disk::sync_dir`] only.
+    /// Creates an empty file, or truncates an existing one. Its name is durable only after [`Disk::sync_dir`].
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>>;
 
     /// Removes a file; open handles stay usable.
     fn remove(&self, name: &str) -> io::Result<()>;
 
-    /// Gives a file another name, replacing what has it, in one step.
+    /// Renames a file atomically, and replaces an existing one.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Makes creations, removals and renames durable.
     fn sync_dir(&self) -> io::Result<()>;
 
-    /// What to call the directory in a message.
-    fn place(&self) -> String;
+    /// Returns the path of the directory for messages.
+    fn location(&self) -> String;
 
-    /// Whether nothing of it survives the process, so that keeping things for a restart is of no use.
+    /// Returns whether the files are lost when the process ends, so that nothing needs to be kept for a restart.
     fn is_volatile(&self) -> bool {
         false
     }
 
-    /// How blocking work is run.
+    /// Returns how blocking work must be run.
     fn workers(&self) -> Workers;
 
-    /// How long a sync takes, on a disk that only pretends; called before each, to be slept out by the caller.
+    /// Returns the duration of the next sync of a simulated disk, for which the caller sleeps before it.
     fn sync_delay(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// Whether syncs hang, on a disk that only pretends; who wants to sync waits until they don't.
+    /// Returns whether the syncs of a simulated disk hang. The caller waits until they don't.
     fn is_stalled(&self) -> bool {
         false
     }
 }
 
-/// An open file. Safe to use from several threads; positions are explicit.
+/// An open file with positional reads and writes, for use from several threads.
 pub trait File: fmt::Debug + Send + Sync {
-    /// Its length in bytes.
+    /// Returns its length in bytes.
     fn len(&self) -> io::Result<u64>;
 
-    /// Whether it has no bytes.
+    /// Returns whether it is empty.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
@@ -75,27 +75,27 @@ pub trait File: fmt::Debug + Send + Sync {
     /// Fills `out` from `offset`, or fails with [`io::ErrorKind::UnexpectedEof`].
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
 
-    /// Writes all of `bytes` at `offset`, extending the file with zeros up to there.
+    /// Writes all of `bytes` at `offset`. A gap after the old end is filled with zeros.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Cuts the file or extends it with zeros.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
-    /// Writes zeros up to `len`, so that later writes there need no new blocks, where that makes a difference.
+    /// Fills the file with zeros up to `len`, so that later writes don't have to allocate blocks.
     fn write_zeros(&self, len: u64) -> io::Result<()> {
         self.set_len(len)
     }
 
-    /// Makes what was written, and the length, durable. After a failure nothing is known about what was written since
-    /// the last success; it must never be tried again.
+    /// Makes data and length durable. After a failure the state of all writes since the last success is unknown, so it must
+    /// not be retried.
     fn sync_data(&self) -> io::Result<()>;
 }
 
-/// How a disk wants its blocking work run.
+/// How the blocking work of a disk must be run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workers {
-    /// Each on a thread of its own: the calls block.
+    /// On separate threads, since the calls block.
     Threads,
-    /// Each as a task of the runtime: the calls return at once, and threads would escape the simulation.
+    /// As tasks of the runtime: the calls return at once, and threads would be outside the simulation.
     Tasks,
 }

@@ -1,4 +1,4 @@
-//! A directory of the file system.
+//! Files in a directory of the file system.
 
 use std::fs;
 use std::io;
@@ -10,25 +10,24 @@ use rustix::fs::FlockOperation;
 
 use super::{Disk, File, Workers};
 
-/// The file whose lock says that the directory is in use. It is never removed: that would let two processes lock two
-/// files of one name.
+/// Lock file of the directory. It is never removed: otherwise two processes could lock different files of this name.
 const LOCK_FILE: &str = "lock";
 
-/// Zeros written at a time.
+/// Size of one write of zeros.
 const ZEROS: usize = 256 << 10;
 
 /// A directory of the file system.
 #[derive(Debug)]
 pub struct RealDisk {
     path: PathBuf,
-    /// Open for [`Disk::sync_dir`].
+    /// Kept open for [`Disk::sync_dir`].
     directory: fs::File,
-    /// Holds the lock while it is open.
+    /// The locked file; closing it releases the lock.
     lock: Mutex<Option<fs::File>>,
 }
 
 impl RealDisk {
-    /// Opens a directory, making it (readable to its owner only) if it doesn't exist.
+    /// Opens a directory. Creates it with mode 0700 if it doesn't exist.
     pub fn open(path: &Path) -> io::Result<Self> {
         let is_new = !path.exists();
         fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
@@ -50,7 +49,7 @@ impl Disk for RealDisk {
     fn lock(&self) -> io::Result<()> {
         let mut lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         if lock.is_some() {
-            // Through another open file it would be refused to ourselves.
+            // A second open file of this process couldn't take the lock.
             return Ok(());
         }
         let file = fs::File::options()
@@ -68,7 +67,7 @@ impl Disk for RealDisk {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
-            // What isn't UTF-8 or isn't a file cannot be ours.
+            // Skips other names than UTF-8 and anything but files.
             if let Ok(name) = entry.file_name().into_string()
                 && name != LOCK_FILE
                 && entry.file_type()?.is_file()
@@ -108,7 +107,7 @@ impl Disk for RealDisk {
         self.directory.sync_all()
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         self.path.display().to_string()
     }
 

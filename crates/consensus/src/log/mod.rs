@@ -1,9 +1,9 @@
-//! The segment log: append, cut the tail, drop the head.
+//! The segmented log: append, truncate the tail, drop the head.
 //!
-//! [`Log`] is the view that everybody shares: it takes operations into a queue and returns at once, and reads what was
-//! appended lately from memory. The [`writer`] takes the queue, one group at a time, and syncs each group once.
-//! [`recover`] decides what to believe of the files at a start.
-//! The format is described in `docs/log.md`.
+//! [`Log`] is the shared handle: it queues operations for the [`writer`] and returns at once, and reads recent entries from
+//! memory. The writer takes the queued operations as a group, and syncs each group once.
+//! [`recover`] validates the files at a start.
+//! The format is described in `docs/data-directory.md`.
 
 pub(crate) mod record;
 pub(crate) mod recover;
@@ -24,55 +24,55 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 pub(crate) use record::{Body, Entry, EntryId};
-use record::{Found, Record};
+use record::{Decoded, Record};
 use segment::Segment;
 
 use crate::disk::{Disk, File};
 
-/// Called when what it came with is on disk, or when it never will be.
-pub(crate) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+/// Called when an operation is on disk, or has failed.
+pub(crate) type Callback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// The sizes of things.
+/// Sizes of segments and of the cache, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sizes {
-    /// Of the first segment in an empty directory.
+    /// Size of the first segment in an empty directory.
     pub(crate) first_segment: u64,
-    /// Of the others.
+    /// Size of the other segments.
     pub(crate) segment: u64,
-    /// Of the entries kept in memory.
+    /// Size of the entries kept in memory.
     pub(crate) cache: usize,
 }
 
-/// Something for the writer to do. What is queued is done in order.
+/// An operation for the writer. Operations are performed in order.
 pub(crate) enum Operation {
     Append {
         entries: Vec<Entry>,
-        done: Done,
+        done: Callback,
     },
-    /// Makes the entries behind this one void.
-    CutBehind {
+    /// Truncates the log after this entry.
+    TruncateAfter {
         keep: Option<EntryId>,
-        done: Done,
+        done: Callback,
     },
-    /// Forgets the entries up to this one, which need not exist.
+    /// Drops the entries up to this one, which needn't exist.
     DropThrough {
         id: EntryId,
-        done: Done,
+        done: Callback,
     },
     /// Replaces a small file.
     Replace {
         file: &'static str,
         bytes: Vec<u8>,
-        done: Done,
+        done: Callback,
     },
     /// Removes a small file.
     Remove {
         file: &'static str,
-        done: Done,
+        done: Callback,
     },
 }
 
-/// The log, as seen by those who append and read.
+/// Shared handle on the log, for appending and reading.
 #[derive(Clone)]
 pub(crate) struct Log {
     shared: Arc<Shared>,
@@ -82,37 +82,37 @@ struct Shared {
     disk: Arc<dyn Disk>,
     sizes: Sizes,
     state: Mutex<State>,
-    /// Wakes the writer where it is a thread.
+    /// Wakes the writer if it is a thread.
     wake_thread: Condvar,
-    /// Wakes the writer where it is a task.
+    /// Wakes the writer if it is a task.
     wake_task: Notify,
-    /// Rung once, when the log can no longer be written.
+    /// Notified once, when the writer has failed.
     failed: Notify,
 }
 
 #[derive(Default)]
 struct State {
-    /// The entry before the first that can be read.
+    /// The last entry that was dropped from the head.
     dropped: Option<EntryId>,
     /// The last entry, on disk or not.
     last: Option<EntryId>,
-    /// The newest entries, without gaps, up to the last.
+    /// The newest entries, up to `last` and without gaps.
     cache: VecDeque<Entry>,
     cache_bytes: usize,
-    /// Entries before this index can be read from segments.
+    /// End of the entries that can be read from segments.
     written_end: u64,
     segments: VecDeque<Segment>,
     committed: Option<EntryId>,
     queue: Vec<Operation>,
-    /// Since when there is something to write and the writer has come no further.
-    waits_since: Option<Instant>,
-    writer_waits: bool,
-    closing: bool,
+    /// Time of the writer's last progress while operations are pending.
+    stalled_since: Option<Instant>,
+    is_writer_idle: bool,
+    is_closing: bool,
     failure: Option<String>,
     counts: Counts,
 }
 
-/// Figures since the start.
+/// Counters since the start.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
     /// Groups that were synced.
@@ -123,14 +123,14 @@ pub(crate) struct Counts {
     pub(crate) bytes: u64,
 }
 
-/// Bytes that an entry in memory takes beside its payload, roughly.
+/// Approximate memory overhead of an entry in bytes.
 const ENTRY_OVERHEAD: usize = 64;
 
-/// Bytes that one step of a read takes from a segment, if one record doesn't take more.
+/// Bytes to read from a segment at a time, unless a single record is larger.
 const READ_BYTES: u64 = 256 << 10;
 
 impl Log {
-    pub(crate) fn new(disk: Arc<dyn Disk>, sizes: Sizes, recovered: recover::Recovered) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, sizes: Sizes, recovered: recover::RecoveredLog) -> Self {
         let state = State {
             dropped: recovered.dropped,
             last: recovered.last,
@@ -154,8 +154,8 @@ impl Log {
         self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The entry before the first one, and the last one.
-    pub(crate) fn ends(&self) -> (Option<EntryId>, Option<EntryId>) {
+    /// Returns the last dropped entry, which is before the first one in the log, and the last entry.
+    pub(crate) fn bounds(&self) -> (Option<EntryId>, Option<EntryId>) {
         let state = self.state();
         (state.dropped, state.last.max(state.dropped))
     }
@@ -168,17 +168,17 @@ impl Log {
         self.state().counts
     }
 
-    /// How long the writer has come no further though there is something to write.
-    pub(crate) fn waits_for(&self) -> Duration {
-        let since = self.state().waits_since;
+    /// Returns the time since the writer's last progress, or zero if nothing is pending.
+    pub(crate) fn stalled_for(&self) -> Duration {
+        let since = self.state().stalled_since;
         since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Returns why the log can no longer be written, once that is so.
+    /// Waits until the writer fails, and returns the reason.
     pub(crate) async fn failed(&self) -> String {
         loop {
             let mut failed = pin!(self.shared.failed.notified());
-            // Before the look, so that a failure in between isn't missed.
+            // Registered before the check, so that no failure is missed.
             failed.as_mut().enable();
             if let Some(failure) = self.state().failure.clone() {
                 return failure;
@@ -187,14 +187,15 @@ impl Log {
         }
     }
 
-    /// Remembers that entries up to this one are committed. Written beside the next entries, or after a short rest.
+    /// Marks the entries up to this one as committed. The mark is written with the next entries, or when the log has been
+    /// idle for a moment.
     pub(crate) fn mark_committed(&self, id: EntryId) {
         let mut state = self.state();
         state.committed = state.committed.max(Some(id));
     }
 
-    /// Appends entries, which can be read at once; `done` tells when they are on disk.
-    pub(crate) fn append(&self, entries: Vec<Entry>, done: Done) {
+    /// Appends entries. They can be read at once; `done` is called when they are on disk.
+    pub(crate) fn append(&self, entries: Vec<Entry>, done: Callback) {
         let mut state = self.state();
         for entry in &entries {
             state.last = Some(entry.id);
@@ -204,19 +205,19 @@ impl Log {
         self.queue(state, Operation::Append { entries, done });
     }
 
-    /// Makes the entries behind `keep` void; `done` tells when that is durable.
-    pub(crate) fn cut_behind(&self, keep: Option<EntryId>, done: Done) {
+    /// Truncates the log after `keep`; `done` is called when that is durable.
+    pub(crate) fn truncate_after(&self, keep: Option<EntryId>, done: Callback) {
         let mut state = self.state();
         let index = keep.map_or(0, |keep| keep.index + 1);
         while state.cache.back().is_some_and(|entry| entry.id.index >= index) {
             state.pop_newest();
         }
         state.last = keep;
-        self.queue(state, Operation::CutBehind { keep, done });
+        self.queue(state, Operation::TruncateAfter { keep, done });
     }
 
-    /// Forgets the entries up to this one. What is behind it stays, if it fits.
-    pub(crate) fn drop_through(&self, id: EntryId, done: Done) {
+    /// Drops the entries up to this one. Later entries stay if they follow it without a gap.
+    pub(crate) fn drop_through(&self, id: EntryId, done: Callback) {
         let mut state = self.state();
         while state.cache.front().is_some_and(|entry| entry.id.index <= id.index) {
             state.pop_oldest();
@@ -228,20 +229,20 @@ impl Log {
         self.queue(state, Operation::DropThrough { id, done });
     }
 
-    /// Replaces a small file, whose bytes get a checksum, in one durable step.
-    pub(crate) fn replace(&self, file: &'static str, bytes: Vec<u8>, done: Done) {
+    /// Replaces a small file atomically and durably.
+    pub(crate) fn replace(&self, file: &'static str, bytes: Vec<u8>, done: Callback) {
         self.queue(self.state(), Operation::Replace { file, bytes, done });
     }
 
-    /// Removes a small file durably. It is no error if there is none.
-    pub(crate) fn remove(&self, file: &'static str, done: Done) {
+    /// Removes a small file durably. Does nothing if there is none.
+    pub(crate) fn remove(&self, file: &'static str, done: Callback) {
         self.queue(self.state(), Operation::Remove { file, done });
     }
 
-    /// Tells the writer to finish what is queued and end.
+    /// Makes the writer finish the queued operations and end.
     pub(crate) fn close(&self) {
         let mut state = self.state();
-        state.closing = true;
+        state.is_closing = true;
         self.wake(state);
     }
 
@@ -249,20 +250,20 @@ impl Log {
         if let Some(failure) = state.failure.clone() {
             drop(state);
             operation.fail(&failure);
-        } else if state.closing {
+        } else if state.is_closing {
             drop(state);
             operation.fail("the log is closed");
         } else {
-            // The queue is bounded by its producers: each waits for the outcome of what it queued, and the Raft core
-            // bounds the entries it has under way.
+            // The queue is bounded by its producers: each waits for the result of its operation, and the Raft library
+            // bounds the entries in flight.
             state.queue.push(operation);
-            state.waits_since.get_or_insert_with(Instant::now);
+            state.stalled_since.get_or_insert_with(Instant::now);
             self.wake(state);
         }
     }
 
     fn wake(&self, mut state: MutexGuard<'_, State>) {
-        let waits = std::mem::take(&mut state.writer_waits);
+        let waits = std::mem::take(&mut state.is_writer_idle);
         drop(state);
         if waits {
             self.shared.wake_thread.notify_one();
@@ -270,8 +271,7 @@ impl Log {
         }
     }
 
-    /// Reads entries from `start` on, up to and without `end`: at least one, if there is one, and about
-    /// `bytes_max` bytes of them.
+    /// Reads the entries from `start` to `end` (exclusive), up to about `bytes_max` bytes but at least one entry.
     pub(crate) fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -309,9 +309,9 @@ impl Log {
         Ok(entries)
     }
 
-    /// The first of the entries before `end` that take so many bytes on disk together at most; `end` if the last of
+    /// Returns the first index from which the entries before `end` take at most `bytes` on disk; `end` if even the last of
     /// them takes more.
-    pub(crate) fn start_of(&self, end: u64, bytes: u64) -> u64 {
+    pub(crate) fn first_within(&self, end: u64, bytes: u64) -> u64 {
         let state = self.state();
         let mut start = end;
         let mut left = bytes;
@@ -336,7 +336,7 @@ impl Log {
         start
     }
 
-    /// The id of an entry that is in the log.
+    /// Returns the id of the entry at an index; `None` if it is not in the log.
     pub(crate) fn id_at(&self, index: u64) -> io::Result<Option<EntryId>> {
         {
             let state = self.state();
@@ -364,9 +364,9 @@ impl std::fmt::Debug for Log {
 }
 
 impl State {
-    /// The writer has come further, and is done with everything or goes on.
-    fn note_progress(&mut self, is_done: bool) {
-        self.waits_since =
+    /// Records progress of the writer. `is_done` means that it has performed all operations that it took.
+    fn record_progress(&mut self, is_done: bool) {
+        self.stalled_since =
             if is_done && self.queue.is_empty() { None } else { Some(Instant::now()) };
     }
 
@@ -382,7 +382,7 @@ impl State {
         }
     }
 
-    /// Keeps the cache within its size. Entries that aren't on disk yet stay, since they can't be read elsewhere.
+    /// Trims the cache to its maximum size. Entries that aren't on disk yet stay, since they can't be read elsewhere.
     fn trim_cache(&mut self, cache_bytes_max: usize) {
         while self.cache_bytes > cache_bytes_max
             && self.cache.front().is_some_and(|entry| entry.id.index < self.written_end)
@@ -391,7 +391,7 @@ impl State {
         }
     }
 
-    /// Where some entries from `start` on lie, in one segment.
+    /// Returns the location of some entries from `start` on, in one segment.
     fn span(&self, start: u64, end: u64) -> Option<Span> {
         let segment = self.segments.iter().rev().find(|segment| segment.offset(start).is_some())?;
         let from = segment.offset(start)?;
@@ -416,7 +416,7 @@ impl State {
     }
 }
 
-/// Entries that lie in one segment, one after the other.
+/// Location of consecutive entries in one segment.
 struct Span {
     file: Arc<dyn File>,
     sequence: u64,
@@ -432,15 +432,15 @@ impl Span {
         let mut bytes = vec![0; usize::try_from(self.end - from).map_err(io::Error::other)?];
         self.file.read_at(from, &mut bytes)?;
         let bytes = Bytes::from(bytes);
-        for (place, offset) in self.offsets.iter().enumerate() {
-            let index = self.start + place as u64;
+        for (position, offset) in self.offsets.iter().enumerate() {
+            let index = self.start + position as u64;
             let at = usize::try_from(u64::from(*offset) - from).map_err(io::Error::other)?;
             match record::decode(&bytes.slice(at..), self.sequence) {
-                Found::Record { record: Record::Entry(entry), .. } if entry.id.index == index => {
-                    // A copy of its own, so that one small entry doesn't keep the whole span in memory.
-                    take(Entry { id: entry.id, body: entry.body.detached() });
+                Decoded::Record { record: Record::Entry(entry), .. } if entry.id.index == index => {
+                    // Copied, so that a small entry doesn't keep the whole buffer in memory.
+                    take(Entry { id: entry.id, body: entry.body.unshared() });
                 }
-                Found::Record { .. } | Found::Nothing | Found::Bad(_) => {
+                Decoded::Record { .. } | Decoded::Empty | Decoded::Invalid(_) => {
                     return Err(io::Error::new(
                         io::ErrorKind::InvalidData,
                         format!("{} changed at offset {offset}", segment::file_name(self.sequence)),
@@ -456,7 +456,7 @@ impl Operation {
     fn fail(self, reason: &str) {
         let done = match self {
             Self::Append { done, .. }
-            | Self::CutBehind { done, .. }
+            | Self::TruncateAfter { done, .. }
             | Self::DropThrough { done, .. }
             | Self::Replace { done, .. }
             | Self::Remove { done, .. } => done,

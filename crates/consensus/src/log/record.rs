@@ -1,34 +1,34 @@
-//! Records: how an entry lies in a segment. The page `docs/log.md` has the layout and an example.
+//! Log records, the encoding of entries in a segment. `docs/data-directory.md` has the layout and an example.
 
 use bytes::Bytes;
 
-/// Place and term of an entry. Two logs that hold the same id hold the same entries up to it.
+/// Term and index of an entry. Two logs with the same id have the same entries up to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct EntryId {
-    // The order of fields is the order of ids: a later term wins, whatever the index.
+    // The order of the fields defines the order of ids: the term decides before the index.
     /// The term of the leader that wrote it.
     pub term: u64,
-    /// Its place.
+    /// Its index.
     pub index: u64,
 }
 
-/// An entry, as the log sees it.
+/// A log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
-    /// Its place and term.
+    /// Its term and index.
     pub id: EntryId,
-    /// What it says.
+    /// Its content.
     pub body: Body,
 }
 
-/// What an entry says.
+/// Content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Body {
-    /// Nothing.
+    /// A no-op.
     Blank,
     /// A command.
     Command(Bytes),
-    /// Members, as `raft/codec.rs` writes them.
+    /// A membership, encoded by `raft/codec.rs`.
     Membership(Bytes),
 }
 
@@ -40,8 +40,8 @@ impl Body {
         }
     }
 
-    /// The same in memory of its own.
-    pub(crate) fn detached(self) -> Self {
+    /// Copies the content into an allocation of its own.
+    pub(crate) fn unshared(self) -> Self {
         match self {
             Self::Blank => Self::Blank,
             Self::Command(bytes) => Self::Command(Bytes::copy_from_slice(&bytes)),
@@ -58,19 +58,19 @@ impl Body {
     }
 }
 
-/// What a record says.
+/// A record of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Record {
-    /// There is an entry.
+    /// An entry.
     Entry(Entry),
-    /// All entries up to this one are committed.
+    /// A commit mark: all entries up to this one are committed.
     Committed(EntryId),
 }
 
-/// Bytes before the payload.
+/// Size of the record header.
 pub(crate) const RECORD_HEADER: usize = 32;
 
-/// The largest payload. A length beyond it is damage, so nothing is ever allocated for it.
+/// Maximum size of a payload. A larger length is damage, so that nothing is allocated for it.
 pub(crate) const PAYLOAD_MAX: usize = 8 << 20;
 
 const KIND_BLANK: u8 = 1;
@@ -78,13 +78,12 @@ const KIND_COMMAND: u8 = 2;
 const KIND_MEMBERSHIP: u8 = 3;
 const KIND_COMMITTED: u8 = 4;
 
-/// Bytes that a record with such a payload takes; records begin at multiples of eight.
+/// Returns the size of a record with a payload of this size. Records are aligned to eight bytes.
 pub(crate) fn record_len(payload: usize) -> usize {
     (RECORD_HEADER + payload).next_multiple_of(8)
 }
 
-/// Appends a record to `out`. `group` is the offset in the segment of the first record that is written and synced
-/// together with this one.
+/// Appends a record to `out`. `group` is the offset of the first record that is written and synced together with this one.
 pub(crate) fn encode(record: &Record, sequence: u64, group: u32, out: &mut Vec<u8>) {
     let (kind, id, payload) = match record {
         Record::Entry(entry) => (entry.body.kind(), entry.id, entry.body.bytes()),
@@ -104,8 +103,7 @@ pub(crate) fn encode(record: &Record, sequence: u64, group: u32, out: &mut Vec<u
     out.resize(start + record_len(payload.len()), 0);
 }
 
-/// The sequence number of the segment is part of the checksum, so that a block of another segment that ended up here
-/// isn't believed.
+/// Computes the checksum of a record. It includes the segment's number, so that a block of another segment is detected.
 fn checksum(sequence: u64, bytes: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&sequence.to_le_bytes());
@@ -113,47 +111,47 @@ fn checksum(sequence: u64, bytes: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// What was found at an offset.
+/// Result of decoding the bytes at an offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
-    /// A record, with the offset at which its group begins and the number of bytes it takes.
+pub(crate) enum Decoded {
+    /// A valid record.
     Record {
         /// The record.
         record: Record,
-        /// Where its group begins.
+        /// Offset of its group.
         group: u32,
-        /// How many bytes it takes.
+        /// Its size in bytes.
         len: usize,
     },
-    /// Zeros: nothing was written here.
-    Nothing,
-    /// Neither.
-    Bad(&'static str),
+    /// Zeros: no record was written here.
+    Empty,
+    /// Neither of these, for this reason.
+    Invalid(&'static str),
 }
 
-/// Decodes the record at the start of `bytes`. Never panics, and allocates no more than the record's own payload.
-pub(crate) fn decode(bytes: &Bytes, sequence: u64) -> Found {
+/// Decodes the record at the start of `bytes`. Never panics on malformed input.
+pub(crate) fn decode(bytes: &Bytes, sequence: u64) -> Decoded {
     let Some((header, rest)) = bytes.split_first_chunk::<RECORD_HEADER>() else {
         let is_zero = bytes.iter().all(|byte| *byte == 0);
-        return if is_zero { Found::Nothing } else { Found::Bad("the record is cut off") };
+        return if is_zero { Decoded::Empty } else { Decoded::Invalid("the record is truncated") };
     };
     if header.iter().all(|byte| *byte == 0) {
-        return Found::Nothing;
+        return Decoded::Empty;
     }
     let length = u32_at(header, 4) as usize;
     if length > PAYLOAD_MAX {
-        return Found::Bad("the length is impossible");
+        return Decoded::Invalid("the length is invalid");
     }
     if rest.len() < length {
-        return Found::Bad("the record is cut off");
+        return Decoded::Invalid("the record is truncated");
     }
     let end = RECORD_HEADER + length;
     if checksum(sequence, &bytes[4..end]) != u32_at(header, 0) {
-        return Found::Bad("the checksum does not match");
+        return Decoded::Invalid("the checksum does not match");
     }
     let len = record_len(length).min(bytes.len());
     if bytes[end..len].iter().any(|byte| *byte != 0) {
-        return Found::Bad("the padding is not zero");
+        return Decoded::Invalid("the padding is not zero");
     }
     let id = EntryId { index: u64_at(header, 16), term: u64_at(header, 24) };
     let payload = || bytes.slice(RECORD_HEADER..end);
@@ -162,9 +160,9 @@ pub(crate) fn decode(bytes: &Bytes, sequence: u64) -> Found {
         (KIND_COMMAND, _) => Record::Entry(Entry { id, body: Body::Command(payload()) }),
         (KIND_MEMBERSHIP, _) => Record::Entry(Entry { id, body: Body::Membership(payload()) }),
         (KIND_COMMITTED, 0) => Record::Committed(id),
-        _ => return Found::Bad("the kind is unknown"),
+        _ => return Decoded::Invalid("the kind is unknown"),
     };
-    Found::Record { record, group: u32_at(header, 8), len }
+    Decoded::Record { record, group: u32_at(header, 8), len }
 }
 
 fn u32_at(bytes: &[u8; RECORD_HEADER], at: usize) -> u32 {

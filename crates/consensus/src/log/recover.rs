@@ -1,4 +1,4 @@
-//! What to believe of the files when a server starts.
+//! Recovery of the log from its files at a start.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,36 +10,36 @@ use super::segment::{self, Header, Outcome, SEGMENT_HEADER, Segment};
 use super::{EntryId, Sizes};
 use crate::disk::{Disk, File};
 
-/// A log as it was found.
+/// The log as read from its files.
 #[derive(Debug, Default)]
-pub(crate) struct Recovered {
-    /// The entry before the first.
+pub(crate) struct RecoveredLog {
+    /// The last entry that was dropped from the head.
     pub(crate) dropped: Option<EntryId>,
     /// The last entry.
     pub(crate) last: Option<EntryId>,
-    /// The last entry that was known to be committed.
+    /// The last entry that is known to be committed.
     pub(crate) committed: Option<EntryId>,
-    /// The segments, never none.
+    /// The segments, at least one.
     pub(crate) segments: VecDeque<Segment>,
-    /// Where the last group in the last segment begins.
+    /// Offset of the last group in the last segment.
     pub(crate) last_group: u64,
-    /// Whether the end was cut off, and how.
-    pub(crate) lost_tail: Option<Spot>,
+    /// Damage at the tail of the log, if it was lost.
+    pub(crate) lost_tail: Option<Damage>,
 }
 
-/// A place in a file and what is wrong there.
+/// Location of damage in a file, and what is wrong there.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Spot {
+pub(crate) struct Damage {
     pub(crate) file: String,
     pub(crate) offset: u64,
     pub(crate) reason: String,
 }
 
-/// Why a log cannot be used.
+/// Error of [`recover`].
 #[derive(Debug)]
 pub(crate) enum RecoverError {
-    Damaged(Spot),
-    /// A segment between two others is not there.
+    Damaged(Damage),
+    /// A segment between two others is missing.
     Missing(String),
     Io(io::Error),
 }
@@ -51,19 +51,19 @@ impl From<io::Error> for RecoverError {
 }
 
 fn damaged<T>(file: String, offset: u64, reason: &str) -> Result<T, RecoverError> {
-    Err(RecoverError::Damaged(Spot { file, offset, reason: String::from(reason) }))
+    Err(RecoverError::Damaged(Damage { file, offset, reason: String::from(reason) }))
 }
 
-/// A segment file whose header is good.
-struct Candidate {
+/// A segment file with a valid header.
+struct SegmentFile {
     name: String,
     header: Header,
     file: Arc<dyn File>,
 }
 
-/// Reads the log, or begins one if there is none. If its end was lost, it can't be written before [`seal`].
-pub(crate) fn recover(disk: &dyn Disk, sizes: Sizes) -> Result<Recovered, RecoverError> {
-    let mut candidates: Vec<Candidate> = Vec::new();
+/// Reads the log, or creates one if there is none. If its tail was lost, [`seal`] must be called before it is written.
+pub(crate) fn recover(disk: &dyn Disk, sizes: Sizes) -> Result<RecoveredLog, RecoverError> {
+    let mut candidates: Vec<SegmentFile> = Vec::new();
     for name in disk.list()? {
         let Some(sequence) = segment::sequence_of(&name) else {
             continue;
@@ -78,10 +78,10 @@ pub(crate) fn recover(disk: &dyn Disk, sizes: Sizes) -> Result<Recovered, Recove
         {
             return Err(RecoverError::Missing(segment::file_name(before.header.sequence + 1)));
         }
-        candidates.push(Candidate { name, header, file });
+        candidates.push(SegmentFile { name, header, file });
     }
     if candidates.is_empty() {
-        return begin(disk, sizes);
+        return create_log(disk, sizes);
     }
     let limits: Vec<Option<u64>> = candidates
         .iter()
@@ -89,15 +89,14 @@ pub(crate) fn recover(disk: &dyn Disk, sizes: Sizes) -> Result<Recovered, Recove
         .map(|next| Some(next.header.previous_end))
         .chain([None])
         .collect();
-    let mut recovered = Recovered::default();
-    // The ids of the entries between the first and the last; only needed while reading.
+    let mut recovered = RecoveredLog::default();
+    // The ids of all entries, needed only while reading.
     let mut ids: VecDeque<EntryId> = VecDeque::new();
     for (candidate, limit) in candidates.into_iter().zip(limits) {
-        take_segment(&mut recovered, &mut ids, candidate, limit)?;
+        add_segment(&mut recovered, &mut ids, candidate, limit)?;
     }
     recovered.last = ids.back().copied().or(recovered.dropped);
-    // A mark may speak of entries that were dropped and never of ones that don't exist; those that were cut off count
-    // as not known to be committed.
+    // A commit mark may be beyond the last entry if the tail was lost.
     recovered.committed = recovered.committed.min(recovered.last);
     Ok(recovered)
 }
@@ -107,31 +106,32 @@ fn read_header(file: &dyn File, name: &str) -> Result<Header, RecoverError> {
     match file.read_at(0, &mut header) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            return damaged(String::from(name), file.len()?, "the header is cut off");
+            return damaged(String::from(name), file.len()?, "the header is truncated");
         }
         Err(error) => return Err(error.into()),
     }
     Header::decode(&header).or_else(|reason| damaged(String::from(name), 0, reason))
 }
 
-fn take_segment(
-    recovered: &mut Recovered,
+fn add_segment(
+    recovered: &mut RecoveredLog,
     ids: &mut VecDeque<EntryId>,
-    candidate: Candidate,
+    candidate: SegmentFile,
     limit: Option<u64>,
 ) -> Result<(), RecoverError> {
-    let Candidate { name, header, file } = candidate;
+    let SegmentFile { name, header, file } = candidate;
     let next = ids.back().or(recovered.dropped.as_ref()).map_or(0, |last| last.index + 1);
     if recovered.segments.is_empty() || header.first_index > next {
-        // What is before the first segment was dropped; a later one that doesn't follow was opened to drop all before.
+        // Entries before the first segment were dropped. A later segment that leaves a gap was opened to drop all entries
+        // before it.
         recovered.dropped = header.previous;
-        recovered.segments.iter_mut().for_each(|segment| segment.cut_from(0));
+        recovered.segments.iter_mut().for_each(|segment| segment.truncate_from(0));
         ids.clear();
     } else {
         let first = ids.front().map_or(next, |first| first.index);
         let keep = header.first_index.saturating_sub(first);
         ids.truncate(usize::try_from(keep).unwrap_or(usize::MAX));
-        recovered.segments.iter_mut().for_each(|segment| segment.cut_from(header.first_index));
+        recovered.segments.iter_mut().for_each(|segment| segment.truncate_from(header.first_index));
         if header.first_index < first {
             recovered.dropped = header.previous;
         }
@@ -139,7 +139,7 @@ fn take_segment(
             return damaged(name, 0, "it does not continue the segment before it");
         }
     }
-    // The length is the file's own, not one that the file claims.
+    // The actual length of the file, not the one in its header.
     let length = usize::try_from(file.len()?).map_err(io::Error::other)?;
     let mut bytes = vec![0; length];
     file.read_at(0, &mut bytes)?;
@@ -148,7 +148,7 @@ fn take_segment(
         Outcome::Clean => {}
         Outcome::Torn(reason) if limit.is_none() => {
             recovered.lost_tail =
-                Some(Spot { file: name, offset: scan.end, reason: String::from(reason) });
+                Some(Damage { file: name, offset: scan.end, reason: String::from(reason) });
         }
         Outcome::Torn(reason) | Outcome::Damaged(reason) => return damaged(name, scan.end, reason),
     }
@@ -164,12 +164,12 @@ fn take_segment(
     Ok(())
 }
 
-/// Makes durable what was believed, before anything is built on it.
+/// Makes the log that was read durable, before the server relies on it.
 ///
-/// What was read may be in the page cache alone: the server before was killed between a write and its sync, or between
-/// a renaming and its sync, or a sync failed, after which the kernel takes the pages for written. So the last group,
-/// the only one that can't have been synced, is written once more.
-pub(crate) fn settle(disk: &dyn Disk, recovered: &Recovered) -> io::Result<()> {
+/// Some of it may be in the page cache only: the previous process may have been killed between a write or a rename and its
+/// sync, or a sync may have failed, after which the kernel treats the pages as clean. So the last group, the only one that
+/// may be unsynced, is written and synced again.
+pub(crate) fn resync(disk: &dyn Disk, recovered: &RecoveredLog) -> io::Result<()> {
     if let Some(last) = recovered.segments.back() {
         let length = last.end.saturating_sub(recovered.last_group);
         let mut group = vec![0; usize::try_from(length).map_err(io::Error::other)?];
@@ -180,8 +180,8 @@ pub(crate) fn settle(disk: &dyn Disk, recovered: &Recovered) -> io::Result<()> {
     disk.sync_dir()
 }
 
-/// Makes the first segment of an empty directory.
-fn begin(disk: &dyn Disk, sizes: Sizes) -> Result<Recovered, RecoverError> {
+/// Creates the first segment in an empty directory.
+fn create_log(disk: &dyn Disk, sizes: Sizes) -> Result<RecoveredLog, RecoverError> {
     let header = Header {
         sequence: 1,
         first_index: 0,
@@ -190,15 +190,15 @@ fn begin(disk: &dyn Disk, sizes: Sizes) -> Result<Recovered, RecoverError> {
         capacity: sizes.first_segment,
     };
     let segment = make_segment(disk, header)?;
-    Ok(Recovered {
+    Ok(RecoveredLog {
         last_group: segment.end,
         segments: VecDeque::from([segment]),
-        ..Recovered::default()
+        ..RecoveredLog::default()
     })
 }
 
-/// Opens a new segment behind a cut, so that nobody looks at what lies behind the cut again.
-pub(crate) fn seal(disk: &dyn Disk, sizes: Sizes, recovered: &mut Recovered) -> io::Result<()> {
+/// Truncates a lost tail: opens a new segment, after which the damaged part of the old one is ignored.
+pub(crate) fn seal(disk: &dyn Disk, sizes: Sizes, recovered: &mut RecoveredLog) -> io::Result<()> {
     let Some(last) = recovered.segments.back() else {
         return Ok(());
     };

@@ -1,32 +1,32 @@
-//! Segments: files of records behind a header, and what is believed of one when a server starts.
+//! Log segments: files with a header and records, and their validation at a start.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::record::{self, Entry, EntryId, Found, Record};
+use super::record::{self, Decoded, Entry, EntryId, Record};
 use crate::disk::File;
 
-/// Bytes of the header.
+/// Size of the header in bytes.
 pub(crate) const SEGMENT_HEADER: usize = 64;
 
-/// The kind of file and its format.
+/// File type and format version.
 pub(crate) const MAGIC: &[u8; 8] = b"conslog1";
 
-/// What a segment says about itself and about the one before it.
+/// Header of a segment.
 ///
-/// It is synced before the file gets its name, so a segment with a bad header is damaged, never torn.
+/// It is synced before the file is renamed to its final name, so an invalid header means damage, never a torn write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
-    /// Counts segments; the next one has the next number.
+    /// Sequence number of the segment; numbers are consecutive.
     pub sequence: u64,
-    /// The first entry in here. Entries of earlier segments from this index on are void: that is how a tail is cut.
+    /// Index of its first entry. Entries of earlier segments from this index on are void, which is how a tail is truncated.
     pub first_index: u64,
     /// The entry before the first, if there is one.
     pub previous: Option<EntryId>,
-    /// Where the records of the segment before this one end; what lies behind is not looked at.
+    /// End of the records in the previous segment. Anything after that is ignored.
     pub previous_end: u64,
-    /// The length of the file. A shorter file was cut.
+    /// Length of the file. A shorter file was truncated.
     pub capacity: u64,
 }
 
@@ -43,8 +43,8 @@ impl Header {
         ];
         let mut out = [0; SEGMENT_HEADER];
         out[..8].copy_from_slice(MAGIC);
-        for (place, field) in fields.iter().enumerate() {
-            let at = 8 + place * 8;
+        for (position, field) in fields.iter().enumerate() {
+            let at = 8 + position * 8;
             out[at..at + 8].copy_from_slice(&field.to_le_bytes());
         }
         let checksum = crc32fast::hash(&out[..SEGMENT_HEADER - 4]);
@@ -53,16 +53,16 @@ impl Header {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, &'static str> {
-        let header = bytes.first_chunk::<SEGMENT_HEADER>().ok_or("the header is cut off")?;
+        let header = bytes.first_chunk::<SEGMENT_HEADER>().ok_or("the header is truncated")?;
         if &header[..8] != MAGIC {
-            return Err("it does not begin like a log segment");
+            return Err("invalid log segment magic number");
         }
         let checksum = crc32fast::hash(&header[..SEGMENT_HEADER - 4]);
         if header[SEGMENT_HEADER - 4..] != checksum.to_le_bytes() {
             return Err("the checksum of the header does not match");
         }
-        let field = |place: usize| {
-            let at = 8 + place * 8;
+        let field = |position: usize| {
+            let at = 8 + position * 8;
             let mut raw = [0; 8];
             raw.copy_from_slice(&header[at..at + 8]);
             u64::from_le_bytes(raw)
@@ -72,18 +72,18 @@ impl Header {
         let previous = match (has_previous, first_index.checked_sub(1)) {
             (0, _) => None,
             (1, Some(index)) => Some(EntryId { term: previous_term, index }),
-            _ => return Err("the header contradicts itself"),
+            _ => return Err("the header is inconsistent"),
         };
         Ok(Self { sequence, first_index, previous, previous_end: field(4), capacity: field(5) })
     }
 }
 
-/// The name of the file of a segment.
+/// Returns the file name of a segment.
 pub(crate) fn file_name(sequence: u64) -> String {
     format!("log-{sequence:016x}")
 }
 
-/// The number in the name of a segment's file; `None` if it is another file.
+/// Parses the sequence number from the file name of a segment; `None` for other files.
 pub(crate) fn sequence_of(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("log-")?;
     let is_ours =
@@ -91,68 +91,66 @@ pub(crate) fn sequence_of(name: &str) -> Option<u64> {
     if is_ours { u64::from_str_radix(digits, 16).ok() } else { None }
 }
 
-/// An open segment and where its entries lie.
+/// An open segment with the offsets of its entries.
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub header: Header,
     pub file: Arc<dyn File>,
-    /// The offset of each entry from `first_index` on; those whose index was taken by a later segment are gone.
+    /// Offsets of its entries from `first_index` on, without those that a later segment has made void.
     pub offsets: Vec<u32>,
-    /// Where the next record goes.
+    /// Offset of the next record.
     pub end: u64,
 }
 
 impl Segment {
-    /// The index after its last entry.
+    /// Returns the index after its last entry.
     pub(crate) fn next_index(&self) -> u64 {
         self.header.first_index + self.offsets.len() as u64
     }
 
-    /// The offset of an entry, if it is in here.
+    /// Returns the offset of an entry, if the segment has it.
     pub(crate) fn offset(&self, index: u64) -> Option<u32> {
-        let place = usize::try_from(index.checked_sub(self.header.first_index)?).ok()?;
-        self.offsets.get(place).copied()
+        let position = usize::try_from(index.checked_sub(self.header.first_index)?).ok()?;
+        self.offsets.get(position).copied()
     }
 
-    /// Forgets the entries from this index on.
-    pub(crate) fn cut_from(&mut self, index: u64) {
+    /// Drops the entries from this index on.
+    pub(crate) fn truncate_from(&mut self, index: u64) {
         let keep = index.saturating_sub(self.header.first_index);
         self.offsets.truncate(usize::try_from(keep).unwrap_or(usize::MAX));
     }
 }
 
-/// What the bytes of one segment hold.
+/// Result of scanning a segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Scan {
-    /// The id and offset of each entry, in order.
+    /// Id and offset of each entry, in order.
     pub entries: Vec<(EntryId, u32)>,
     /// The last commit mark.
     pub committed: Option<EntryId>,
-    /// Where the good records end.
+    /// End of the valid records.
     pub end: u64,
-    /// Where the group of the last good record begins.
+    /// Start of the group that the last valid record belongs to.
     pub group: u64,
-    /// What stopped the scan.
+    /// Why the scan stopped.
     pub outcome: Outcome,
 }
 
-/// What stopped a scan.
+/// Reason why a scan stopped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The end of what was written.
+    /// The end of the written records.
     #[default]
     Clean,
-    /// The end was cut off or flipped: nothing that was written after it had been synced follows. Entries that were
-    /// acknowledged may be lost.
+    /// A torn or damaged tail, after which no later group follows. Acknowledged entries may be lost.
     Torn(&'static str),
-    /// Something good that was written later follows, so this was good once.
+    /// Damage before the end: a later group follows, so these records had been synced.
     Damaged(&'static str),
 }
 
-/// Reads the records of a segment. `limit` is where they end, if a later segment says so; then everything up to there
-/// must be good.
+/// Scans the records of a segment. `limit` is their end according to the next segment; all records up to it must be valid.
 ///
-/// Never panics, whatever the bytes are, and allocates in proportion to them.
+/// Never panics on malformed input, and allocates in proportion to its size.
 pub(crate) fn scan(bytes: &Bytes, header: &Header, limit: Option<u64>) -> Scan {
     let mut scan =
         Scan { end: SEGMENT_HEADER as u64, group: SEGMENT_HEADER as u64, ..Scan::default() };
@@ -164,21 +162,21 @@ pub(crate) fn scan(bytes: &Bytes, header: &Header, limit: Option<u64>) -> Scan {
             break Outcome::Clean;
         }
         if limit.is_some_and(|limit| limit < scan.end) {
-            break Outcome::Damaged("the records go on where they should end");
+            break Outcome::Damaged("records continue past the expected end");
         }
         let at = usize::try_from(scan.end).unwrap_or(usize::MAX).min(bytes.len());
         let problem = match record::decode(&bytes.slice(at..), header.sequence) {
-            Found::Nothing if limit.is_some() => "records are missing",
-            Found::Nothing if bytes[at..].iter().any(|byte| *byte != 0) => {
-                "there is something behind the last record"
+            Decoded::Empty if limit.is_some() => "records are missing",
+            Decoded::Empty if bytes[at..].iter().any(|byte| *byte != 0) => {
+                "unexpected data after the last record"
             }
-            Found::Nothing if length < header.capacity => "the file is shorter than it was",
-            Found::Nothing => break Outcome::Clean,
-            Found::Bad(problem) => problem,
-            Found::Record { record, group, len } => {
+            Decoded::Empty if length < header.capacity => "the file is truncated",
+            Decoded::Empty => break Outcome::Clean,
+            Decoded::Invalid(problem) => problem,
+            Decoded::Record { record, group, len } => {
                 let fits = u64::from(group) <= scan.end && group as usize >= SEGMENT_HEADER;
                 let problem = match &record {
-                    _ if !fits => Some("the group is impossible"),
+                    _ if !fits => Some("the group is invalid"),
                     Record::Entry(Entry { id, .. }) if id.index != next => {
                         Some("the index is out of order")
                     }
@@ -212,20 +210,20 @@ pub(crate) fn scan(bytes: &Bytes, header: &Header, limit: Option<u64>) -> Scan {
     scan
 }
 
-/// How many bytes of checksums the search below may compute, for each byte of the segment. Real damage is found within
-/// one; bytes made up to look like many records must not take for ever.
+/// Bytes that [`later_group_follows`] may checksum for each byte of the segment. Real damage needs less than one; crafted
+/// input that looks like many records must not take quadratic time.
 const SEARCH_EFFORT_MAX: u64 = 16;
 
-/// Whether a good record that belongs to a later group lies behind `bad`.
+/// Returns whether a valid record of a later group follows the invalid one at `bad`.
 ///
-/// A group is written when the one before it has been synced, so such a record proves that what lies at `bad` was good
-/// and may have been acknowledged. A good record of the same group proves nothing: of a group that wasn't synced, any
-/// part may have reached the disk.
+/// A group is written after the one before it has been synced. So such a record proves that the one at `bad` was valid once
+/// and may have been acknowledged. A valid record of the same group proves nothing: any part of an unsynced group may have
+/// reached the disk.
 fn later_group_follows(bytes: &Bytes, bad: usize, sequence: u64) -> bool {
     let mut effort = SEARCH_EFFORT_MAX * bytes.len() as u64;
     let mut at = bad.next_multiple_of(8);
     while let Some(header) = bytes.get(at..at + record::RECORD_HEADER) {
-        // Cheap tests first: the kind, the zeros beside it, and whether it fits.
+        // Cheap checks first: the type, the zeros after it, and the length.
         let length = u32::from_le_bytes([header[4], header[5], header[6], header[7]]) as usize;
         let room = bytes.len() - at - record::RECORD_HEADER;
         let may_be_record =
@@ -233,10 +231,10 @@ fn later_group_follows(bytes: &Bytes, bad: usize, sequence: u64) -> bool {
         if may_be_record {
             effort = effort.saturating_sub(length as u64);
             if effort == 0 {
-                // Nothing that a disk does to a file looks like this; refuse rather than guess.
+                // No disk fault looks like this, so it counts as damage.
                 return true;
             }
-            if let Found::Record { group, .. } = record::decode(&bytes.slice(at..), sequence)
+            if let Decoded::Record { group, .. } = record::decode(&bytes.slice(at..), sequence)
                 && group as usize > bad
             {
                 return true;

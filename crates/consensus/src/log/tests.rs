@@ -1,4 +1,4 @@
-//! Torn and damaged logs: what is decided about every byte.
+//! Tests of log recovery, with truncation and corruption at every byte.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex};
 
 use bytes::Bytes;
 
-use super::record::{self, Found, Record};
+use super::record::{self, Decoded, Record};
 use super::recover::{RecoverError, recover};
 use super::segment::{self, Header, Outcome, SEGMENT_HEADER, Scan, scan};
 use super::{Body, Entry, EntryId, Log, Sizes, writer};
@@ -24,7 +24,7 @@ fn entry(index: u64) -> Entry {
     }
 }
 
-/// A segment of groups with so many entries each, and where each group begins.
+/// Builds a segment with groups of the given sizes, and returns it with the offset of each group.
 fn build(groups: &[u64], capacity: usize) -> (Header, Vec<u8>, Vec<usize>) {
     let header = Header {
         sequence: 3,
@@ -49,14 +49,14 @@ fn build(groups: &[u64], capacity: usize) -> (Header, Vec<u8>, Vec<usize>) {
     (header, bytes, starts)
 }
 
-fn look(bytes: &[u8], header: &Header) -> Scan {
+fn scan_open(bytes: &[u8], header: &Header) -> Scan {
     scan(&Bytes::copy_from_slice(bytes), header, None)
 }
 
 #[test]
 fn a_good_segment_is_clean() {
     let (header, bytes, starts) = build(&[3, 1, 2], 2048);
-    let scan = look(&bytes, &header);
+    let scan = scan_open(&bytes, &header);
     assert_eq!(scan.outcome, Outcome::Clean);
     assert_eq!(scan.entries.len(), 6);
     assert_eq!(scan.end, *starts.last().unwrap() as u64);
@@ -64,12 +64,12 @@ fn a_good_segment_is_clean() {
 }
 
 #[test]
-fn a_segment_that_is_cut_off_anywhere_has_lost_its_end() {
+fn a_truncated_segment_is_torn() {
     let (header, bytes, starts) = build(&[2, 1, 2], 1024);
     for length in SEGMENT_HEADER..bytes.len() {
-        let scan = look(&bytes[..length], &header);
+        let scan = scan_open(&bytes[..length], &header);
         assert!(matches!(scan.outcome, Outcome::Torn(_)), "cut at {length}: {:?}", scan.outcome);
-        // What lies before the cut stays.
+        // The records before the truncation survive.
         let whole = (0..5).take_while(|index| {
             let end: usize = SEGMENT_HEADER
                 + (0..=*index)
@@ -84,7 +84,7 @@ fn a_segment_that_is_cut_off_anywhere_has_lost_its_end() {
 }
 
 #[test]
-fn a_flipped_bit_is_a_lost_end_in_the_last_group_and_damage_before() {
+fn a_flipped_bit_is_torn_in_the_last_group_and_damage_before() {
     let (header, bytes, starts) = build(&[2, 1, 2], 1024);
     let last_group = starts[2];
     let end = starts[3];
@@ -92,14 +92,14 @@ fn a_flipped_bit_is_a_lost_end_in_the_last_group_and_damage_before() {
         for bit in 0..8 {
             let mut flipped = bytes.clone();
             flipped[at] ^= 1 << bit;
-            let scan = look(&flipped, &header);
-            let is_as_said = match scan.outcome {
+            let scan = scan_open(&flipped, &header);
+            let is_expected = match scan.outcome {
                 Outcome::Damaged(_) => at < last_group,
                 Outcome::Torn(_) => at >= last_group,
                 Outcome::Clean => false,
             };
             assert!(
-                is_as_said,
+                is_expected,
                 "bit {bit} of byte {at}: {:?}, the last group is {last_group}..{end}",
                 scan.outcome
             );
@@ -109,7 +109,7 @@ fn a_flipped_bit_is_a_lost_end_in_the_last_group_and_damage_before() {
 }
 
 #[test]
-fn a_group_that_was_not_synced_may_be_there_in_any_part() {
+fn any_part_of_an_unsynced_group_may_survive() {
     let (header, bytes, starts) = build(&[2, 5], 2048);
     // Each of the 64-byte pieces of the last group may be missing, whatever follows it.
     let (from, to) = (starts[1], starts[2]);
@@ -120,7 +120,7 @@ fn a_group_that_was_not_synced_may_be_there_in_any_part() {
             let start = from + piece * 64;
             torn[start..(start + 64).min(to)].fill(0);
         }
-        let scan = look(&torn, &header);
+        let scan = scan_open(&torn, &header);
         assert!(
             !matches!(scan.outcome, Outcome::Damaged(_)),
             "missing {missing:b}: {:?}",
@@ -131,7 +131,7 @@ fn a_group_that_was_not_synced_may_be_there_in_any_part() {
 }
 
 #[test]
-fn a_sealed_segment_must_be_good_up_to_its_end() {
+fn a_sealed_segment_must_be_valid_up_to_its_end() {
     let (header, bytes, starts) = build(&[2, 2], 1024);
     let end = *starts.last().unwrap();
     let sealed =
@@ -145,11 +145,11 @@ fn a_sealed_segment_must_be_good_up_to_its_end() {
     }
     let mut flipped = bytes.clone();
     flipped[end + 1] ^= 4;
-    assert_eq!(sealed(&flipped), Outcome::Clean, "nobody looks behind the end");
+    assert_eq!(sealed(&flipped), Outcome::Clean, "bytes after the end are ignored");
 }
 
 #[test]
-fn any_flip_in_a_header_is_refused() {
+fn a_damaged_header_is_rejected() {
     let (_, bytes, _) = build(&[1], 1024);
     for at in 0..SEGMENT_HEADER {
         let mut flipped = bytes.clone();
@@ -160,12 +160,9 @@ fn any_flip_in_a_header_is_refused() {
 }
 
 #[test]
-fn the_example_in_the_documents_is_a_record() {
-    let page = include_str!("../../../../docs/log.md");
-    let example = page.split("```hex").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
-    let digits: String = example.chars().filter(char::is_ascii_hexdigit).collect();
-    let byte = |at: usize| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
-    let bytes: Bytes = (0..digits.len()).step_by(2).map(byte).collect();
+fn the_documented_record_is_valid() {
+    let page = include_str!("../../../../docs/data-directory.md");
+    let bytes = Bytes::from(manual::hex(page, "hex log-entry"));
     let expected = Entry {
         id: EntryId { term: 2, index: 17 },
         body: Body::Command(Bytes::from_static(b"hello")),
@@ -173,7 +170,7 @@ fn the_example_in_the_documents_is_a_record() {
     let found = record::decode(&bytes, 1);
     assert_eq!(
         found,
-        Found::Record { record: Record::Entry(expected.clone()), group: 64, len: 40 }
+        Decoded::Record { record: Record::Entry(expected.clone()), group: 64, len: 40 }
     );
     let mut encoded = Vec::new();
     record::encode(&Record::Entry(expected), 1, 64, &mut encoded);
@@ -192,7 +189,7 @@ async fn append(log: &Log, entries: Vec<Entry>) {
 
 async fn cut_behind(log: &Log, keep: Option<EntryId>) {
     let (done, cut) = tokio::sync::oneshot::channel();
-    log.cut_behind(keep, Box::new(move |outcome| done.send(outcome).unwrap()));
+    log.truncate_after(keep, Box::new(move |outcome| done.send(outcome).unwrap()));
     cut.await.unwrap().unwrap();
 }
 
@@ -217,17 +214,17 @@ async fn close(log: Log, tasks: Tasks) {
 }
 
 fn all(log: &Log) -> Vec<Entry> {
-    let (dropped, last) = log.ends();
+    let (dropped, last) = log.bounds();
     log.read(dropped.map_or(0, |id| id.index + 1), last.map_or(0, |id| id.index + 1), usize::MAX)
         .unwrap()
 }
 
 #[test]
-fn a_log_is_after_a_restart_what_it_was_before() {
+fn a_log_survives_restarts() {
     let disk = Arc::new(MemoryDisk::new());
     let mut expected: Vec<Entry> = Vec::new();
     runtime().block_on(async {
-        // Entries by the handful, cuts and drops, each followed by a restart; a segment holds about fifty.
+        // Small appends, truncations and purges, each followed by a restart; a segment holds about fifty entries.
         for round in 0..60_u64 {
             let (log, tasks) = open(&disk);
             assert_eq!(all(&log), expected, "round {round}");
@@ -243,14 +240,14 @@ fn a_log_is_after_a_restart_what_it_was_before() {
             if round % 10 == 9 {
                 let id = expected[expected.len() / 2].id;
                 drop_through(&log, id).await;
-                assert_eq!(log.ends().0, Some(id));
+                assert_eq!(log.bounds().0, Some(id));
                 log.mark_committed(id);
             }
-            let (dropped, _) = log.ends();
+            let (dropped, _) = log.bounds();
             expected.retain(|entry| dropped.is_none_or(|dropped| dropped.index < entry.id.index));
             assert_eq!(all(&log), expected, "round {round}");
             close(log, tasks).await;
-            // Whole segments are dropped, so a restart may find more than was there.
+            // Only whole segments are removed, so purged entries may reappear after a restart.
             let (log, tasks) = open(&disk);
             let found = all(&log);
             assert!(found.ends_with(&expected), "round {round}");
@@ -262,17 +259,17 @@ fn a_log_is_after_a_restart_what_it_was_before() {
 }
 
 #[test]
-fn a_log_goes_on_behind_a_checkpoint_that_is_ahead_of_it() {
+fn a_log_continues_after_a_newer_checkpoint() {
     let disk = Arc::new(MemoryDisk::new());
     runtime().block_on(async {
         let (log, tasks) = open(&disk);
         append(&log, (0..10).map(entry).collect()).await;
         let far = EntryId { term: 9, index: 500 };
         drop_through(&log, far).await;
-        assert_eq!(log.ends(), (Some(far), Some(far)));
+        assert_eq!(log.bounds(), (Some(far), Some(far)));
         close(log, tasks).await;
         let (log, tasks) = open(&disk);
-        assert_eq!(log.ends(), (Some(far), Some(far)));
+        assert_eq!(log.bounds(), (Some(far), Some(far)));
         let next = Entry { id: EntryId { term: 9, index: 501 }, body: Body::Blank };
         append(&log, vec![next.clone()]).await;
         close(log, tasks).await;
@@ -314,7 +311,7 @@ fn a_missing_segment_is_named() {
 }
 
 #[test]
-fn the_entries_that_fit_into_some_bytes_are_the_newest() {
+fn first_within_returns_the_newest_entries_that_fit() {
     let disk = Arc::new(MemoryDisk::new());
     runtime().block_on(async {
         let (log, tasks) = open(&disk);
@@ -323,37 +320,37 @@ fn the_entries_that_fit_into_some_bytes_are_the_newest() {
         }
         let size = |index: u64| record::record_len(entry(index).body.bytes().len()) as u64;
         for end in [1, 2, 60, 155, 299, 300] {
-            assert_eq!(log.start_of(end, 0), end);
-            assert_eq!(log.start_of(end, size(end - 1) - 1), end);
-            assert_eq!(log.start_of(end, size(end - 1)), end - 1);
-            assert_eq!(log.start_of(end, u64::MAX), 0);
+            assert_eq!(log.first_within(end, 0), end);
+            assert_eq!(log.first_within(end, size(end - 1) - 1), end);
+            assert_eq!(log.first_within(end, size(end - 1)), end - 1);
+            assert_eq!(log.first_within(end, u64::MAX), 0);
             let start = end.saturating_sub(100);
             let bytes: u64 = (start..end).map(size).sum();
-            assert_eq!(log.start_of(end, bytes), start);
+            assert_eq!(log.first_within(end, bytes), start);
         }
         close(log, tasks).await;
     });
 }
 
-/// A disk with room for records, but none for a spare segment.
+/// A disk with space for records, but not for a preallocated segment.
 #[derive(Debug, Default)]
-struct Cramped {
+struct NearlyFullDisk {
     inner: MemoryDisk,
-    spares: AtomicUsize,
-    /// If so, half a spare leaves no room for a segment, and is still being made when one is needed.
-    is_tight: bool,
-    /// How often there was no room for a segment.
-    refusals: Arc<(Mutex<usize>, Condvar)>,
+    preallocations: AtomicUsize,
+    /// Whether a partial preallocation leaves no space for a segment, and is still running when one is needed.
+    fails_segments: bool,
+    /// How often a segment could not be created for lack of space.
+    rejections: Arc<(Mutex<usize>, Condvar)>,
 }
 
 #[derive(Debug)]
-struct NoRoom {
+struct NearlyFullFile {
     file: Arc<dyn File>,
-    /// Fails after the first of them.
+    /// If set, the file fails only after a segment was rejected for lack of space.
     waits_for: Option<Arc<(Mutex<usize>, Condvar)>>,
 }
 
-impl Disk for Cramped {
+impl Disk for NearlyFullDisk {
     fn lock(&self) -> io::Result<()> {
         self.inner.lock()
     }
@@ -368,27 +365,27 @@ impl Disk for Cramped {
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
         let is_first = !self.list()?.iter().any(|name| name.starts_with("log-"));
-        if name == "roll.tmp" && self.is_tight && !is_first {
-            // The thread that makes the spare may be slow to begin.
-            let count = self.refusals.0.lock().unwrap();
-            let none = |_: &mut usize| self.spares.load(Ordering::Relaxed) == 0;
-            drop(self.refusals.1.wait_while(count, none).unwrap());
+        if name == "roll.tmp" && self.fails_segments && !is_first {
+            // The preallocation thread may be slow to start.
+            let count = self.rejections.0.lock().unwrap();
+            let none = |_: &mut usize| self.preallocations.load(Ordering::Relaxed) == 0;
+            drop(self.rejections.1.wait_while(count, none).unwrap());
         }
-        if name == "roll.tmp" && self.is_tight && self.inner.open("spare").is_ok() {
-            *self.refusals.0.lock().unwrap() += 1;
-            self.refusals.1.notify_all();
+        if name == "roll.tmp" && self.fails_segments && self.inner.open("spare").is_ok() {
+            *self.rejections.0.lock().unwrap() += 1;
+            self.rejections.1.notify_all();
             return Err(io::ErrorKind::StorageFull.into());
         }
         let file = self.inner.create(name)?;
         if name != "spare" {
             return Ok(file);
         }
-        let count = self.refusals.0.lock().unwrap();
-        self.spares.fetch_add(1, Ordering::Relaxed);
-        self.refusals.1.notify_all();
+        let count = self.rejections.0.lock().unwrap();
+        self.preallocations.fetch_add(1, Ordering::Relaxed);
+        self.rejections.1.notify_all();
         drop(count);
-        let waits_for = self.is_tight.then(|| Arc::clone(&self.refusals));
-        Ok(Arc::new(NoRoom { file, waits_for }))
+        let waits_for = self.fails_segments.then(|| Arc::clone(&self.rejections));
+        Ok(Arc::new(NearlyFullFile { file, waits_for }))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -403,8 +400,8 @@ impl Disk for Cramped {
         self.inner.sync_dir()
     }
 
-    fn place(&self) -> String {
-        self.inner.place()
+    fn location(&self) -> String {
+        self.inner.location()
     }
 
     fn workers(&self) -> Workers {
@@ -412,7 +409,7 @@ impl Disk for Cramped {
     }
 }
 
-impl File for NoRoom {
+impl File for NearlyFullFile {
     fn len(&self) -> io::Result<u64> {
         self.file.len()
     }
@@ -444,8 +441,8 @@ impl File for NoRoom {
 }
 
 #[test]
-fn a_spare_that_finds_no_room_is_removed_and_tried_once_for_each_segment() {
-    let disk = Arc::new(Cramped::default());
+fn a_failed_preallocation_is_removed_and_retried_once_per_segment() {
+    let disk = Arc::new(NearlyFullDisk::default());
     runtime().block_on(async {
         let (log, tasks) = open(&disk);
         for index in 0..300 {
@@ -455,13 +452,13 @@ fn a_spare_that_finds_no_room_is_removed_and_tried_once_for_each_segment() {
     });
     let names = disk.list().unwrap();
     assert!(!names.contains(&String::from("spare")), "{names:?}");
-    let spares = disk.spares.load(Ordering::Relaxed);
+    let spares = disk.preallocations.load(Ordering::Relaxed);
     assert!((1..=names.len()).contains(&spares), "{spares} of {names:?}");
 }
 
 #[test]
-fn a_segment_takes_the_room_of_half_a_spare() {
-    let disk = Arc::new(Cramped { is_tight: true, ..Cramped::default() });
+fn a_new_segment_takes_the_space_of_a_failed_preallocation() {
+    let disk = Arc::new(NearlyFullDisk { fails_segments: true, ..NearlyFullDisk::default() });
     runtime().block_on(async {
         let (log, tasks) = open(&disk);
         for index in 0..300 {
@@ -469,15 +466,15 @@ fn a_segment_takes_the_room_of_half_a_spare() {
         }
         close(log, tasks).await;
     });
-    assert!(*disk.refusals.0.lock().unwrap() > 0);
+    assert!(*disk.rejections.0.lock().unwrap() > 0);
     let names = disk.list().unwrap();
     assert!(!names.contains(&String::from("spare")), "{names:?}");
 }
 
 #[cfg(feature = "sim")]
 #[test]
-fn what_a_start_believed_once_it_never_takes_back() {
-    use super::recover::settle;
+fn recovered_entries_survive_a_power_loss() {
+    use super::recover::resync;
     use crate::sim::{DiskFault, Storage, Trace};
 
     for seed in 0..16 {
@@ -490,7 +487,7 @@ fn what_a_start_believed_once_it_never_takes_back() {
                 append(&log, vec![entry(1)]).await;
                 close(log, tasks).await;
 
-                // Written, and not synced or in vain.
+                // The entries are written, but the sync is missing or has failed.
                 storage.set_fault(fault);
                 let disk = storage.attach();
                 let recovered = recover(&disk, SIZES).unwrap();
@@ -507,12 +504,12 @@ fn what_a_start_believed_once_it_never_takes_back() {
 
                 let disk = storage.attach();
                 let recovered = recover(&disk, SIZES).unwrap();
-                let believed = recovered.last;
-                assert_eq!(believed, Some(entry(2).id));
-                settle(&disk, &recovered).unwrap();
+                let recovered_last = recovered.last;
+                assert_eq!(recovered_last, Some(entry(2).id));
+                resync(&disk, &recovered).unwrap();
                 storage.crash(true);
                 let recovered = recover(&storage.attach(), SIZES).unwrap();
-                assert_eq!(recovered.last, believed, "seed {seed} with {fault:?}");
+                assert_eq!(recovered.last, recovered_last, "seed {seed} with {fault:?}");
             });
         }
     }

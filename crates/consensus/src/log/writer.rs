@@ -1,7 +1,7 @@
-//! The one who writes: takes what is queued, in groups, and syncs each group once.
+//! The log writer: takes the queued operations in groups, and syncs each group once (group commit).
 //!
-//! While one group is being synced the next one gathers in the queue, so the busier the server, the more entries a sync
-//! carries. A failure is final: after a failed sync nobody knows what is on disk, so nothing is tried again.
+//! While a group is being synced, the next one gathers in the queue, so the number of entries per sync grows with the load.
+//! A failure is final: after a failed sync it is unknown what is on disk, so nothing is retried.
 
 use std::io;
 use std::mem;
@@ -14,23 +14,23 @@ use tokio::time::Instant;
 
 use super::record::{self, Record};
 use super::segment::{self, Header, SEGMENT_HEADER, Segment};
-use super::{Done, EntryId, Log, Operation, Shared, State};
+use super::{Callback, EntryId, Log, Operation, Shared, State};
 use crate::disk::{File, Workers};
 use crate::durable;
-use crate::figures;
 use crate::manifest;
+use crate::metrics;
 use crate::tasks::Tasks;
 
-/// Bytes after which a group is closed; more would make the first in it wait for the last.
+/// Size at which a group is closed. In a larger one the first entry would wait too long for the last.
 const GROUP_BYTES: usize = 4 << 20;
 
-/// How long the log rests before the commit mark is written by itself.
-const REST: Duration = Duration::from_millis(100);
+/// Idle time after which a commit mark is written without entries.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// A file that is being made ready to be the next segment.
-const SPARE_FILE: &str = "spare";
+/// Name of the preallocated next segment.
+const PREALLOCATED_FILE: &str = "spare";
 
-/// A segment under a temporary name, until its header is durable.
+/// Name of a new segment until its header is durable.
 const ROLL_FILE: &str = "roll.tmp";
 
 pub(crate) struct Writer {
@@ -38,32 +38,32 @@ pub(crate) struct Writer {
     /// The group that is being gathered.
     group: Vec<u8>,
     group_offsets: Vec<u32>,
-    group_done: Vec<Done>,
+    group_callbacks: Vec<Callback>,
     /// The last entry that was taken from the queue.
     last: Option<EntryId>,
     /// The last commit mark that was written.
-    marked: Option<EntryId>,
-    /// The segment that is written to.
+    last_commit_mark: Option<EntryId>,
+    /// The current segment.
     header: Header,
     file: Arc<dyn File>,
     end: u64,
-    spare: Arc<Mutex<Spare>>,
+    preallocation: Arc<Mutex<Preallocation>>,
 }
 
-/// The next segment, zeroed in the background so that a sync doesn't have to allocate blocks.
+/// State of the next segment, which is filled with zeros in the background so that syncs don't have to allocate blocks.
 #[derive(Debug, Default)]
-enum Spare {
+enum Preallocation {
     #[default]
     None,
-    Making(thread::JoinHandle<()>),
+    Running(thread::JoinHandle<()>),
     Ready(u64),
-    /// Not tried again before the next segment, lest a full disk be filled over and over.
+    /// Not retried before the next segment, so that a full disk isn't filled again and again.
     Failed,
 }
 
-/// Starts the writer, on a thread or as a task, as the disk wants it.
+/// Starts the writer, on a thread or as a task, as the disk requires it.
 pub(crate) fn start(log: &Log, tasks: &Tasks) -> io::Result<()> {
-    let (_, last) = log.ends();
+    let (_, last) = log.bounds();
     let (header, file, end, marked) = {
         let state = log.state();
         let current =
@@ -74,13 +74,13 @@ pub(crate) fn start(log: &Log, tasks: &Tasks) -> io::Result<()> {
         log: log.clone(),
         group: Vec::new(),
         group_offsets: Vec::new(),
-        group_done: Vec::new(),
+        group_callbacks: Vec::new(),
         last,
-        marked,
+        last_commit_mark: marked,
         header,
         file,
         end,
-        spare: Arc::default(),
+        preallocation: Arc::default(),
     };
     match log.shared.disk.workers() {
         Workers::Threads => tasks.thread("log", move || writer.run_thread()),
@@ -91,11 +91,11 @@ pub(crate) fn start(log: &Log, tasks: &Tasks) -> io::Result<()> {
     }
 }
 
-/// What woke the writer.
-enum Next {
+/// Reason for a wakeup of the writer.
+enum Wakeup {
     Operations(Vec<Operation>),
-    /// Nothing came for a while.
-    Rest,
+    /// There were no operations for [`IDLE_TIMEOUT`].
+    Idle,
     Close,
 }
 
@@ -109,15 +109,15 @@ impl Writer {
                     if let Some(next) = state.next() {
                         break next;
                     }
-                    state.writer_waits = true;
-                    if state.committed > self.marked {
+                    state.is_writer_idle = true;
+                    if state.committed > self.last_commit_mark {
                         let (woken, timeout) = shared
                             .wake_thread
-                            .wait_timeout(state, REST)
+                            .wait_timeout(state, IDLE_TIMEOUT)
                             .unwrap_or_else(PoisonError::into_inner);
                         state = woken;
-                        if timeout.timed_out() && state.queue.is_empty() && !state.closing {
-                            break Next::Rest;
+                        if timeout.timed_out() && state.queue.is_empty() && !state.is_closing {
+                            break Wakeup::Idle;
                         }
                     } else {
                         state =
@@ -125,11 +125,11 @@ impl Writer {
                     }
                 }
             };
-            let goes_on = self
+            let keeps_running = self
                 .handle(next)
                 .now_or_never()
-                .expect("a disk that wants threads has no delays to sleep out");
-            if !goes_on {
+                .expect("a disk that uses threads has no simulated delays");
+            if !keeps_running {
                 return;
             }
         }
@@ -141,17 +141,18 @@ impl Writer {
             let next = {
                 let mut state = log.state();
                 let next = state.next();
-                state.writer_waits = next.is_none();
+                state.is_writer_idle = next.is_none();
                 next
             };
             let next = match next {
                 Some(next) => next,
-                None if log.committed() > self.marked => {
-                    let woken = tokio::time::timeout(REST, log.shared.wake_task.notified()).await;
+                None if log.committed() > self.last_commit_mark => {
+                    let woken =
+                        tokio::time::timeout(IDLE_TIMEOUT, log.shared.wake_task.notified()).await;
                     if woken.is_ok() {
                         continue;
                     }
-                    Next::Rest
+                    Wakeup::Idle
                 }
                 None => {
                     log.shared.wake_task.notified().await;
@@ -164,12 +165,12 @@ impl Writer {
         }
     }
 
-    /// Returns whether to go on.
-    async fn handle(&mut self, next: Next) -> bool {
+    /// Performs operations, and returns whether the writer keeps running.
+    async fn handle(&mut self, next: Wakeup) -> bool {
         let (operations, closes) = match next {
-            Next::Operations(operations) => (operations, false),
-            Next::Rest => (Vec::new(), false),
-            Next::Close => (Vec::new(), true),
+            Wakeup::Operations(operations) => (operations, false),
+            Wakeup::Idle => (Vec::new(), false),
+            Wakeup::Close => (Vec::new(), true),
         };
         let is_quiet = operations.is_empty();
         let mut operations = operations.into_iter();
@@ -179,18 +180,18 @@ impl Writer {
             if result.is_err() {
                 break;
             }
-            self.log.state().note_progress(false);
+            self.log.state().record_progress(false);
         }
         if result.is_ok() {
-            result = if is_quiet { self.write_mark().await } else { self.flush().await };
+            result = if is_quiet { self.write_commit_mark().await } else { self.flush().await };
         }
-        self.log.state().note_progress(true);
+        self.log.state().record_progress(true);
         if let Err(failure) = result {
             self.fail(&failure.to_string(), operations);
             return false;
         }
         if closes {
-            self.join_spare();
+            self.join_preallocation();
         }
         !closes
     }
@@ -200,14 +201,14 @@ impl Writer {
             Operation::Append { entries, done } => {
                 for entry in entries {
                     if let Err(failure) = self.add(Record::Entry(entry)).await {
-                        return give_up(failure, done);
+                        return complete_with_error(failure, done);
                     }
                 }
-                // Told after the sync of the group that holds the last of its entries.
-                self.group_done.push(done);
+                // Called after the sync of the group with the last of its entries.
+                self.group_callbacks.push(done);
                 return Ok(());
             }
-            Operation::CutBehind { keep, done } => (self.cut_behind(keep).await, done),
+            Operation::TruncateAfter { keep, done } => (self.truncate_after(keep).await, done),
             Operation::DropThrough { id, done } => (self.drop_through(id).await, done),
             Operation::Replace { file, bytes, done } => (self.replace(file, &bytes).await, done),
             Operation::Remove { file, done } => (self.remove(file).await, done),
@@ -217,18 +218,18 @@ impl Writer {
                 done(Ok(()));
                 Ok(())
             }
-            Err(failure) => give_up(failure, done),
+            Err(failure) => complete_with_error(failure, done),
         }
     }
 
-    /// Adds a record to the group, closing the group or the segment first if it doesn't fit.
+    /// Adds a record to the group. Flushes the group or opens a new segment first if it doesn't fit.
     async fn add(&mut self, record: Record) -> io::Result<()> {
         let payload = match &record {
             Record::Entry(entry) => entry.body.bytes().len(),
             Record::Committed(_) => 0,
         };
         let len = record::record_len(payload);
-        // Room for the commit mark that closes the group.
+        // Includes space for the commit mark at the end of the group.
         let needed = (len + record::RECORD_HEADER) as u64;
         if self.end + self.group.len() as u64 + needed > self.header.capacity {
             self.flush().await?;
@@ -248,18 +249,18 @@ impl Writer {
         Ok(())
     }
 
-    /// The index that the next entry must have.
+    /// Returns the index of the next entry.
     fn next_index(&self) -> u64 {
         self.log.state().segments.back().map_or(0, Segment::next_index)
     }
 
-    /// Writes and syncs the group, then tells those who wait.
+    /// Writes and syncs the group, then calls its callbacks.
     async fn flush(&mut self) -> io::Result<()> {
         if self.group.is_empty() {
             return Ok(());
         }
         let committed = self.log.committed();
-        if committed > self.marked
+        if committed > self.last_commit_mark
             && let Some(committed) = committed
             && self.end + (self.group.len() + record::RECORD_HEADER) as u64 <= self.header.capacity
         {
@@ -270,12 +271,12 @@ impl Writer {
                 group,
                 &mut self.group,
             );
-            self.marked = Some(committed);
+            self.last_commit_mark = Some(committed);
         }
         let began = Instant::now();
         self.file.write_at(self.end, &self.group)?;
         self.sync(&*Arc::clone(&self.file)).await?;
-        figures::note(&figures::DISPATCH, began);
+        metrics::record(&metrics::DISPATCH, began);
         self.end += self.group.len() as u64;
         let bytes = self.group.len() as u64;
         self.group.clear();
@@ -285,7 +286,7 @@ impl Writer {
         {
             let mut guard = self.log.state();
             let state = &mut *guard;
-            state.note_progress(false);
+            state.record_progress(false);
             state.counts.bytes += bytes;
             if !self.group_offsets.is_empty() {
                 state.counts.syncs += 1;
@@ -298,22 +299,22 @@ impl Writer {
             }
             state.trim_cache(self.log.shared.sizes.cache);
         }
-        for done in self.group_done.drain(..) {
+        for done in self.group_callbacks.drain(..) {
             done(Ok(()));
         }
         if self.end > self.header.capacity / 8 {
-            self.prepare_spare();
+            self.preallocate();
         }
         Ok(())
     }
 
-    /// Writes the commit mark by itself, so that a restart knows about the last entries too.
-    async fn write_mark(&mut self) -> io::Result<()> {
+    /// Writes a commit mark without entries, so that after a restart the last entries are known to be committed.
+    async fn write_commit_mark(&mut self) -> io::Result<()> {
         let committed = self.log.committed();
-        if committed > self.marked
+        if committed > self.last_commit_mark
             && let Some(committed) = committed
         {
-            self.marked = Some(committed);
+            self.last_commit_mark = Some(committed);
             self.add(Record::Committed(committed)).await?;
             self.flush().await?;
         }
@@ -326,10 +327,10 @@ impl Writer {
     }
 
     async fn pause(&mut self) {
-        durable::pause(&*self.log.shared.disk).await;
+        durable::simulate_delay(&*self.log.shared.disk).await;
     }
 
-    /// Opens a new segment for the entries behind `previous`. `needed` is what its first record takes.
+    /// Opens a new segment for the entries after `previous`. `needed` is the size of its first record.
     async fn roll(&mut self, previous: Option<EntryId>, needed: u64) -> io::Result<()> {
         let index = previous.map_or(0, |previous| previous.index + 1);
         let disk = Arc::clone(&self.log.shared.disk);
@@ -343,10 +344,10 @@ impl Writer {
         };
         let (name, file, header) = match self.begin_segment(header, smallest) {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                // The room may be in the spare, whole or half.
-                self.join_spare();
-                if !self.has_spare() {
-                    let _ = disk.remove(SPARE_FILE);
+                // The preallocated segment, complete or not, may take the space.
+                self.join_preallocation();
+                if !self.has_preallocated() {
+                    let _ = disk.remove(PREALLOCATED_FILE);
                 }
                 self.begin_segment(header, smallest)?
             }
@@ -363,30 +364,30 @@ impl Writer {
         {
             let mut state = self.log.state();
             for segment in &mut state.segments {
-                segment.cut_from(index);
+                segment.truncate_from(index);
             }
             state.segments.push_back(Segment { header, file, offsets: Vec::new(), end: self.end });
             state.written_end = index;
         }
-        // After its name is durable and before anything is in it.
-        manifest::note(&*disk, header.sequence).await;
+        // After the segment's directory entry is durable, and before its first record.
+        manifest::write(&*disk, header.sequence).await;
         Ok(())
     }
 
-    /// Writes a header, into the spare if it is there and large enough.
+    /// Creates a segment with this header, from the preallocated one if that is ready and large enough.
     fn begin_segment(
         &self,
         header: Header,
         smallest: u64,
     ) -> io::Result<(&'static str, Arc<dyn File>, Header)> {
         let disk = &self.log.shared.disk;
-        if let Some(capacity) = self.take_spare()
+        if let Some(capacity) = self.take_preallocated()
             && capacity >= smallest
         {
             let header = Header { capacity, ..header };
-            let file = disk.open(SPARE_FILE)?;
+            let file = disk.open(PREALLOCATED_FILE)?;
             file.write_at(0, &header.encode())?;
-            return Ok((SPARE_FILE, file, header));
+            return Ok((PREALLOCATED_FILE, file, header));
         }
         let file = disk.create(ROLL_FILE)?;
         file.set_len(header.capacity)?;
@@ -394,7 +395,7 @@ impl Writer {
         Ok((ROLL_FILE, file, header))
     }
 
-    async fn cut_behind(&mut self, keep: Option<EntryId>) -> io::Result<()> {
+    async fn truncate_after(&mut self, keep: Option<EntryId>) -> io::Result<()> {
         self.flush().await?;
         self.roll(keep, 0).await
     }
@@ -402,7 +403,7 @@ impl Writer {
     async fn drop_through(&mut self, id: EntryId) -> io::Result<()> {
         self.flush().await?;
         if self.next_index() <= id.index {
-            // The log ends before that entry: nothing of it is of use any more.
+            // The log ends before that entry, so all of it is dropped.
             self.roll(Some(id), 0).await?;
         }
         let disk = Arc::clone(&self.log.shared.disk);
@@ -421,14 +422,14 @@ impl Writer {
             };
             let Some(oldest) = oldest else { return Ok(()) };
             disk.remove(&segment::file_name(oldest.header.sequence))?;
-            // One by one, since a gap in the numbers would be damage.
+            // One at a time, since a gap in the numbers would be damage.
             self.pause().await;
             disk.sync_dir()?;
         }
     }
 
-    /// What was appended before is durable before: a vote speaks of the log that it was given with, and who is told of
-    /// it counts all that came before as written.
+    /// Replaces a small file, after all earlier entries are durable: a vote refers to the log at that time, and the library
+    /// takes a saved vote to mean that all earlier entries are saved, too.
     async fn replace(&mut self, file: &str, bytes: &[u8]) -> io::Result<()> {
         self.flush().await?;
         durable::replace(&*self.log.shared.disk, file, bytes).await
@@ -439,66 +440,66 @@ impl Writer {
         durable::remove(&*self.log.shared.disk, file)
     }
 
-    /// Begins to zero the next segment, on disks where that takes time and pays off.
-    fn prepare_spare(&self) {
+    /// Starts to preallocate the next segment in the background. Does nothing on disks in memory.
+    fn preallocate(&self) {
         let disk = Arc::clone(&self.log.shared.disk);
         if disk.workers() == Workers::Tasks {
             return;
         }
-        let mut spare = self.spare.lock().unwrap_or_else(PoisonError::into_inner);
-        if !matches!(*spare, Spare::None) {
+        let mut spare = self.preallocation.lock().unwrap_or_else(PoisonError::into_inner);
+        if !matches!(*spare, Preallocation::None) {
             return;
         }
-        let slot = Arc::clone(&self.spare);
+        let slot = Arc::clone(&self.preallocation);
         let capacity = self.log.shared.sizes.segment;
         let make = move || {
-            let made = disk.create(SPARE_FILE).and_then(|file| {
+            let made = disk.create(PREALLOCATED_FILE).and_then(|file| {
                 file.write_zeros(capacity)?;
                 file.sync_data()
             });
             if made.is_err() {
-                // On a full disk it takes the room that the log needs. If it can't be removed, a start does it.
-                let _ = disk.remove(SPARE_FILE);
+                // On a full disk the file takes space that the log needs. If this fails, the next start removes it.
+                let _ = disk.remove(PREALLOCATED_FILE);
             }
-            // Without it the next segment is made when it is needed, which is slower but not wrong.
+            // Without preallocation the next segment is created when it is needed, which is only slower.
             let mut spare = slot.lock().unwrap_or_else(PoisonError::into_inner);
             *spare = match made {
-                Ok(()) => Spare::Ready(capacity),
-                Err(_) => Spare::Failed,
+                Ok(()) => Preallocation::Ready(capacity),
+                Err(_) => Preallocation::Failed,
             };
         };
         if let Ok(handle) = thread::Builder::new().name(String::from("log-spare")).spawn(make)
-            && matches!(*spare, Spare::None)
+            && matches!(*spare, Preallocation::None)
         {
-            *spare = Spare::Making(handle);
+            *spare = Preallocation::Running(handle);
         }
     }
 
-    fn take_spare(&self) -> Option<u64> {
-        let mut spare = self.spare.lock().unwrap_or_else(PoisonError::into_inner);
+    fn take_preallocated(&self) -> Option<u64> {
+        let mut spare = self.preallocation.lock().unwrap_or_else(PoisonError::into_inner);
         match *spare {
-            Spare::Ready(capacity) => {
-                *spare = Spare::None;
+            Preallocation::Ready(capacity) => {
+                *spare = Preallocation::None;
                 Some(capacity)
             }
-            Spare::Failed => {
-                *spare = Spare::None;
+            Preallocation::Failed => {
+                *spare = Preallocation::None;
                 None
             }
-            Spare::None | Spare::Making(_) => None,
+            Preallocation::None | Preallocation::Running(_) => None,
         }
     }
 
-    fn has_spare(&self) -> bool {
-        let spare = self.spare.lock().unwrap_or_else(PoisonError::into_inner);
-        matches!(*spare, Spare::Ready(_))
+    fn has_preallocated(&self) -> bool {
+        let spare = self.preallocation.lock().unwrap_or_else(PoisonError::into_inner);
+        matches!(*spare, Preallocation::Ready(_))
     }
 
-    fn join_spare(&self) {
+    fn join_preallocation(&self) {
         let making = {
-            let mut spare = self.spare.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut spare = self.preallocation.lock().unwrap_or_else(PoisonError::into_inner);
             match mem::take(&mut *spare) {
-                Spare::Making(handle) => Some(handle),
+                Preallocation::Running(handle) => Some(handle),
                 other => {
                     *spare = other;
                     None
@@ -506,48 +507,48 @@ impl Writer {
             }
         };
         if let Some(handle) = making {
-            // It has nothing to tell: if it failed, there is no spare.
+            // A panic leaves no preallocated segment, which is no error.
             let _ = handle.join();
         }
     }
 
-    /// Ends the log: all who wait, now or later, are told.
+    /// Marks the log as failed, and completes all pending and later operations with an error.
     fn fail(&mut self, reason: &str, rest: impl Iterator<Item = Operation>) {
-        tracing::error!(reason, "the log cannot be written, this server stops");
+        tracing::error!(reason, "failed to write the log, stopping this server");
         let queued = {
             let mut state = self.log.state();
             state.failure = Some(format!("the log cannot be written: {reason}"));
             mem::take(&mut state.queue)
         };
         self.log.shared.failed.notify_waiters();
-        for done in self.group_done.drain(..) {
+        for done in self.group_callbacks.drain(..) {
             done(Err(io::Error::other(String::from(reason))));
         }
         for operation in rest.chain(queued) {
             operation.fail(reason);
         }
-        self.join_spare();
+        self.join_preallocation();
     }
 }
 
 impl State {
-    fn next(&mut self) -> Option<Next> {
+    fn next(&mut self) -> Option<Wakeup> {
         if !self.queue.is_empty() {
-            Some(Next::Operations(mem::take(&mut self.queue)))
-        } else if self.closing {
-            Some(Next::Close)
+            Some(Wakeup::Operations(mem::take(&mut self.queue)))
+        } else if self.is_closing {
+            Some(Wakeup::Close)
         } else {
             None
         }
     }
 }
 
-fn give_up(failure: io::Error, done: Done) -> io::Result<()> {
+fn complete_with_error(failure: io::Error, done: Callback) -> io::Result<()> {
     done(Err(io::Error::new(failure.kind(), failure.to_string())));
     Err(failure)
 }
 
-/// Segments are far smaller than 4 GiB, which `Config` makes sure of.
+/// Converts an offset. Segments are far smaller than 4 GiB, which `Config` ensures.
 fn narrow(offset: u64) -> io::Result<u32> {
     u32::try_from(offset).map_err(io::Error::other)
 }

@@ -1,6 +1,6 @@
-//! Bytes of what lies on disk or goes to peers: members, votes, messages.
+//! Binary encoding of memberships, votes and messages, for files and for peers.
 //!
-//! Nothing here believes a length before the bytes are there.
+//! Nothing is allocated by a received length before that many bytes are there.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,25 +9,25 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 
-use super::{Address, Command, Entry, LogId, Membership, Types, Vote, from_log_id, to_log_id};
+use super::{Command, Entry, LogId, Membership, Node, Types, Vote, from_log_id, to_log_id};
 use crate::checkpoint::Fingerprint;
 use crate::log::record::PAYLOAD_MAX;
 use crate::log::{self, Body, EntryId};
 use crate::peer::{NodeId, PEER_TEXT_MAX, Peer};
 
-/// Members that are accepted, with and without a vote.
+/// Maximum number of members, voters and learners together.
 const MEMBERS_MAX: usize = 1024;
 
-/// Voter sets of a membership: one, or two while it changes.
+/// Maximum number of voter sets in a membership. There is one, or two in a joint configuration.
 const CONFIGS_MAX: usize = 4;
 
-/// Why bytes were refused.
+/// Decoding error, with the reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed(pub(crate) &'static str);
 
 type Result<T> = std::result::Result<T, Malformed>;
 
-/// A message to a peer.
+/// A request to a peer.
 #[derive(Clone, Debug)]
 pub(crate) enum Request {
     Append(AppendEntriesRequest<Types>),
@@ -35,37 +35,37 @@ pub(crate) enum Request {
     PreVote(VoteRequest<Types>),
     Snapshot(Chunk),
     Transfer(TransferLeaderRequest<Types>),
-    /// From a server whose log lost its end, to the leader: from now on it may be behind what it acknowledged.
+    /// To the leader, from a server that has lost the tail of its log and may be behind what it acknowledged.
     Readmit {
         node: NodeId,
     },
-    /// From a leader to a server that doesn't know where it is reached.
+    /// From a leader, with its address, to a server that responded with [`Response::Stranger`].
     Introduce(Peer),
 }
 
-/// A piece of a checkpoint file.
+/// A chunk of a checkpoint file.
 #[derive(Clone, Debug)]
 pub(crate) struct Chunk {
     pub(crate) vote: Vote,
-    /// The entry at which the checkpoint stands.
+    /// The last entry in the checkpoint.
     pub(crate) last: EntryId,
-    /// Which file it is a piece of.
+    /// Fingerprint of the whole file.
     pub(crate) fingerprint: Fingerprint,
     pub(crate) offset: u64,
     pub(crate) is_last: bool,
     pub(crate) bytes: Bytes,
 }
 
-/// The answer to a message.
+/// The response to a request.
 #[derive(Clone, Debug)]
 pub(crate) enum Response {
     Append(AppendEntriesResponse<Types>),
     Vote(VoteResponse<Types>),
-    /// The chunk was taken, or one from another offset is wanted.
+    /// The next chunk must start at this offset.
     SnapshotNext {
         offset: u64,
     },
-    /// The checkpoint is installed, or a later leader is known.
+    /// The checkpoint is installed, or the vote is that of a later leader.
     SnapshotDone {
         vote: Vote,
     },
@@ -77,15 +77,16 @@ pub(crate) enum Response {
         vote: Vote,
         last: Option<EntryId>,
     },
-    /// The log lost its end, and this server doesn't know where the leader is reached, to tell it so.
+    /// The leader's address is unknown. This server has lost the tail of its log, and has to report that to the leader with
+    /// [`Request::Readmit`] first.
     Stranger,
-    /// Now it does.
+    /// The address from [`Request::Introduce`] was accepted.
     Introduced,
-    /// It cannot be answered, for this reason.
+    /// The request was refused, for this reason.
     Refused(String),
 }
 
-/// A message with its addressee, so that a server that took over an address doesn't answer for its predecessor.
+/// A request with the id of its receiver, so that a server that took over an address doesn't respond for its predecessor.
 #[derive(Clone, Debug)]
 pub(crate) struct Envelope {
     pub(crate) to: NodeId,
@@ -193,7 +194,7 @@ impl Envelope {
                 address: input.text()?,
                 name: input.text()?,
             }),
-            _ => return Err(Malformed("the kind of message is unknown")),
+            _ => return Err(Malformed("unknown message type")),
         };
         input.end()?;
         Ok(Self { to, request })
@@ -270,7 +271,7 @@ impl Response {
             10 => Self::Refused(String::from_utf8_lossy(&input.bytes()?).into_owned()),
             11 => Self::Stranger,
             12 => Self::Introduced,
-            _ => return Err(Malformed("the kind of answer is unknown")),
+            _ => return Err(Malformed("unknown response type")),
         };
         input.end()?;
         Ok(response)
@@ -311,13 +312,13 @@ pub(crate) fn decode_membership(bytes: &Bytes) -> Result<Membership> {
         let id = input.u64()?;
         let address = input.text()?;
         let name = input.text()?;
-        nodes.insert(id, Address { address, name });
+        nodes.insert(id, Node { address, name });
     }
     input.end()?;
     if configs.is_empty() && nodes.is_empty() {
         return Ok(Membership::default());
     }
-    Membership::new(configs, nodes).map_err(|_| Malformed("the members contradict themselves"))
+    Membership::new(configs, nodes).map_err(|_| Malformed("inconsistent membership"))
 }
 
 pub(crate) fn encode_vote(vote: &Vote) -> Vec<u8> {
@@ -334,7 +335,7 @@ pub(crate) fn decode_vote(bytes: &[u8]) -> Result<Vote> {
     Ok(vote)
 }
 
-/// The entry as the log keeps it.
+/// Converts an entry of the library to one of the log.
 pub(crate) fn to_log_entry(entry: &Entry) -> log::Entry {
     let body = match &entry.payload {
         openraft::EntryPayload::Blank => Body::Blank,
@@ -346,7 +347,7 @@ pub(crate) fn to_log_entry(entry: &Entry) -> log::Entry {
     log::Entry { id: from_log_id(entry.log_id), body }
 }
 
-/// The entry as the library wants it.
+/// Converts an entry of the log to one of the library.
 pub(crate) fn from_log_entry(entry: log::Entry) -> Result<Entry> {
     let payload = match entry.body {
         Body::Blank => openraft::EntryPayload::Blank,
@@ -429,7 +430,7 @@ impl<'a> Reader<'a> {
 
     fn take<const N: usize>(&mut self) -> Result<[u8; N]> {
         let rest = self.bytes.get(self.at..).unwrap_or_default();
-        let taken = rest.first_chunk::<N>().ok_or(Malformed("it is cut off"))?;
+        let taken = rest.first_chunk::<N>().ok_or(Malformed("truncated input"))?;
         self.at += N;
         Ok(*taken)
     }
@@ -455,23 +456,23 @@ impl<'a> Reader<'a> {
     }
 
     fn version(&mut self) -> Result<()> {
-        if self.u8()? == VERSION { Ok(()) } else { Err(Malformed("it is of another version")) }
+        if self.u8()? == VERSION { Ok(()) } else { Err(Malformed("unsupported version")) }
     }
 
     fn count(&mut self, max: usize) -> Result<usize> {
         let count = self.u32()? as usize;
-        if count <= max { Ok(count) } else { Err(Malformed("there are too many")) }
+        if count <= max { Ok(count) } else { Err(Malformed("too many elements")) }
     }
 
-    /// Shares the memory of the message.
+    /// Reads a byte string, which shares the memory of the message.
     fn bytes(&mut self) -> Result<Bytes> {
         let length = self.u32()? as usize;
         if length > PAYLOAD_MAX {
-            return Err(Malformed("it is too long"));
+            return Err(Malformed("input too long"));
         }
         let end = self.at + length;
         if end > self.bytes.len() {
-            return Err(Malformed("it is cut off"));
+            return Err(Malformed("truncated input"));
         }
         let bytes = self.bytes.slice(self.at..end);
         self.at = end;
@@ -481,9 +482,9 @@ impl<'a> Reader<'a> {
     fn text(&mut self) -> Result<String> {
         let bytes = self.bytes()?;
         if bytes.len() > PEER_TEXT_MAX {
-            return Err(Malformed("a text is too long"));
+            return Err(Malformed("string too long"));
         }
-        String::from_utf8(bytes.into()).map_err(|_| Malformed("a text is not UTF-8"))
+        String::from_utf8(bytes.into()).map_err(|_| Malformed("string is not UTF-8"))
     }
 
     fn vote(&mut self) -> Result<Vote> {
@@ -516,7 +517,7 @@ impl<'a> Reader<'a> {
             1 if bytes.is_empty() => Body::Blank,
             2 => Body::Command(bytes),
             3 => Body::Membership(bytes),
-            _ => return Err(Malformed("the kind of entry is unknown")),
+            _ => return Err(Malformed("unknown entry type")),
         };
         Ok(log::Entry { id, body })
     }
@@ -538,9 +539,9 @@ mod tests {
 
     fn members() -> Membership {
         let address =
-            |n: u64| Address { address: format!("10.0.0.{n}:8300"), name: format!("server-{n}") };
+            |n: u64| Node { address: format!("10.0.0.{n}:8300"), name: format!("server-{n}") };
         let voters = vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])];
-        let nodes: BTreeMap<NodeId, Address> = (1..=4).map(|n| (n, address(n))).collect();
+        let nodes: BTreeMap<NodeId, Node> = (1..=4).map(|n| (n, address(n))).collect();
         Membership::new(voters, nodes).unwrap()
     }
 
@@ -601,7 +602,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_come_out_as_they_went_in() {
+    fn messages_round_trip() {
         for request in requests() {
             let envelope = Envelope { to: 42, request };
             let again = Envelope::decode(&envelope.encode()).unwrap();
@@ -615,7 +616,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_is_cut_off_is_refused() {
+    fn truncated_messages_are_rejected() {
         let requests = requests().into_iter().map(|request| Envelope { to: 1, request }.encode());
         for bytes in requests {
             for end in 0..bytes.len() {
@@ -631,16 +632,16 @@ mod tests {
     }
 
     #[test]
-    fn a_length_is_not_believed_before_the_bytes_are_there() {
+    fn received_lengths_are_checked() {
         let mut message = Envelope { to: 1, request: requests().remove(0) }.encode().to_vec();
-        // The number of entries, behind version, addressee, kind, vote and two ids.
+        // Offset of the number of entries, after version, receiver, type, vote and two ids.
         let count = 1 + 8 + 1 + 17 + 17 + 1;
         message[count..count + 4].copy_from_slice(&u32::MAX.to_le_bytes());
         assert!(Envelope::decode(&Bytes::from(message)).is_err());
     }
 
     #[test]
-    fn servers_of_the_first_release_are_understood() {
+    fn messages_match_the_first_release() {
         let requests = each_variant!(Request {
             Append, Vote, PreVote, Snapshot, Transfer, Readmit, Introduce,
         } of requests());

@@ -1,4 +1,4 @@
-//! The caller's state machine as the Raft library wants it, and the checkpoint that is current.
+//! Adapter from the Raft library to the caller's state machine, and the state of the current checkpoint.
 
 use std::io::{self, Read};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,73 +9,80 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::{Notify, OwnedRwLockWriteGuard};
 use tokio::time::Instant;
 
-use super::{Answer, LogId, SnapshotMeta, StoredMembership, Types, codec, from_log_id, to_log_id};
+use super::{
+    CommandResponse, LogId, SnapshotMeta, StoredMembership, Types, codec, from_log_id, to_log_id,
+};
 use crate::checkpoint;
 use crate::disk::{Disk, File, Workers};
-use crate::figures;
 use crate::log::{EntryId, Log};
-use crate::machine::{Committed, Frozen, MachineError, Payload, StateMachine};
+use crate::machine::{Committed, MachineError, Payload, StateMachine, StateView};
+use crate::metrics;
 use crate::tasks;
 
-/// Entries that are applied at once, at most: all of them become visible together.
+/// Maximum number of entries in a batch. A batch becomes visible to readers as a whole.
 const BATCH_ENTRIES: usize = 1024;
 
-/// Bytes of commands that are applied at once, if one command doesn't take more.
+/// Maximum size of the commands in a batch, unless a single command is larger.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// A checkpoint that was found damaged. There is one of them at most, so that they can't fill the disk.
+/// Name of the last damaged checkpoint. Only one is kept, so that they can't fill the disk.
 const DAMAGED_FILE: &str = "checkpoint.damaged";
 
 /// A checkpoint on disk.
 #[derive(Clone, Debug)]
 pub(crate) struct CheckpointFile {
     pub(crate) name: String,
-    /// Stays usable when the file is removed meanwhile.
+    /// The open file, which stays readable after its removal.
     pub(crate) file: Arc<dyn File>,
-    /// If it came from a leader and isn't installed yet.
+    /// Set for a checkpoint from a leader that isn't installed yet.
     pub(crate) incoming: Option<Arc<IncomingFile>>,
 }
 
-/// The file of a checkpoint that a leader sends, which is removed when nobody needs it any more.
+/// File of a checkpoint that is being received from a leader. It is removed when the last reference is dropped.
 ///
-/// Each transfer has a name of its own: one that was given up by its sender may still be being installed.
+/// Each transfer has its own file name, since the checkpoint of an aborted transfer may still be being installed.
 #[derive(Debug)]
 pub(crate) struct IncomingFile {
     disk: Arc<dyn Disk>,
     name: String,
     pub(crate) file: Arc<dyn File>,
-    /// Held while the library has the checkpoint and the machine doesn't.
-    turn: Mutex<Option<Turn>>,
+    /// Held while the library has the checkpoint and the state machine doesn't yet.
+    append_lock: Mutex<Option<AppendLock>>,
 }
 
-/// Keeps entries of leaders away from the library.
-pub(crate) type Turn = OwnedRwLockWriteGuard<()>;
+/// Blocks append requests of leaders.
+pub(crate) type AppendLock = OwnedRwLockWriteGuard<()>;
 
 impl IncomingFile {
-    /// Begins the transfer with this number, which no other has in the life of this server.
+    /// Creates the file for a transfer. `number` must be unique since the start of this server.
     pub(crate) fn create(disk: &Arc<dyn Disk>, number: u64) -> io::Result<Self> {
         let name = format!("incoming-{number}.tmp");
-        Ok(Self { file: disk.create(&name)?, disk: Arc::clone(disk), name, turn: Mutex::default() })
+        Ok(Self {
+            file: disk.create(&name)?,
+            disk: Arc::clone(disk),
+            name,
+            append_lock: Mutex::default(),
+        })
     }
 
-    /// Keeps a turn until the machine gets the checkpoint, or nobody needs it any more.
-    pub(crate) fn hold(&self, turn: Turn) {
-        *self.turn.lock().unwrap_or_else(PoisonError::into_inner) = Some(turn);
+    /// Holds the lock until the state machine receives the checkpoint, or the checkpoint is dropped.
+    pub(crate) fn hold_lock(&self, append_lock: AppendLock) {
+        *self.append_lock.lock().unwrap_or_else(PoisonError::into_inner) = Some(append_lock);
     }
 
-    fn release(&self) {
-        *self.turn.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    fn release_lock(&self) {
+        *self.append_lock.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 }
 
 impl Drop for IncomingFile {
     fn drop(&mut self) {
         let (disk, name) = (Arc::clone(&self.disk), std::mem::take(&mut self.name));
-        // It is not there any more if it was installed; and what stays is removed at the next start.
+        // An installed checkpoint has been renamed. If the removal fails, the next start repeats it.
         let remove = move || drop(disk.remove(&name));
         match self.disk.workers() {
             Workers::Tasks => remove(),
-            // Giving back the room of a large file takes its time, and nobody waits for it.
+            // Removing a large file takes time, and no caller waits for it.
             Workers::Threads => {
                 let thread = std::thread::Builder::new().name(String::from("disk"));
                 drop(thread.spawn(remove));
@@ -84,46 +91,46 @@ impl Drop for IncomingFile {
     }
 }
 
-/// What the machine and those who make and send checkpoints know together.
+/// Tracks the applied entries and the current checkpoint, and decides when the next one is due.
 #[derive(Debug)]
-pub(crate) struct Board {
-    state: Mutex<BoardState>,
-    /// Rung when a checkpoint is due.
+pub(crate) struct CheckpointTracker {
+    state: Mutex<TrackerState>,
+    /// Notified when a checkpoint is due.
     pub(crate) due: Notify,
-    /// Entries and bytes after which one is due.
+    /// Number and size of entries after which a checkpoint is due.
     entries_max: u64,
     bytes_max: u64,
 }
 
 #[derive(Debug, Default)]
-struct BoardState {
+struct TrackerState {
     current: Option<(SnapshotMeta, CheckpointFile)>,
-    /// Written by us and not yet handed to the library.
-    built: Option<Snapshot<super::CommittedLeader, crate::NodeId, super::Address, CheckpointFile>>,
+    /// A new checkpoint that the library hasn't fetched yet.
+    built: Option<Snapshot<super::CommittedLeader, crate::NodeId, super::Node, CheckpointFile>>,
     applied: Option<LogId>,
-    /// What was applied since the current checkpoint.
-    since: Load,
-    /// How much of it is part of the checkpoint that is being written.
-    frozen: Load,
+    /// Entries applied since the current checkpoint.
+    since_checkpoint: LogSize,
+    /// The part of them that is in the checkpoint that is being written.
+    in_progress: LogSize,
 }
 
-/// What was applied to a machine, as far as it makes a checkpoint due.
+/// Number and size of applied entries.
 #[derive(Clone, Copy, Debug, Default)]
-struct Load {
+struct LogSize {
     entries: u64,
     bytes: u64,
 }
 
-impl Board {
+impl CheckpointTracker {
     pub(crate) fn new(entries_max: u64, bytes_max: u64) -> Self {
         Self { state: Mutex::default(), due: Notify::new(), entries_max, bytes_max }
     }
 
-    fn state(&self) -> MutexGuard<'_, BoardState> {
+    fn state(&self) -> MutexGuard<'_, TrackerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The entry at which the current checkpoint stands.
+    /// Returns the last entry in the current checkpoint.
     pub(crate) fn checkpoint(&self) -> Option<EntryId> {
         self.state().current.as_ref().and_then(|(meta, _)| meta.last_log_id).map(from_log_id)
     }
@@ -132,42 +139,45 @@ impl Board {
         self.state().applied.map(from_log_id)
     }
 
-    /// A checkpoint that we wrote is on disk; the library will ask for it.
-    pub(crate) fn built(&self, meta: SnapshotMeta, file: CheckpointFile) {
+    /// Sets a new checkpoint, which is on disk and which the library will fetch.
+    pub(crate) fn set_built(&self, meta: SnapshotMeta, file: CheckpointFile) {
         let mut state = self.state();
-        // What came while it was written counts for the next one.
-        state.since.entries = state.since.entries.saturating_sub(state.frozen.entries);
-        state.since.bytes = state.since.bytes.saturating_sub(state.frozen.bytes);
+        // Entries that were applied while it was written count for the next one.
+        state.since_checkpoint.entries =
+            state.since_checkpoint.entries.saturating_sub(state.in_progress.entries);
+        state.since_checkpoint.bytes =
+            state.since_checkpoint.bytes.saturating_sub(state.in_progress.bytes);
         state.current = Some((meta.clone(), file.clone()));
         state.built = Some(Snapshot { meta, snapshot: file });
     }
 
-    /// Whether enough was applied since the current checkpoint.
+    /// Returns whether a checkpoint is due.
     pub(crate) fn is_due(&self) -> bool {
-        self.has_enough(&self.state())
+        self.exceeds_limits(&self.state())
     }
 
-    fn has_enough(&self, state: &BoardState) -> bool {
-        state.since.entries >= self.entries_max || state.since.bytes >= self.bytes_max
+    fn exceeds_limits(&self, state: &TrackerState) -> bool {
+        state.since_checkpoint.entries >= self.entries_max
+            || state.since_checkpoint.bytes >= self.bytes_max
     }
 
-    /// All that was applied so far is going to be part of a checkpoint.
-    fn froze(&self) {
+    /// Marks all entries that are applied so far as part of a checkpoint that is being written.
+    fn begin_checkpoint(&self) {
         let mut state = self.state();
-        state.frozen = state.since;
+        state.in_progress = state.since_checkpoint;
     }
 
     fn set_current(&self, meta: SnapshotMeta, file: CheckpointFile) {
         self.state().current = Some((meta, file));
     }
 
-    fn count(&self, applied: LogId, entries: usize, bytes: usize) {
+    fn record_applied(&self, applied: LogId, entries: usize, bytes: usize) {
         let is_due = {
             let mut state = self.state();
             state.applied = Some(applied);
-            state.since.entries += entries as u64;
-            state.since.bytes += bytes as u64;
-            self.has_enough(&state)
+            state.since_checkpoint.entries += entries as u64;
+            state.since_checkpoint.bytes += bytes as u64;
+            self.exceeds_limits(&state)
         };
         if is_due {
             self.due.notify_one();
@@ -175,21 +185,21 @@ impl Board {
     }
 }
 
-/// The caller's machine and how far it is.
+/// The caller's state machine with its last applied entry.
 pub(crate) struct Machine {
-    /// Away while it is being restored on another thread. The lock is never contended; the library wants `Sync`.
+    /// `None` while it is being restored on another thread. The lock is never contended; the library requires `Sync`.
     machine: Mutex<Option<Box<dyn StateMachine>>>,
     disk: Arc<dyn Disk>,
     applied: Option<LogId>,
     membership: StoredMembership,
-    board: Arc<Board>,
-    /// Checkpoints that were passed over at the start, and what is wrong with them.
+    tracker: Arc<CheckpointTracker>,
+    /// Damaged checkpoints that were skipped at the start, with the reason.
     damaged: Vec<(EntryId, String)>,
 }
 
-/// What the caller's machine looks like at one entry.
-pub(crate) struct FrozenAt {
-    pub(crate) frozen: Box<dyn Frozen>,
+/// A view of the state with its metadata, for a checkpoint.
+pub(crate) struct PendingCheckpoint {
+    pub(crate) view: Box<dyn StateView>,
     pub(crate) meta: SnapshotMeta,
 }
 
@@ -197,14 +207,14 @@ impl Machine {
     pub(crate) fn new(
         machine: Box<dyn StateMachine>,
         disk: Arc<dyn Disk>,
-        board: Arc<Board>,
+        tracker: Arc<CheckpointTracker>,
     ) -> Self {
         Self {
             machine: Mutex::new(Some(machine)),
             disk,
             applied: None,
             membership: StoredMembership::default(),
-            board,
+            tracker,
             damaged: Vec::new(),
         }
     }
@@ -213,14 +223,14 @@ impl Machine {
         self.machine.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Restores the machine from the newest checkpoint that is good. If the log is whole from its first entry on, none
-    /// is needed.
+    /// Restores the state machine from the newest valid checkpoint. None is needed if the log is complete from its first
+    /// entry on.
     pub(crate) fn load(&mut self, is_log_whole: bool) -> Result<(), LoadError> {
-        let mut first_problem = None;
+        let mut first_error = None;
         for id in checkpoint::list(&*self.disk)?.into_iter().rev() {
             let name = checkpoint::file_name(id);
             let loaded = if is_log_whole {
-                // A machine that took a part of it could not start from nothing any more.
+                // Verified first: after a partial restore the state machine couldn't replay the log from the start.
                 check(&*self.disk, &name).and_then(|()| self.load_one(&name))
             } else {
                 self.load_one(&name)
@@ -231,22 +241,22 @@ impl Machine {
                     tracing::error!(
                         file,
                         reason,
-                        "a checkpoint is damaged, trying what was before it"
+                        "a checkpoint is damaged, trying the one before it"
                     );
                     self.damaged.push((id, reason.clone()));
-                    first_problem.get_or_insert(LoadError::Damaged { file, reason });
+                    first_error.get_or_insert(LoadError::Damaged { file, reason });
                 }
                 Err(error) => return Err(error),
             }
         }
-        match first_problem {
+        match first_error {
             Some(problem) if !is_log_whole => Err(problem),
             Some(_) | None => Ok(()),
         }
     }
 
-    /// Makes sure that the log holds all that was in the damaged checkpoints. It may not if one came from a leader: then
-    /// this server would forget what it acknowledged.
+    /// Returns an error if the log doesn't contain the entries of the damaged checkpoints. That is possible for a checkpoint
+    /// from a leader, and the server would lose entries that it acknowledged.
     pub(crate) fn check_replaced(&self, log: &Log) -> Result<(), LoadError> {
         for (id, reason) in &self.damaged {
             if log.id_at(id.index)? != Some(*id) {
@@ -259,19 +269,15 @@ impl Machine {
         Ok(())
     }
 
-    /// Once it is clear that the server can do without the damaged checkpoints: sees to it that none of them counts as
-    /// one of those that are kept, in the place of a good one. The last of them stays for whoever wants to look at it.
+    /// Renames the damaged checkpoints, so that they don't count as checkpoints to keep in place of valid ones. Called when
+    /// the server is known not to need them. The last one stays for inspection.
     pub(crate) fn set_damaged_aside(&mut self) -> io::Result<()> {
         if self.damaged.is_empty() {
             return Ok(());
         }
         for (id, _) in self.damaged.drain(..) {
             let name = checkpoint::file_name(id);
-            tracing::error!(
-                file = name,
-                kept_as = DAMAGED_FILE,
-                "a damaged checkpoint is set aside"
-            );
+            tracing::error!(file = name, kept_as = DAMAGED_FILE, "renaming a damaged checkpoint");
             self.disk.rename(&name, DAMAGED_FILE)?;
         }
         self.disk.sync_dir()
@@ -287,8 +293,8 @@ impl Machine {
         })?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.board.state().applied = self.applied;
-        self.board
+        self.tracker.state().applied = self.applied;
+        self.tracker
             .set_current(meta, CheckpointFile { name: String::from(name), file, incoming: None });
         Ok(())
     }
@@ -297,27 +303,27 @@ impl Machine {
         self.applied.map(from_log_id)
     }
 
-    /// The members as of the last entry that was applied.
+    /// Returns the membership as of the last applied entry.
     pub(crate) fn membership(&self) -> &super::Membership {
         self.membership.membership()
     }
 
-    /// Takes a frozen view for a checkpoint.
-    pub(crate) fn freeze(&mut self) -> Option<FrozenAt> {
+    /// Returns a view for a checkpoint, unless the state machine declines.
+    pub(crate) fn freeze(&mut self) -> Option<PendingCheckpoint> {
         let last_log_id = self.applied?;
         let began = Instant::now();
-        let frozen = self.machine().as_mut()?.freeze()?;
-        figures::note(&figures::FSM_SNAPSHOT, began);
-        self.board.froze();
+        let view = self.machine().as_mut()?.view()?;
+        metrics::record(&metrics::FSM_SNAPSHOT, began);
+        self.tracker.begin_checkpoint();
         let meta = SnapshotMeta {
             last_log_id: Some(last_log_id),
             last_membership: self.membership.clone(),
         };
-        Some(FrozenAt { frozen, meta })
+        Some(PendingCheckpoint { view, meta })
     }
 }
 
-/// Why a checkpoint was not loaded.
+/// Error of loading a checkpoint.
 #[derive(Debug)]
 pub(crate) enum LoadError {
     Damaged { file: String, reason: String },
@@ -331,19 +337,19 @@ impl From<io::Error> for LoadError {
     }
 }
 
-/// Passes a checkpoint on and remembers what was wrong with it, whatever the machine makes of the error.
-struct Witness<R> {
+/// Reader that keeps the error of the underlying checkpoint, since the state machine may convert it or drop it.
+struct ErrorCapture<R> {
     inner: R,
-    problem: Option<String>,
+    error: Option<String>,
 }
 
-impl<R: Read> Read for Witness<R> {
+impl<R: Read> Read for ErrorCapture<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        self.inner.read(out).inspect_err(|error| self.problem = Some(error.to_string()))
+        self.inner.read(out).inspect_err(|error| self.error = Some(error.to_string()))
     }
 }
 
-/// Reads a checkpoint to the end.
+/// Verifies a checkpoint.
 fn check(disk: &dyn Disk, name: &str) -> Result<(), LoadError> {
     let checked = checkpoint::open(disk, name).and_then(checkpoint::Reader::check);
     match checked {
@@ -354,7 +360,7 @@ fn check(disk: &dyn Disk, name: &str) -> Result<(), LoadError> {
     }
 }
 
-/// Restores a machine from a checkpoint file, all of which must be good.
+/// Restores a state machine from a checkpoint file, and verifies all of it.
 fn install(
     machine: &mut dyn StateMachine,
     file: Arc<dyn File>,
@@ -363,14 +369,14 @@ fn install(
     let damaged = |reason: String| LoadError::Damaged { file: String::from(name), reason };
     let reader = checkpoint::Reader::new(checkpoint::FileSource { file, offset: 0 })
         .map_err(|error| damaged(error.to_string()))?;
-    let mut witness = Witness { inner: reader, problem: None };
-    let outcome = machine.install(&mut witness);
-    if let Some(problem) = witness.problem {
+    let mut capture = ErrorCapture { inner: reader, error: None };
+    let outcome = machine.install(&mut capture);
+    if let Some(problem) = capture.error {
         return Err(damaged(problem));
     }
     outcome.map_err(LoadError::Machine)?;
-    // What the machine left unread has to be good as well.
-    witness.inner.check().map_err(|error| damaged(error.to_string()))
+    // Verifies what the state machine has not read.
+    capture.inner.check().map_err(|error| damaged(error.to_string()))
 }
 
 fn to_snapshot_meta(meta: &checkpoint::Meta) -> Result<SnapshotMeta, &'static str> {
@@ -382,7 +388,7 @@ fn to_snapshot_meta(meta: &checkpoint::Meta) -> Result<SnapshotMeta, &'static st
     })
 }
 
-/// What a checkpoint file says about where it stands.
+/// Converts the library's metadata to those of a checkpoint file.
 pub(crate) fn to_file_meta(meta: &SnapshotMeta) -> checkpoint::Meta {
     checkpoint::Meta {
         last: meta.last_log_id.map(from_log_id).unwrap_or_default(),
@@ -391,7 +397,7 @@ pub(crate) fn to_file_meta(meta: &SnapshotMeta) -> checkpoint::Meta {
     }
 }
 
-/// Reads a checkpoint file that a leader sent, to the end.
+/// Syncs and verifies a checkpoint file from a leader.
 pub(crate) fn check_incoming(
     incoming: Arc<IncomingFile>,
 ) -> io::Result<(SnapshotMeta, CheckpointFile)> {
@@ -454,16 +460,18 @@ impl RaftStateMachine<Types> for Machine {
                 let replies = machine
                     .apply(std::mem::take(&mut batch))
                     .map_err(|error| io::Error::other(error.reason))?;
-                figures::note(&figures::FSM_APPLY, began);
+                metrics::record(&metrics::FSM_APPLY, began);
                 if replies.len() != count {
-                    return Err(io::Error::other("the state machine did not answer each entry"));
+                    return Err(io::Error::other(
+                        "the state machine did not return a response for each entry",
+                    ));
                 }
                 self.applied = Some(last);
-                self.board.count(last, count, bytes);
+                self.tracker.record_applied(last, count, bytes);
                 bytes = 0;
                 for (responder, reply) in responders.drain(..).zip(replies) {
                     if let Some(responder) = responder {
-                        responder.send(Answer(reply));
+                        responder.send(CommandResponse(reply));
                     }
                 }
             }
@@ -474,12 +482,12 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Builder> {
-        // The file is written before the library is asked to build: so a full disk doesn't stop the server.
-        self.board.state().built.take().map(|built| Builder { built: Some(built) })
+        // `Checkpointer` writes the file before the library asks for it, so that a full disk doesn't stop the server.
+        self.tracker.state().built.take().map(|built| Builder { built: Some(built) })
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder { built: self.board.state().built.take() }
+        Builder { built: self.tracker.state().built.take() }
     }
 
     async fn install_snapshot(
@@ -489,8 +497,8 @@ impl RaftStateMachine<Types> for Machine {
     ) -> io::Result<()> {
         let name = checkpoint::file_name(meta.last_log_id.map(from_log_id).unwrap_or_default());
         if let Some(incoming) = &snapshot.incoming {
-            incoming.release();
-            crate::durable::pause(&*self.disk).await;
+            incoming.release_lock();
+            crate::durable::simulate_delay(&*self.disk).await;
             let (disk, from, to) = (Arc::clone(&self.disk), snapshot.name.clone(), name.clone());
             tasks::blocking(&self.disk, move || {
                 disk.rename(&from, &to)?;
@@ -508,7 +516,7 @@ impl RaftStateMachine<Types> for Machine {
         };
         let began = Instant::now();
         let (machine, outcome) = tasks::blocking(&self.disk, restore).await?;
-        figures::note(&figures::FSM_RESTORE, began);
+        metrics::record(&metrics::FSM_RESTORE, began);
         *self.machine() = Some(machine);
         match outcome {
             Ok(_) => {}
@@ -519,10 +527,10 @@ impl RaftStateMachine<Types> for Machine {
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         {
-            let mut state = self.board.state();
+            let mut state = self.tracker.state();
             state.applied = self.applied;
-            state.since = Load::default();
-            state.frozen = Load::default();
+            state.since_checkpoint = LogSize::default();
+            state.in_progress = LogSize::default();
             state.current =
                 Some((meta.clone(), CheckpointFile { name, file: snapshot.file, incoming: None }));
         }
@@ -533,16 +541,16 @@ impl RaftStateMachine<Types> for Machine {
     async fn get_current_snapshot(
         &mut self,
     ) -> io::Result<
-        Option<Snapshot<super::CommittedLeader, crate::NodeId, super::Address, CheckpointFile>>,
+        Option<Snapshot<super::CommittedLeader, crate::NodeId, super::Node, CheckpointFile>>,
     > {
-        let current = self.board.state().current.clone();
+        let current = self.tracker.state().current.clone();
         Ok(current.map(|(meta, file)| Snapshot { meta, snapshot: file }))
     }
 }
 
-/// Hands on a checkpoint that is already written.
+/// Snapshot builder that returns a checkpoint which is already written.
 pub(crate) struct Builder {
-    built: Option<Snapshot<super::CommittedLeader, crate::NodeId, super::Address, CheckpointFile>>,
+    built: Option<Snapshot<super::CommittedLeader, crate::NodeId, super::Node, CheckpointFile>>,
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
@@ -550,7 +558,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
 
     async fn build_snapshot(
         &mut self,
-    ) -> io::Result<Snapshot<super::CommittedLeader, crate::NodeId, super::Address, CheckpointFile>>
+    ) -> io::Result<Snapshot<super::CommittedLeader, crate::NodeId, super::Node, CheckpointFile>>
     {
         self.built.take().ok_or_else(|| io::Error::other("there is no new checkpoint"))
     }
@@ -562,7 +570,7 @@ mod tests {
     use crate::disk::MemoryDisk;
 
     #[test]
-    fn a_transfer_leaves_others_alone_and_nothing_behind() {
+    fn a_transfer_removes_only_its_own_file() {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
         let first = Arc::new(IncomingFile::create(&disk, 1).unwrap());
         let file = checkpoint::Writer::new(Arc::clone(&first.file), &checkpoint::Meta::default());
@@ -572,7 +580,7 @@ mod tests {
         let second = IncomingFile::create(&disk, 2).unwrap();
         second.file.write_at(0, b"other").unwrap();
         assert!(first.file.len().unwrap() > 5);
-        // Installed under another name, which stays.
+        // An installed checkpoint has been renamed, and stays.
         disk.rename(&first.name, "checkpoint").unwrap();
         drop((first, second));
         assert_eq!(disk.list().unwrap(), ["checkpoint"]);

@@ -1,11 +1,11 @@
-//! The only place that names the Raft library: its types, our storage and network under them, and their bytes.
+//! Adapters for the Raft library (openraft): its type parameters, storage, network, and the encoding of its messages.
 
 pub(crate) mod codec;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod runtime;
 pub(crate) mod storage;
-mod watched;
+mod watch;
 
 #[cfg(all(test, feature = "sim"))]
 mod tests;
@@ -15,16 +15,16 @@ use std::fmt;
 use bytes::Bytes;
 
 use crate::log::EntryId;
-use crate::machine::Reply;
+use crate::machine::ApplyResponse;
 use crate::peer::NodeId;
 
 openraft::declare_raft_types!(
-    /// The types that the library is used with, everywhere.
+    /// Type parameters of the Raft library.
     pub(crate) Types:
         D = Command,
-        R = Answer,
+        R = CommandResponse,
         NodeId = NodeId,
-        Node = Address,
+        Node = Node,
         Term = u64,
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, NodeId>,
         AsyncRuntime = runtime::SeededRuntime,
@@ -33,13 +33,13 @@ openraft::declare_raft_types!(
 pub(crate) type LogId = openraft::alias::LogIdOf<Types>;
 pub(crate) type Vote = openraft::alias::VoteOf<Types>;
 pub(crate) type Entry = openraft::alias::EntryOf<Types>;
-pub(crate) type Membership = openraft::Membership<NodeId, Address>;
+pub(crate) type Membership = openraft::Membership<NodeId, Node>;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
 pub(crate) type CommittedLeader = openraft::alias::CommittedLeaderIdOf<Types>;
 pub(crate) type Raft = openraft::Raft<Types, machine::Machine>;
 
-/// A command; the library sees nothing but its length.
+/// A proposed command. The library prints only its length.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Command(pub(crate) Bytes);
 
@@ -55,12 +55,12 @@ impl fmt::Display for Command {
     }
 }
 
-/// What the machine answers.
-pub(crate) struct Answer(pub(crate) Reply);
+/// Response of the state machine to a command.
+pub(crate) struct CommandResponse(pub(crate) ApplyResponse);
 
-/// A member's attributes, beside its id.
+/// Address and name of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Address {
+pub(crate) struct Node {
     pub(crate) address: String,
     pub(crate) name: String,
 }

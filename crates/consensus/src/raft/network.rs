@@ -1,4 +1,4 @@
-//! The caller's transport as the Raft library wants it.
+//! Adapter from the Raft library to the caller's transport.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -19,56 +19,56 @@ use tokio::time::Instant;
 
 use super::codec::{Chunk, Envelope, Malformed, Request, Response};
 use super::machine::CheckpointFile;
-use super::{Address, Membership, Types, Vote, from_log_id};
+use super::{Membership, Node, Types, Vote, from_log_id};
 use crate::checkpoint;
-use crate::figures::{self, OfPeer};
+use crate::leader_health::LeaderHealth;
+use crate::metrics::{self, PeerMetrics};
 use crate::peer::{NodeId, Peer};
-use crate::standing::Standing;
 use crate::transport::{Transport, TransportError};
 
-/// Bytes of a checkpoint in one message.
+/// Size of a chunk of a checkpoint.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// How long the last chunk may take, in which the other side checks and installs all of it.
+/// Timeout of the last chunk, after which the receiver verifies and installs the checkpoint.
 pub(crate) const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// How long any other chunk may take.
+/// Timeout of any other chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a peer may ask for another offset before the transfer starts anew.
+/// How often a peer may ask for another offset before the transfer fails.
 const RESUMES_MAX: usize = 16;
 
-/// How often in a row a piece may get lost before the library decides how to go on.
+/// How often in a row a chunk may be lost before the transfer fails.
 const FAILURES_MAX: u32 = 8;
 
-/// How long to wait after the first such loss; the later waits are longer.
+/// Pause after the first lost chunk. It grows linearly.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Makes connections to peers.
+/// Creates connections to peers.
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
-    /// Whether this server may speak.
-    pub(crate) standing: Standing,
+    /// Decides whether this server may send messages.
+    pub(crate) health: LeaderHealth,
     /// This server.
-    pub(crate) me: Peer,
+    pub(crate) local: Peer,
     pub(crate) addresses: Addresses,
-    /// How long a message about entries may take.
+    /// Timeout of append requests.
     pub(crate) timeout: Duration,
 }
 
-/// Where members are now. The library keeps a connection as long as the member is one, wherever it moves.
+/// Current addresses of the members. The library keeps the connection of a member that changes its address.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Addresses {
-    known: Arc<Mutex<BTreeMap<NodeId, Address>>>,
+    known: Arc<Mutex<BTreeMap<NodeId, Node>>>,
 }
 
 impl Addresses {
-    fn known(&self) -> MutexGuard<'_, BTreeMap<NodeId, Address>> {
+    fn known(&self) -> MutexGuard<'_, BTreeMap<NodeId, Node>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// These are the members now.
+    /// Updates the addresses from the current membership.
     pub(crate) fn update(&self, membership: &Membership) {
         let mut known = self.known();
         if membership.nodes().ne(known.iter()) {
@@ -81,11 +81,11 @@ impl Addresses {
     }
 }
 
-/// The way to one peer.
+/// Connection to one peer.
 pub(crate) struct Connection {
     network: Network,
     peer: Peer,
-    figures: OfPeer,
+    metrics: PeerMetrics,
 }
 
 impl std::fmt::Debug for Network {
@@ -97,43 +97,43 @@ impl std::fmt::Debug for Network {
 impl RaftNetworkFactory<Types> for Network {
     type Network = Connection;
 
-    async fn new_client(&mut self, target: NodeId, node: &Address) -> Connection {
+    async fn new_client(&mut self, target: NodeId, node: &Node) -> Connection {
         Connection {
             network: self.clone(),
-            figures: OfPeer::new(&node.address),
+            metrics: PeerMetrics::new(&node.address),
             peer: to_peer(target, node),
         }
     }
 }
 
-pub(crate) fn to_peer(id: NodeId, node: &Address) -> Peer {
+pub(crate) fn to_peer(id: NodeId, node: &Node) -> Peer {
     Peer { id, address: node.address.clone(), name: node.name.clone() }
 }
 
-/// Why a call has no answer.
+/// Error of a request to a peer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
     #[error(transparent)]
     Transport(#[from] TransportError),
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     Timeout(Duration),
     #[error("refused: {0}")]
     Refused(String),
-    #[error("this server is silent, so that another is elected")]
+    #[error("this server has paused sending so that another is elected")]
     Silent,
-    #[error("malformed answer: {0}")]
+    #[error("malformed response: {0}")]
     Malformed(&'static str),
 }
 
 impl Network {
-    /// Sends a message and waits for its answer.
+    /// Sends a request and waits for its response.
     pub(crate) async fn call(
         &self,
         peer: &Peer,
         request: Request,
         timeout: Duration,
     ) -> Result<Response, CallError> {
-        if self.standing.is_silent() {
+        if self.health.is_silent() {
             return Err(CallError::Silent);
         }
         let message = Envelope { to: peer.id, request }.encode();
@@ -152,7 +152,7 @@ impl Network {
 impl From<CallError> for RPCError<Types> {
     fn from(error: CallError) -> Self {
         match error {
-            // The library waits a little before it tries again.
+            // The library pauses before it retries.
             CallError::Transport(TransportError::Unreachable(_))
             | CallError::Refused(_)
             | CallError::Silent => Self::Unreachable(Unreachable::from_string(error)),
@@ -164,16 +164,16 @@ impl From<CallError> for RPCError<Types> {
 }
 
 fn unexpected() -> RPCError<Types> {
-    CallError::Malformed("it answers another question").into()
+    CallError::Malformed("the response does not match the request").into()
 }
 
 impl RaftNetworkV2<Types> for Connection {
     type SnapshotData = CheckpointFile;
 
-    // One message to a follower at a time, of which the next takes along all that gathered meanwhile: with 64 proposers
-    // that is 60 entries a message and a sync, on followers as well, and 13 µs of processor time for an entry on three
-    // servers together (`examples/propose.rs`). Several under way at once would make more and smaller ones of them, and
-    // would have to arrive in order, which a transport need not promise.
+    // One append request per follower at a time. The next one takes all entries that have gathered meanwhile: with 64
+    // proposers that is 60 entries per message and per sync, on followers as well, and 13 µs of CPU time per entry on three
+    // servers together (`examples/propose.rs`). Pipelining would result in more and smaller messages, and would need a
+    // transport that keeps their order.
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
@@ -183,19 +183,19 @@ impl RaftNetworkV2<Types> for Connection {
         let (began, count) = (Instant::now(), rpc.entries.len());
         let answer = self.network.call(&self.peer, Request::Append(rpc), timeout).await;
         if count == 0 {
-            figures::note(&self.figures.heartbeat, began);
+            metrics::record(&self.metrics.heartbeat, began);
         } else {
-            figures::note(&self.figures.append, began);
-            self.figures.entries.increment(count as u64);
+            metrics::record(&self.metrics.append, began);
+            self.metrics.entries.increment(count as u64);
         }
         match answer? {
             Response::Append(response) => Ok(response),
             Response::Stranger => {
-                let introduction = Request::Introduce(self.network.me.clone());
-                let told = self.network.call(&self.peer, introduction, timeout).await;
-                told.map(drop)?;
-                // The next message finds it ready.
-                Err(CallError::Refused(String::from("the log lost its end")).into())
+                let introduction = Request::Introduce(self.network.local.clone());
+                let sent = self.network.call(&self.peer, introduction, timeout).await;
+                sent.map(drop)?;
+                // The peer is ready for the next append request.
+                Err(CallError::Refused(String::from("the log tail was lost")).into())
             }
             _ => Err(unexpected()),
         }
@@ -208,7 +208,7 @@ impl RaftNetworkV2<Types> for Connection {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let began = Instant::now();
         let answer = self.network.call(&self.peer, Request::Vote(rpc), option.hard_ttl()).await;
-        figures::note(&figures::ELECT, began);
+        metrics::record(&metrics::ELECT, began);
         match answer? {
             Response::Vote(response) => Ok(response),
             _ => Err(unexpected()),
@@ -229,7 +229,7 @@ impl RaftNetworkV2<Types> for Connection {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<super::CommittedLeader, NodeId, Address, CheckpointFile>,
+        snapshot: Snapshot<super::CommittedLeader, NodeId, Node, CheckpointFile>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
@@ -240,7 +240,7 @@ impl RaftNetworkV2<Types> for Connection {
             biased;
             closed = cancel => Err(closed.into()),
             sent = send => {
-                figures::note(&self.figures.install, began);
+                metrics::record(&self.metrics.install, began);
                 sent
             }
         }
@@ -254,7 +254,8 @@ impl RaftNetworkV2<Types> for Connection {
         match self.network.call(&self.peer, Request::Transfer(req), option.hard_ttl()).await? {
             Response::Transfer { accepted: true } => Ok(Ok(())),
             Response::Transfer { accepted: false } => {
-                Err(CallError::Refused(String::from("the peer does not take over")).into())
+                Err(CallError::Refused(String::from("the peer refused the leadership transfer"))
+                    .into())
             }
             _ => Err(unexpected()),
         }
@@ -268,21 +269,21 @@ impl Connection {
         last: crate::log::EntryId,
         checkpoint: CheckpointFile,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let broken = |error: io::Error| {
+        let read_error = |error: io::Error| {
             StreamingError::from(RPCError::from(CallError::Refused(format!(
-                "own checkpoint: {error}"
+                "cannot read the local checkpoint: {error}"
             ))))
         };
-        let fingerprint = checkpoint::fingerprint(&*checkpoint.file).map_err(broken)?;
+        let fingerprint = checkpoint::fingerprint(&*checkpoint.file).map_err(read_error)?;
         let length = fingerprint.length;
         let mut offset = 0;
-        // An empty piece first: the answer says how much of this file the other side has already.
+        // An empty chunk first: its response is the offset up to which the receiver has this file already.
         let mut size = 0;
         let mut resumes = 0;
         let mut failures = 0;
         loop {
             let mut bytes = vec![0; size];
-            checkpoint.file.read_at(offset, &mut bytes).map_err(broken)?;
+            checkpoint.file.read_at(offset, &mut bytes).map_err(read_error)?;
             let next = offset + size as u64;
             let is_last = next == length;
             let chunk =
@@ -302,7 +303,7 @@ impl Connection {
                     wanted
                 }
                 Ok(_) => return Err(unexpected().into()),
-                // The library would begin with the newest checkpoint, of which the other side has nothing.
+                // On an error the library would start over with the newest checkpoint, of which the receiver has nothing.
                 Err(CallError::Transport(_) | CallError::Timeout(_))
                     if !is_last && failures < FAILURES_MAX =>
                 {

@@ -1,7 +1,7 @@
-//! The runtime that the Raft library runs on: tokio's, but with all chance drawn from a seed.
+//! Async runtime of the Raft library: tokio with a seeded random generator.
 //!
-//! Production and simulation use the same one, so that the library is instantiated once and what is simulated is what
-//! runs.
+//! Production and simulation use the same runtime, so that the library is instantiated only once and simulations test the
+//! code that runs in production.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -16,39 +16,39 @@ use rand::rand_core::TryRng;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// Tokio with seeded chance.
+/// Tokio with a seeded random generator.
 #[derive(Debug)]
 pub(crate) struct SeededRuntime(TokioRuntime);
 
-/// Where threads that nobody seeded take their chance from: production runs on one thread, but need not.
+/// Seed for threads that have none. Production runs on one thread, but this isn't required.
 static NEXT_SEED: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
-    static CHANCE: RefCell<Option<ChaCha8Rng>> = const { RefCell::new(None) };
+    static RNG: RefCell<Option<ChaCha8Rng>> = const { RefCell::new(None) };
 }
 
-/// Seeds the chance of this thread, and of threads that begin to draw later.
+/// Seeds the random generator of this thread, and of threads that use theirs for the first time later.
 pub(crate) fn seed(seed: u64) {
     NEXT_SEED.store(seed.wrapping_add(1), Ordering::Relaxed);
-    CHANCE.with_borrow_mut(|chance| *chance = Some(ChaCha8Rng::seed_from_u64(seed)));
+    RNG.with_borrow_mut(|rng| *rng = Some(ChaCha8Rng::seed_from_u64(seed)));
 }
 
-/// The seeded generator of this thread.
+/// The seeded random generator of this thread.
 #[derive(Debug)]
-pub(crate) struct SeededChance;
+pub(crate) struct SeededRng;
 
-impl SeededChance {
+impl SeededRng {
     fn draw<T>(draw: impl FnOnce(&mut ChaCha8Rng) -> T) -> T {
-        CHANCE.with_borrow_mut(|chance| {
-            let chance = chance.get_or_insert_with(|| {
+        RNG.with_borrow_mut(|rng| {
+            let rng = rng.get_or_insert_with(|| {
                 ChaCha8Rng::seed_from_u64(NEXT_SEED.fetch_add(1, Ordering::Relaxed))
             });
-            draw(chance)
+            draw(rng)
         })
     }
 }
 
-impl TryRng for SeededChance {
+impl TryRng for SeededRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -60,13 +60,13 @@ impl TryRng for SeededChance {
     }
 
     fn try_fill_bytes(&mut self, out: &mut [u8]) -> Result<(), Infallible> {
-        Self::draw(|chance| chance.fill_bytes(out));
+        Self::draw(|rng| rng.fill_bytes(out));
         Ok(())
     }
 }
 
-/// Waits shorter than this are over at once: tokio's timer counts in milliseconds, and the library has a wait of one
-/// microsecond in the path of each write.
+/// Shorter sleeps return at once: tokio's timer has a resolution of a millisecond, and the library sleeps for a microsecond
+/// in each write.
 const SHORTEST_SLEEP: Duration = Duration::from_micros(100);
 
 impl AsyncRuntime for SeededRuntime {
@@ -76,9 +76,9 @@ impl AsyncRuntime for SeededRuntime {
     type Instant = TokioInstant;
     type TimeoutError = tokio::time::error::Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = tokio::time::Timeout<T>;
-    type ThreadLocalRng = SeededChance;
+    type ThreadLocalRng = SeededRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    type Watch = super::watched::Watched;
+    type Watch = super::watch::OrderedWatch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 
@@ -126,7 +126,7 @@ impl AsyncRuntime for SeededRuntime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        SeededChance
+        SeededRng
     }
 
     fn new(threads: usize) -> Self {

@@ -1,4 +1,4 @@
-//! The segment log as the Raft library wants it.
+//! Adapter from the Raft library to the segmented log.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -15,23 +15,27 @@ use tokio::sync::oneshot;
 use super::codec::{self, Malformed};
 use super::{Entry, LogId, Types, Vote, from_log_id, to_log_id};
 use crate::durable;
-use crate::log::{Done, Log};
-use crate::recovery::Recovered;
+use crate::log::{Callback, Log};
+use crate::recovery::RecoveredMembership;
 
-/// Bytes of entries that go into one message to a peer, or are read at a time, if one entry doesn't take more.
+/// Maximum size of the entries in one message or one read, unless a single entry is larger.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The log and the vote. Clones are the same.
+/// The log and the vote. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct Storage {
     log: Log,
     vote: Arc<Mutex<Option<Vote>>>,
-    /// Members that stand in for those in the log.
-    recovered: Option<Arc<Recovered>>,
+    /// Membership that replaces those in the log.
+    recovered: Option<Arc<RecoveredMembership>>,
 }
 
 impl Storage {
-    pub(crate) fn new(log: Log, vote: Option<Vote>, recovered: Option<Recovered>) -> Self {
+    pub(crate) fn new(
+        log: Log,
+        vote: Option<Vote>,
+        recovered: Option<RecoveredMembership>,
+    ) -> Self {
         Self { recovered: recovered.map(Arc::new), log, vote: Arc::new(Mutex::new(vote)) }
     }
 
@@ -54,24 +58,24 @@ impl Storage {
 }
 
 fn damaged(Malformed(reason): Malformed) -> io::Error {
-    io::Error::new(
-        io::ErrorKind::InvalidData,
-        format!("an entry of the log makes no sense: {reason}"),
+    io::Error::new(io::ErrorKind::InvalidData, format!("malformed log entry: {reason}"))
+}
+
+/// Returns a callback, and a future that resolves to its argument.
+fn completion() -> (Callback, impl Future<Output = io::Result<()>>) {
+    let (sender, receiver) = oneshot::channel();
+    let done: Callback = Box::new(move |outcome| {
+        // The caller may have stopped waiting.
+        let _ = sender.send(outcome);
+    });
+    (
+        done,
+        async move { receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log is closed"))) },
     )
 }
 
-/// A callback and the future of what it is told.
-fn outcome() -> (Done, impl Future<Output = io::Result<()>>) {
-    let (tell, told) = oneshot::channel();
-    let done: Done = Box::new(move |outcome| {
-        // Nobody may be waiting any more.
-        let _ = tell.send(outcome);
-    });
-    (done, async move { told.await.unwrap_or_else(|_| Err(io::Error::other("the log is closed"))) })
-}
-
-/// The indexes in a range: the first, and the one after the last.
-fn ends(range: &impl RangeBounds<u64>) -> (u64, u64) {
+/// Returns the start and the exclusive end of a range.
+fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
         Bound::Excluded(start) => start.saturating_add(1),
@@ -93,9 +97,9 @@ impl RaftLogReader<Types> for Storage {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (start, end) = ends(&range);
+        let (start, end) = bounds(&range);
         let storage = self.clone();
-        // A little at a time: what is to be applied after a start may be larger than memory.
+        // Read in batches, since the entries to apply after a start may be larger than memory.
         stream::try_unfold(
             (start, VecDeque::new()),
             move |(next, mut read): (u64, VecDeque<Entry>)| {
@@ -114,7 +118,7 @@ impl RaftLogReader<Types> for Storage {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (start, end) = ends(&range);
+        let (start, end) = bounds(&range);
         self.read(start, end, usize::MAX)
     }
 
@@ -131,7 +135,7 @@ impl RaftLogStorage<Types> for Storage {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
-        let (dropped, last) = self.log.ends();
+        let (dropped, last) = self.log.bounds();
         Ok(LogState {
             last_purged_log_id: dropped.map(to_log_id),
             last_log_id: last.map(to_log_id),
@@ -143,7 +147,7 @@ impl RaftLogStorage<Types> for Storage {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let (done, saved) = outcome();
+        let (done, saved) = completion();
         self.log.replace(durable::VOTE_FILE, codec::encode_vote(vote), done);
         saved.await?;
         *self.vote.lock().unwrap_or_else(PoisonError::into_inner) = Some(*vote);
@@ -172,13 +176,13 @@ impl RaftLogStorage<Types> for Storage {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
-        let (done, cut) = outcome();
-        self.log.cut_behind(last.map(from_log_id), done);
+        let (done, cut) = completion();
+        self.log.truncate_after(last.map(from_log_id), done);
         cut.await
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        // Not awaited: removing files takes its time, and an entry that comes back after a crash does no harm.
+        // Not awaited: removing files takes time, and entries that reappear after a crash do no harm.
         self.log.drop_through(from_log_id(log_id), Box::new(drop));
         Ok(())
     }

@@ -1,6 +1,6 @@
-//! A follower whose leaders' messages overtake each other, repeat themselves and come in any order.
+//! Tests a follower with reordered, duplicated and delayed messages of several leaders.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a panic reports where the test failed")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::codec::{self, Chunk, Envelope, Request};
-use super::{Address, Membership, Vote, to_log_id};
+use super::{Membership, Node, Vote, to_log_id};
 use crate::checkpoint::{self, Meta};
 use crate::disk::{Disk, MemoryDisk};
 use crate::log::{Body, Entry, EntryId};
@@ -25,7 +25,7 @@ use crate::{Config, Consensus, NoTransport};
 const LEADER: u64 = 1;
 const FOLLOWER: u64 = 2;
 
-/// What a leader holds. The next one holds all that was committed.
+/// The log of a leader. Its successor has all committed entries.
 struct Leader {
     term: u64,
     log: Vec<Entry>,
@@ -33,7 +33,7 @@ struct Leader {
 }
 
 fn members() -> Bytes {
-    let nodes: BTreeMap<u64, Address> = (1..=3).map(|id| (id, Address::default())).collect();
+    let nodes: BTreeMap<u64, Node> = (1..=3).map(|id| (id, Node::default())).collect();
     let voters = nodes.keys().copied().collect();
     codec::encode_membership(&Membership::new(vec![voters], nodes).unwrap())
 }
@@ -54,17 +54,17 @@ impl Leader {
         }
     }
 
-    /// Another is elected, which doesn't hold all that was not committed.
-    fn depose(&mut self, chance: &mut ChaCha8Rng) {
-        let kept = chance.random_range(self.committed..self.log.len());
+    /// Elects another leader, which may lack uncommitted entries.
+    fn depose(&mut self, rng: &mut ChaCha8Rng) {
+        let kept = rng.random_range(self.committed..self.log.len());
         self.log.truncate(kept + 1);
         self.term += 1;
         self.write(1);
     }
 
-    fn commit(&mut self, chance: &mut ChaCha8Rng) {
-        let through = chance.random_range(self.committed..self.log.len());
-        // What earlier leaders wrote is committed with an entry of this one.
+    fn commit(&mut self, rng: &mut ChaCha8Rng) {
+        let through = rng.random_range(self.committed..self.log.len());
+        // Entries of earlier terms are only committed together with one of the current term.
         if self.log[through].id.term == self.term {
             self.committed = through;
         }
@@ -86,7 +86,7 @@ impl Leader {
         })
     }
 
-    /// The state at an entry, in one piece.
+    /// Returns a request with the checkpoint at an entry as a single chunk.
     fn checkpoint(&self, at: usize) -> Request {
         let mut machine = ListMachine::new();
         let batch = self.log[..=at].iter().map(|entry| Committed {
@@ -103,7 +103,7 @@ impl Leader {
         let meta = Meta { last, membership_id: Some(EntryId::default()), membership: members() };
         let file = MemoryDisk::new().create("checkpoint").unwrap();
         let mut writer = checkpoint::Writer::new(Arc::clone(&file), &meta).unwrap();
-        machine.freeze().unwrap().write_to(&mut writer).unwrap();
+        machine.view().unwrap().write_to(&mut writer).unwrap();
         writer.finish().unwrap();
         let mut bytes = vec![0; usize::try_from(file.len().unwrap()).unwrap()];
         file.read_at(0, &mut bytes).unwrap();
@@ -118,16 +118,16 @@ impl Leader {
     }
 }
 
-async fn tell(follower: &Consensus, request: Request) {
+async fn send(follower: &Consensus, request: Request) {
     let envelope = Envelope { to: FOLLOWER, request };
     follower.handle(envelope.encode()).await;
 }
 
-async fn life(seed: u64) -> Result<(), String> {
-    let mut chance = ChaCha8Rng::seed_from_u64(seed);
+async fn run_seed(seed: u64) -> Result<(), String> {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let storage = Storage::new("disk", seed, Trace::begin());
-    // A slow disk gives a checkpoint that is being installed time for others to come.
-    let delay = [0, 2, 8, 60][chance.random_range(0..4)];
+    // With a slow disk other requests arrive while a checkpoint is being installed.
+    let delay = [0, 2, 8, 60][rng.random_range(0..4)];
     storage.set_sync_delay_max(Duration::from_millis(delay));
     let machine = ListMachine::new();
     let config = Config { id: FOLLOWER, seed, ..Config::default() };
@@ -137,55 +137,55 @@ async fn life(seed: u64) -> Result<(), String> {
     let follower = follower.map_err(|error| error.to_string())?;
     let mut leader = Leader::first();
     let mut calls = JoinSet::new();
-    for _ in 0..chance.random_range(10..120) {
-        let request = match chance.random_range(0..16) {
+    for _ in 0..rng.random_range(10..120) {
+        let request = match rng.random_range(0..16) {
             0..=2 => {
-                leader.write(chance.random_range(1..8));
+                leader.write(rng.random_range(1..8));
                 continue;
             }
             3..=5 => {
-                leader.commit(&mut chance);
+                leader.commit(&mut rng);
                 continue;
             }
             6 => {
-                leader.depose(&mut chance);
+                leader.depose(&mut rng);
                 continue;
             }
             7 => {
-                sleep(Duration::from_millis(chance.random_range(1..10))).await;
+                sleep(Duration::from_millis(rng.random_range(1..10))).await;
                 continue;
             }
-            8 | 9 => leader.checkpoint(chance.random_range(0..=leader.committed)),
+            8 | 9 => leader.checkpoint(rng.random_range(0..=leader.committed)),
             _ => {
-                let from = chance.random_range(0..leader.log.len());
-                let to = chance.random_range(from..=leader.log.len());
+                let from = rng.random_range(0..leader.log.len());
+                let to = rng.random_range(from..=leader.log.len());
                 leader.append(from, to)
             }
         };
-        let delay = Duration::from_micros(chance.random_range(0..4000));
-        let (follower, is_late) = (follower.clone(), chance.random_bool(0.4));
-        let has_patience = chance.random_bool(0.8);
+        let delay = Duration::from_micros(rng.random_range(0..4000));
+        let (follower, is_late) = (follower.clone(), rng.random_bool(0.4));
+        let waits = rng.random_bool(0.8);
         calls.spawn(async move {
             if is_late {
                 sleep(delay).await;
             }
-            if has_patience {
-                tell(&follower, request).await;
+            if waits {
+                send(&follower, request).await;
             } else {
-                // Its sender gives up, and the call ends with it.
-                let _ = timeout(delay, tell(&follower, request)).await;
+                // The sender cancels the call.
+                let _ = timeout(delay, send(&follower, request)).await;
             }
         });
-        for _ in 0..chance.random_range(0..6) {
+        for _ in 0..rng.random_range(0..6) {
             tokio::task::yield_now().await;
         }
     }
-    leader.depose(&mut chance);
+    leader.depose(&mut rng);
     leader.committed = leader.log.len() - 1;
     let last = leader.committed as u64;
     let catch_up = async {
         while machine.applied() < last {
-            tell(&follower, leader.append(0, leader.log.len())).await;
+            send(&follower, leader.append(0, leader.log.len())).await;
             sleep(Duration::from_millis(20)).await;
         }
     };
@@ -206,13 +206,13 @@ async fn life(seed: u64) -> Result<(), String> {
 }
 
 #[test]
-fn a_follower_survives_messages_in_any_order() {
+fn a_follower_handles_messages_in_any_order() {
     let count = std::env::var("FOLLOWER_SEEDS").map_or(100, |text| text.parse().unwrap());
     let mut failures = Vec::new();
     for seed in 0..count {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-        if let Err(why) = runtime.unwrap().block_on(life(seed)) {
+        if let Err(why) = runtime.unwrap().block_on(run_seed(seed)) {
             failures.push(format!("seed {seed}: {why}"));
         }
     }

@@ -1,4 +1,4 @@
-//! A disk that forgets what wasn't synced, tears it, fills up and fails.
+//! Simulated disk that loses or tears unsynced writes, fills up and fails.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,10 +13,10 @@ use crate::checkpoint;
 use crate::disk::{Disk, File, Workers};
 use crate::log::segment;
 
-/// What a disk writes in one piece.
+/// Size of an atomic write.
 const SECTOR: usize = 512;
 
-/// The medium: survives crashes. [`Storage::attach`] gives the disk that one life of a server sees.
+/// Storage medium that survives crashes. [`Storage::attach`] returns a disk for one run of a server.
 #[derive(Clone, Debug)]
 pub struct Storage {
     medium: Arc<Mutex<Medium>>,
@@ -25,45 +25,45 @@ pub struct Storage {
 #[derive(Debug)]
 struct Medium {
     name: String,
-    chance: ChaCha8Rng,
+    rng: ChaCha8Rng,
     trace: Trace,
-    /// Which life is going on; handles of earlier ones are dead.
-    life: u64,
+    /// Number of the current run. Handles of earlier runs return errors.
+    run: u64,
     next_file: u64,
     files: BTreeMap<u64, Content>,
     directory: BTreeMap<String, u64>,
-    /// The directory after the last sync of it, and what was done to it since, in order.
+    /// The directory at its last sync, and the changes since, in order.
     durable_directory: BTreeMap<String, u64>,
     changes: Vec<Change>,
     fault: DiskFault,
-    /// The end of this life: after so many more changes, in this way.
-    fuse: Option<(u64, Death)>,
+    /// Crash that follows after this number of further changes.
+    crash_point: Option<(u64, Crash)>,
     sync_delay_max: Duration,
 }
 
-/// How a server's life ends.
+/// How a run of a server ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Death {
-    /// The process is killed: what was written is there afterwards, synced or not.
+pub enum Crash {
+    /// The process is killed. All writes survive, synced or not.
     Killed,
-    /// The plug is pulled, see [`Storage::crash`].
+    /// Power is lost, see [`Storage::crash`].
     PowerLost {
-        /// Whether what wasn't synced may be there in part.
+        /// Whether unsynced writes may survive in part.
         may_tear: bool,
     },
 }
 
-/// What is wrong with the disk.
+/// Fault of a simulated disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DiskFault {
-    /// Nothing.
+    /// No fault.
     #[default]
     None,
-    /// Every sync fails. What was to be synced stays readable, and later syncs take it for synced, as in a kernel.
+    /// Every sync fails. The unsynced data stays readable, and later syncs treat it as synced, as the kernel does.
     SyncFails,
-    /// Syncs hang until the fault is mended or the server dies.
+    /// Syncs hang until the fault is removed or the server crashes.
     SyncStalls,
-    /// Nothing more can be written.
+    /// The disk is full.
     Full,
 }
 
@@ -71,7 +71,7 @@ pub enum DiskFault {
 struct Content {
     durable: Vec<u8>,
     current: Vec<u8>,
-    /// What was done since the last sync.
+    /// Changes since the last sync.
     pending: Vec<Pending>,
 }
 
@@ -87,24 +87,24 @@ enum Change {
     Remove(String),
 }
 
-/// A file larger than this is a mistake of the simulation.
+/// Maximum size of a file. A larger one is a bug in the simulation.
 const FILE_MAX: u64 = 1 << 30;
 
 impl Storage {
-    /// An empty medium.
+    /// Creates an empty storage medium.
     pub fn new(name: &str, seed: u64, trace: Trace) -> Self {
         let medium = Medium {
             name: String::from(name),
-            chance: ChaCha8Rng::seed_from_u64(seed),
+            rng: ChaCha8Rng::seed_from_u64(seed),
             trace,
-            life: 0,
+            run: 0,
             next_file: 0,
             files: BTreeMap::new(),
             directory: BTreeMap::new(),
             durable_directory: BTreeMap::new(),
             changes: Vec::new(),
             fault: DiskFault::None,
-            fuse: None,
+            crash_point: None,
             sync_delay_max: Duration::from_millis(3),
         };
         Self { medium: Arc::new(Mutex::new(medium)) }
@@ -114,39 +114,39 @@ impl Storage {
         self.medium.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The disk for the next life of the server.
+    /// Returns the disk for the next run of the server.
     pub fn attach(&self) -> SimDisk {
-        let life = self.medium().life;
-        SimDisk { storage: self.clone(), life }
+        let life = self.medium().run;
+        SimDisk { storage: self.clone(), run: life }
     }
 
-    /// Pulls the plug: what was written but not synced may or may not be there afterwards; with `may_tear`, sector by
-    /// sector. Disks attached before are dead.
+    /// Simulates a power loss: unsynced writes may be lost, with `may_tear` sector by sector. Disks that were attached
+    /// before return errors.
     pub fn crash(&self, may_tear: bool) {
         self.medium().crash(may_tear);
     }
 
-    /// Kills the process: what was written is there afterwards, synced or not. Disks attached before are dead.
+    /// Simulates the kill of the process: all writes survive, synced or not. Disks that were attached before return errors.
     pub fn kill(&self) {
         self.medium().kill();
     }
 
-    /// Ends this life before the change after so many more: each write, sync, creation, renaming and removal is one.
-    pub fn die_after(&self, changes: u64, death: Death) {
-        self.medium().fuse = Some((changes, death));
+    /// Schedules a crash after this number of further changes. Each write, sync, creation, rename and removal is a change.
+    pub fn crash_after(&self, changes: u64, death: Crash) {
+        self.medium().crash_point = Some((changes, death));
     }
 
-    /// Whether the end that [`die_after`](Self::die_after) set is still to come.
-    pub fn is_to_die(&self) -> bool {
-        self.medium().fuse.is_some()
+    /// Whether the crash that [`crash_after`](Self::crash_after) scheduled is still pending.
+    pub fn is_crash_pending(&self) -> bool {
+        self.medium().crash_point.is_some()
     }
 
-    /// Breaks or mends the disk.
+    /// Sets or removes a fault.
     pub fn set_fault(&self, fault: DiskFault) {
         self.medium().fault = fault;
     }
 
-    /// Lets syncs hang, if nothing else is wrong with the disk.
+    /// Makes syncs hang, unless the disk has another fault.
     pub fn stall(&self) {
         let mut medium = self.medium();
         if medium.fault == DiskFault::None {
@@ -154,7 +154,7 @@ impl Storage {
         }
     }
 
-    /// Mends a disk whose syncs hang.
+    /// Ends the fault that [`stall`](Self::stall) began.
     pub fn unstall(&self) {
         let mut medium = self.medium();
         if medium.fault == DiskFault::SyncStalls {
@@ -162,12 +162,12 @@ impl Storage {
         }
     }
 
-    /// How long a sync takes at most.
+    /// Sets the maximum duration of a sync.
     pub fn set_sync_delay_max(&self, delay: Duration) {
         self.medium().sync_delay_max = delay;
     }
 
-    /// Changes bytes of a file as if the medium had decayed. Returns false if they don't exist.
+    /// Flips the bits of `mask` in one byte of a file. Returns false if the byte doesn't exist.
     pub fn damage(&self, name: &str, offset: usize, mask: u8) -> bool {
         let mut medium = self.medium();
         let Some(file) = medium.directory.get(name).copied() else {
@@ -185,8 +185,8 @@ impl Storage {
         true
     }
 
-    /// Changes the end of what was written last into the log, synced or not: what a server with peers must survive.
-    /// Returns false if nothing was written.
+    /// Damages the newest record of the log, synced or not, which a server with peers must survive. Returns false if there
+    /// is no record.
     pub fn damage_newest_record(&self) -> bool {
         let newest = {
             let medium = self.medium();
@@ -196,14 +196,14 @@ impl Storage {
         let Some(name) = newest else { return false };
         let bytes = self.read(&name).unwrap_or_default();
         match bytes.iter().rposition(|byte| *byte != 0) {
-            Some(place) if place >= segment::SEGMENT_HEADER => self.damage(&name, place, 0x80),
+            Some(offset) if offset >= segment::SEGMENT_HEADER => self.damage(&name, offset, 0x80),
             Some(_) | None => false,
         }
     }
 
-    /// Flips one bit somewhere in a segment of the log or in a checkpoint. Returns false if there is none.
-    pub fn decay(&self) -> bool {
-        let spot = {
+    /// Flips a random bit in a log segment or a checkpoint. Returns false if there is none.
+    pub fn flip_random_bit(&self) -> bool {
+        let target = {
             let mut guard = self.medium();
             let medium = &mut *guard;
             let files = medium.directory.iter();
@@ -216,23 +216,23 @@ impl Storage {
             if files.is_empty() {
                 return false;
             }
-            let (name, file) = &files[medium.chance.random_range(0..files.len())];
+            let (name, file) = &files[medium.rng.random_range(0..files.len())];
             let content = medium.files.get(file);
             let bytes = content.map_or(&[][..], |content| &content.current);
-            // Half of the time where something is written; most of a segment is zeros.
+            // Half of the time within the written part, since most of a segment is zeros.
             let written = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) + 1;
-            let end = if medium.chance.random_bool(0.5) { written } else { bytes.len() };
+            let end = if medium.rng.random_bool(0.5) { written } else { bytes.len() };
             if end == 0 || bytes.is_empty() {
                 return false;
             }
-            let place = medium.chance.random_range(0..end.min(bytes.len()));
-            (name.clone(), place, 1 << medium.chance.random_range(0..8))
+            let offset = medium.rng.random_range(0..end.min(bytes.len()));
+            (name.clone(), offset, 1 << medium.rng.random_range(0..8))
         };
-        let (name, place, mask) = spot;
-        self.damage(&name, place, mask)
+        let (name, offset, mask) = target;
+        self.damage(&name, offset, mask)
     }
 
-    /// Cuts a file off as if the medium had decayed.
+    /// Truncates a file. Returns false if there is none.
     pub fn truncate(&self, name: &str, len: usize) -> bool {
         let mut medium = self.medium();
         let Some(file) = medium.directory.get(name).copied() else {
@@ -247,28 +247,28 @@ impl Storage {
         true
     }
 
-    /// Removes a file as an accident would. Returns false if there is none.
-    pub fn lose(&self, name: &str) -> bool {
+    /// Removes a file durably, without an operation of the server. Returns false if there is none.
+    pub fn remove_file(&self, name: &str) -> bool {
         let mut medium = self.medium();
         medium.durable_directory.remove(name);
         medium.changes.retain(|change| !matches!(change, Change::Put(put, _) if put == name));
         medium.directory.remove(name).is_some()
     }
 
-    /// Removes the newest segment of the log. Returns false if there is none.
-    pub fn lose_newest_segment(&self) -> bool {
+    /// Removes the newest log segment. Returns false if there is none.
+    pub fn remove_newest_segment(&self) -> bool {
         let newest = self.segments().pop();
-        newest.is_some_and(|name| self.lose(&name))
+        newest.is_some_and(|name| self.remove_file(&name))
     }
 
-    /// The names of the log's segments, oldest first.
+    /// Returns the names of the log segments, oldest first.
     pub fn segments(&self) -> Vec<String> {
         let medium = self.medium();
         let names = medium.directory.keys();
         names.filter(|name| segment::sequence_of(name).is_some()).cloned().collect()
     }
 
-    /// Puts a file there, as somebody would who copies it from elsewhere.
+    /// Writes a file durably, without an operation of the server.
     pub fn write(&self, name: &str, bytes: &[u8]) {
         let mut medium = self.medium();
         let file = medium.next_file;
@@ -280,14 +280,14 @@ impl Storage {
         medium.durable_directory.insert(String::from(name), file);
     }
 
-    /// What a file holds.
+    /// Returns the content of a file.
     pub fn read(&self, name: &str) -> Option<Vec<u8>> {
         let medium = self.medium();
         let file = medium.directory.get(name)?;
         Some(medium.files.get(file)?.current.clone())
     }
 
-    /// An independent copy in the state after a clean stop.
+    /// Returns an independent copy, with all writes synced.
     pub fn fork(&self) -> Self {
         let medium = self.medium();
         let copy = Self::new(&medium.name, 0, medium.trace.clone());
@@ -309,9 +309,9 @@ impl Storage {
 }
 
 impl Medium {
-    /// Something is to be changed. Does the server live to see it?
-    fn burn(&mut self) -> io::Result<()> {
-        match &mut self.fuse {
+    /// Counts a change, and crashes the server if a scheduled crash is due.
+    fn count_change(&mut self) -> io::Result<()> {
+        match &mut self.crash_point {
             None => return Ok(()),
             Some((left @ 1.., _)) => {
                 *left -= 1;
@@ -319,24 +319,24 @@ impl Medium {
             }
             Some((0, _)) => {}
         }
-        match self.fuse.take() {
-            Some((_, Death::PowerLost { may_tear })) => self.crash(may_tear),
-            Some((_, Death::Killed)) => self.kill(),
+        match self.crash_point.take() {
+            Some((_, Crash::PowerLost { may_tear })) => self.crash(may_tear),
+            Some((_, Crash::Killed)) => self.kill(),
             None => {}
         }
         Err(crashed())
     }
 
     fn kill(&mut self) {
-        self.life += 1;
+        self.run += 1;
         self.fault = DiskFault::None;
     }
 
     fn crash(&mut self, may_tear: bool) {
-        self.life += 1;
+        self.run += 1;
         self.fault = DiskFault::None;
-        // A journal keeps changes of the directory in order.
-        let kept = self.chance.random_range(0..=self.changes.len());
+        // A file system with a journal keeps directory changes in order.
+        let kept = self.rng.random_range(0..=self.changes.len());
         for change in self.changes.drain(..).take(kept) {
             change.apply(&mut self.durable_directory);
         }
@@ -345,7 +345,7 @@ impl Medium {
         let named: Vec<u64> = self.directory.values().copied().collect();
         self.files.retain(|file, _| named.contains(file));
         for content in self.files.values_mut() {
-            content.crash(may_tear, &mut self.chance);
+            content.crash(may_tear, &mut self.rng);
         }
         self.trace.event("crash", &[self.name.as_bytes()]);
     }
@@ -365,19 +365,19 @@ impl Change {
 }
 
 impl Content {
-    fn crash(&mut self, may_tear: bool, chance: &mut ChaCha8Rng) {
-        let fate = chance.random_range(0..3);
+    fn crash(&mut self, may_tear: bool, rng: &mut ChaCha8Rng) {
+        let outcome = rng.random_range(0..3);
         for pending in std::mem::take(&mut self.pending) {
-            match (fate, pending) {
+            match (outcome, pending) {
                 (0, _) => break,
                 (1, pending) => pending.apply(&mut self.durable),
                 (_, Pending::SetLen(len)) => Pending::SetLen(len).apply(&mut self.durable),
                 (_, Pending::Write { offset, bytes }) if may_tear => {
                     let mut start = 0;
                     while start < bytes.len() {
-                        // Sectors lie at multiples of their size in the file.
+                        // Sectors are aligned in the file.
                         let end = (SECTOR - (offset + start) % SECTOR + start).min(bytes.len());
-                        if chance.random_bool(0.5) {
+                        if rng.random_bool(0.5) {
                             let bytes = bytes[start..end].to_vec();
                             Pending::Write { offset: offset + start, bytes }
                                 .apply(&mut self.durable);
@@ -407,23 +407,23 @@ impl Pending {
     }
 }
 
-/// The disk that one life of a server sees.
+/// Simulated disk for one run of a server.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     storage: Storage,
-    life: u64,
+    run: u64,
 }
 
 impl SimDisk {
     fn medium(&self) -> io::Result<MutexGuard<'_, Medium>> {
         let medium = self.storage.medium();
-        if medium.life == self.life { Ok(medium) } else { Err(crashed()) }
+        if medium.run == self.run { Ok(medium) } else { Err(crashed()) }
     }
 
-    /// For a change of whatever kind.
+    /// Locks the medium for a change of any kind.
     fn changeable(&self) -> io::Result<MutexGuard<'_, Medium>> {
         let mut medium = self.medium()?;
-        medium.burn()?;
+        medium.count_change()?;
         Ok(medium)
     }
 
@@ -497,7 +497,7 @@ impl Disk for SimDisk {
         Ok(())
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         self.storage.medium().name.clone()
     }
 
@@ -507,7 +507,7 @@ impl Disk for SimDisk {
 
     fn is_stalled(&self) -> bool {
         let medium = self.storage.medium();
-        medium.life == self.life && medium.fault == DiskFault::SyncStalls
+        medium.run == self.run && medium.fault == DiskFault::SyncStalls
     }
 
     fn sync_delay(&self) -> Duration {
@@ -516,7 +516,7 @@ impl Disk for SimDisk {
         if most == 0 {
             Duration::ZERO
         } else {
-            Duration::from_micros(medium.chance.random_range(0..=most))
+            Duration::from_micros(medium.rng.random_range(0..=most))
         }
     }
 }
@@ -528,15 +528,15 @@ struct SimFile {
 }
 
 impl SimFile {
-    fn with<T>(&self, look: impl FnOnce(&mut Content) -> T) -> io::Result<T> {
+    fn with<T>(&self, access: impl FnOnce(&mut Content) -> T) -> io::Result<T> {
         let mut medium = self.disk.medium()?;
         // A removed file stays readable while it is open, until the next crash.
         let content = medium.files.get_mut(&self.file).ok_or_else(|| missing("any more"))?;
-        Ok(look(content))
+        Ok(access(content))
     }
 }
 
-fn place(offset: u64, len: usize) -> io::Result<usize> {
+fn checked_offset(offset: u64, len: usize) -> io::Result<usize> {
     let end = offset.checked_add(len as u64).filter(|end| *end <= FILE_MAX);
     let start = end.and_then(|_| usize::try_from(offset).ok());
     start.ok_or_else(|| io::ErrorKind::FileTooLarge.into())
@@ -548,7 +548,7 @@ impl File for SimFile {
     }
 
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let start = place(offset, out.len())?;
+        let start = checked_offset(offset, out.len())?;
         self.with(|content| match content.current.get(start..start + out.len()) {
             Some(bytes) => {
                 out.copy_from_slice(bytes);
@@ -559,7 +559,7 @@ impl File for SimFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let offset = place(offset, bytes.len())?;
+        let offset = checked_offset(offset, bytes.len())?;
         let medium = self.disk.writable()?;
         let position = (offset as u64).to_le_bytes();
         medium.trace.event("write", &[medium.name.as_bytes(), &position, bytes]);
@@ -572,7 +572,7 @@ impl File for SimFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let len = place(len, 0)?;
+        let len = checked_offset(len, 0)?;
         drop(self.disk.writable()?);
         self.with(|content| {
             Pending::SetLen(len).apply(&mut content.current);

@@ -1,4 +1,4 @@
-//! The plainest state machine: it keeps every command in a list.
+//! A simple state machine that keeps all commands in a list.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use super::Trace;
-use crate::machine::{Committed, Frozen, MachineError, Payload, Reply, StateMachine};
+use crate::machine::{ApplyResponse, Committed, MachineError, Payload, StateMachine, StateView};
 
-/// Commands longer than this are refused when a list is read back.
+/// Maximum length of a command in a checkpoint.
 const COMMAND_MAX: usize = 8 << 20;
 
-/// Keeps every command with its index. The reply to a command is the number of commands so far, a `u64`.
+/// State machine that keeps all commands with their indexes. Its response is the number of commands so far, a `u64`.
 #[derive(Clone, Debug, Default)]
 pub struct ListMachine {
     state: Arc<Mutex<ListState>>,
@@ -23,36 +23,36 @@ struct ListState {
     commands: Arc<Vec<(u64, Bytes)>>,
     applied: u64,
     batches: u64,
-    refuses_to_freeze: bool,
-    ledger: Option<Ledger>,
+    refuses_checkpoints: bool,
+    checker: Option<AgreementChecker>,
 }
 
-/// What all servers of a cluster applied, in all their lives: they must never disagree.
+/// Checks that all servers of a cluster apply the same entries, across restarts.
 #[derive(Clone, Debug)]
-pub struct Ledger {
+pub struct AgreementChecker {
     entries: Arc<Mutex<BTreeMap<u64, (u64, Payload)>>>,
     violation: Arc<Mutex<Option<String>>>,
     trace: Trace,
 }
 
-impl Ledger {
-    /// An empty ledger.
+impl AgreementChecker {
+    /// Creates a checker without entries.
     pub fn new(trace: Trace) -> Self {
         Self { entries: Arc::default(), violation: Arc::default(), trace }
     }
 
-    /// What the first server that broke a promise did, if one did.
+    /// Returns the first violation, if there was one.
     pub fn violation(&self) -> Option<String> {
-        self.broken().clone()
+        self.violation_slot().clone()
     }
 
-    fn broken(&self) -> MutexGuard<'_, Option<String>> {
+    fn violation_slot(&self) -> MutexGuard<'_, Option<String>> {
         self.violation.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Remembers that a promise was broken, and stops the server that did it.
-    fn refuse(&self, what: String) -> MachineError {
-        self.broken().get_or_insert_with(|| what.clone());
+    /// Records a violation, and returns the error that stops the server.
+    fn report(&self, what: String) -> MachineError {
+        self.violation_slot().get_or_insert_with(|| what.clone());
         MachineError::new(what)
     }
 
@@ -69,65 +69,65 @@ impl Ledger {
         if *written == (entry.term, entry.payload.clone()) {
             Ok(())
         } else {
-            Err(self.refuse(format!("servers disagree about entry {}", entry.index)))
+            Err(self.report(format!("servers disagree about entry {}", entry.index)))
         }
     }
 }
 
 impl ListMachine {
-    /// An empty list.
+    /// Creates an empty list.
     pub fn new() -> Self {
         Self::default()
     }
 
-    fn with<T>(&self, look: impl FnOnce(&mut ListState) -> T) -> T {
-        look(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with<T>(&self, access: impl FnOnce(&mut ListState) -> T) -> T {
+        access(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// An empty list that is compared with those of other servers.
-    pub fn with_ledger(ledger: Ledger) -> Self {
+    /// Creates an empty list whose entries are compared with those of other servers.
+    pub fn with_checker(checker: AgreementChecker) -> Self {
         let machine = Self::default();
-        machine.with(|state| state.ledger = Some(ledger));
+        machine.with(|state| state.checker = Some(checker));
         machine
     }
 
-    /// All commands that were applied, with their indexes.
+    /// Returns all applied commands with their indexes.
     pub fn commands(&self) -> Arc<Vec<(u64, Bytes)>> {
         self.with(|state| Arc::clone(&state.commands))
     }
 
-    /// The last entry that was applied.
+    /// Returns the index of the last applied entry.
     pub fn applied(&self) -> u64 {
         self.with(|state| state.applied)
     }
 
-    /// How often something was applied.
+    /// Returns the number of applied batches.
     pub fn batches(&self) -> u64 {
         self.with(|state| state.batches)
     }
 
-    /// Whether `freeze` says *not now*.
-    pub fn refuse_to_freeze(&self, refuses: bool) {
-        self.with(|state| state.refuses_to_freeze = refuses);
+    /// Sets whether the state machine declines checkpoints.
+    pub fn refuse_checkpoints(&self, refuses: bool) {
+        self.with(|state| state.refuses_checkpoints = refuses);
     }
 }
 
 impl StateMachine for ListMachine {
-    fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<Reply>, MachineError> {
+    fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<ApplyResponse>, MachineError> {
         self.with(|state| {
             state.batches += 1;
-            let mut replies: Vec<Reply> = Vec::with_capacity(batch.len());
+            let mut replies: Vec<ApplyResponse> = Vec::with_capacity(batch.len());
             for entry in batch {
                 if entry.index != state.applied + 1 && !(entry.index == 0 && state.applied == 0) {
                     let what =
                         format!("entry {} was applied after entry {}", entry.index, state.applied);
-                    return Err(match &state.ledger {
-                        Some(ledger) => ledger.refuse(what),
+                    return Err(match &state.checker {
+                        Some(checker) => checker.report(what),
                         None => MachineError::new(what),
                     });
                 }
-                if let Some(ledger) = &state.ledger {
-                    ledger.apply(&entry)?;
+                if let Some(checker) = &state.checker {
+                    checker.apply(&entry)?;
                 }
                 state.applied = entry.index;
                 if let Payload::Command(command) = entry.payload {
@@ -139,12 +139,11 @@ impl StateMachine for ListMachine {
         })
     }
 
-    fn freeze(&mut self) -> Option<Box<dyn Frozen>> {
+    fn view(&mut self) -> Option<Box<dyn StateView>> {
         self.with(|state| {
-            let frozen =
-                FrozenList { commands: Arc::clone(&state.commands), applied: state.applied };
-            let frozen: Box<dyn Frozen> = Box::new(frozen);
-            (!state.refuses_to_freeze).then_some(frozen)
+            let frozen = ListView { commands: Arc::clone(&state.commands), applied: state.applied };
+            let frozen: Box<dyn StateView> = Box::new(frozen);
+            (!state.refuses_checkpoints).then_some(frozen)
         })
     }
 
@@ -152,10 +151,10 @@ impl StateMachine for ListMachine {
         let (commands, applied) =
             read_list(source).map_err(|error| MachineError::new(error.to_string()))?;
         self.with(|state| {
-            if let Some(ledger) = &state.ledger
+            if let Some(checker) = &state.checker
                 && applied < state.applied
             {
-                return Err(ledger.refuse(format!(
+                return Err(checker.report(format!(
                     "a server went back from entry {} to entry {applied}",
                     state.applied
                 )));
@@ -167,12 +166,12 @@ impl StateMachine for ListMachine {
     }
 }
 
-struct FrozenList {
+struct ListView {
     commands: Arc<Vec<(u64, Bytes)>>,
     applied: u64,
 }
 
-impl Frozen for FrozenList {
+impl StateView for ListView {
     fn write_to(self: Box<Self>, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&self.applied.to_le_bytes())?;
         out.write_all(&(self.commands.len() as u64).to_le_bytes())?;

@@ -1,7 +1,8 @@
-//! A disk and a network that fail from a seed, a machine to watch them with, and whole clusters of them.
+//! Deterministic simulation: a disk and a network with faults from a seed, a checking state machine, and whole clusters.
 //!
-//! A cluster runs in one thread on tokio's paused clock: the same seed gives the same events, bit for bit, which
-//! [`Trace`] makes sure of. [`run`] is one such life with crashes, torn writes and partitions, checked at its end.
+//! A cluster runs in one thread on tokio's paused clock, so that the same seed results in the same events, bit for bit.
+//! [`Trace`] computes their hash to verify that. [`run`] simulates a cluster with crashes, torn writes and partitions, and
+//! checks it at the end.
 
 mod cluster;
 mod disk;
@@ -14,11 +15,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::time::Instant;
 
 pub use cluster::{Report, Violation, run};
-pub use disk::{Death, DiskFault, SimDisk, Storage};
-pub use machine::{Ledger, ListMachine};
+pub use disk::{Crash, DiskFault, SimDisk, Storage};
+pub use machine::{AgreementChecker, ListMachine};
 pub use network::{SimNetwork, SimTransport};
 
-/// A hash of all that happened, in order, each with its time.
+/// Hash of all events with their times.
 #[derive(Clone, Debug)]
 pub struct Trace {
     state: Arc<Mutex<TraceState>>,
@@ -28,24 +29,24 @@ pub struct Trace {
 struct TraceState {
     hash: u64,
     events: u64,
-    begun: Instant,
+    started: Instant,
 }
 
-/// FNV-1a, 64 bits: not strong, but nobody plays against it.
+/// Parameters of FNV-1a, 64 bits. The hash needn't resist attacks.
 const HASH_START: u64 = 0xcbf2_9ce4_8422_2325;
 const HASH_FACTOR: u64 = 0x0100_0000_01b3;
 
 impl Trace {
-    /// Begins now; needs a runtime.
+    /// Starts a trace. Must be called within a tokio runtime.
     pub fn begin() -> Self {
-        let state = TraceState { hash: HASH_START, events: 0, begun: Instant::now() };
+        let state = TraceState { hash: HASH_START, events: 0, started: Instant::now() };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Something happened.
+    /// Adds an event. Kinds and parts are hashed, so changing their text changes the hash of a seed.
     pub fn event(&self, kind: &str, parts: &[&[u8]]) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let time = state.begun.elapsed().as_nanos().to_le_bytes();
+        let time = state.started.elapsed().as_nanos().to_le_bytes();
         let mut hash = state.hash;
         for part in [kind.as_bytes(), &time].iter().chain(parts) {
             for byte in *part {
@@ -57,7 +58,7 @@ impl Trace {
         state.events += 1;
     }
 
-    /// The hash so far, and of how many events.
+    /// Returns the hash and the number of events so far.
     pub fn hash(&self) -> (u64, u64) {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         (state.hash, state.events)

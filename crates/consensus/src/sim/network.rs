@@ -1,4 +1,4 @@
-//! A network that loses, delays, reorders and repeats messages, and falls apart.
+//! Simulated network that loses, delays, reorders and duplicates messages, and can be partitioned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,109 +16,109 @@ use crate::peer::{NodeId, Peer};
 use crate::tasks::Tasks;
 use crate::transport::{Transport, TransportError, TransportFuture};
 
-/// Connects the servers of a cluster.
+/// The network between the servers of a cluster. Clones share it.
 #[derive(Clone, Debug)]
 pub struct SimNetwork {
-    wires: Arc<Mutex<Wires>>,
-    /// Messages under way.
+    state: Arc<Mutex<NetworkState>>,
+    /// Messages in flight.
     tasks: Arc<Tasks>,
 }
 
 #[derive(Debug)]
-struct Wires {
-    chance: ChaCha8Rng,
+struct NetworkState {
+    rng: ChaCha8Rng,
     trace: Trace,
     servers: BTreeMap<NodeId, Consensus>,
-    /// Pairs between which nothing passes, in this direction.
+    /// Links that are cut, each in one direction: sender and receiver.
     cut: BTreeSet<(NodeId, NodeId)>,
-    /// Servers that seem to stand still: what comes from them or goes to them waits until then.
+    /// Paused servers. All messages from and to them are delayed until then.
     paused: BTreeMap<NodeId, Instant>,
     loss: f64,
-    repetition: f64,
+    duplication: f64,
     delay_max: Duration,
 }
 
 impl SimNetwork {
-    /// A network that works.
+    /// Creates a network without faults.
     pub fn new(seed: u64, trace: Trace) -> Self {
-        let wires = Wires {
-            chance: ChaCha8Rng::seed_from_u64(seed),
+        let wires = NetworkState {
+            rng: ChaCha8Rng::seed_from_u64(seed),
             trace,
             servers: BTreeMap::new(),
             cut: BTreeSet::new(),
             paused: BTreeMap::new(),
             loss: 0.0,
-            repetition: 0.0,
+            duplication: 0.0,
             delay_max: Duration::from_millis(4),
         };
-        Self { wires: Arc::new(Mutex::new(wires)), tasks: Arc::default() }
+        Self { state: Arc::new(Mutex::new(wires)), tasks: Arc::default() }
     }
 
-    fn wires(&self) -> MutexGuard<'_, Wires> {
-        self.wires.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, NetworkState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The transport of one server.
+    /// Returns the transport of one server.
     pub fn transport(&self, from: NodeId) -> SimTransport {
         SimTransport { network: self.clone(), from }
     }
 
-    /// A server can be reached from now on.
+    /// Makes a server reachable.
     pub fn connect(&self, server: &Consensus) {
-        self.wires().servers.insert(server.id(), server.clone());
+        self.state().servers.insert(server.id(), server.clone());
     }
 
-    /// A server can't be reached any more.
+    /// Makes a server unreachable.
     pub fn disconnect(&self, id: NodeId) {
-        self.wires().servers.remove(&id);
+        self.state().servers.remove(&id);
     }
 
-    /// Nothing passes from one to the other, until [`SimNetwork::heal`].
+    /// Cuts the link from one server to another, in this direction, until [`SimNetwork::heal`].
     pub fn cut(&self, from: NodeId, to: NodeId) {
-        self.wires().cut.insert((from, to));
+        self.state().cut.insert((from, to));
     }
 
-    /// How often a message is lost or repeated, and how late it comes at most.
-    pub fn set_quality(&self, loss: f64, repetition: f64, delay_max: Duration) {
-        let mut wires = self.wires();
+    /// Sets the probabilities of loss and duplication, and the maximum delay.
+    pub fn set_quality(&self, loss: f64, duplication: f64, delay_max: Duration) {
+        let mut wires = self.state();
         wires.loss = loss;
-        wires.repetition = repetition;
+        wires.duplication = duplication;
         wires.delay_max = delay_max;
     }
 
-    /// Holds all messages from and to a server back for so long, as if it stood still meanwhile.
+    /// Delays all messages from and to a server for this time, as if its process were paused.
     pub fn pause(&self, id: NodeId, length: Duration) {
         let end = Instant::now() + length;
-        self.wires().paused.insert(id, end);
+        self.state().paused.insert(id, end);
     }
 
-    /// All wires work again.
+    /// Removes all faults.
     pub fn heal(&self) {
-        let mut wires = self.wires();
+        let mut wires = self.state();
         wires.cut.clear();
         wires.paused.clear();
         drop(wires);
         self.set_quality(0.0, 0.0, Duration::from_millis(4));
     }
 
-    /// Decides the fate of a message: how late it comes, or that it doesn't.
-    fn passage(&self, from: NodeId, to: NodeId, kind: &str, message: &[u8]) -> Option<Duration> {
-        let mut guard = self.wires();
+    /// Returns the delay of a message, or `None` if it is lost.
+    fn transmit(&self, from: NodeId, to: NodeId, kind: &str, message: &[u8]) -> Option<Duration> {
+        let mut guard = self.state();
         let wires = &mut *guard;
-        let is_lost = wires.chance.random_bool(wires.loss);
+        let is_lost = wires.rng.random_bool(wires.loss);
         let most = u64::try_from(wires.delay_max.as_micros()).unwrap_or(u64::MAX);
-        let delay = Duration::from_micros(wires.chance.random_range(0..=most));
+        let delay = Duration::from_micros(wires.rng.random_range(0..=most));
         let passes = !is_lost && !wires.cut.contains(&(from, to));
         let ends = [from.to_le_bytes(), to.to_le_bytes()].concat();
         wires.trace.event(kind, &[&ends, &[u8::from(passes)], message]);
         passes.then_some(delay)
     }
 
-    /// Waits until neither end stands still.
-    async fn unpaused(&self, from: NodeId, to: NodeId) {
+    /// Waits until neither server is paused.
+    async fn wait_unpaused(&self, from: NodeId, to: NodeId) {
         loop {
             let end = {
-                let wires = self.wires();
+                let wires = self.state();
                 let end = |id| wires.paused.get(&id).copied();
                 end(from).max(end(to))
             };
@@ -129,11 +129,11 @@ impl SimNetwork {
         }
     }
 
-    /// A message got lost: its sender learns of it at once, as when a connection breaks, or waits in vain.
-    async fn vanish(&self, answer: Option<oneshot::Sender<Bytes>>) {
-        let is_silent = self.wires().chance.random_bool(0.5);
+    /// Loses a message: its sender gets an error at once, as from a broken connection, or only after a timeout.
+    async fn lose(&self, answer: Option<oneshot::Sender<Bytes>>) {
+        let is_silent = self.state().rng.random_bool(0.5);
         if is_silent && answer.is_some() {
-            tokio::time::sleep(SILENCE).await;
+            tokio::time::sleep(RESPONSE_TIMEOUT).await;
         }
         drop(answer);
     }
@@ -145,37 +145,37 @@ impl SimNetwork {
         message: Bytes,
         answer: Option<oneshot::Sender<Bytes>>,
     ) {
-        let Some(delay) = self.passage(from, to, "message", &message) else {
-            self.vanish(answer).await;
+        let Some(delay) = self.transmit(from, to, "message", &message) else {
+            self.lose(answer).await;
             return;
         };
         tokio::time::sleep(delay).await;
-        self.unpaused(from, to).await;
-        // Whoever has the id by now: the message may outlive the server it was meant for.
-        let server = self.wires().servers.get(&to).cloned();
+        self.wait_unpaused(from, to).await;
+        // Looked up after the delay: the server may have been restarted since.
+        let server = self.state().servers.get(&to).cloned();
         let Some(server) = server else { return };
         let response = server.handle(message).await;
         drop(server);
-        let Some(delay) = self.passage(to, from, "answer", &response) else {
-            self.vanish(answer).await;
+        let Some(delay) = self.transmit(to, from, "answer", &response) else {
+            self.lose(answer).await;
             return;
         };
         tokio::time::sleep(delay).await;
-        self.unpaused(to, from).await;
+        self.wait_unpaused(to, from).await;
         if let Some(answer) = answer {
-            // The caller may have given up.
+            // The caller may have stopped waiting.
             let _ = answer.send(response);
         }
     }
 }
 
-/// How often it is looked whether a server that stood still goes on.
+/// Interval at which a paused server is checked.
 const PAUSE_TICK: Duration = Duration::from_millis(5);
 
-/// How long somebody may wait for an answer that never comes.
-const SILENCE: Duration = Duration::from_secs(10);
+/// Time after which a lost message results in an error.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The way out of one server.
+/// Transport of one server on the simulated network.
 #[derive(Clone, Debug)]
 pub struct SimTransport {
     network: SimNetwork,
@@ -186,12 +186,12 @@ impl Transport for SimTransport {
     fn call(&self, peer: Peer, message: Bytes) -> TransportFuture {
         let (answer, answered) = oneshot::channel();
         let (network, from, to) = (self.network.clone(), self.from, peer.id);
-        let is_repeated = {
-            let mut guard = network.wires();
+        let is_duplicated = {
+            let mut guard = network.state();
             let wires = &mut *guard;
-            wires.chance.random_bool(wires.repetition)
+            wires.rng.random_bool(wires.duplication)
         };
-        if is_repeated {
+        if is_duplicated {
             network.tasks.spawn(network.clone().deliver(from, to, message.clone(), None));
         }
         network.tasks.spawn(network.clone().deliver(from, to, message, Some(answer)));

@@ -1,4 +1,4 @@
-//! Who changes the members of a simulated cluster: one thing after the other, each again and again until it is done.
+//! Simulated operator, who changes the members of a cluster: one job at a time, each repeated until it succeeds.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,20 +11,20 @@ use super::cluster::{Clients, peer};
 use crate::consensus::{Consensus, MembershipError};
 use crate::peer::NodeId;
 
-/// Something that an operator wants.
+/// A membership change or a leadership transfer.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Job {
-    /// A new server takes the place of one that lost its disk.
+pub(super) enum MembershipJob {
+    /// Replaces a server that lost its disk by a new one.
     Replace { old: NodeId, new: NodeId },
-    /// A new server votes.
+    /// Adds a new voter.
     Add { id: NodeId },
-    /// A server leaves.
+    /// Removes a server.
     Remove { id: NodeId },
-    /// Another server leads: this one, or any.
+    /// Transfers leadership to this server, or to any.
     Transfer { to: Option<NodeId> },
 }
 
-/// Does what was ordered. Clones are the same operator.
+/// Queue of jobs. Clones share the queue.
 #[derive(Clone)]
 pub(super) struct Operator {
     clients: Clients,
@@ -34,12 +34,12 @@ pub(super) struct Operator {
 
 #[derive(Default)]
 struct OperatorState {
-    jobs: VecDeque<Job>,
+    jobs: VecDeque<MembershipJob>,
     done: u64,
-    ends: bool,
+    is_stopping: bool,
 }
 
-/// How long the operator waits between one try and the next.
+/// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(40);
 
 impl Operator {
@@ -51,35 +51,35 @@ impl Operator {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn order(&self, job: Job) {
+    pub(super) fn submit(&self, job: MembershipJob) {
         self.trace.event("order", &[format!("{job:?}").as_bytes()]);
         self.state().jobs.push_back(job);
     }
 
-    /// Whether everything that was ordered is done.
+    /// Returns whether all jobs are done.
     pub(super) fn is_idle(&self) -> bool {
         self.state().jobs.is_empty()
     }
 
-    /// How much is done.
+    /// Returns the number of completed jobs.
     pub(super) fn done(&self) -> u64 {
         self.state().done
     }
 
-    /// There will be no more orders.
+    /// Ends [`run`](Self::run) after the last job.
     pub(super) fn end(&self) {
-        self.state().ends = true;
+        self.state().is_stopping = true;
     }
 
     pub(super) async fn run(self) {
         loop {
             sleep(PAUSE).await;
-            let (job, ends) = {
+            let (job, is_stopping) = {
                 let state = self.state();
-                (state.jobs.front().copied(), state.ends)
+                (state.jobs.front().copied(), state.is_stopping)
             };
             let Some(job) = job else {
-                if ends {
+                if is_stopping {
                     return;
                 }
                 continue;
@@ -90,8 +90,8 @@ impl Operator {
             let outcome = perform(&leader, job).await;
             let text = format!("{job:?}: {outcome:?}");
             self.trace.event("operation", &[text.as_bytes()]);
-            // A transfer that fails is not worth another try.
-            if outcome.is_ok() || matches!(job, Job::Transfer { .. }) {
+            // A failed transfer isn't retried.
+            if outcome.is_ok() || matches!(job, MembershipJob::Transfer { .. }) {
                 let mut state = self.state();
                 state.jobs.pop_front();
                 state.done += u64::from(outcome.is_ok());
@@ -100,13 +100,13 @@ impl Operator {
     }
 }
 
-async fn perform(leader: &Consensus, job: Job) -> Result<(), MembershipError> {
+async fn perform(leader: &Consensus, job: MembershipJob) -> Result<(), MembershipError> {
     match job {
-        Job::Replace { old, new } => {
-            // It may never have been one, if it was lost before it was added.
+        MembershipJob::Replace { old, new } => {
+            // The old server may not be a member, if its disk was lost before it was added.
             leader.replace(old, peer(new)).await
         }
-        Job::Add { id } => {
+        MembershipJob::Add { id } => {
             leader.add_learner(peer(id)).await?;
             let voters = leader.status().voters;
             let mut voters: std::collections::BTreeSet<NodeId> =
@@ -114,8 +114,8 @@ async fn perform(leader: &Consensus, job: Job) -> Result<(), MembershipError> {
             voters.insert(id);
             leader.change_voters(voters).await
         }
-        Job::Remove { id } => leader.remove(id).await,
-        Job::Transfer { to: Some(to) } => leader.transfer_leadership(to).await,
-        Job::Transfer { to: None } => leader.transfer_to_any().await.map(drop),
+        MembershipJob::Remove { id } => leader.remove(id).await,
+        MembershipJob::Transfer { to: Some(to) } => leader.transfer_leadership(to).await,
+        MembershipJob::Transfer { to: None } => leader.transfer_to_any().await.map(drop),
     }
 }

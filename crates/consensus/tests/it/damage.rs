@@ -1,14 +1,14 @@
-//! What a server does with a damaged directory, and with a disk that fails under it.
+//! Tests of damaged data directories and failing disks.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::sim::{Death, DiskFault, Ledger, ListMachine, Storage, Trace};
+use consensus::sim::{AgreementChecker, Crash, DiskFault, ListMachine, Storage, Trace};
 use consensus::{
-    Committed, Config, Consensus, Frozen, MachineError, MembershipError, NoTransport, Peer,
-    ProposeError, Reply, StartError, State, StateMachine,
+    ApplyResponse, Committed, Config, Consensus, MachineError, MembershipError, NoTransport, Peer,
+    ProposeError, StartError, State, StateMachine, StateView,
 };
 
 fn run<T>(life: impl Future<Output = T>) -> T {
@@ -55,7 +55,7 @@ fn commands(machine: &ListMachine) -> Vec<Bytes> {
     machine.commands().iter().map(|(_, command)| command.clone()).collect()
 }
 
-/// A directory with five commands, each a group of its own, as a crash right after the last leaves it.
+/// Returns a directory with five commands, one per group, as left by a crash right after the last.
 fn storage_with_five() -> Storage {
     run(async {
         let storage = Storage::new("disk", 1, Trace::begin());
@@ -73,7 +73,7 @@ fn storage_with_five() -> Storage {
 
 const SEGMENT: &str = "log-0000000000000001";
 
-/// Where the record of a command begins and ends.
+/// Returns the start and end offsets of a command's record.
 fn record(storage: &Storage, number: u8) -> (usize, usize) {
     let bytes = storage.read(SEGMENT).unwrap();
     let payload = bytes.windows(12).position(|window| window == command(number)).unwrap();
@@ -97,7 +97,7 @@ fn outcome(storage: &Storage) -> Outcome {
                 let expected: Vec<Bytes> = (0..5).map(command).take(found.len()).collect();
                 assert_eq!(found, expected);
                 consensus.shutdown().await;
-                // What was cut off once is settled.
+                // The truncation is permanent.
                 let (consensus, machine) = start(storage).await.unwrap();
                 lead(&consensus).await;
                 consensus.read_barrier().await.unwrap();
@@ -128,7 +128,7 @@ fn a_single_server_cuts_off_a_damaged_last_record() {
 }
 
 #[test]
-fn a_server_refuses_to_start_with_damage_before_the_end() {
+fn damage_before_the_last_group_prevents_a_start() {
     let storage = storage_with_five();
     let (from, to) = record(&storage, 2);
     for at in from..to {
@@ -143,7 +143,7 @@ fn a_server_refuses_to_start_with_damage_before_the_end() {
 }
 
 #[test]
-fn a_log_that_was_cut_off_keeps_what_is_before_the_cut() {
+fn a_truncated_log_keeps_the_entries_before_the_cut() {
     let storage = storage_with_five();
     let ends: Vec<usize> = (0..5).map(|number| record(&storage, number).1 - 4).collect();
     let (from, _) = record(&storage, 3);
@@ -156,7 +156,7 @@ fn a_log_that_was_cut_off_keeps_what_is_before_the_cut() {
 }
 
 #[test]
-fn damage_is_named_with_file_offset_and_remedy() {
+fn damage_is_reported_with_file_offset_and_remedy() {
     let storage = storage_with_five();
     assert!(storage.damage(SEGMENT, 70, 1));
     let error = run(async { start(&storage).await.err().unwrap().to_string() });
@@ -174,8 +174,8 @@ fn a_damaged_vote_or_identity_is_refused() {
             let error = run(async { start(&damaged).await.err() });
             let is_refused = match &error {
                 Some(StartError::Damaged { .. }) => true,
-                // The byte that says which format it is.
-                Some(StartError::Later { .. }) => at == 7,
+                // This byte is the format version.
+                Some(StartError::NewerFormat { .. }) => at == 7,
                 _ => false,
             };
             assert!(is_refused, "byte {at} of {file}: {error:?}");
@@ -190,7 +190,7 @@ fn checkpoint_names(storage: &Storage) -> Vec<String> {
 }
 
 #[test]
-fn a_log_that_is_whole_stands_in_for_a_damaged_checkpoint() {
+fn a_complete_log_replaces_a_damaged_checkpoint() {
     let storage = run(async {
         let storage = Storage::new("disk", 1, Trace::begin());
         let (consensus, _) = start(&storage).await.unwrap();
@@ -246,7 +246,7 @@ fn storage_with_checkpoints() -> (Storage, Vec<String>) {
 }
 
 #[test]
-fn the_older_checkpoint_stands_in_for_a_damaged_one() {
+fn the_older_checkpoint_replaces_a_damaged_one() {
     let (storage, checkpoints) = storage_with_checkpoints();
     let length = storage.read(&checkpoints[1]).unwrap().len();
     for at in (0..length).step_by(17) {
@@ -260,7 +260,7 @@ fn the_older_checkpoint_stands_in_for_a_damaged_one() {
             consensus.shutdown().await;
         });
     }
-    // The damaged one takes the place of no good one: the next can be damaged as well.
+    // The damaged checkpoint doesn't count as a retained one, so the next may be damaged as well.
     let damaged = storage.fork();
     assert!(damaged.damage(&checkpoints[1], 30, 1));
     for number in 70..73 {
@@ -282,7 +282,7 @@ fn the_older_checkpoint_stands_in_for_a_damaged_one() {
 }
 
 #[test]
-fn a_log_that_ends_before_a_damaged_checkpoint_does_not_stand_in_for_it() {
+fn a_log_that_ends_before_a_damaged_checkpoint_does_not_replace_it() {
     let storage = storage_with_five();
     let name = "checkpoint-0000000000000063-0000000000000001";
     let disk = storage.attach();
@@ -296,7 +296,7 @@ fn a_log_that_ends_before_a_damaged_checkpoint_does_not_stand_in_for_it() {
 }
 
 #[test]
-fn without_a_good_checkpoint_a_log_that_was_dropped_is_refused() {
+fn a_dropped_log_needs_a_valid_checkpoint() {
     let storage = run(async {
         let storage = Storage::new("disk", 1, Trace::begin());
         let (consensus, _) = start(&storage).await.unwrap();
@@ -319,12 +319,12 @@ fn without_a_good_checkpoint_a_log_that_was_dropped_is_refused() {
     }
     let error = run(async { start(&storage).await.err() });
     assert!(matches!(error, Some(StartError::Damaged { .. })), "{error:?}");
-    // Nothing is set aside that somebody may still want to repair.
+    // The files stay in place, because an operator may want to repair them.
     assert_eq!(checkpoint_names(&storage), names);
 }
 
 #[test]
-fn a_failed_sync_ends_the_server_and_promises_nothing() {
+fn a_failed_sync_stops_the_server() {
     for fault in [DiskFault::SyncFails, DiskFault::Full] {
         run(async {
             let storage = Storage::new("disk", 1, Trace::begin());
@@ -337,7 +337,7 @@ fn a_failed_sync_ends_the_server_and_promises_nothing() {
                 Some(ProposeError::OutcomeUnknown)
             );
             storage.set_fault(DiskFault::None);
-            // It isn't tried again, though the disk would work now.
+            // The sync isn't retried, although the disk works again.
             assert!(consensus.propose(command(2)).await.is_err());
             let status = consensus.status();
             assert_eq!(status.state, State::Stopped);
@@ -350,7 +350,7 @@ fn a_failed_sync_ends_the_server_and_promises_nothing() {
 }
 
 #[test]
-fn who_waits_for_a_failure_is_told_of_failures_only() {
+fn failed_resolves_only_on_failures() {
     run(async {
         let storage = Storage::new("disk", 1, Trace::begin());
         let (consensus, _) = start(&storage).await.unwrap();
@@ -378,20 +378,20 @@ fn who_waits_for_a_failure_is_told_of_failures_only() {
 }
 
 #[test]
-fn a_machine_that_cannot_go_on_is_a_failure() {
+fn an_error_of_the_state_machine_is_a_failure() {
     run(async {
         let trace = Trace::begin();
         let storage = Storage::new("disk", 1, trace.clone());
-        let ledger = Ledger::new(trace);
-        let other = ListMachine::with_ledger(ledger.clone());
+        let checker = AgreementChecker::new(trace);
+        let other = ListMachine::with_checker(checker.clone());
         let disk = Arc::new(Storage::new("other", 2, Trace::begin()).attach());
         let network = Arc::new(NoTransport);
         let first = Consensus::start(config(), disk, Box::new(other), network.clone()).await;
         let first = first.unwrap();
         lead(&first).await;
         first.propose(command(0)).await.unwrap();
-        // Another history, which the ledger doesn't take.
-        let machine = ListMachine::with_ledger(ledger);
+        // This is a different history, which the agreement checker would reject.
+        let machine = ListMachine::with_checker(checker);
         let disk = Arc::new(storage.attach());
         let consensus = Consensus::start(config(), disk, Box::new(machine), network).await;
         let consensus = consensus.unwrap();
@@ -403,12 +403,12 @@ fn a_machine_that_cannot_go_on_is_a_failure() {
     });
 }
 
-/// A whole first start, as far as it gets.
+/// Runs a first start until it completes or fails.
 async fn first_start(storage: &Storage) {
     let Ok((consensus, _)) = start(storage).await else {
         return;
     };
-    let patience = Duration::from_secs(5);
+    let time_limit = Duration::from_secs(5);
     let first_write = async {
         if bootstrap(&consensus).await.is_ok() {
             let mut leadership = consensus.leadership();
@@ -418,39 +418,39 @@ async fn first_start(storage: &Storage) {
             }
         }
     };
-    let _ = tokio::time::timeout(patience, first_write).await;
+    let _ = tokio::time::timeout(time_limit, first_write).await;
     consensus.shutdown().await;
 }
 
-/// Starts again with the order to bootstrap, as an operator would, and writes.
+/// Restarts and bootstraps again, as an operator would, then writes.
 async fn second_start(storage: &Storage) {
     let (consensus, _) = start(storage).await.unwrap();
-    let patience = Duration::from_secs(30);
-    tokio::time::timeout(patience, lead(&consensus)).await.expect("nobody is ever elected");
+    let time_limit = Duration::from_secs(30);
+    tokio::time::timeout(time_limit, lead(&consensus)).await.expect("no leader was elected");
     consensus.propose(command(1)).await.unwrap();
     consensus.shutdown().await;
 }
 
 #[test]
-fn a_first_start_that_ends_anywhere_can_be_repeated() {
-    let deaths =
-        [Death::Killed, Death::PowerLost { may_tear: false }, Death::PowerLost { may_tear: true }];
-    for death in deaths {
+fn an_interrupted_first_start_can_be_repeated() {
+    let crashes =
+        [Crash::Killed, Crash::PowerLost { may_tear: false }, Crash::PowerLost { may_tear: true }];
+    for crash in crashes {
         for seed in 0..4 {
             let mut changes = 0;
             loop {
-                let lived = run(async {
+                let completed = run(async {
                     let storage = Storage::new("disk", seed, Trace::begin());
-                    storage.die_after(changes, death);
+                    storage.crash_after(changes, crash);
                     first_start(&storage).await;
-                    if storage.is_to_die() {
+                    if storage.is_crash_pending() {
                         return true;
                     }
-                    println!("{death:?} before change {changes}, seed {seed}");
+                    println!("{crash:?} before change {changes}, seed {seed}");
                     second_start(&storage).await;
                     false
                 });
-                if lived {
+                if completed {
                     break;
                 }
                 changes += 1;
@@ -461,7 +461,7 @@ fn a_first_start_that_ends_anywhere_can_be_repeated() {
 }
 
 #[test]
-fn a_vote_without_the_members_it_was_given_by_is_no_dead_end() {
+fn a_vote_without_members_allows_another_bootstrap() {
     // Earlier releases could leave a directory with the vote for itself and an empty log.
     run(async {
         let storage = Storage::new("disk", 1, Trace::begin());
@@ -480,15 +480,15 @@ fn a_vote_without_the_members_it_was_given_by_is_no_dead_end() {
     });
 }
 
-/// Its state can be frozen but not written: the disk is full after a part of it.
-struct TooLarge;
+/// A state machine whose checkpoint fails midway with a full disk.
+struct UnwritableMachine;
 
-impl StateMachine for TooLarge {
-    fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<Reply>, MachineError> {
-        Ok(batch.iter().map(|_| -> Reply { Box::new(()) }).collect())
+impl StateMachine for UnwritableMachine {
+    fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<ApplyResponse>, MachineError> {
+        Ok(batch.iter().map(|_| -> ApplyResponse { Box::new(()) }).collect())
     }
 
-    fn freeze(&mut self) -> Option<Box<dyn Frozen>> {
+    fn view(&mut self) -> Option<Box<dyn StateView>> {
         Some(Box::new(Self))
     }
 
@@ -497,7 +497,7 @@ impl StateMachine for TooLarge {
     }
 }
 
-impl Frozen for TooLarge {
+impl StateView for UnwritableMachine {
     fn write_to(self: Box<Self>, out: &mut dyn io::Write) -> io::Result<()> {
         out.write_all(&[1; 300_000])?;
         Err(io::ErrorKind::StorageFull.into())
@@ -505,11 +505,11 @@ impl Frozen for TooLarge {
 }
 
 #[test]
-fn half_a_checkpoint_takes_no_room_from_the_log() {
+fn a_failed_checkpoint_leaves_no_file() {
     run(async {
         let storage = Storage::new("disk", 1, Trace::begin());
         let disk = Arc::new(storage.attach());
-        let machine = Box::new(TooLarge);
+        let machine = Box::new(UnwritableMachine);
         let consensus = Consensus::start(config(), disk, machine, Arc::new(NoTransport));
         let consensus = consensus.await.unwrap();
         lead(&consensus).await;
@@ -518,14 +518,14 @@ fn half_a_checkpoint_takes_no_room_from_the_log() {
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
         let names = consensus::Disk::list(&storage.attach()).unwrap();
         assert!(!names.iter().any(|name| name.starts_with("checkpoint")), "{names:?}");
-        // The server goes on.
+        // The server keeps running.
         consensus.propose(command(1)).await.unwrap();
         consensus.shutdown().await;
     });
 }
 
 #[test]
-fn decoders_take_anything() {
+fn decoders_accept_any_bytes() {
     use consensus::{
         decode_checkpoint, decode_message, decode_records, decode_segment, decode_small,
     };

@@ -1,4 +1,4 @@
-//! What every disk must do; each implementation runs the same list.
+//! The test suite for all implementations of `Disk`.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ fn suite(disk: &dyn Disk) {
     disk.sync_dir().unwrap();
     assert_eq!(disk.list().unwrap(), ["a", "b"]);
 
-    // Open files outlive their names.
+    // An open file stays usable after it is unlinked.
     disk.rename("b", "a").unwrap();
     file.read_at(5, &mut bytes[..3]).unwrap();
     assert_eq!(&bytes[..3], b"ear");
@@ -51,7 +51,7 @@ fn suite(disk: &dyn Disk) {
     emptied.write_at(0, b"old").unwrap();
     disk.create("c").unwrap();
     assert!(disk.open("c").unwrap().is_empty().unwrap());
-    assert!(!disk.place().is_empty());
+    assert!(!disk.location().is_empty());
 }
 
 #[test]

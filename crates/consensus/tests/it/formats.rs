@@ -1,4 +1,4 @@
-//! Directories that a later release wrote are refused by name, and left as they are.
+//! Files of a later release are rejected with their name, and left unchanged.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ async fn fill(storage: &Storage) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_file_of_a_later_release_is_named() {
+async fn files_of_a_later_format_are_rejected() {
     let storage = Storage::new("disk", 1, Trace::begin());
     fill(&storage).await;
     let names = storage.attach().list().unwrap();
@@ -39,7 +39,7 @@ async fn every_file_of_a_later_release_is_named() {
         // Format 1 becomes format 2.
         assert!(later.damage(name, 7, b'1' ^ b'2'));
         match start(&later).await {
-            Err(error @ StartError::Later { .. }) => {
+            Err(error @ StartError::NewerFormat { .. }) => {
                 let text = error.to_string();
                 let expected = format!("disk/{name} has format 2, and this release knows format 1");
                 assert!(text.contains(&expected), "{text}");
@@ -48,7 +48,7 @@ async fn every_file_of_a_later_release_is_named() {
             other => panic!("{name}: {other:?}"),
         }
         assert_eq!(later.attach().list().unwrap(), names);
-        // The release that wrote it can go on.
+        // The release that wrote the directory can still use it.
         assert!(later.damage(name, 7, b'1' ^ b'2'));
         start(&later).await.unwrap().shutdown().await;
     }

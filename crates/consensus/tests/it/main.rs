@@ -1,6 +1,6 @@
-//! The log from outside.
+//! Tests of the replicated log through its public API.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a panic reports where the test failed")]
 
 mod single;
 

@@ -1,4 +1,4 @@
-//! Members that come and go, on the simulated network.
+//! Tests of membership and leadership changes on the simulated network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -16,20 +16,20 @@ fn peer(id: NodeId) -> Peer {
     Peer { id, address: format!("10.0.0.{id}:8300"), name: format!("server-{id}") }
 }
 
-struct World {
+struct TestCluster {
     network: SimNetwork,
     trace: Trace,
     /// The addresses at which members were called last.
     called: Arc<Mutex<BTreeMap<NodeId, String>>>,
 }
 
-/// Notes whom it calls where.
-struct Noting {
+/// A transport that records the address at which it calls each member.
+struct RecordingTransport {
     inner: SimTransport,
     called: Arc<Mutex<BTreeMap<NodeId, String>>>,
 }
 
-impl Transport for Noting {
+impl Transport for RecordingTransport {
     fn call(&self, peer: Peer, message: Bytes) -> TransportFuture {
         let mut called = self.called.lock().unwrap();
         called.insert(peer.id, peer.address.clone());
@@ -37,14 +37,14 @@ impl Transport for Noting {
     }
 }
 
-/// A server and what it has applied and where its bytes are.
-struct Place {
+/// A server with its state machine and its storage.
+struct Server {
     consensus: Consensus,
     machine: ListMachine,
     storage: Storage,
 }
 
-impl World {
+impl TestCluster {
     fn config(id: NodeId) -> Config {
         Config { id, seed: id, checkpoint_entries: 32, trailing_entries: 4, ..Config::default() }
     }
@@ -54,26 +54,26 @@ impl World {
         (place.consensus, place.machine)
     }
 
-    async fn place(&self, id: NodeId) -> Place {
+    async fn place(&self, id: NodeId) -> Server {
         let storage = Storage::new("disk", id, self.trace.clone());
         self.start_on(id, storage).await
     }
 
-    async fn start_on(&self, id: NodeId, storage: Storage) -> Place {
+    async fn start_on(&self, id: NodeId, storage: Storage) -> Server {
         let machine = ListMachine::new();
         let disk = Arc::new(storage.attach());
-        let transport = Arc::new(Noting {
+        let transport = Arc::new(RecordingTransport {
             inner: self.network.transport(id),
             called: Arc::clone(&self.called),
         });
         let boxed = Box::new(machine.clone());
         let consensus = Consensus::start(Self::config(id), disk, boxed, transport).await.unwrap();
         self.network.connect(&consensus);
-        Place { consensus, machine, storage }
+        Server { consensus, machine, storage }
     }
 
-    /// So many servers that vote, with their leader's place.
-    async fn cluster(&self, count: u64) -> (Vec<Place>, usize) {
+    /// Starts a cluster of voters, and returns it with the index of its leader.
+    async fn cluster(&self, count: u64) -> (Vec<Server>, usize) {
         let mut places = Vec::new();
         for id in 1..=count {
             places.push(self.place(id).await);
@@ -85,10 +85,10 @@ impl World {
     }
 }
 
-/// The place that leads, once one does, in a later term than this one.
-async fn leader(places: &[Place], after: Option<u64>) -> usize {
-    let patience = Duration::from_secs(30);
-    let found = timeout(patience, async {
+/// Waits for a leader in a term after the given one, and returns its index.
+async fn leader(places: &[Server], after: Option<u64>) -> usize {
+    let time_limit = Duration::from_secs(30);
+    let found = timeout(time_limit, async {
         loop {
             for (place, server) in places.iter().enumerate() {
                 let leadership = server.consensus.leadership().borrow().clone();
@@ -99,7 +99,7 @@ async fn leader(places: &[Place], after: Option<u64>) -> usize {
             sleep(Duration::from_millis(5)).await;
         }
     });
-    found.await.expect("nobody leads")
+    found.await.expect("no leader")
 }
 
 fn ids(peers: &[Peer]) -> Vec<NodeId> {
@@ -113,24 +113,24 @@ async fn write(consensus: &Consensus, count: u64) {
     }
 }
 
-fn run(life: impl AsyncFnOnce(World)) {
+fn run(life: impl AsyncFnOnce(TestCluster)) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(async {
         let trace = Trace::begin();
         let network = SimNetwork::new(1, trace.clone());
-        life(World { network, trace, called: Arc::default() }).await;
+        life(TestCluster { network, trace, called: Arc::default() }).await;
     });
 }
 
 #[test]
-fn a_server_becomes_three_and_one_again() {
+fn a_cluster_grows_to_three_and_shrinks_to_one() {
     run(async |world| {
         let (one, _) = world.start(1).await;
         one.bootstrap(vec![peer(1)]).await.unwrap();
         assert_eq!(one.bootstrap(vec![peer(1)]).await, Err(MembershipError::AlreadyBootstrapped));
         one.leadership().wait_for(|leadership| leadership.is_leader).await.unwrap();
-        // Enough for the log to be dropped: the newcomers get a checkpoint.
+        // Write enough to compact the log, so that the new members get a checkpoint.
         for number in 0..300_u64 {
             one.propose(Bytes::copy_from_slice(&number.to_le_bytes())).await.unwrap();
         }
@@ -139,7 +139,7 @@ fn a_server_becomes_three_and_one_again() {
             let (other, machine) = world.start(id).await;
             assert!(!other.initialized().await);
             one.add_learner(peer(id)).await.unwrap();
-            // It holds everything; what it knows to be committed comes with the next message.
+            // The member has all entries; it learns the commit index from the next message.
             while machine.commands().len() < 300 {
                 tokio::time::sleep(std::time::Duration::from_millis(10)).await;
             }
@@ -184,7 +184,7 @@ fn a_message_for_another_server_is_refused() {
 }
 
 #[test]
-fn a_follower_knows_how_long_ago_it_heard_from_its_leader() {
+fn a_follower_reports_its_last_contact_with_the_leader() {
     run(async |world| {
         let alone = world.place(9).await;
         assert_eq!(alone.consensus.last_contact(), None);
@@ -204,7 +204,7 @@ fn a_follower_knows_how_long_ago_it_heard_from_its_leader() {
 }
 
 #[test]
-fn reads_that_wait_share_a_round() {
+fn concurrent_read_barriers_share_a_round() {
     run(async |world| {
         let (places, leader) = world.cluster(3).await;
         let consensus = &places[leader].consensus;
@@ -217,13 +217,13 @@ fn reads_that_wait_share_a_round() {
         }
         assert!(reads.join_all().await.iter().all(Result::is_ok));
         let rounds = consensus.status().barrier_rounds - before;
-        // Who comes first is alone, all others share the second.
+        // The first barrier has its own round; all others share the second.
         assert!((1..=2).contains(&rounds), "{rounds} rounds");
     });
 }
 
 #[test]
-fn a_member_that_moved_is_called_at_its_new_address() {
+fn a_moved_member_is_reached_at_its_new_address() {
     run(async |world| {
         let (places, leader) = world.cluster(3).await;
         let moved = places[(leader + 1) % 3].consensus.id();
@@ -234,12 +234,12 @@ fn a_member_that_moved_is_called_at_its_new_address() {
         let written = consensus.status().last_log_index;
         consensus.update_peer(new.clone()).await.unwrap();
         assert_eq!(consensus.status().last_log_index, written);
-        // Nobody knows this one.
+        // This id is not a member.
         consensus.update_peer(peer(77)).await.unwrap();
         assert_eq!(consensus.status().last_log_index, written);
         sleep(Duration::from_secs(1)).await;
         assert_eq!(world.called.lock().unwrap()[&moved], new.address);
-        // The others use it as well when they stand for election.
+        // The other members use the new address too when they stand for election.
         world.called.lock().unwrap().clear();
         let term = consensus.status().term;
         world.network.disconnect(consensus.id());
@@ -283,18 +283,18 @@ fn a_server_that_lost_its_disk_is_replaced() {
 }
 
 #[test]
-fn members_are_changed_in_bounded_time_or_not_at_all() {
+fn membership_changes_end_in_bounded_time() {
     run(async |world| {
         let (places, leader) = world.cluster(3).await;
         let consensus = &places[leader].consensus;
-        // Nobody answers under this id.
+        // No server responds under this id.
         let begun = Instant::now();
         let behind = consensus.add_learner(peer(8)).await;
         assert!(matches!(behind, Err(MembershipError::Behind { id: 8, .. })), "{behind:?}");
         assert!(begun.elapsed() < Duration::from_secs(60));
         consensus.remove(8).await.unwrap();
         consensus.remove(8).await.unwrap();
-        // With one of three away, removing another would leave two of whom one answers.
+        // With one of three down, removing another would leave two voters of which only one responds.
         let (away, other) = ((leader + 1) % 3, (leader + 2) % 3);
         let (away, other) = (places[away].consensus.id(), places[other].consensus.id());
         world.network.disconnect(away);
@@ -312,7 +312,7 @@ fn members_are_changed_in_bounded_time_or_not_at_all() {
             follower.consensus.remove(1).await,
             Err(MembershipError::NotLeader { leader: Some(_) })
         ));
-        // A change without a majority ends, too.
+        // A change without a quorum terminates too.
         world.network.disconnect(other);
         let begun = Instant::now();
         assert!(consensus.force_remove(other).await.is_err());
@@ -321,7 +321,7 @@ fn members_are_changed_in_bounded_time_or_not_at_all() {
 }
 
 #[test]
-fn who_holds_most_takes_over() {
+fn the_most_up_to_date_voter_takes_over() {
     run(async |world| {
         let (places, leader) = world.cluster(3).await;
         let consensus = &places[leader].consensus;
@@ -337,7 +337,7 @@ fn who_holds_most_takes_over() {
         assert!(!consensus.has_lease());
         assert_eq!(self::leader(&places, Some(1)).await, near);
         world.network.heal();
-        // A server that answers nobody is not asked.
+        // Leadership is not transferred to an unresponsive server.
         let consensus = &places[near].consensus;
         write(consensus, 1).await;
         sleep(Duration::from_secs(2)).await;
@@ -356,7 +356,7 @@ fn who_holds_most_takes_over() {
 }
 
 #[test]
-fn a_lease_ends_before_another_leads() {
+fn a_lease_ends_before_another_leader_has_one() {
     run(async |world| {
         let (places, leader) = world.cluster(3).await;
         let consensus = places[leader].consensus.clone();
@@ -366,7 +366,7 @@ fn a_lease_ends_before_another_leads() {
             let consensus = consensus.clone();
             async move { consensus.transfer_to_any().await }
         });
-        // From the first moment on in which another could lead, there is no lease here.
+        // The lease must have expired by the earliest time at which another server could lead.
         while !places
             .iter()
             .any(|place| place.consensus.id() != consensus.id() && place.consensus.has_lease())
@@ -379,7 +379,7 @@ fn a_lease_ends_before_another_leads() {
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_makes_room() {
+fn a_leader_whose_disk_hangs_steps_down() {
     run(async |world| {
         let (places, leader) = world.cluster(3).await;
         let stuck = &places[leader];
@@ -387,14 +387,14 @@ fn a_leader_whose_disk_hangs_makes_room() {
         let term = stuck.consensus.status().term;
         stuck.storage.set_fault(DiskFault::SyncStalls);
         let begun = Instant::now();
-        // The others can take it, so this one is acknowledged.
+        // The followers form a quorum, so this write is acknowledged.
         let _ = timeout(
             Duration::from_secs(1),
             stuck.consensus.propose(Bytes::from_static(b"in between")),
         )
         .await;
         let next = self::leader(&places, Some(term)).await;
-        // A heartbeat more than the shortest election timeout until it is noticed, and one round to hand over.
+        // Detection takes the minimum election timeout plus a heartbeat, and the transfer one more round.
         let took = begun.elapsed();
         assert!(took < Duration::from_millis(600 + 150 + 200), "{took:?}");
         assert_ne!(next, leader);
@@ -403,16 +403,16 @@ fn a_leader_whose_disk_hangs_makes_room() {
         let refused = stuck.consensus.propose(Bytes::from_static(b"no")).await;
         assert_eq!(refused.err(), Some(ProposeError::NotLeader { leader: None }));
         assert!(stuck.consensus.read_barrier().await.is_err());
-        // A follower whose disk hangs is in nobody's way.
+        // A follower whose disk hangs doesn't block the cluster.
         let begun = Instant::now();
         write(&places[next].consensus, 20).await;
         assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());
-        // When it works again, it follows.
+        // It catches up when its disk works again.
         stuck.storage.set_fault(DiskFault::None);
         write(&places[next].consensus, 1).await;
         let all = places[next].machine.commands().len();
-        let patience = Duration::from_secs(10);
-        let caught_up = timeout(patience, async {
+        let time_limit = Duration::from_secs(10);
+        let caught_up = timeout(time_limit, async {
             while stuck.machine.commands().len() < all {
                 sleep(Duration::from_millis(10)).await;
             }
@@ -425,7 +425,7 @@ fn a_leader_whose_disk_hangs_makes_room() {
 }
 
 #[test]
-fn a_server_that_is_alone_waits_for_its_disk() {
+fn a_single_server_waits_for_its_disk() {
     run(async |world| {
         let (places, _) = world.cluster(1).await;
         let only = &places[0];
@@ -441,7 +441,7 @@ fn a_server_that_is_alone_waits_for_its_disk() {
 }
 
 #[test]
-fn a_server_that_lost_its_whole_log_learns_who_leads() {
+fn a_server_that_lost_its_whole_log_learns_the_leaders_address() {
     run(async |world| {
         let (mut places, leader) = world.cluster(3).await;
         write(&places[leader].consensus, 5).await;
@@ -449,23 +449,23 @@ fn a_server_that_lost_its_whole_log_learns_who_leads() {
         let id = lost.consensus.id();
         world.network.disconnect(id);
         lost.consensus.shutdown().await;
-        // Not even the members are left, of whom it would have known where to find them.
+        // The membership is lost too, and with it the addresses of the peers.
         assert!(lost.storage.truncate("log-0000000000000001", 80));
         let again = world.start_on(id, lost.storage).await;
         let status = again.consensus.status();
         assert!(status.tail_lost && status.voters.is_empty(), "{status:?}");
-        let patience = timeout(Duration::from_secs(5), async {
+        let time_limit = timeout(Duration::from_secs(5), async {
             while again.consensus.status().tail_lost {
                 sleep(Duration::from_millis(10)).await;
             }
         });
-        patience.await.expect("it never holds everything again");
+        time_limit.await.expect("the server did not catch up");
         assert_eq!(again.machine.commands().len(), 5);
     });
 }
 
 #[test]
-fn a_leader_that_is_heard_but_hears_nobody_makes_room() {
+fn a_leader_without_responses_steps_down() {
     run(async |world| {
         let (places, old) = world.cluster(3).await;
         let deposed = &places[old].consensus;
@@ -477,7 +477,7 @@ fn a_leader_that_is_heard_but_hears_nobody_makes_room() {
             }
         }
         let begun = Instant::now();
-        // A proposal on its way gets to know that nobody knows what becomes of it.
+        // A proposal in flight fails with an unknown outcome.
         let proposed = deposed.propose(Bytes::from_static(b"lost?")).await;
         assert!(
             matches!(proposed, Err(ProposeError::OutcomeUnknown | ProposeError::NotLeader { .. })),
@@ -488,7 +488,7 @@ fn a_leader_that_is_heard_but_hears_nobody_makes_room() {
         assert!(deposed.last_contact() > Some(Duration::ZERO));
         let new = leader(&places, Some(term)).await;
         assert_ne!(new, old);
-        let longest = World::config(1).election_timeout_max;
+        let longest = TestCluster::config(1).election_timeout_max;
         assert!(begun.elapsed() < longest * 10, "{:?}", begun.elapsed());
         write(&places[new].consensus, 3).await;
 
@@ -504,7 +504,7 @@ fn a_leader_that_is_heard_but_hears_nobody_makes_room() {
 }
 
 #[test]
-fn a_leader_that_was_left_alone_leads_on_when_others_are_back() {
+fn an_isolated_cluster_elects_a_leader_after_the_partition() {
     run(async |world| {
         let (places, old) = world.cluster(3).await;
         let lonely = &places[old].consensus;
@@ -520,8 +520,8 @@ fn a_leader_that_was_left_alone_leads_on_when_others_are_back() {
                 world.network.cut(*other, *another);
             }
         }
-        let longest = World::config(1).election_timeout_max;
-        // For several rounds of silence and speech; nobody can be elected meanwhile.
+        let longest = TestCluster::config(1).election_timeout_max;
+        // The leader pauses and resumes its messages several times; no server can be elected meanwhile.
         sleep(longest * 20).await;
         assert!(!lonely.leadership().borrow().is_leader);
         assert_eq!(lonely.status().state, State::Follower);

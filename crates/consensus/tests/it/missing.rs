@@ -1,4 +1,4 @@
-//! Directories of which files are gone: a clean-up, a backup that was copied in part or while the server ran.
+//! Tests of data directories with missing files, as after a clean-up or a partial or live backup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ async fn start(storage: &Storage) -> Result<(Consensus, ListMachine), StartError
     Ok((consensus, machine))
 }
 
-/// Starts a server that is alone, and returns it when it leads.
+/// Starts a single server, and returns it once it leads.
 async fn lead(storage: &Storage) -> (Consensus, ListMachine) {
     let (consensus, machine) = start(storage).await.unwrap();
     if !consensus.initialized().await {
@@ -54,7 +54,7 @@ async fn lead(storage: &Storage) -> (Consensus, ListMachine) {
     (consensus, machine)
 }
 
-/// Writes so many commands, with a checkpoint after each `every`th.
+/// Writes commands, with a checkpoint after each `every`th.
 async fn write(storage: &Storage, count: usize, every: usize) {
     let (consensus, _) = lead(storage).await;
     for number in 1..=count {
@@ -67,7 +67,7 @@ async fn write(storage: &Storage, count: usize, every: usize) {
     consensus.shutdown().await;
 }
 
-/// How many commands a server has that starts from here.
+/// Returns how many commands a server has after starting from this storage.
 fn held(storage: &Storage) -> usize {
     run(async {
         let (consensus, machine) = lead(storage).await;
@@ -78,7 +78,7 @@ fn held(storage: &Storage) -> usize {
     })
 }
 
-/// The file without which a server refuses to start.
+/// Returns the file that a failed start reports as missing.
 fn missing(storage: &Storage) -> String {
     let refused = run(async { start(storage).await.map(drop) });
     match refused {
@@ -108,24 +108,24 @@ fn checkpoints(storage: &Storage) -> Vec<String> {
 const NEVER: usize = usize::MAX;
 
 #[test]
-fn every_segment_that_is_missing_is_named() {
+fn a_missing_segment_is_reported() {
     let whole = storage();
     run(write(&whole, 40, NEVER));
     let segments = whole.segments();
     assert!(segments.len() > 4, "{segments:?}");
     for name in &segments {
         let storage = whole.fork();
-        assert!(storage.lose(name));
+        assert!(storage.remove_file(name));
         let file = missing(&storage);
         assert!(file.starts_with(name), "{file} instead of {name}");
-        // Nothing was made up for it: put back, it is whole again.
+        // The failed start created no substitute, so putting the file back repairs the directory.
         storage.write(name, &whole.read(name).unwrap());
         assert_eq!(held(&storage), 40);
     }
     for kept in 0..segments.len() - 1 {
         let storage = whole.fork();
         for name in &segments[kept..] {
-            storage.lose(name);
+            storage.remove_file(name);
         }
         let first = if kept == 0 { segments.len() - 1 } else { kept };
         assert_eq!(missing(&storage), segments[first]);
@@ -133,7 +133,7 @@ fn every_segment_that_is_missing_is_named() {
 }
 
 #[test]
-fn an_empty_file_stands_in_for_none() {
+fn an_empty_segment_is_damage() {
     let whole = storage();
     run(write(&whole, 40, NEVER));
     for name in whole.segments() {
@@ -147,7 +147,7 @@ fn an_empty_file_stands_in_for_none() {
 }
 
 #[test]
-fn a_log_that_goes_on_behind_a_checkpoint_is_missed() {
+fn a_missing_log_after_a_checkpoint_is_reported() {
     let whole = storage();
     run(write(&whole, 40, 15));
     let (segments, checkpoints) = (whole.segments(), checkpoints(&whole));
@@ -155,58 +155,58 @@ fn a_log_that_goes_on_behind_a_checkpoint_is_missed() {
     for has_manifest in [true, false] {
         let storage = whole.fork();
         if !has_manifest {
-            storage.lose(MANIFEST);
+            storage.remove_file(MANIFEST);
         }
         for name in &segments {
-            storage.lose(name);
+            storage.remove_file(name);
         }
         let expected = if has_manifest { &segments[segments.len() - 1] } else { "log-*" };
         assert_eq!(missing(&storage), expected);
     }
-    // One checkpoint can be done without, as if it were damaged; not both, when the log before them was dropped.
+    // One missing checkpoint is tolerated like a damaged one. Two are not, once the log before them is purged.
     for name in &checkpoints {
         let storage = whole.fork();
-        storage.lose(name);
+        storage.remove_file(name);
         assert_eq!(held(&storage), 40, "without {name}");
     }
     let storage = whole.fork();
     for name in &checkpoints {
-        storage.lose(name);
+        storage.remove_file(name);
     }
     let file = missing(&storage);
-    assert!(file.contains("the checkpoint that stood in for it"), "{file}");
+    assert!(file.contains("the checkpoint that replaced it"), "{file}");
 }
 
 #[test]
-fn nothing_is_made_up_for_a_missing_identity_or_vote() {
+fn a_missing_identity_or_vote_is_reported() {
     let whole = storage();
     run(write(&whole, 40, 15));
     for name in ["identity", "vote"] {
         for others_are_there in [true, false] {
             let storage = whole.fork();
-            storage.lose(name);
+            storage.remove_file(name);
             if !others_are_there {
-                // What is left still tells that there was a log.
+                // The remaining files still show that a log existed.
                 for segment in storage.segments() {
-                    storage.lose(&segment);
+                    storage.remove_file(&segment);
                 }
-                storage.lose(MANIFEST);
+                storage.remove_file(MANIFEST);
             }
             assert_eq!(missing(&storage), name);
         }
     }
-    // With the vote alone it is known that there was a log, not where it ended.
+    // The vote alone shows that a log existed, but not where it ended.
     let storage = whole.fork();
     for name in storage.attach().list().unwrap() {
         if name != "vote" && name != "identity" {
-            storage.lose(&name);
+            storage.remove_file(&name);
         }
     }
     assert_eq!(missing(&storage), "log-*");
 }
 
 #[test]
-fn an_old_vote_is_refused() {
+fn an_outdated_vote_is_rejected() {
     let storage = storage();
     run(write(&storage, 3, NEVER));
     let vote = storage.read("vote").unwrap();
@@ -214,7 +214,7 @@ fn an_old_vote_is_refused() {
     storage.write("vote", &vote);
     let error = run(async { start(&storage).await.map(drop) }).unwrap_err();
     let text = error.to_string();
-    assert!(text.contains("disk/vote") && text.contains("old copy"), "{text}");
+    assert!(text.contains("disk/vote") && text.contains("outdated copy"), "{text}");
     run(async {
         let disk = Arc::new(storage.attach());
         Consensus::recover(&config(), disk, vec![peer(1)]).await.unwrap();
@@ -222,18 +222,18 @@ fn an_old_vote_is_refused() {
     assert_eq!(held(&storage), 6);
 }
 
-/// What an earlier release does to a directory: it makes and drops segments and doesn't know the manifest.
+/// Imitates an earlier release, which creates and removes segments without updating the manifest.
 fn earlier_release(storage: &Storage, count: usize, every: usize) {
     let manifest = storage.read(MANIFEST);
     run(write(storage, count, every));
     match manifest {
         Some(manifest) => storage.write(MANIFEST, &manifest),
-        None => drop(storage.lose(MANIFEST)),
+        None => drop(storage.remove_file(MANIFEST)),
     }
 }
 
 #[test]
-fn directories_go_back_and_forth_between_releases() {
+fn downgrades_and_upgrades_keep_the_directory_usable() {
     let storage = storage();
     earlier_release(&storage, 30, 12);
     assert_eq!(storage.read(MANIFEST), None);
@@ -243,35 +243,35 @@ fn directories_go_back_and_forth_between_releases() {
     earlier_release(&storage, 60, 12);
     assert!(storage.segments().iter().all(|name| !first.contains(name)));
     assert_eq!(held(&storage.fork()), 120);
-    // From the next start on the manifest is right again.
+    // The next start corrects the manifest.
     assert_eq!(held(&storage), 120);
     let newest = storage.segments().pop().unwrap();
-    assert!(storage.lose_newest_segment());
+    assert!(storage.remove_newest_segment());
     assert_eq!(missing(&storage), newest);
 }
 
 #[test]
-fn without_a_manifest_the_checkpoint_tells_that_the_log_was_longer() {
+fn without_a_manifest_a_checkpoint_reveals_missing_segments() {
     let whole = storage();
     run(write(&whole, 30, 28));
     let through = whole.segments();
     let cut = || {
         let storage = whole.fork();
-        storage.lose(MANIFEST);
+        storage.remove_file(MANIFEST);
         for name in &through[2..] {
-            storage.lose(name);
+            storage.remove_file(name);
         }
         storage
     };
     assert_eq!(missing(&cut()), through[2]);
-    // With peers it may have been given the checkpoint by its leader. Then it asks the leader before it votes again.
+    // A server with peers may have received the checkpoint from its leader, so it contacts the leader before it votes again.
     run(async {
         let disk = Arc::new(whole.attach());
         let voters = vec![peer(1), peer(2)];
         Consensus::recover(&config(), disk, voters).await.unwrap();
     });
     let storage = cut();
-    storage.lose("recovered");
+    storage.remove_file("recovered");
     run(async {
         let (consensus, machine) = start(&storage).await.unwrap();
         assert!(consensus.status().tail_lost);
@@ -284,14 +284,14 @@ fn without_a_manifest_the_checkpoint_tells_that_the_log_was_longer() {
 }
 
 #[test]
-fn an_operator_may_go_on_with_what_is_left() {
+fn recovery_accepts_missing_segments() {
     let whole = storage();
     run(write(&whole, 40, 15));
     let segments = whole.segments();
     for lost in [&segments[segments.len() - 1..], &segments[..]] {
         let storage = whole.fork();
         for name in lost {
-            storage.lose(name);
+            storage.remove_file(name);
         }
         missing(&storage);
         run(async {
@@ -306,14 +306,14 @@ fn an_operator_may_go_on_with_what_is_left() {
 }
 
 #[test]
-fn a_damaged_manifest_keeps_nobody_from_starting() {
+fn a_damaged_manifest_is_ignored() {
     let whole = storage();
     run(write(&whole, 40, NEVER));
     let good = whole.read(MANIFEST).unwrap();
     for at in 0..good.len() {
         let storage = whole.fork();
         if at % 2 == 0 {
-            // The last byte of the first eight is the format.
+            // The eighth byte is the format version.
             storage.damage(MANIFEST, at, 0x80);
         } else {
             storage.truncate(MANIFEST, at);

@@ -1,10 +1,10 @@
-//! Members that an operator names anew, when a majority is lost for good.
+//! Tests of membership recovery by an operator after a permanent loss of quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::sim::{Death, ListMachine, SimNetwork, Storage, Trace};
+use consensus::sim::{Crash, ListMachine, SimNetwork, Storage, Trace};
 use consensus::{Config, Consensus, NodeId, Peer, StartError, State};
 use tokio::time::{sleep, timeout};
 
@@ -55,14 +55,14 @@ async fn leader(servers: &[&Consensus]) -> usize {
             sleep(Duration::from_millis(10)).await;
         }
     });
-    found.await.expect("nobody leads")
+    found.await.expect("no leader")
 }
 
 fn command(number: u64) -> Bytes {
     Bytes::from(vec![u8::try_from(number % 251).unwrap(); 40])
 }
 
-/// The disks of so many servers that were stopped after so many writes, of which the last has not seen the last few.
+/// Returns the disks of servers that were stopped after `writes` writes. The last server lacks the last few.
 async fn stopped(network: &SimNetwork, count: u64, writes: u64, late: u64) -> Vec<Storage> {
     let mut storages = Vec::new();
     let mut servers = Vec::new();
@@ -97,21 +97,21 @@ fn network() -> SimNetwork {
 }
 
 #[test]
-fn one_server_that_is_left_goes_on_with_all_it_holds() {
-    // With and without checkpoints, and members in the log behind them.
+fn a_single_survivor_keeps_its_log() {
+    // With and without checkpoints, and with membership entries in the log after them.
     for writes in [5, 100] {
         run(async {
             let network = network();
             let storages = stopped(&network, 3, writes, 0).await;
             let storage = &storages[0];
             let ours = config(1);
-            let stored = Consensus::stored(&ours, Arc::new(storage.attach()));
+            let stored = Consensus::inspect(&ours, Arc::new(storage.attach()));
             let stored = stored.await.unwrap();
             assert_eq!(stored.id, 1);
             assert_eq!(stored.members, [peer(1), peer(2), peer(3)]);
             assert!(stored.last_log_index >= writes);
             recover(1, storage, &[1]).await.unwrap();
-            let again = Consensus::stored(&config(1), Arc::new(storage.attach())).await;
+            let again = Consensus::inspect(&config(1), Arc::new(storage.attach())).await;
             assert_eq!(again.unwrap().members, [peer(1)]);
             for life in 0..3 {
                 let (consensus, machine) = start(&network, 1, storage).await;
@@ -122,7 +122,7 @@ fn one_server_that_is_left_goes_on_with_all_it_holds() {
                 assert_eq!(status.voters, [peer(1)]);
                 assert_eq!(status.learners, []);
                 if life == 1 {
-                    // It becomes three again, with servers that know nothing.
+                    // The cluster grows back to three with empty servers.
                     let (two, copy) =
                         start(&network, 4, &Storage::new("new", 4, Trace::begin())).await;
                     consensus.add_learner(peer(4)).await.unwrap();
@@ -142,11 +142,11 @@ fn one_server_that_is_left_goes_on_with_all_it_holds() {
 }
 
 #[test]
-fn of_several_that_are_left_the_one_that_holds_most_decides() {
+fn the_most_up_to_date_survivor_is_elected() {
     run(async {
         let network = network();
         let storages = stopped(&network, 5, 80, 60).await;
-        // The last of them missed most.
+        // The last server is furthest behind.
         for id in [2, 5] {
             let storage = &storages[usize::try_from(id).unwrap() - 1];
             recover(id, storage, &[2, 5]).await.unwrap();
@@ -167,7 +167,7 @@ fn of_several_that_are_left_the_one_that_holds_most_decides() {
 }
 
 #[test]
-fn recovered_members_count_before_a_leader_has_written_them() {
+fn the_recovered_membership_counts_before_it_is_in_the_log() {
     run(async {
         let network = network();
         let storages = stopped(&network, 3, 20, 0).await;
@@ -176,20 +176,20 @@ fn recovered_members_count_before_a_leader_has_written_them() {
         }
         let (one, _) = start(&network, 1, &storages[0]).await;
         let (two, _) = start(&network, 2, &storages[1]).await;
-        // Its first entry is in the log, and the members are not yet.
+        // Its first entry is in the log, but the membership entry is not yet.
         let leader = leader(&[&one, &two]).await;
         for server in [&one, &two] {
             network.disconnect(server.id());
             server.shutdown().await;
         }
         let disk = Arc::new(storages[leader].attach());
-        let stored = Consensus::stored(&config(1), disk).await.unwrap();
+        let stored = Consensus::inspect(&config(1), disk).await.unwrap();
         assert_eq!(stored.members, [peer(1), peer(2)]);
     });
 }
 
 #[test]
-fn one_that_is_named_votes_although_it_lost_the_end_of_its_log() {
+fn a_recovered_voter_votes_despite_a_lost_tail() {
     run(async {
         let network = network();
         let storages = stopped(&network, 3, 20, 0).await;
@@ -215,16 +215,16 @@ fn one_that_is_named_votes_although_it_lost_the_end_of_its_log() {
 }
 
 #[test]
-fn a_recovery_that_makes_no_sense_changes_nothing() {
+fn an_invalid_recovery_changes_nothing() {
     run(async {
         let network = network();
         let storages = stopped(&network, 3, 5, 0).await;
         let empty = Storage::new("empty", 1, Trace::begin());
         let cases = [
             (1, &storages[0], vec![], "between 1 and 64"),
-            (1, &storages[0], vec![2, 3], "none of them"),
-            (1, &storages[0], vec![1, 2, 2], "named twice"),
-            (9, &empty, vec![9], "never was a member"),
+            (1, &storages[0], vec![2, 3], "not in the list"),
+            (1, &storages[0], vec![1, 2, 2], "listed twice"),
+            (9, &empty, vec![9], "never been a member"),
         ];
         for (id, storage, voters, expected) in cases {
             let error = recover(id, storage, &voters).await.unwrap_err().to_string();
@@ -236,21 +236,21 @@ fn a_recovery_that_makes_no_sense_changes_nothing() {
 }
 
 #[test]
-fn a_recovery_that_ends_anywhere_leaves_the_old_members_or_the_new() {
+fn an_interrupted_recovery_leaves_the_old_or_the_new_members() {
     let before = run(async {
         let storages = stopped(&network(), 3, 100, 0).await;
         storages[0].fork()
     });
-    let deaths =
-        [Death::Killed, Death::PowerLost { may_tear: false }, Death::PowerLost { may_tear: true }];
-    for death in deaths {
+    let crashes =
+        [Crash::Killed, Crash::PowerLost { may_tear: false }, Crash::PowerLost { may_tear: true }];
+    for crash in crashes {
         let (mut old, mut new) = (0, 0);
         for changes in 0.. {
-            let lived = run(async {
+            let completed = run(async {
                 let storage = before.fork();
-                storage.die_after(changes, death);
+                storage.crash_after(changes, crash);
                 let outcome = recover(1, &storage, &[1]).await;
-                if storage.is_to_die() {
+                if storage.is_crash_pending() {
                     outcome.unwrap();
                     return true;
                 }
@@ -269,7 +269,7 @@ fn a_recovery_that_ends_anywhere_leaves_the_old_members_or_the_new() {
                 }
                 network.disconnect(1);
                 consensus.shutdown().await;
-                // The operator does it again.
+                // The operator repeats the recovery.
                 recover(1, &storage, &[1]).await.unwrap();
                 let (consensus, machine) = start(&network, 1, &storage).await;
                 leader(&[&consensus]).await;
@@ -278,10 +278,10 @@ fn a_recovery_that_ends_anywhere_leaves_the_old_members_or_the_new() {
                 consensus.shutdown().await;
                 false
             });
-            if lived {
+            if completed {
                 break;
             }
         }
-        assert!(old > 5 && new > 0, "{death:?}: {old} old, {new} new");
+        assert!(old > 5 && new > 0, "{crash:?}: {old} old, {new} new");
     }
 }

@@ -1,10 +1,10 @@
-//! Whole clusters from a seed. `SIM_SEEDS=from..to` in the environment says from which.
+//! Seeded simulations of whole clusters. The environment variable `SIM_SEEDS=from..to` selects the seeds.
 
 use std::ops::Range;
 
 use consensus::sim;
 
-/// The seeds that the environment asks for, or a few.
+/// Returns the seeds in `SIM_SEEDS`, or a few by default.
 fn seeds() -> Range<u64> {
     let Ok(text) = std::env::var("SIM_SEEDS") else {
         return 1..13;
@@ -23,18 +23,18 @@ fn run_seeds(servers: usize) -> sim::Report {
         }
     }
     // A single seed may well have no crash in it.
-    let is_telling = total.acknowledged > 0 && total.crashes > 0 && total.checkpoints > 0;
-    assert!(is_telling || seeds().count() < 12, "{total:?}");
+    let is_covered = total.acknowledged > 0 && total.crashes > 0 && total.checkpoints > 0;
+    assert!(is_covered || seeds().count() < 12, "{total:?}");
     total
 }
 
 #[test]
-fn one_server_keeps_its_promises() {
+fn one_server_passes_the_simulation() {
     println!("{:?}", run_seeds(1));
 }
 
 #[test]
-fn three_servers_keep_their_promises() {
+fn three_servers_pass_the_simulation() {
     println!("{:?}", run_seeds(3));
 }
 
@@ -50,8 +50,8 @@ fn the_same_seed_gives_the_same_events() {
     }
 }
 
-/// Lives in which something went wrong once, with the number of their servers and what it was.
-const FOUND: &[(u64, usize, &str)] = &[
+/// Seeds that once failed, each with its number of servers and the failure.
+const REGRESSIONS: &[(u64, usize, &str)] = &[
     (355, 3, "whose lost end held the new leader's address never came back"),
     (589, 3, "whose whole log was lost knew no members and never came back"),
     (919, 3, "as 355, beside a server that had been replaced"),
@@ -60,8 +60,8 @@ const FOUND: &[(u64, usize, &str)] = &[
 ];
 
 #[test]
-fn what_went_wrong_once_goes_well() {
-    for (seed, servers, what) in FOUND {
+fn regression_seeds_pass() {
+    for (seed, servers, what) in REGRESSIONS {
         if let Err(violation) = sim::run(*seed, *servers) {
             panic!("{violation} (before: a server {what})");
         }

@@ -1,4 +1,4 @@
-//! One server, a real disk, real time.
+//! Tests of a single server with a real disk and a real clock.
 
 use std::io;
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::sim::ListMachine;
 use consensus::{
-    Committed, Config, Consensus, Disk, Frozen, MachineError, MemoryDisk, NoTransport, Payload,
-    Peer, ProposeError, RealDisk, Reply, StartError, State, StateMachine,
+    ApplyResponse, Committed, Config, Consensus, Disk, MachineError, MemoryDisk, NoTransport,
+    Payload, Peer, ProposeError, RealDisk, StartError, State, StateMachine, StateView,
 };
 
 fn config() -> Config {
@@ -59,7 +59,7 @@ fn a_single_server_keeps_what_it_acknowledged() {
             lead(&consensus).await;
             for number in 0..10 {
                 let proposed = consensus.propose(command(round * 10 + number)).await.unwrap();
-                let count = *proposed.reply.downcast::<u64>().unwrap();
+                let count = *proposed.response.downcast::<u64>().unwrap();
                 assert_eq!(count, round * 10 + number + 1);
             }
             consensus.read_barrier().await.unwrap();
@@ -70,7 +70,7 @@ fn a_single_server_keeps_what_it_acknowledged() {
             assert_eq!(commands, expected);
             let status = consensus.status();
             assert_eq!(status.state, State::Leader);
-            // A leader never goes on in its old term: followers may hold entries of it that were lost here.
+            // A restarted leader never resumes its old term: followers may hold entries of that term which it has lost.
             assert_eq!(status.term, round + 1);
             assert_eq!(status.applied_index, status.last_log_index);
             assert_eq!(status.voters, vec![me(&consensus)]);
@@ -81,7 +81,7 @@ fn a_single_server_keeps_what_it_acknowledged() {
 }
 
 #[test]
-fn the_first_write_is_accepted_within_a_tenth_of_a_second() {
+fn the_first_write_needs_no_election_timeout() {
     let directory = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let begun = tokio::time::Instant::now();
@@ -92,7 +92,7 @@ fn the_first_write_is_accepted_within_a_tenth_of_a_second() {
         consensus.propose(command(1)).await.unwrap();
         let taken = begun.elapsed();
         println!("start to first write: {taken:?}");
-        // The promise is 100 ms on a quiet machine; this only tells an election timeout from none.
+        // The target is 100 ms on an idle machine; this bound only detects a wait for an election timeout.
         assert!(taken < config().election_timeout_min, "{taken:?}");
         consensus.shutdown().await;
     });
@@ -131,7 +131,7 @@ fn entries_share_syncs_when_many_propose() {
 }
 
 #[test]
-fn a_data_directory_is_used_by_one_at_a_time() {
+fn a_data_directory_is_locked() {
     let directory = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let disk = Arc::new(RealDisk::open(directory.path()).unwrap());
@@ -159,7 +159,7 @@ fn a_directory_of_another_cluster_is_refused() {
             Arc::new(NoTransport),
         )
         .await;
-        assert!(matches!(refused, Err(StartError::Foreign { .. })), "{refused:?}");
+        assert!(matches!(refused, Err(StartError::Unusable { .. })), "{refused:?}");
         // The directory keeps the id it was made with.
         let (consensus, _) = start(disk, Config { id: 9, ..config() }).await;
         assert_eq!(consensus.id(), 7);
@@ -168,7 +168,7 @@ fn a_directory_of_another_cluster_is_refused() {
 }
 
 #[test]
-fn checkpoints_let_the_log_be_dropped_and_are_loaded() {
+fn checkpoints_shorten_the_log_and_are_restored() {
     let directory = tempfile::tempdir().unwrap();
     let config = || Config {
         checkpoint_entries: 64,
@@ -212,20 +212,20 @@ fn files(path: &std::path::Path) -> Vec<String> {
 }
 
 #[test]
-fn a_machine_that_says_not_now_postpones_the_checkpoint() {
+fn a_declined_checkpoint_is_postponed() {
     runtime().block_on(async {
         let disk = Arc::new(MemoryDisk::new());
         let (consensus, machine) =
             start(disk.clone(), Config { checkpoint_entries: 16, ..config() }).await;
         consensus.bootstrap(vec![me(&consensus)]).await.unwrap();
         lead(&consensus).await;
-        machine.refuse_to_freeze(true);
+        machine.refuse_checkpoints(true);
         for number in 0..100 {
             consensus.propose(command(number)).await.unwrap();
         }
         consensus.checkpoint().await.unwrap();
         assert_eq!(consensus.status().last_checkpoint_index, 0);
-        machine.refuse_to_freeze(false);
+        machine.refuse_checkpoints(false);
         for number in 0..100 {
             consensus.propose(command(number)).await.unwrap();
         }
@@ -236,7 +236,7 @@ fn a_machine_that_says_not_now_postpones_the_checkpoint() {
 }
 
 #[test]
-fn a_write_in_memory_takes_little_time() {
+fn writes_in_memory_are_fast() {
     runtime().block_on(async {
         let (consensus, _) = start(Arc::new(MemoryDisk::new()), config()).await;
         consensus.bootstrap(vec![me(&consensus)]).await.unwrap();
@@ -252,16 +252,16 @@ fn a_write_in_memory_takes_little_time() {
     });
 }
 
-/// Waits for what follows of itself; how long that takes is the disk's business.
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+/// Waits for a condition that background work brings about; the duration depends on the disk.
+async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let waiting = async {
         let mut looks = tokio::time::interval(Duration::from_millis(1));
-        while !is_so() {
+        while !condition() {
             looks.tick().await;
         }
     };
     let waited = tokio::time::timeout(Duration::from_secs(60), waiting).await;
-    waited.unwrap_or_else(|_| panic!("it never comes to that: {what}"));
+    waited.unwrap_or_else(|_| panic!("timed out waiting for the transfer: {what}"));
 }
 
 /// Bytes of all segments of the log.
@@ -269,7 +269,7 @@ fn log_bytes(disk: &dyn Disk) -> u64 {
     let names = disk.list().unwrap();
     let segments = names.iter().filter(|name| name.starts_with("log-"));
     segments
-        // One may be dropped between the two calls.
+        // A segment may be removed between the two calls.
         .filter_map(|name| disk.open(name).ok())
         .map(|file| file.len().unwrap())
         .sum()
@@ -281,7 +281,7 @@ fn count(disk: &dyn Disk, prefix: &str) -> usize {
 }
 
 #[test]
-fn large_writes_do_not_make_the_log_grow_for_ever() {
+fn the_log_stays_bounded_under_large_writes() {
     const STEP: u64 = 1 << 20;
     const COMMAND: u64 = 32 << 10;
     let directory = tempfile::tempdir().unwrap();
@@ -300,7 +300,7 @@ fn large_writes_do_not_make_the_log_grow_for_ever() {
                 cache_bytes: 64 << 10,
                 ..config()
             };
-            let machine = Box::new(LastMachine::default());
+            let machine = Box::new(LastCommandMachine::default());
             let network = Arc::new(NoTransport);
             let consensus = Consensus::start(config, Arc::clone(&disk), machine, network);
             let consensus = consensus.await.unwrap();
@@ -308,14 +308,14 @@ fn large_writes_do_not_make_the_log_grow_for_ever() {
             lead(&consensus).await;
             for round in 0..20_u64 {
                 let before = consensus.status().last_checkpoint_index;
-                // A little more than a step, so that a checkpoint is due. While it is made nothing holds up who writes, so
-                // what is written in the meantime depends on the disk alone: here nothing is.
+                // Write a little more than a step, so that a checkpoint is due. A checkpoint doesn't block writers, so the
+                // amount written meanwhile would depend on the disk's speed. This test writes nothing meanwhile.
                 for number in 0..=STEP / COMMAND {
                     let mut command = vec![0; 32 << 10];
                     command[..8].copy_from_slice(&(round << 32 | number).to_le_bytes());
                     consensus.propose(Bytes::from(command)).await.unwrap();
                 }
-                // What is behind the newest checkpoint, and the segments that are cut nowhere.
+                // The bound covers the entries after the newest checkpoint, and segments that are only removed whole.
                 until("the log is short again", || {
                     consensus.status().last_checkpoint_index > before
                         && log_bytes(&*disk) < (steps + 2) * STEP
@@ -328,15 +328,15 @@ fn large_writes_do_not_make_the_log_grow_for_ever() {
     }
 }
 
-/// Keeps the last command alone.
+/// A state machine that keeps only the last command.
 #[derive(Default)]
-struct LastMachine {
+struct LastCommandMachine {
     last: Bytes,
 }
 
-impl StateMachine for LastMachine {
-    fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<Reply>, MachineError> {
-        let mut replies: Vec<Reply> = Vec::new();
+impl StateMachine for LastCommandMachine {
+    fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<ApplyResponse>, MachineError> {
+        let mut replies: Vec<ApplyResponse> = Vec::new();
         for entry in batch {
             if let Payload::Command(command) = entry.payload {
                 self.last = command;
@@ -346,7 +346,7 @@ impl StateMachine for LastMachine {
         Ok(replies)
     }
 
-    fn freeze(&mut self) -> Option<Box<dyn Frozen>> {
+    fn view(&mut self) -> Option<Box<dyn StateView>> {
         Some(Box::new(Self { last: self.last.clone() }))
     }
 
@@ -359,14 +359,14 @@ impl StateMachine for LastMachine {
     }
 }
 
-impl Frozen for LastMachine {
+impl StateView for LastCommandMachine {
     fn write_to(self: Box<Self>, out: &mut dyn io::Write) -> io::Result<()> {
         out.write_all(&self.last)
     }
 }
 
 #[test]
-fn a_checkpoint_is_made_on_a_quiet_server_as_soon_as_the_machine_agrees() {
+fn an_idle_server_retries_a_declined_checkpoint() {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(async {
@@ -375,14 +375,14 @@ fn a_checkpoint_is_made_on_a_quiet_server_as_soon_as_the_machine_agrees() {
         let (consensus, machine) = start(disk.clone(), config).await;
         consensus.bootstrap(vec![me(&consensus)]).await.unwrap();
         lead(&consensus).await;
-        machine.refuse_to_freeze(true);
+        machine.refuse_checkpoints(true);
         for _ in 0..3 {
             let command = Bytes::from(vec![1; 40 << 10]);
             consensus.propose(command).await.unwrap();
         }
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(consensus.status().last_checkpoint_index, 0);
-        machine.refuse_to_freeze(false);
+        machine.refuse_checkpoints(false);
         tokio::time::sleep(Duration::from_secs(1)).await;
         let status = consensus.status();
         assert_eq!(status.last_checkpoint_index, status.applied_index);

@@ -1,4 +1,4 @@
-//! Checkpoints on their way to servers that are far behind.
+//! Tests of checkpoint transfers to lagging servers.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -21,22 +21,23 @@ struct Meter {
     senders: Arc<Mutex<Vec<NodeId>>>,
 }
 
-struct Metered {
+struct MeteredTransport {
     inner: SimTransport,
     from: NodeId,
     meter: Meter,
 }
 
-/// Where a message says what it is, behind its version and its addressee, and what a piece of a checkpoint is.
-const KIND: usize = 9;
-const PIECE: u8 = 4;
+/// Offset of the message type, after the version and the recipient. The type of a checkpoint chunk follows.
+const TYPE_OFFSET: usize = 9;
+const SNAPSHOT_CHUNK: u8 = 4;
 
-impl Transport for Metered {
+impl Transport for MeteredTransport {
     fn call(&self, peer: Peer, message: Bytes) -> TransportFuture {
-        let is_piece = message[KIND] == PIECE && self.meter.to.load(Ordering::Relaxed) == peer.id;
+        let is_chunk = message[TYPE_OFFSET] == SNAPSHOT_CHUNK
+            && self.meter.to.load(Ordering::Relaxed) == peer.id;
         let length = message.len() as u64;
         let call = self.inner.call(peer, message);
-        if !is_piece {
+        if !is_chunk {
             return call;
         }
         let (meter, from) = (self.meter.clone(), self.from);
@@ -52,7 +53,7 @@ impl Transport for Metered {
     }
 }
 
-struct World {
+struct TestCluster {
     network: SimNetwork,
     trace: Trace,
     meter: Meter,
@@ -60,12 +61,12 @@ struct World {
 
 type Server = (Consensus, ListMachine);
 
-impl World {
+impl TestCluster {
     async fn start(&self, id: NodeId) -> Server {
         let config = Config {
             id,
             seed: id,
-            // Only on demand.
+            // Checkpoints are made only on demand.
             checkpoint_entries: 100_000,
             trailing_entries: 0,
             trailing_bytes: 0,
@@ -75,7 +76,7 @@ impl World {
         };
         let machine = ListMachine::new();
         let disk = Arc::new(Storage::new("disk", id, self.trace.clone()).attach());
-        let transport = Arc::new(Metered {
+        let transport = Arc::new(MeteredTransport {
             inner: self.network.transport(id),
             from: id,
             meter: self.meter.clone(),
@@ -86,7 +87,7 @@ impl World {
         (consensus, machine)
     }
 
-    /// Three voters of whom the first leads and whose checkpoints, some megabytes long, are all that is left of the log.
+    /// Starts three voters, led by the first, whose log is compacted into checkpoints of a few megabytes.
     async fn three(&self) -> Vec<Server> {
         let mut servers = Vec::new();
         for id in 1..=3 {
@@ -101,7 +102,7 @@ impl World {
             leader.0.transfer_leadership(1).await.unwrap();
             until(|| leads(&first)).await;
         }
-        // The log is kept from the older of two on.
+        // The log is kept from the older of two checkpoints on.
         for _ in 0..2 {
             for number in 0..40_u64 {
                 let mut command = vec![7; 50_000];
@@ -126,30 +127,30 @@ fn leads(server: &Consensus) -> bool {
 }
 
 async fn until(mut holds: impl FnMut() -> bool) {
-    let patience = timeout(Duration::from_secs(120), async {
+    let wait = timeout(Duration::from_secs(120), async {
         while !holds() {
             sleep(Duration::from_millis(1)).await;
         }
     });
-    patience.await.expect("it never comes to that");
+    wait.await.expect("timed out waiting for the transfer");
 }
 
-fn run(life: impl AsyncFnOnce(World)) {
+fn run(life: impl AsyncFnOnce(TestCluster)) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(async {
         let trace = Trace::begin();
         let network = SimNetwork::new(1, trace.clone());
         let meter = Meter::default();
-        life(World { network, trace, meter }).await;
+        life(TestCluster { network, trace, meter }).await;
     });
 }
 
-/// What a checkpoint of [`World::three`] takes.
-const WHOLE: u64 = 80 * 50_000;
+/// The size of a checkpoint of the three-voter cluster.
+const CHECKPOINT_BYTES: u64 = 80 * 50_000;
 
 #[test]
-fn a_transfer_goes_on_where_it_was_cut_off() {
+fn an_interrupted_transfer_is_resumed() {
     run(async |world| {
         let servers = world.three().await;
         world.meter.to.store(4, Ordering::Relaxed);
@@ -158,7 +159,7 @@ fn a_transfer_goes_on_where_it_was_cut_off() {
         let mut adding = tokio::task::JoinSet::new();
         adding.spawn(async move { first.add_learner(peer(4)).await });
         for part in 1..4 {
-            until(|| world.sent() > WHOLE * part / 4).await;
+            until(|| world.sent() > CHECKPOINT_BYTES * part / 4).await;
             world.network.cut(1, 4);
             sleep(Duration::from_secs(if part == 2 { 20 } else { 1 })).await;
             world.network.heal();
@@ -166,13 +167,13 @@ fn a_transfer_goes_on_where_it_was_cut_off() {
         let _ = adding.join_next().await;
         servers[0].0.add_learner(peer(4)).await.unwrap();
         until(|| machine.commands().len() == 80).await;
-        assert!(world.sent() < WHOLE * 5 / 4, "{} bytes were sent", world.sent());
+        assert!(world.sent() < CHECKPOINT_BYTES * 5 / 4, "{} bytes were sent", world.sent());
         assert!(four.status().last_checkpoint_index > 0);
     });
 }
 
 #[test]
-fn another_leader_goes_on_with_the_transfer() {
+fn a_new_leader_resumes_the_transfer() {
     run(async |world| {
         let servers = world.three().await;
         world.meter.to.store(4, Ordering::Relaxed);
@@ -180,22 +181,22 @@ fn another_leader_goes_on_with_the_transfer() {
         let first = servers[0].0.clone();
         let mut adding = tokio::task::JoinSet::new();
         adding.spawn(async move { first.add_learner(peer(4)).await });
-        until(|| world.sent() > WHOLE / 2).await;
+        until(|| world.sent() > CHECKPOINT_BYTES / 2).await;
         servers[0].0.transfer_leadership(2).await.unwrap();
         until(|| machine.commands().len() == 80).await;
         let _ = adding.join_next().await;
         assert_eq!(*world.meter.senders.lock().unwrap(), [1, 2]);
-        assert!(world.sent() < WHOLE * 5 / 4, "{} bytes were sent", world.sent());
+        assert!(world.sent() < CHECKPOINT_BYTES * 5 / 4, "{} bytes were sent", world.sent());
     });
 }
 
 #[test]
-fn who_is_late_catches_up_while_no_checkpoint_can_be_made() {
+fn a_new_member_catches_up_while_checkpoints_are_declined() {
     run(async |world| {
         let servers = world.three().await;
         // As while a restore is open: no checkpoint, and the log is kept from the last one on.
         for (_, machine) in &servers {
-            machine.refuse_to_freeze(true);
+            machine.refuse_checkpoints(true);
         }
         let first = &servers[0].0;
         for number in 0..300_u64 {

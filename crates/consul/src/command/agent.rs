@@ -1,4 +1,4 @@
-//! `consul agent`: flags and files become [`Settings`], and the agent runs on them.
+//! `consul agent`: builds [`Settings`] from flags and files, and runs an agent.
 
 use std::path::PathBuf;
 
@@ -10,11 +10,11 @@ use daemon::config::{self, Arguments, Document, Host, Settings};
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "agent",
     arguments: "",
-    summary: "Runs a Consul agent",
-    about: "Runs an agent until it is told to stop. Settings come from configuration files, in the order in which \
-            they are given, and from flags, which win over files.\n\n\
-            Interrupt, terminate and hang-up signals are handled; see the documentation for which of them leave \
-            the cluster.",
+    summary: "Run a Consul agent",
+    about: "Run a Consul agent until it is stopped. Flags override configuration files, and later files override earlier \
+            ones.\n\n\
+            SIGHUP reloads the configuration. SIGINT and SIGTERM stop the agent; by default a client leaves the cluster \
+            first and a server doesn't.",
     example: "consul agent -dev\n\
               consul agent -server -bootstrap-expect=1 -data-dir=/var/lib/consul -bind=10.0.0.1",
     flags: &[FILES, DEVELOPMENT, IDENTITY, ADDRESSES, JOINING, REST],
@@ -25,7 +25,7 @@ const fn text(name: &'static str, placeholder: &'static str, help: &'static str)
 }
 
 const fn many(name: &'static str, placeholder: &'static str, help: &'static str) -> Flag {
-    Flag::new(name, Value::Many, placeholder, help)
+    Flag::new(name, Value::List, placeholder, help)
 }
 
 const fn int(name: &'static str, placeholder: &'static str, help: &'static str) -> Flag {
@@ -36,107 +36,127 @@ const fn switch(name: &'static str, help: &'static str) -> Flag {
     Flag::switch(name, false, help)
 }
 
-/// What to read.
+/// Flags for configuration files.
 pub(super) const FILES: &[Flag] = &[
-    many("config-file", "path", "A configuration file in JSON."),
+    many("config-file", "path", "JSON configuration file to read."),
     many(
         "config-dir",
         "path",
-        "A directory; its files whose names end in .json are read in the order of their names.",
+        "Directory of configuration files; those that end in .json are read in alphabetical order.",
     ),
 ];
 
-/// A mode of its own.
+/// Flag for development mode.
 pub(super) const DEVELOPMENT: &[Flag] =
-    &[switch("dev", "A server for development: in memory, alone, at once its own leader.")];
+    &[switch("dev", "Run a single server in memory, for development.")];
 
-/// What the agent is.
+/// Flags for the role and the identity of the agent.
 pub(super) const IDENTITY: &[Flag] = &[
-    switch("server", "Makes this agent a server."),
-    switch("bootstrap", "Lets this server elect itself when it is the first one."),
-    int("bootstrap-expect", "number", "How many servers to wait for before the first election."),
-    text("data-dir", "path", "Where everything durable is kept."),
-    text("datacenter", "name", "The datacenter this agent is in; dc1 when not given."),
-    text("dc", "name", "An old name of -datacenter.").hidden(),
-    text("node", "name", "The name of this node; the host's name when not given."),
-    text("node-id", "uuid", "The identity of this node for its whole life."),
-    many("node-meta", "key:value", "A fact about this node that others can filter by."),
-    text("domain", "name", "The domain that DNS answers for; consul. when not given."),
-    Flag::new("protocol", Value::Int(-1), "number", "The protocol version to announce, 2 or 3."),
+    switch("server", "Run as a server."),
+    switch("bootstrap", "Bootstrap a cluster with this server alone."),
+    int(
+        "bootstrap-expect",
+        "number",
+        "Number of servers to wait for before bootstrapping the cluster.",
+    ),
+    text("data-dir", "path", "Directory for the agent's state. Required without -dev."),
+    text("datacenter", "name", "Datacenter of the agent. [default: dc1]"),
+    text("dc", "name", "Deprecated name of -datacenter.").hidden(),
+    text("node", "name", "Name of this node, unique in the datacenter. Defaults to the host name."),
+    text("node-id", "uuid", "Unique ID of this node, which survives renaming it."),
+    many("node-meta", "key:value", "Metadata of this node, for filters in queries."),
+    text("domain", "name", "DNS domain to answer for. [default: consul.]"),
+    Flag::new("protocol", Value::Int(-1), "number", "Protocol version to announce, 2 or 3."),
 ];
 
-/// Where it is.
+/// Flags for addresses and ports.
 pub(super) const ADDRESSES: &[Flag] = &[
-    text("bind", "address", "The address for traffic between agents."),
-    text("advertise", "address", "The address that other agents are told."),
-    text("advertise-wan", "address", "The address that agents of other datacenters are told."),
-    text("serf-lan-bind", "address", "The address for gossip in the datacenter."),
-    text("serf-wan-bind", "address", "The address for gossip between datacenters."),
-    text("client", "address", "The address for HTTP and DNS; 127.0.0.1 when not given."),
+    text("bind", "address", "Address to bind for traffic between agents."),
+    text("advertise", "address", "Address to advertise to other agents, instead of -bind."),
+    text(
+        "advertise-wan",
+        "address",
+        "Address to advertise to other datacenters, instead of -advertise.",
+    ),
+    text("serf-lan-bind", "address", "Address to bind for LAN gossip, instead of -bind."),
+    text("serf-wan-bind", "address", "Address to bind for WAN gossip, instead of -bind."),
+    text("client", "address", "Address to bind for the HTTP API and DNS. [default: 127.0.0.1]"),
     int(
         "http-port",
         "port",
-        "The port for HTTP; 8500 when not given, a negative number switches HTTP off.",
+        "Port of the HTTP API; a negative number disables it. [default: 8500]",
     ),
-    int("https-port", "port", "The port for HTTPS; off when not given."),
-    int("server-port", "port", "The port for calls between members; 8300 when not given."),
-    int("serf-lan-port", "port", "The port for gossip in the datacenter; 8301 when not given."),
-    int("serf-wan-port", "port", "The port for gossip between datacenters; 8302 when not given."),
+    int("https-port", "port", "Port of the HTTPS API, which is disabled by default."),
+    int("server-port", "port", "Port for RPC between agents. [default: 8300]"),
+    int("serf-lan-port", "port", "Port for LAN gossip. [default: 8301]"),
+    int("serf-wan-port", "port", "Port for WAN gossip. [default: 8302]"),
     int(
         "dns-port",
         "port",
-        "The port for DNS; 8600 when not given, a negative number switches DNS off.",
+        "Port of the DNS server; a negative number disables it. [default: 8600]",
     ),
-    many("recursor", "address", "A DNS server for names outside of our domain."),
+    many("recursor", "address", "Upstream DNS server for names outside of -domain."),
 ];
 
-/// Whom it joins.
+/// Flags for joining a cluster.
 pub(super) const JOINING: &[Flag] = &[
-    many("join", "address", "An agent to join at the start."),
-    many("join-wan", "address", "A server of another datacenter to join at the start."),
-    many("retry-join", "address", "An agent to join, trying again until it works."),
-    text("retry-interval", "time", "The time between two tries; 30s when not given."),
-    int(
-        "retry-max",
-        "number",
-        "How often to try again before giving up; without end when not given.",
+    many("join", "address", "Agent to join at startup."),
+    many("join-wan", "address", "Server of another datacenter to join at startup."),
+    many("retry-join", "address", "Agent to join at startup, with retries."),
+    text("retry-interval", "time", "Time between attempts to join. [default: 30s]"),
+    int("retry-max", "number", "Maximum number of attempts to join; unlimited by default."),
+    many(
+        "retry-join-wan",
+        "address",
+        "Server of another datacenter to join at startup, with retries.",
     ),
-    many("retry-join-wan", "address", "Like -retry-join, for servers of other datacenters."),
-    text("retry-interval-wan", "time", "Like -retry-interval, for -retry-join-wan."),
-    int("retry-max-wan", "number", "Like -retry-max, for -retry-join-wan."),
-    text("retry-join-ec2-region", "name", "The Amazon region to look for agents in."),
-    text("retry-join-ec2-tag-key", "key", "The tag by which to find instances on Amazon EC2."),
-    text("retry-join-ec2-tag-value", "value", "The value that this tag must have."),
-    text("retry-join-gce-project-name", "name", "The Google project to look for agents in."),
-    text("retry-join-gce-zone-pattern", "regexp", "The Google zones to look in."),
     text(
-        "retry-join-gce-tag-value",
-        "tag",
-        "The tag by which to find instances on Google Compute Engine.",
+        "retry-interval-wan",
+        "time",
+        "Time between attempts to join with -retry-join-wan. [default: 30s]",
     ),
-    text("retry-join-gce-credentials-file", "path", "A file of Google credentials."),
-    switch("rejoin", "Joins the cluster again after a restart, even after having left it."),
-    text("encrypt", "key", "The key for encrypted gossip, in base64."),
+    int(
+        "retry-max-wan",
+        "number",
+        "Maximum number of attempts for -retry-join-wan; unlimited by default.",
+    ),
+    text("retry-join-ec2-region", "name", "Amazon EC2 region to discover agents in."),
+    text("retry-join-ec2-tag-key", "key", "Tag key of the Amazon EC2 instances to join."),
+    text("retry-join-ec2-tag-value", "value", "Tag value of the Amazon EC2 instances to join."),
+    text(
+        "retry-join-gce-project-name",
+        "name",
+        "Google Compute Engine project to discover agents in.",
+    ),
+    text(
+        "retry-join-gce-zone-pattern",
+        "regexp",
+        "Google Compute Engine zones to discover agents in.",
+    ),
+    text("retry-join-gce-tag-value", "tag", "Tag of the Google Compute Engine instances to join."),
+    text("retry-join-gce-credentials-file", "path", "JSON file with Google credentials."),
+    switch("rejoin", "Rejoin the cluster at startup even after the agent has left it."),
+    text("encrypt", "key", "Gossip encryption key in base64, from 'consul keygen'."),
 ];
 
-const LATER: &str = "Ignored: belongs to later releases.";
+const LATER: &str = "Ignored: flag of a later release.";
 
-/// The rest.
+/// Other flags.
 pub(super) const REST: &[Flag] = &[
-    text("log-level", "level", "TRACE, DEBUG, INFO, WARN or ERR; INFO when not given."),
-    text("pid-file", "path", "Where to write the process id."),
-    switch("syslog", "Also logs to syslog."),
-    switch("ui", "Serves the web interface."),
-    text("ui-dir", "path", "Serves a web interface from this directory."),
-    text("atlas", "name", "Ignored: the service is gone.").hidden(),
-    // Later releases' flags that ask for nothing this agent would do otherwise.
+    text("log-level", "level", "Log level: TRACE, DEBUG, INFO, WARN or ERR. [default: INFO]"),
+    text("pid-file", "path", "File to write the agent's process ID to."),
+    switch("syslog", "Log to syslog as well."),
+    switch("ui", "Enable the built-in web UI."),
+    text("ui-dir", "path", "Serve a web UI from this directory."),
+    text("atlas", "name", "Ignored: the service was shut down.").hidden(),
+    // Flags of later releases that can be ignored without a difference.
     switch("auto-reload-config", LATER).hidden(),
     text("default-query-time", "time", LATER).hidden(),
     switch("disable-host-node-id", LATER).hidden(),
     switch("enable-local-script-checks", LATER).hidden(),
     switch(
         "enable-script-checks",
-        "Lets registrations over HTTP bring scripts wherever HTTP is served.",
+        "Allow script checks in registrations over HTTP, even if the HTTP API isn't limited to this host.",
     ),
     text("grpc-port", "port", LATER).hidden(),
     text("grpc-tls-port", "port", LATER).hidden(),
@@ -148,12 +168,12 @@ pub(super) const REST: &[Flag] = &[
     text("max-query-time", "time", LATER).hidden(),
     text("raft-protocol", "number", LATER).hidden(),
     text("ui-content-path", "path", LATER).hidden(),
-    switch("atlas-join", "Ignored: the service is gone.").hidden(),
-    text("atlas-token", "token", "Ignored: the service is gone.").hidden(),
-    text("atlas-endpoint", "url", "Ignored: the service is gone.").hidden(),
+    switch("atlas-join", "Ignored: the service was shut down.").hidden(),
+    text("atlas-token", "token", "Ignored: the service was shut down.").hidden(),
+    text("atlas-endpoint", "url", "Ignored: the service was shut down.").hidden(),
 ];
 
-/// The key of the configuration that each flag stands for; the flags that aren't here have their own meaning.
+/// The configuration key that each flag sets. Flags without an entry are handled by [`arguments`].
 const FLAG_KEYS: &[(&str, &str)] = &[
     ("advertise", "advertise_addr"),
     ("advertise-wan", "advertise_addr_wan"),
@@ -225,14 +245,23 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let settings = match load(parsed) {
         Ok(settings) => settings,
         Err(problem) => {
-            console.say(format_args!("==> {problem}"));
+            console.println(format_args!("==> {problem}"));
+            // Without files the mistake is in the command line.
+            if !parsed.given("config-file") && !parsed.given("config-dir") {
+                if !parsed.given("data-dir") && !parsed.switch("dev") {
+                    console.eprintln(
+                        "Add -data-dir=<path> to store the agent's state there, or -dev to run a server in memory.",
+                    );
+                }
+                console.eprintln(SYNTAX.hint());
+            }
             return FAILED;
         }
     };
     match daemon::run::agent(settings, &|| load(parsed)) {
         Ok(status) => status,
         Err(problem) => {
-            console.say(format_args!("==> Error starting agent: {problem:#}"));
+            console.println(format_args!("==> Error starting agent: {problem:#}"));
             FAILED
         }
     }
@@ -240,16 +269,16 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 
 fn load(parsed: &Parsed) -> Result<Settings, String> {
     let arguments = arguments(parsed)?;
-    config::load(arguments, &Host::here()).map_err(|problem| problem.to_string())
+    config::load(arguments, &Host::detect()).map_err(|problem| problem.to_string())
 }
 
-/// Turns the flags into the data that configuration is made of.
+/// Converts the flags into the input of [`config::load`].
 pub(super) fn arguments(parsed: &Parsed) -> Result<Arguments, String> {
     let mut arguments = Arguments { dev: parsed.switch("dev"), ..Arguments::default() };
     let mut flags = Document::new();
     let mut set =
         |key, text: &str| flags.set_text(key, text).map_err(|why| format!("Error: {why}"));
-    for (name, text) in parsed.in_order() {
+    for (name, text) in parsed.given_flags() {
         match FLAG_KEYS.iter().find(|(flag, _)| *flag == name) {
             Some((_, key)) => set(key, text)?,
             None if name == "config-file" || name == "config-dir" => {
@@ -278,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flag_has_a_meaning() {
+    fn every_flag_has_an_effect() {
         for flag in SYNTAX.flags.iter().flat_map(|group| group.iter()) {
             let special = ["config-file", "config-dir", "dev", "dc"].contains(&flag.name());
             let keyed = FLAG_KEYS.iter().filter(|(name, _)| *name == flag.name()).count();
@@ -294,43 +323,47 @@ mod tests {
     }
 
     #[test]
-    fn flags_become_settings() {
+    fn flags_set_configuration_keys() {
         let all = "-dev -node=n -datacenter=DC2 -bind=10.1.1.1 -client 0.0.0.0 -http-port=81 -log-level=err \
                    -pid-file=/run/c.pid -join=a -join b -retry-interval 5s -dns-port=-1 -node-meta=rack:7 extra";
         let settings = settings(all).unwrap();
-        assert!(settings.dev);
-        assert_eq!(settings.node_name, "n");
-        assert_eq!(settings.datacenter, "dc2");
-        assert_eq!(settings.advertise_addr.to_string(), "10.1.1.1");
-        assert_eq!(settings.ports.http, Some(81));
-        assert_eq!(settings.ports.dns, None);
-        assert_eq!(settings.node_meta["rack"], "7");
-        let joined: Vec<String> = settings.lan.start_join.iter().map(ToString::to_string).collect();
+        assert!(settings.node.dev);
+        assert_eq!(settings.node.name, "n");
+        assert_eq!(settings.node.datacenter, "dc2");
+        assert_eq!(settings.network.advertise_addr.to_string(), "10.1.1.1");
+        assert_eq!(settings.network.ports.http, Some(81));
+        assert_eq!(settings.network.ports.dns, None);
+        assert_eq!(settings.node.meta["rack"], "7");
+        let joined: Vec<String> =
+            settings.gossip.lan.start_join.iter().map(ToString::to_string).collect();
         assert_eq!(joined, ["a:8301", "b:8301"]);
-        assert_eq!(settings.lan.retry.interval.as_secs(), 5);
-        assert_eq!(settings.no_effect, [""; 0]);
+        assert_eq!(settings.gossip.lan.retry.interval.as_secs(), 5);
+        assert_eq!(settings.diagnostics.no_effect, [""; 0]);
     }
 
     #[test]
-    fn flags_of_later_releases() {
+    fn flags_of_later_releases_are_accepted() {
         let line = "-dev -raft-protocol=3 -disable-host-node-id -log-json=false -grpc-port=-1 -server-port=9300";
         let settings = settings(line).unwrap();
-        assert_eq!(settings.ports.server, 9300);
-        assert_eq!(settings.ignored, ["disable_host_node_id", "ports.grpc", "raft_protocol"]);
+        assert_eq!(settings.network.ports.server, 9300);
+        assert_eq!(
+            settings.diagnostics.ignored,
+            ["disable_host_node_id", "ports.grpc", "raft_protocol"]
+        );
     }
 
     #[test]
-    fn the_old_datacenter_flag_wins_and_warns() {
+    fn the_deprecated_datacenter_flag_wins_with_a_warning() {
         let settings = settings("-dev -dc=old -datacenter=new").unwrap();
-        assert_eq!(settings.datacenter, "old");
-        assert_eq!(settings.warnings.len(), 1);
+        assert_eq!(settings.node.datacenter, "old");
+        assert_eq!(settings.diagnostics.warnings.len(), 1);
         let settings = super::tests::settings("-dev -dc= -datacenter=new").unwrap();
-        assert_eq!(settings.datacenter, "new");
-        assert_eq!(settings.warnings, [""; 0]);
+        assert_eq!(settings.node.datacenter, "new");
+        assert_eq!(settings.diagnostics.warnings, [""; 0]);
     }
 
     #[test]
-    fn bad_settings_end_with_one_line() {
+    fn invalid_settings_print_one_error() {
         let cases = [
             (&["agent"][..], "==> Must specify data directory using -data-dir\n"),
             (
@@ -344,7 +377,12 @@ mod tests {
         ];
         for (line, output) in cases {
             let printed = consul(line, b"", &[]);
-            assert_eq!((printed.status, printed.output.as_str()), (1, output), "{line:?}");
+            assert_eq!((printed.status, printed.stdout.as_str()), (1, output), "{line:?}");
         }
+        let printed = consul(&["agent", "-server"], b"", &[]);
+        assert_eq!(printed.stdout, "==> Must specify data directory using -data-dir\n");
+        let hint = "Usage: consul agent [options]\nFor more information, try 'consul agent -h'.\n";
+        assert!(printed.stderr.starts_with("Add -data-dir=<path> "), "{}", printed.stderr);
+        assert!(printed.stderr.ends_with(hint), "{}", printed.stderr);
     }
 }

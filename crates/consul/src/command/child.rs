@@ -1,8 +1,8 @@
-//! A program that a command runs for its user: words for the shell, the streams inherited.
+//! Child processes of `lock` and `watch`: a command line for the shell, with inherited standard streams.
 //!
-//! It stays in the process group of the command, so that an interrupt typed at the terminal reaches both.
-//! A supervised program is signalled with everything that it has started, others are signalled alone.
-//! It is killed when its [`Child`] is dropped, so no path out of a command leaves it running.
+//! A child stays in the process group of the command, so that Ctrl-C at the terminal reaches both.
+//! Signals go to a supervised child and all its descendants, otherwise to the child alone.
+//! Dropping a [`Child`] kills it, so that no error path leaves it running.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
@@ -17,69 +17,70 @@ use tokio::process::{ChildStdin, Command};
 use super::supervisor;
 use crate::console::Console;
 
-/// What a program finds on its standard input.
+/// Standard input of a child.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Input {
-    /// Its end.
-    Nothing,
-    /// What the command itself would read.
-    Inherited,
-    /// These bytes, and then its end. A program need not read them.
+pub(super) enum Stdin {
+    /// Empty.
+    Null,
+    /// The command's own standard input.
+    Inherit,
+    /// These bytes. The child needn't read them.
     Bytes(Vec<u8>),
 }
 
-/// A program that was started.
+/// A running child process.
 #[derive(Debug)]
 pub(super) struct Child {
     process: tokio::process::Child,
-    /// What is still to be fed, and whereto.
-    feed: Option<(ChildStdin, Vec<u8>)>,
+    /// The pipe to the child's standard input, with the bytes to write to it.
+    pending_input: Option<(ChildStdin, Vec<u8>)>,
     fed: usize,
-    /// The signal that ends it at once.
+    /// The signal that kills it: the supervisor has one of its own for that.
     kill: Signal,
 }
 
-/// The shell that lines are given to.
+/// Returns the shell that runs command lines.
 pub(super) fn shell(console: &Console<'_>) -> String {
-    console.variable("SHELL").unwrap_or("/bin/sh").to_owned()
+    console.env_var("SHELL").unwrap_or("/bin/sh").to_owned()
 }
 
 impl Child {
-    /// Starts `shell -c line` with the command's environment and these variables.
+    /// Starts `shell -c line` with the command's environment and additional variables.
     ///
     /// # Errors
-    /// Those of the system.
+    /// When the shell can't be started.
     pub(super) fn start(
         shell: &str,
         line: &str,
         variables: &[(&str, String)],
-        input: Input,
+        input: Stdin,
     ) -> io::Result<Self> {
         let mut command = Command::new(shell);
         command.args(["-c", line]);
         Self::spawn(command, Signal::KILL, variables, input)
     }
 
-    /// The same for a program that must not outlive this command, whatever ends it.
-    /// It has to be called on the main thread, since the kernel takes the end of the thread for that of the command.
+    /// Starts a child that ends when this command ends, even if that is killed.
+    ///
+    /// Call it on the main thread: the kernel signals the supervisor when the thread that started it ends.
     ///
     /// # Errors
-    /// Those of the system.
+    /// When the shell can't be started.
     pub(super) fn start_supervised(
         shell: &str,
         line: &str,
         variables: &[(&str, String)],
-        input: Input,
+        input: Stdin,
     ) -> io::Result<Self> {
-        // Without /proc the program runs as others do.
+        // Without /proc the child runs unsupervised.
         if !Path::new(supervisor::PROGRAM).exists() {
             return Self::start(shell, line, variables, input);
         }
-        // The supervisor could only say it on standard error.
+        // Check this here, since the supervisor could report it only on standard error.
         if shell.contains('/') {
             access(shell, Access::EXEC_OK)?;
         }
-        let command = supervisor::supervised(shell, &["-c", line]).into();
+        let command = supervisor::supervised_command(shell, &["-c", line]).into();
         Self::spawn(command, Signal::USR1, variables, input)
     }
 
@@ -87,41 +88,41 @@ impl Child {
         mut command: Command,
         kill: Signal,
         variables: &[(&str, String)],
-        input: Input,
+        input: Stdin,
     ) -> io::Result<Self> {
         let (stdin, bytes) = match input {
-            Input::Nothing => (Stdio::null(), None),
-            Input::Inherited => (Stdio::inherit(), None),
-            Input::Bytes(bytes) => (Stdio::piped(), Some(bytes)),
+            Stdin::Null => (Stdio::null(), None),
+            Stdin::Inherit => (Stdio::inherit(), None),
+            Stdin::Bytes(bytes) => (Stdio::piped(), Some(bytes)),
         };
         let mut process = command
             .envs(variables.iter().map(|(name, value)| (name, value)))
             .stdin(stdin)
             .spawn()?;
         let feed = process.stdin.take().zip(bytes);
-        Ok(Self { process, feed, fed: 0, kill })
+        Ok(Self { process, pending_input: feed, fed: 0, kill })
     }
 
-    /// Its number, until its end was seen.
+    /// Returns the process ID, until the child has been waited for.
     pub(super) fn id(&self) -> Option<u32> {
         self.process.id()
     }
 
-    /// Feeds it and waits for its end. Given up, it goes on where it was when called again.
+    /// Writes its standard input and waits for its exit. Cancel-safe: a later call continues where this one stopped.
     ///
     /// # Errors
-    /// Those of the system.
+    /// When waiting fails.
     pub(super) async fn wait(&mut self) -> io::Result<ExitStatus> {
-        while let Some((stdin, bytes)) = &mut self.feed {
+        while let Some((stdin, bytes)) = &mut self.pending_input {
             if self.fed == bytes.len() {
-                self.feed = None;
+                self.pending_input = None;
                 break;
             }
             tokio::select! {
                 biased;
                 status = self.process.wait() => return status,
                 written = stdin.write(&bytes[self.fed..]) => match written {
-                    Ok(0) | Err(_) => self.feed = None,
+                    Ok(0) | Err(_) => self.pending_input = None,
                     Ok(count) => self.fed += count,
                 },
             }
@@ -129,21 +130,21 @@ impl Child {
         self.process.wait().await
     }
 
-    /// Asks it to end.
+    /// Sends SIGTERM.
     pub(super) fn terminate(&self) {
         self.signal(Signal::TERM);
     }
 
-    /// Ends it.
+    /// Kills it.
     pub(super) fn kill(&self) {
         self.signal(self.kill);
     }
 
     fn signal(&self, signal: Signal) {
-        // There is a number only as long as its end was not seen, so it can't belong to others by now.
+        // The ID is there only until the child has been waited for, so no other process can have it.
         let process = self.id().and_then(|id| i32::try_from(id).ok());
         if let Some(process) = process.and_then(Pid::from_raw) {
-            // It fails only where the program has ended.
+            // This fails only if the child has exited.
             let _ = kill_process(process, signal);
         }
     }
@@ -155,13 +156,13 @@ impl Drop for Child {
     }
 }
 
-/// How a program ended, in the original's words; `None` if it was content.
-pub(super) fn complaint(status: ExitStatus) -> Option<String> {
+/// Describes a failed exit in the original's words; `None` after success.
+pub(super) fn exit_error(status: ExitStatus) -> Option<String> {
     match (status.code(), status.signal()) {
         (Some(0), _) => None,
         (Some(code), _) => Some(format!("exit status {code}")),
         (None, Some(signal)) => Some(format!("signal: {}", signal_name(signal))),
-        (None, None) => Some("unknown end".to_owned()),
+        (None, None) => Some("unknown exit status".to_owned()),
     }
 }
 
@@ -184,59 +185,59 @@ fn signal_name(signal: i32) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::http::wait_for;
+    use crate::command::http::block_on;
 
-    /// How `sh` ends with this line and input, after `work` with it.
-    fn ends(line: &str, input: Input, work: impl FnOnce(&Child)) -> Option<String> {
-        let ended = wait_for(async {
+    /// Runs a command line with `sh`, calls `work` with the child, and returns the exit error.
+    fn run_shell(line: &str, input: Stdin, work: impl FnOnce(&Child)) -> Option<String> {
+        let ended = block_on(async {
             let variables = [("WORD", "held".to_owned())];
             let mut child = Child::start("/bin/sh", line, &variables, input).unwrap();
             work(&child);
             let status = child.wait().await.unwrap();
             assert_eq!(child.id(), None);
-            // Too late, and harmless.
+            // Killing an exited child does nothing.
             child.kill();
             assert_eq!(child.wait().await.unwrap(), status);
-            Ok(complaint(status))
+            Ok(exit_error(status))
         });
         ended.unwrap()
     }
 
     #[test]
-    fn programs_end_as_they_like_or_as_told() {
+    fn exit_errors() {
         let nothing = |_: &Child| ();
-        assert_eq!(ends("test \"$WORD\" = held", Input::Nothing, nothing), None);
-        assert_eq!(ends("exit 3", Input::Nothing, nothing).as_deref(), Some("exit status 3"));
-        for (told, words) in [
+        assert_eq!(run_shell("test \"$WORD\" = held", Stdin::Null, nothing), None);
+        assert_eq!(run_shell("exit 3", Stdin::Null, nothing).as_deref(), Some("exit status 3"));
+        for (signal, expected) in [
             (Child::terminate as fn(&Child), "signal: terminated"),
             (Child::kill, "signal: killed"),
         ] {
-            let ended = ends("while :; do read x || :; done", Input::Nothing, told);
-            assert_eq!(ended.as_deref(), Some(words));
+            let ended = run_shell("while :; do read x || :; done", Stdin::Null, signal);
+            assert_eq!(ended.as_deref(), Some(expected));
         }
     }
 
     #[test]
-    fn input_is_fed_whole_and_need_not_be_read() {
-        assert_eq!(ends("! read line", Input::Nothing, |_| ()), None);
-        // More than fits into a pipe.
-        let many = Input::Bytes(vec![b'x'; 1 << 20]);
-        assert_eq!(ends("test $(wc -c) -eq 1048576", many.clone(), |_| ()), None);
-        assert_eq!(ends("exit 0", many.clone(), |_| ()), None);
-        assert_eq!(ends("exec <&-; exit 0", many, |_| ()), None);
-        assert_eq!(ends("test \"$(cat)\" = ''", Input::Bytes(Vec::new()), |_| ()), None);
+    fn input_is_written_in_full_and_can_be_ignored() {
+        assert_eq!(run_shell("! read line", Stdin::Null, |_| ()), None);
+        // More than the buffer of a pipe holds.
+        let many = Stdin::Bytes(vec![b'x'; 1 << 20]);
+        assert_eq!(run_shell("test $(wc -c) -eq 1048576", many.clone(), |_| ()), None);
+        assert_eq!(run_shell("exit 0", many.clone(), |_| ()), None);
+        assert_eq!(run_shell("exec <&-; exit 0", many, |_| ()), None);
+        assert_eq!(run_shell("test \"$(cat)\" = ''", Stdin::Bytes(Vec::new()), |_| ()), None);
     }
 
     #[test]
-    fn waiting_goes_on_where_it_was() {
-        let ended = wait_for(async {
-            let input = Input::Bytes(b"one\n".to_vec());
+    fn waiting_is_cancel_safe() {
+        let ended = block_on(async {
+            let input = Stdin::Bytes(b"one\n".to_vec());
             let line = "read first && test \"$first\" = one && ! read more";
             let mut child = Child::start("/bin/sh", line, &[], input).unwrap();
             loop {
                 tokio::select! {
                     biased;
-                    status = child.wait() => return Ok(complaint(status.unwrap())),
+                    status = child.wait() => return Ok(exit_error(status.unwrap())),
                     () = tokio::task::yield_now() => {}
                 }
             }
@@ -245,9 +246,9 @@ mod tests {
     }
 
     #[test]
-    fn no_shell_is_an_error() {
+    fn a_missing_shell_is_an_error() {
         let started =
-            wait_for(async { Ok(Child::start("/no/shell", "", &[], Input::Nothing).map(drop)) });
+            block_on(async { Ok(Child::start("/no/shell", "", &[], Stdin::Null).map(drop)) });
         started.unwrap().unwrap_err();
     }
 }

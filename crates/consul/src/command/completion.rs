@@ -1,17 +1,17 @@
-//! `consul completion`: scripts that let a shell complete the names of commands and flags, made of the same tables as the help.
+//! `consul completion`: completion scripts for shells, generated from the same tables as the help.
 
 use std::fmt::Write as _;
 
-use super::{Command, FAILED, GROUPS, OK, http, members};
+use super::{Command, GROUPS, OK, http, subcommands, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "completion",
     arguments: "SHELL",
-    summary: "Prints what lets a shell complete commands and flags",
-    about: "Prints a script for bash, zsh or fish. Sourced when a shell starts, it completes commands, what belongs to \
-            them, and flags; everything else is completed as names of files.",
+    summary: "Generate a shell completion script",
+    about: "Print a completion script for bash, zsh or fish. It completes commands, subcommands, flags and file names. \
+            Install it as in the examples, or source it when the shell starts.",
     example: "consul completion bash > /etc/bash_completion.d/consul\n\
               consul completion zsh > /usr/share/zsh/site-functions/_consul\n\
               consul completion fish > ~/.config/fish/completions/consul.fish",
@@ -26,36 +26,30 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         [shell] if shell == "zsh" => zsh(),
         [shell] if shell == "fish" => fish(),
         [shell] => {
-            return http::failed(
-                console,
-                format_args!(
-                    "There is no completion for {shell:?}; for bash, zsh and fish there is."
-                ),
-            );
+            let message = format!("unsupported shell {shell:?}: expected bash, zsh or fish");
+            return usage_error(console, &SYNTAX, message);
         }
         _ => {
-            console.say("The name of a shell must be specified.\n");
-            console.say(SYNTAX.help());
-            return FAILED;
+            return usage_error(console, &SYNTAX, "one shell must be specified: bash, zsh or fish");
         }
     };
     match console.write(script.as_bytes()) {
         Ok(()) => OK,
-        Err(why) => http::failed(console, format_args!("Error writing the script: {why}")),
+        Err(why) => http::fail(console, format_args!("Error writing the script: {why}")),
     }
 }
 
-/// What may follow some words.
-struct Place {
-    /// The words after `consul`; none at first.
+/// Completion candidates after a command.
+struct Candidates {
+    /// The command, without `consul`; empty for the top level.
     words: &'static str,
-    /// Words that may come next, each with a line about it.
+    /// Possible next words, each with its description.
     next: Vec<(&'static str, &'static str)>,
     flags: Vec<&'static Flag>,
 }
 
-/// Every place where something can be completed, the first words first.
-fn places() -> Vec<Place> {
+/// Returns the candidates for the top level, each group and each command.
+fn all_candidates() -> Vec<Candidates> {
     let syntaxes = || Command::ALL.iter().map(|command| command.syntax());
     let mut first: Vec<_> = syntaxes()
         .filter(|syntax| !syntax.name.contains(' '))
@@ -63,9 +57,13 @@ fn places() -> Vec<Place> {
         .chain(GROUPS.iter().map(|group| (group.name, group.summary)))
         .collect();
     first.sort_unstable();
-    let mut places = vec![Place { words: "", next: first, flags: Vec::new() }];
+    let mut places = vec![Candidates { words: "", next: first, flags: Vec::new() }];
     for group in GROUPS {
-        places.push(Place { words: group.name, next: members(group).collect(), flags: Vec::new() });
+        places.push(Candidates {
+            words: group.name,
+            next: subcommands(group).collect(),
+            flags: Vec::new(),
+        });
     }
     for syntax in syntaxes() {
         let next = if syntax.name == SYNTAX.name {
@@ -73,30 +71,35 @@ fn places() -> Vec<Place> {
         } else {
             Vec::new()
         };
-        places.push(Place { words: syntax.name, next, flags: syntax.shown().collect() });
+        places.push(Candidates {
+            words: syntax.name,
+            next,
+            flags: syntax.visible_flags().collect(),
+        });
     }
     places
 }
 
-/// How a flag is begun: one that takes a value goes on behind an equals sign.
-fn begun(flag: &Flag) -> String {
+/// Returns the flag as it is completed: with `=` if it takes a value.
+fn flag_prefix(flag: &Flag) -> String {
     match flag.value() {
         Value::Switch(_) => format!("-{}", flag.name()),
-        Value::Text(_) | Value::Int(_) | Value::Uint(_) | Value::Duration(_) | Value::Many => {
+        Value::Text(_) | Value::Int(_) | Value::Uint(_) | Value::Duration(_) | Value::List => {
             format!("-{}=", flag.name())
         }
     }
 }
 
-/// The first sentence.
-fn brief(text: &str) -> &str {
-    let end = text.find(". ").unwrap_or(text.len());
+/// Returns the first sentence of a description, without the full stop.
+fn first_sentence(text: &str) -> &str {
+    // A note such as "[env: X]" ends it as well.
+    let end = text.find(". ").or_else(|| text.find(" [")).unwrap_or(text.len());
     text[..end].trim_end_matches('.')
 }
 
 fn bash() -> String {
     let mut script = "\
-# Completion of consul for bash. To have it: source <(consul completion bash)
+# bash completion for consul. To load it: source <(consul completion bash)
 _consul() {
     local word=${COMP_WORDS[COMP_CWORD]} words= next= flags=
     (( COMP_CWORD > 1 )) && words=${COMP_WORDS[1]}
@@ -104,9 +107,9 @@ _consul() {
     case $words in
 "
     .to_owned();
-    for place in places() {
+    for place in all_candidates() {
         let next: Vec<&str> = place.next.iter().map(|(word, _)| *word).collect();
-        let flags: Vec<String> = place.flags.iter().map(|flag| begun(flag)).collect();
+        let flags: Vec<String> = place.flags.iter().map(|flag| flag_prefix(flag)).collect();
         let _ = writeln!(
             script,
             "        {}) next='{}' flags='{}' ;;",
@@ -130,7 +133,7 @@ complete -o default -F _consul consul
     script
 }
 
-/// What matches the words after `consul`: those of a command of one word may be followed by anything.
+/// Returns a shell pattern for the words after `consul`. Arguments may follow the name of a single-word command.
 fn pattern(words: &str, rest: &str) -> String {
     if words.is_empty() || words.contains(' ') || GROUPS.iter().any(|group| group.name == words) {
         format!("'{words}'")
@@ -142,7 +145,7 @@ fn pattern(words: &str, rest: &str) -> String {
 fn zsh() -> String {
     let mut script = "\
 #compdef consul
-# Completion of consul for zsh. To have it: a file _consul with this in a folder of $fpath, or source <(consul completion zsh)
+# zsh completion for consul. To load it: save it as _consul in a directory of $fpath, or source <(consul completion zsh)
 _consul() {
     local command=''
     local -a next flags
@@ -151,16 +154,16 @@ _consul() {
     case $command in
 "
     .to_owned();
-    for place in places() {
+    for place in all_candidates() {
         let entry = |(word, about): (String, &str)| {
-            // The first colon ends the word.
+            // An unescaped colon ends the word.
             let word = word.replace(':', "\\:");
-            format!(" {}", quoted(&format!("{word}:{}", brief(about)), "'\\''"))
+            format!(" {}", quoted(&format!("{word}:{}", first_sentence(about)), "'\\''"))
         };
         let next = place.next.iter();
         let next: String = next.map(|(word, about)| entry(((*word).to_owned(), about))).collect();
         let flags = place.flags.iter();
-        let flags: String = flags.map(|flag| entry((begun(flag), flag.help()))).collect();
+        let flags: String = flags.map(|flag| entry((flag_prefix(flag), flag.help()))).collect();
         let _ = writeln!(
             script,
             "        ({})\n            next=({})\n            flags=({})\n            ;;",
@@ -191,12 +194,12 @@ fi
 
 fn fish() -> String {
     let mut script = "\
-# Completion of consul for fish. To have it: consul completion fish | source
-function __consul_is --description 'Whether these are all words so far'
+# fish completion for consul. To load it: consul completion fish | source
+function __consul_is --description 'Test whether the command line consists of these words'
     set -l words (commandline -opc)
     test \"$words[2..-1]\" = \"$argv\"
 end
-function __consul_at --description 'Whether the words so far begin with these'
+function __consul_at --description 'Test whether the command line starts with these words'
     set -l words (commandline -opc)
     set -l last (math 1 + (count $argv))
     test (count $words) -ge $last; and test \"$words[2..$last]\" = \"$argv\"
@@ -204,13 +207,13 @@ end
 complete -c consul -n __consul_is -f
 "
     .to_owned();
-    for place in places() {
+    for place in all_candidates() {
         for (word, about) in &place.next {
             let _ = writeln!(
                 script,
                 "complete -c consul -n {} -f -a {word} -d {}",
                 quoted(format!("__consul_is {}", place.words).trim_end(), "\\'"),
-                quoted(brief(about), "\\'")
+                quoted(first_sentence(about), "\\'")
             );
         }
         for flag in &place.flags {
@@ -220,21 +223,21 @@ complete -c consul -n __consul_is -f
                 | Value::Int(_)
                 | Value::Uint(_)
                 | Value::Duration(_)
-                | Value::Many => " -r",
+                | Value::List => " -r",
             };
             let _ = writeln!(
                 script,
                 "complete -c consul -n '__consul_at {}' -o {}{needs} -d {}",
                 place.words,
                 flag.name(),
-                quoted(brief(flag.help()), "\\'")
+                quoted(first_sentence(flag.help()), "\\'")
             );
         }
     }
     script
 }
 
-/// A text in single quotes, of which `quote` stands for one inside.
+/// Encloses a text in single quotes; `quote` replaces those inside.
 fn quoted(text: &str, quote: &str) -> String {
     format!("'{}'", text.replace('\'', quote))
 }
@@ -248,11 +251,11 @@ mod tests {
 
     fn script(shell: &str) -> String {
         let printed = consul(&["completion", shell], b"", &[]);
-        assert_eq!((printed.status, printed.errors.as_str()), (0, ""));
-        printed.output
+        assert_eq!((printed.status, printed.stderr.as_str()), (0, ""));
+        printed.stdout
     }
 
-    /// What bash offers after these words, of which the last is begun.
+    /// Returns bash's completions for a command line whose last word is incomplete.
     fn offered(words: &[&str]) -> Vec<String> {
         let quoted: Vec<String> = words.iter().map(|word| format!("'{word}'")).collect();
         let script = format!(
@@ -284,12 +287,12 @@ mod tests {
             (&["kv", "get", "-det"], &["-detailed"]),
             (&["kv", "get", "-http"], &["-http-addr="]),
             (&["kv", "get", "x", "-http"], &["-http-addr="]),
-            // Names of files.
+            // File names, which bash completes by itself.
             (&["kv", "get", ""], &[]),
             (&["agent", "-config"], &["-config-file=", "-config-dir="]),
             (&["agent", "-dev", "-client"], &["-client="]),
             (&["agent", ""], &[]),
-            // What -h doesn't show isn't offered.
+            // Hidden flags.
             (&["agent", "-atlas"], &[]),
             (&["completion", ""], &["bash", "zsh", "fish"]),
             (&["nonsense", "x"], &[]),
@@ -305,16 +308,16 @@ mod tests {
     }
 
     #[test]
-    fn every_command_and_flag_is_in_every_script() {
+    fn scripts_contain_every_command_and_flag() {
         for shell in ["bash", "zsh", "fish"] {
             let script = script(shell);
             for command in super::Command::ALL {
                 let syntax = command.syntax();
                 assert!(script.contains(syntax.name), "{shell}: {}", syntax.name);
-                for flag in syntax.shown() {
+                for flag in syntax.visible_flags() {
                     let name = match shell {
                         "fish" => format!("'__consul_at {}' -o {} ", syntax.name, flag.name()),
-                        _ => super::begun(flag),
+                        _ => super::flag_prefix(flag),
                     };
                     assert!(script.contains(&name), "{shell}: {name}");
                 }
@@ -323,14 +326,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_shell() {
+    fn unsupported_shells() {
         let printed = consul(&["completion", "cmd"], b"", &[]);
         assert_eq!(
-            (printed.status, printed.output.as_str()),
-            (1, "There is no completion for \"cmd\"; for bash, zsh and fish there is.\n")
+            (printed.status, printed.stdout.as_str()),
+            (1, "unsupported shell \"cmd\": expected bash, zsh or fish\n")
         );
         let printed = consul(&["completion"], b"", &[]);
         assert_eq!(printed.status, 1);
-        assert!(printed.output.contains("Usage: consul completion "));
+        assert!(printed.stderr.contains("Usage: consul completion "));
     }
 }

@@ -1,8 +1,8 @@
-//! `consul configtest` and `consul validate`: is this configuration in order, without an agent.
+//! `consul configtest` and `consul validate`: check configuration files without starting an agent.
 
 use std::path::PathBuf;
 
-use super::{OK, agent, http};
+use super::{OK, agent, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax};
 use daemon::config::{self, Host};
@@ -11,10 +11,9 @@ use daemon::run;
 pub(super) const TEST: Syntax = Syntax {
     name: "configtest",
     arguments: "",
-    summary: "Looks whether configuration files can be read",
-    about: "Reads configuration files as the agent would, and says nothing if they can be read: known keys, values of \
-            the right type, services and checks that make sense. Whether an agent could start with them is what \
-            validate says.",
+    summary: "Validate configuration files",
+    about: "Check the syntax of configuration files: JSON, keys, types of values, and definitions of services and \
+            checks. Print nothing if they are valid. To check whether an agent can start with them, use validate.",
     example: "consul configtest -config-dir=/etc/consul.d",
     flags: &[agent::FILES],
 };
@@ -22,14 +21,13 @@ pub(super) const TEST: Syntax = Syntax {
 pub(super) const VALIDATE: Syntax = Syntax {
     name: "validate",
     arguments: "[FILE OR DIRECTORY...]",
-    summary: "Looks whether an agent could start with a configuration",
-    about: "Reads configuration files and directories as the agent would, judges the whole of them, watches and files \
-            of certificates included, and says what is wrong or that nothing is. Nothing is started. Flags of the \
-            agent may be given as they will be, since they are a part of it.",
+    summary: "Check whether an agent can start with a configuration",
+    about: "Check a complete configuration as the agent does at its start, with watches and certificate files, but \
+            without starting anything. The agent's own flags are accepted too, since they are part of its configuration.",
     example: "consul validate /etc/consul.d\n\
               consul validate -data-dir=/var/lib/consul /etc/consul.json",
     flags: &[
-        &[Flag::switch("quiet", false, "Say nothing if the configuration is in order.")],
+        &[Flag::switch("quiet", false, "Print nothing if the configuration is valid.")],
         agent::FILES,
         agent::DEVELOPMENT,
         agent::IDENTITY,
@@ -40,46 +38,48 @@ pub(super) const VALIDATE: Syntax = Syntax {
 };
 
 pub(super) fn test(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let sources: Vec<PathBuf> = parsed.in_order().map(|(_, path)| PathBuf::from(path)).collect();
+    let sources: Vec<PathBuf> = parsed.given_flags().map(|(_, path)| PathBuf::from(path)).collect();
     if sources.is_empty() {
-        return http::failed(console, "Must specify config using -config-file or -config-dir");
+        let message = "Must specify config using -config-file or -config-dir";
+        return usage_error(console, &TEST, message);
     }
     match config::check(&sources) {
         Ok(()) => OK,
-        Err(why) => http::failed(console, format_args!("Config validation failed: {why}")),
+        Err(why) => http::fail(console, format_args!("Config validation failed: {why}")),
     }
 }
 
 pub(super) fn validate(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    match judged(parsed) {
+    match validate_settings(parsed) {
         Ok(warnings) => {
             for warning in warnings {
-                console.note(format_args!("WARNING: {warning}"));
+                console.eprintln(format_args!("WARNING: {warning}"));
             }
             if !parsed.switch("quiet") {
-                console.say("Configuration is valid!");
+                console.println("Configuration is valid!");
             }
             OK
         }
-        Err(why) => http::failed(console, format_args!("Config validation failed: {why}")),
+        Err(why) => http::fail(console, format_args!("Config validation failed: {why}")),
     }
 }
 
-/// What is to be said of a configuration that is in order.
-fn judged(parsed: &Parsed) -> Result<Vec<String>, String> {
+/// Validates the configuration and returns its warnings.
+fn validate_settings(parsed: &Parsed) -> Result<Vec<String>, String> {
     let mut arguments = agent::arguments(parsed)?;
     let more = parsed.arguments.iter().map(PathBuf::from);
     arguments.sources.extend(more);
     if arguments.sources.is_empty() {
         return Err("Must specify at least one config file or directory".to_owned());
     }
-    let settings = config::load(arguments, &Host::here()).map_err(|why| why.to_string())?;
+    let settings = config::load(arguments, &Host::detect()).map_err(|why| why.to_string())?;
     run::check(&settings).map_err(|why| format!("{why:#}"))?;
-    let mut warnings = settings.warnings;
-    for (keys, fate) in
-        [(settings.no_effect, "has no effect in this version"), (settings.ignored, "is ignored")]
-    {
-        warnings.extend(keys.iter().map(|key| format!("{key} {fate}")));
+    let mut warnings = settings.diagnostics.warnings;
+    for (keys, effect) in [
+        (settings.diagnostics.no_effect, "has no effect in this version"),
+        (settings.diagnostics.ignored, "is ignored"),
+    ] {
+        warnings.extend(keys.iter().map(|key| format!("{key} {effect}")));
     }
     Ok(warnings)
 }
@@ -91,10 +91,10 @@ mod tests {
     use crate::console::tests::consul;
 
     #[test]
-    fn what_can_be_read_and_what_could_start() {
-        let room = tempfile::tempdir().unwrap();
-        let path = |name: &str| room.path().join(name).display().to_string();
-        // What is in the file, what configtest says, and what validate says.
+    fn configtest_checks_syntax_and_validate_everything() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name).display().to_string();
+        // Content of the file, and the expected output of configtest and validate; `!` marks an error.
         let cases = [
             (
                 r#"{"data_dir": "/d", "bind_addr": "10.0.0.1", "watches": [{"type": "nodes", "args": ["true"]}]}"#,
@@ -126,7 +126,7 @@ mod tests {
             (
                 r#"{"data_dir": "/d", "bind_addr": "10.0.0.1", "ports": {"http": -1}, "watches": [{"type": "nodes", "handler": "x"}]}"#,
                 "",
-                "!watches ask this agent over HTTP, which is switched off",
+                "!watches need this agent's HTTP API, which is disabled",
             ),
             (
                 r#"{"data_dir": "/d", "bind_addr": "10.0.0.1", "ca_file": "/nonexistent/ca", "verify_outgoing": true}"#,
@@ -147,26 +147,26 @@ mod tests {
                     None => (0, expected.to_owned()),
                 };
                 assert_eq!(printed.status, status, "{content}: {printed:?}");
-                assert!(printed.output.starts_with(&beginning), "{content}: {printed:?}");
-                assert_eq!(printed.output.is_empty(), beginning.is_empty(), "{content}");
+                assert!(printed.stdout.starts_with(&beginning), "{content}: {printed:?}");
+                assert_eq!(printed.stdout.is_empty(), beginning.is_empty(), "{content}");
             }
         }
     }
 
     #[test]
     fn directories_flags_and_warnings() {
-        let room = tempfile::tempdir().unwrap();
-        let folder = room.path().display().to_string();
-        let file = room.path().join("a.json");
+        let dir = tempfile::tempdir().unwrap();
+        let folder = dir.path().display().to_string();
+        let file = dir.path().join("a.json");
         fs::write(&file, r#"{"server": true, "bootstrap": true, "atlas_token": "t"}"#).unwrap();
-        fs::write(room.path().join("notes.txt"), "no configuration").unwrap();
+        fs::write(dir.path().join("notes.txt"), "no configuration").unwrap();
         let printed =
             consul(&["validate", "-quiet", "-data-dir=/d", "-bind=10.0.0.1", &folder], b"", &[]);
-        assert_eq!((printed.status, printed.output.as_str()), (0, ""));
-        assert!(printed.errors.contains("WARNING: atlas_token is ignored\n"), "{printed:?}");
+        assert_eq!((printed.status, printed.stdout.as_str()), (0, ""));
+        assert!(printed.stderr.contains("WARNING: atlas_token is ignored\n"), "{printed:?}");
         let flag = format!("-config-dir={folder}");
         let printed = consul(&["configtest", &flag], b"", &[]);
-        assert_eq!((printed.status, printed.output.as_str()), (0, ""));
+        assert_eq!((printed.status, printed.stdout.as_str()), (0, ""));
         for (line, why) in [
             (&["configtest"][..], "Must specify config using -config-file or -config-dir\n"),
             (
@@ -179,7 +179,7 @@ mod tests {
             ),
         ] {
             let printed = consul(line, b"", &[]);
-            assert_eq!((printed.status, printed.output.as_str()), (1, why));
+            assert_eq!((printed.status, printed.stdout.as_str()), (1, why));
         }
     }
 }

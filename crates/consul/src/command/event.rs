@@ -4,42 +4,42 @@ use bytes::Bytes;
 use client::{Client, NewEvent};
 use model::re2;
 
-use super::{FAILED, OK, http};
+use super::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
-/// Which agents an event is for.
+/// Flags that select the agents for an event.
 pub(super) const FILTERS: &[Flag] = &[
     Flag::new(
         "node",
         Value::Text(""),
         "regexp",
-        "Only nodes whose names this regular expression finds something in.",
+        "Select nodes whose name matches this regular expression.",
     ),
     Flag::new(
         "service",
         Value::Text(""),
         "regexp",
-        "Only nodes with a service in whose id it finds something.",
+        "Select nodes with a service whose ID matches this regular expression.",
     ),
     Flag::new(
         "tag",
         Value::Text(""),
         "regexp",
-        "With -service: only if that service has a tag in which it finds something.",
+        "With -service, select nodes where that service has a matching tag.",
     ),
 ];
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "event",
     arguments: "[PAYLOAD]",
-    summary: "Fires a user event",
-    about: "Sends a short message to the agents of a datacenter, or to those that the filters choose. It reaches who is \
-            there within about a second, in no order, and nobody knows who has got it. Name, payload and filters have \
-            some 430 bytes together. What came is shown by watches of type event.",
+    summary: "Fire a new event",
+    about: "Fire a user event: a short message to the agents of a datacenter, or to those that match the filters. \
+            Events spread by gossip within about a second; their order and their delivery aren't guaranteed. Name, \
+            payload and filters can have about 430 bytes in total. To react to events, use a watch of type event.",
     example: "consul event -name=deploy -service=web v2",
     flags: &[
-        &[Flag::new("name", Value::Text(""), "name", "What the event is called; needed.")],
+        &[Flag::new("name", Value::Text(""), "name", "Name of the event. Required.")],
         FILTERS,
         http::DATACENTER,
         http::AGENT,
@@ -49,44 +49,37 @@ pub(super) const SYNTAX: Syntax = Syntax {
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let name = parsed.text("name");
     if name.is_empty() {
-        return misused(console, "Event name must be specified");
+        return usage_error(console, &SYNTAX, "Event name must be specified");
     }
     let payload = match parsed.arguments.as_slice() {
         [] => Bytes::new(),
         [payload] => Bytes::from(payload.clone()),
-        _ => return misused(console, "Too many command line arguments."),
+        _ => return usage_error(console, &SYNTAX, "Too many command line arguments."),
     };
     if let Err(why) = check_filters(parsed) {
-        return http::failed(console, why);
+        return usage_error(console, &SYNTAX, why);
     }
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::failed(console, http::cannot_connect(&why)),
+        Err(why) => return http::fail(console, http::connect_error(&why)),
     };
     let event = NewEvent { name: name.to_owned(), payload, ..filters(parsed) };
     let options = http::write_options(parsed);
-    let fired = http::wait_for(async {
-        reach(&client).await?;
+    let fired = http::block_on(async {
+        locate_agent(&client).await?;
         let fired = client.event_fire(&event, &options).await;
         fired.map_err(|why| format!("Error firing event: {why}"))
     });
     match fired {
         Ok(id) => {
-            console.say(format_args!("Event ID: {id}"));
+            console.println(format_args!("Event ID: {id}"));
             OK
         }
-        Err(why) => http::failed(console, why),
+        Err(why) => http::fail(console, why),
     }
 }
 
-/// Says what is wrong with the line, and how it is to be.
-fn misused(console: &mut Console<'_>, why: &str) -> u8 {
-    console.say(format_args!("{why}\n"));
-    console.say(SYNTAX.help());
-    FAILED
-}
-
-/// Refuses filters that make no sense, before anything is asked.
+/// Validates the filter flags.
 pub(super) fn check_filters(parsed: &Parsed) -> Result<(), String> {
     for name in ["node", "service", "tag"] {
         if let Err(why) = re2::compile(parsed.text(name).as_bytes()) {
@@ -99,7 +92,7 @@ pub(super) fn check_filters(parsed: &Parsed) -> Result<(), String> {
     Ok(())
 }
 
-/// An event with the filters that the flags name, and nothing else.
+/// Returns an event without name and payload, with the filters of the flags.
 pub(super) fn filters(parsed: &Parsed) -> NewEvent {
     NewEvent {
         node_filter: parsed.text("node").to_owned(),
@@ -109,34 +102,34 @@ pub(super) fn filters(parsed: &Parsed) -> NewEvent {
     }
 }
 
-/// Makes sure that there is an agent, and says who and where it is: its node and its datacenter.
-pub(super) async fn reach(client: &Client) -> Result<(String, String), String> {
-    let place = client.agent_place().await;
+/// Returns the agent's node name and datacenter, or an error if there is no agent.
+pub(super) async fn locate_agent(client: &Client) -> Result<(String, String), String> {
+    let place = client.agent_node_and_datacenter().await;
     place.map_err(|why| format!("Error querying Consul agent: {why}"))
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::command::stub::{Asked, Reply, Stub};
+    use crate::command::mock_agent::{MockAgent, MockResponse, ReceivedRequest};
     use crate::console::tests::consul;
 
     const SELF: &str = r#"{"Config":{"NodeName":"n1","Datacenter":"dc1"}}"#;
 
-    /// What comes of these arguments, and what was asked for.
-    fn event(arguments: &[&str], fired: &Reply) -> (u8, String, Vec<Asked>) {
+    /// Runs the command against a mock agent; returns exit status, output and requests.
+    fn event(arguments: &[&str], fired: &MockResponse) -> (u8, String, Vec<ReceivedRequest>) {
         let fired = fired.clone();
-        let stub = Stub::tcp(move |asked| match asked.line.as_str() {
-            "GET /v1/agent/self" => Reply::ok(SELF),
+        let mock = MockAgent::tcp(move |received| match received.line.as_str() {
+            "GET /v1/agent/self" => MockResponse::ok(SELF),
             _ => fired.clone(),
         });
-        let address = format!("-http-addr={}", stub.address);
+        let address = format!("-http-addr={}", mock.address);
         let printed = consul(&[&["event", &address], arguments].concat(), b"", &[]);
-        (printed.status, printed.output, stub.asked())
+        (printed.status, printed.stdout, mock.requests())
     }
 
     #[test]
     fn fires() {
-        let fired = Reply::ok(
+        let fired = MockResponse::ok(
             r#"{"ID":"b54fe110-7af5-cafc-d1fb-afc8ba432b1c","Name":"deploy","Payload":null,"New":1}"#,
         );
         for (arguments, line, payload) in [
@@ -148,50 +141,42 @@ mod tests {
                 "",
             ),
         ] {
-            let (status, output, asked) = event(arguments, &fired);
-            let said = "Event ID: b54fe110-7af5-cafc-d1fb-afc8ba432b1c\n";
-            assert_eq!((status, output.as_str()), (0, said), "{arguments:?}");
-            assert_eq!(asked[1].line, line);
-            assert_eq!(asked[1].body, payload.as_bytes());
+            let (status, output, received) = event(arguments, &fired);
+            let expected = "Event ID: b54fe110-7af5-cafc-d1fb-afc8ba432b1c\n";
+            assert_eq!((status, output.as_str()), (0, expected), "{arguments:?}");
+            assert_eq!(received[1].line, line);
+            assert_eq!(received[1].body, payload.as_bytes());
         }
     }
 
     #[test]
-    fn what_makes_no_sense_is_not_asked() {
-        for (arguments, begins, helps) in [
-            (&[][..], "Event name must be specified\n\nUsage: consul event ", true),
-            (
-                &["-name=x", "a", "b"],
-                "Too many command line arguments.\n\nUsage: consul event ",
-                true,
-            ),
+    fn invalid_arguments_send_no_request() {
+        for (arguments, expected) in [
+            (&[][..], "Event name must be specified\n"),
+            (&["-name=x", "a", "b"], "Too many command line arguments.\n"),
             (
                 &["-name=x", "-node=("],
                 "Failed to compile node filter regexp: error parsing regexp: missing closing ): `(`\n",
-                false,
             ),
             (
                 &["-name=x", "-service=*"],
                 "Failed to compile service filter regexp: error parsing regexp: missing argument to repetition operator: `*`\n",
-                false,
             ),
             (
                 &["-name=x", "-service=web", "-tag=["],
                 "Failed to compile tag filter regexp: error parsing regexp: missing closing ]: `[`\n",
-                false,
             ),
-            (&["-name=x", "-tag=v1"], "Cannot provide tag filter without service filter.\n", false),
+            (&["-name=x", "-tag=v1"], "Cannot provide tag filter without service filter.\n"),
         ] {
-            let (status, output, asked) = event(arguments, &Reply::ok(""));
-            assert_eq!((status, asked.len()), (1, 0), "{arguments:?}");
-            assert!(output.starts_with(begins), "{output}");
-            assert!(helps || output == begins, "{output}");
+            let (status, output, received) = event(arguments, &MockResponse::ok(""));
+            assert_eq!((status, received.len()), (1, 0), "{arguments:?}");
+            assert_eq!(output, expected, "{arguments:?}");
         }
     }
 
     #[test]
-    fn says_what_the_agent_refuses() {
-        let large = Reply::status(500, "user event exceeds limit of 512 bytes");
+    fn reports_rejected_events() {
+        let large = MockResponse::status(500, "user event exceeds limit of 512 bytes");
         let (status, output, _) = event(&["-name=x", "large"], &large);
         let expected = "Error firing event: Unexpected response code: 500 (user event exceeds limit of 512 bytes)\n";
         assert_eq!((status, output.as_str()), (1, expected));
@@ -202,7 +187,7 @@ mod tests {
         let flag = format!("-http-addr={address}");
         let printed = consul(&["event", &flag, "-name=x"], b"", &[]);
         let expected = format!("Error querying Consul agent: Get http://{address}/v1/agent/self: ");
-        assert!(printed.output.starts_with(&expected), "{}", printed.output);
+        assert!(printed.stdout.starts_with(&expected), "{}", printed.stdout);
         assert_eq!(printed.status, 1);
     }
 }

@@ -1,4 +1,4 @@
-//! `consul exec`: `docs/events.md` says how it is agreed upon with the agents.
+//! `consul exec`. `docs/events.md` describes the protocol between the command and the agents.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Write as _;
@@ -15,21 +15,21 @@ use client::{
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::event::{self, check_filters, filters, reach};
-use super::{FAILED, OK, http};
+use super::event::{self, check_filters, filters, locate_agent};
+use super::{FAILED, OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "exec",
     arguments: "[COMMAND... | -]",
-    summary: "Runs a command on the nodes that take part in that",
-    about: "Runs a command on all nodes of a datacenter, or on those that the filters choose, and shows what it says \
-            there. With - a script is read from standard input and run. The words of the command are joined by blanks \
-            and given to the shell of each node.\n\n\
-            Only nodes take part whose configuration says \"disable_remote_exec\": false, and nobody knows how many \
-            that are: the command waits until nothing has come for a while. Its status is 2 if on some node the command \
-            failed or did not end in time.",
+    summary: "Execute a command on Consul nodes",
+    about: "Execute a command on all nodes of a datacenter, or on those that match the filters, and print its output. \
+            The arguments are joined by blanks and passed to the shell of each node. With -, a script is read from \
+            standard input instead.\n\n\
+            Only nodes with \"disable_remote_exec\": false in their configuration execute commands. Their number isn't \
+            known in advance, so this command ends when no result has arrived for the time of -wait. The exit status is \
+            2 if the command failed on a node or didn't finish in time.",
     example: "consul exec -service=web uptime",
     flags: &[
         event::FILTERS,
@@ -38,44 +38,44 @@ pub(super) const SYNTAX: Syntax = Syntax {
                 "prefix",
                 Value::Text("_rexec"),
                 "key",
-                "Below which key job and output are kept meanwhile.",
+                "Prefix of the keys for the job and its output.",
             ),
             Flag::new(
                 "wait",
                 Value::Duration("2s"),
                 "duration",
-                "How long nothing may come until it is taken for the end; twice as long while a node is known to be at work.",
+                "Time without results after which the command ends; doubled while a node is still executing.",
             ),
             Flag::new(
                 "wait-repl",
                 Value::Duration("200ms"),
                 "duration",
-                "How long to wait after the job was written, so that all servers have it.",
+                "Time to let the job replicate to all servers before nodes are notified.",
             ),
-            Flag::switch("verbose", false, "Says more about what is going on."),
+            Flag::switch("verbose", false, "Print each step and each acknowledgement."),
         ],
         http::DATACENTER,
         http::AGENT,
     ],
 };
 
-/// The event that tells agents of a job.
+/// Name of the event that notifies agents of a job.
 const EVENT: &str = "_rexec";
 
-/// How long a job outlives a command that died, and how often a living one says that it lives.
-const TTL: Duration = Duration::from_secs(15);
-const RENEWAL: Duration = Duration::from_secs(5);
+/// TTL of the session that holds the job's keys, and the interval at which the command renews it.
+const SESSION_TTL: Duration = Duration::from_secs(15);
+const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The most of a script that is read; one that is longer than a value may be is refused by the agent.
+/// Maximum size of a script to read. The agent rejects scripts that don't fit into a value.
 const SCRIPT_MAX: u64 = 1 << 20;
 
-/// How long to wait after a look at the keys that brought nothing, in case the agent doesn't.
-const PAUSE: Duration = Duration::from_millis(20);
+/// Delay before the next poll if the agent responds to a blocking query without a change.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The status when some node failed.
-const FAILED_THERE: u8 = 2;
+/// Exit status if the command failed on a node.
+const REMOTE_FAILED: u8 = 2;
 
-/// What there is to do.
+/// A command to execute, and the nodes to execute it on.
 struct Job {
     client: Client,
     body: Vec<u8>,
@@ -83,14 +83,14 @@ struct Job {
     prefix: String,
     datacenter: String,
     wait: Duration,
-    wait_for_copies: Duration,
+    replication_wait: Duration,
     is_verbose: bool,
 }
 
-/// The job as agents read it.
+/// The job in the format that agents read.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Spec {
+struct JobSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     command: String,
     /// In base64.
@@ -100,10 +100,10 @@ struct Spec {
     wait: u64,
 }
 
-/// What the event says.
+/// Payload of the event: where agents find the job.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Call<'a> {
+struct EventPayload<'a> {
     prefix: &'a str,
     session: &'a str,
 }
@@ -113,32 +113,32 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let mut script = Vec::new();
     if command == "-" {
         command.clear();
-        let mut input = (&mut *console.input).take(SCRIPT_MAX);
+        let mut input = (&mut *console.stdin).take(SCRIPT_MAX);
         if let Err(why) = input.read_to_end(&mut script) {
-            return misused(console, &format!("Failed to read stdin: {why}"));
+            return http::fail(console, format_args!("Failed to read stdin: {why}"));
         }
     }
     if command.is_empty() && script.is_empty() {
-        return misused(console, "Must specify a command to execute");
+        return usage_error(console, &SYNTAX, "Must specify a command to execute");
     }
     if let Err(why) = check_filters(parsed) {
-        return http::failed(console, why);
+        return usage_error(console, &SYNTAX, why);
     }
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::failed(console, http::cannot_connect(&why)),
+        Err(why) => return http::fail(console, http::connect_error(&why)),
     };
     let wait = parsed.duration("wait").unwrap_or_default();
-    let spec = Spec {
+    let spec = JobSpec {
         command,
         script: STANDARD.encode_to_string(script),
         wait: u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX),
     };
     let body = match serde_json::to_vec(&spec) {
         Ok(body) => body,
-        Err(why) => return http::failed(console, format!("Failed to create job spec: {why}")),
+        Err(why) => return http::fail(console, format!("Failed to create job spec: {why}")),
     };
-    // As the agents do it, so that both speak of the same keys.
+    // Normalized as agents do it, so that both use the same keys.
     let prefix: Vec<&str> = parsed.text("prefix").split('/').collect();
     let prefix = prefix.into_iter().filter(|part| !part.is_empty());
     let job = Job {
@@ -148,42 +148,35 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         prefix: prefix.collect::<Vec<_>>().join("/"),
         datacenter: parsed.text("datacenter").to_owned(),
         wait,
-        wait_for_copies: parsed.duration("wait-repl").unwrap_or_default(),
+        replication_wait: parsed.duration("wait-repl").unwrap_or_default(),
         is_verbose: parsed.switch("verbose"),
     };
-    match http::wait_for(job.run(console)) {
+    match http::block_on(job.run(console)) {
         Ok(status) => status,
-        Err(why) => http::failed(console, why),
+        Err(why) => http::fail(console, why),
     }
-}
-
-/// Says what is wrong with the line, and how it is to be.
-fn misused(console: &mut Console<'_>, why: &str) -> u8 {
-    console.say(format_args!("{why}\n"));
-    console.say(SYNTAX.help());
-    FAILED
 }
 
 impl Job {
     async fn run(&self, console: &mut Console<'_>) -> Result<u8, String> {
-        let (node, datacenter) = reach(&self.client).await?;
+        let (node, datacenter) = locate_agent(&self.client).await?;
         let session = self.session(&node, &datacenter, console).await;
         let session = session.map_err(|why| format!("Failed to create session: {why}"))?;
-        self.tell(console, format_args!("Created remote execution session: {session}"));
-        // Whatever becomes of it, nothing is left behind.
-        let mut stopped = pin!(http::until_stopped(pending::<Result<(), String>>()));
+        self.log_verbose(console, format_args!("Created remote execution session: {session}"));
+        // The session and the keys are removed below, however this ends.
+        let mut stopped = pin!(http::until_signal(pending::<Result<(), String>>()));
         let mut renewing = pin!(self.renew(&session));
         let done = tokio::select! {
             biased;
             _ = &mut stopped => Ok(FAILED),
             () = &mut renewing => Ok(FAILED),
-            done = self.drive(&session, console) => done,
+            done = self.execute(&session, console) => done,
         };
-        self.clear(&session, console).await;
+        self.clean_up(&session, console).await;
         done
     }
 
-    /// The session under which everything is written: it deletes what it holds.
+    /// Creates the session that holds the job's keys; the keys are deleted with it.
     async fn session(
         &self,
         node: &str,
@@ -193,19 +186,19 @@ impl Job {
         let mut session = NewSession {
             name: "Remote Exec".to_owned(),
             behavior: SessionBehavior::Delete,
-            ttl: Some(TTL),
+            ttl: Some(SESSION_TTL),
             ..NewSession::default()
         };
         if !self.datacenter.is_empty() && self.datacenter != datacenter {
-            self.tell(console, "Remote exec in foreign datacenter, using Session TTL");
-            // This node isn't in the catalog there; one of its servers is sure to be.
+            self.log_verbose(console, "Remote exec in foreign datacenter, using Session TTL");
+            // The session needs a node of that datacenter's catalog; one of its servers always is there.
             let options = self.query_options();
             let servers = self.client.health_service("consul", "", true, &options);
-            let nowhere = "Failed to find Consul server in remote datacenter";
-            let servers = servers.await.map_err(|why| format!("{nowhere}: {why}"))?;
-            let server = servers.value.into_iter().next().ok_or(nowhere)?;
+            let not_found = "Failed to find Consul server in remote datacenter";
+            let servers = servers.await.map_err(|why| format!("{not_found}: {why}"))?;
+            let server = servers.value.into_iter().next().ok_or(not_found)?;
             let there = server.node.node;
-            self.tell(
+            self.log_verbose(
                 console,
                 format_args!("Binding session to remote node {there}@{}", self.datacenter),
             );
@@ -218,20 +211,20 @@ impl Job {
         created.map_err(|why| why.to_string())
     }
 
-    /// Says again and again that this command lives. It returns when the servers say that it doesn't.
+    /// Renews the session at intervals. Returns when the session has expired.
     async fn renew(&self, session: &str) {
         let options = self.write_options();
         loop {
-            sleep(RENEWAL).await;
-            // What went wrong on the way goes better the next time; there are two before the session ends.
+            sleep(RENEW_INTERVAL).await;
+            // Ignore errors: there are two more attempts before the session expires.
             if let Ok(None) = self.client.session_renew(session, &options).await {
                 return;
             }
         }
     }
 
-    /// Writes the job, tells the agents, and shows what they write.
-    async fn drive(&self, session: &str, console: &mut Console<'_>) -> Result<u8, String> {
+    /// Writes the job, notifies the agents and prints their results.
+    async fn execute(&self, session: &str, console: &mut Console<'_>) -> Result<u8, String> {
         let keys = self.keys(session);
         let put = KvPut {
             key: format!("{keys}job"),
@@ -248,23 +241,23 @@ impl Job {
         if let Some(why) = why {
             return Err(format!("Failed to create job file: {why}"));
         }
-        self.tell(console, "Uploaded remote execution spec");
-        sleep(self.wait_for_copies).await;
+        self.log_verbose(console, "Uploaded remote execution spec");
+        sleep(self.replication_wait).await;
 
-        let call = Call { prefix: &self.prefix, session };
+        let call = EventPayload { prefix: &self.prefix, session };
         let failed = |why: String| format!("Failed to fire event: {why}");
         let payload = serde_json::to_vec(&call).map_err(|why| failed(why.to_string()))?;
         let event =
             NewEvent { name: EVENT.to_owned(), payload: payload.into(), ..self.event.clone() };
         let fired = self.client.event_fire(&event, &self.write_options()).await;
         let id = fired.map_err(|why| failed(why.to_string()))?;
-        self.tell(console, format_args!("Fired remote execution event: {id}"));
-        self.follow(keys, console).await
+        self.log_verbose(console, format_args!("Fired remote execution event: {id}"));
+        self.collect_results(keys, console).await
     }
 
-    /// Shows what agents write until nothing has come for a while.
-    async fn follow(&self, keys: String, console: &mut Console<'_>) -> Result<u8, String> {
-        let begun = Instant::now();
+    /// Prints the results of the nodes until none has arrived for a while.
+    async fn collect_results(&self, keys: String, console: &mut Console<'_>) -> Result<u8, String> {
+        let started = Instant::now();
         let mut results = Results::new(self, keys);
         let (mut acknowledged, mut completed, mut failed) = (0_u64, 0_u64, false);
         loop {
@@ -273,58 +266,58 @@ impl Job {
             let Ok(result) = timeout(quiet, results.next()).await else {
                 break;
             };
-            let (node, what) = match result {
-                Ok(told) => told,
+            let (node, event) = match result {
+                Ok(result) => result,
                 Err(why) => return Err(format!("Failed to read results: {why}")),
             };
-            // Whoever may write the keys chooses the name.
-            let node = console.field(&node).into_owned();
-            match what {
-                Told::Acknowledged => {
+            // The name comes from a key, which anyone with write access can choose.
+            let node = console.escape(&node).into_owned();
+            match event {
+                NodeEvent::Acknowledged => {
                     acknowledged += 1;
-                    self.tell(console, lines("==>", &node, "acknowledged"));
+                    self.log_verbose(console, prefix_lines("==>", &node, "acknowledged"));
                 }
-                Told::SignOfLife => {
-                    self.tell(console, lines("==>", &node, "heartbeat received"));
+                NodeEvent::Heartbeat => {
+                    self.log_verbose(console, prefix_lines("==>", &node, "heartbeat received"));
                 }
-                Told::Output(text) => console.say(lines("   ", &node, &text)),
-                Told::Exit(code) => {
+                NodeEvent::Output(text) => console.println(prefix_lines("   ", &node, &text)),
+                NodeEvent::Exit(code) => {
                     completed += 1;
                     failed |= code != 0;
                     let text = format!("finished with exit code {code}");
-                    console.say(lines("==>", &node, &text));
+                    console.println(prefix_lines("==>", &node, &text));
                 }
-                Told::Strange(why) => console.say(why),
+                NodeEvent::Unexpected(why) => console.println(why),
             }
         }
-        console.say(format_args!("{completed} / {acknowledged} node(s) completed / acknowledged"));
-        self.tell(
+        console
+            .println(format_args!("{completed} / {acknowledged} node(s) completed / acknowledged"));
+        self.log_verbose(
             console,
-            format_args!("Completed in {:.2} seconds", begun.elapsed().as_secs_f64()),
+            format_args!("Completed in {:.2} seconds", started.elapsed().as_secs_f64()),
         );
         if acknowledged == 0 {
-            console.note(
-                "no node has acknowledged: remote exec is off by default, and an agent takes part only with \
-                 \"disable_remote_exec\": false in its configuration (and, where ACLs are on, with an acl_token that \
-                 may write the keys)",
+            console.eprintln(
+                "no node acknowledged the job: remote exec is disabled by default; set \"disable_remote_exec\": false \
+                 in the agents' configuration (with ACLs, their acl_token needs write access to the job's keys)",
             );
         }
-        Ok(if failed || completed < acknowledged { FAILED_THERE } else { OK })
+        Ok(if failed || completed < acknowledged { REMOTE_FAILED } else { OK })
     }
 
-    /// Ends the session, and removes what it did not hold.
-    async fn clear(&self, session: &str, console: &mut Console<'_>) {
+    /// Destroys the session and deletes the remaining keys of the job.
+    async fn clean_up(&self, session: &str, console: &mut Console<'_>) {
         let options = self.write_options();
         if let Err(why) = self.client.session_destroy(session, &options).await {
-            console.note(format_args!("Failed to destroy session: {why}"));
+            console.eprintln(format_args!("Failed to destroy session: {why}"));
         }
         let keys = self.keys(session);
         if let Err(why) = self.client.kv_delete_tree(&keys, &options).await {
-            console.note(format_args!("Failed to destroy job data: {why}"));
+            console.eprintln(format_args!("Failed to destroy job data: {why}"));
         }
     }
 
-    /// What all keys of this job begin with.
+    /// Returns the prefix of all keys of this job.
     fn keys(&self, session: &str) -> String {
         match &*self.prefix {
             "" => format!("{session}/"),
@@ -340,46 +333,46 @@ impl Job {
         WriteOptions { datacenter: self.datacenter.clone(), ..WriteOptions::default() }
     }
 
-    fn tell(&self, console: &mut Console<'_>, line: impl std::fmt::Display) {
+    fn log_verbose(&self, console: &mut Console<'_>, line: impl std::fmt::Display) {
         if self.is_verbose {
-            console.say(line);
+            console.println(line);
         }
     }
 }
 
-/// What a node has written.
+/// A result that a node has written.
 #[derive(Debug, PartialEq, Eq)]
-enum Told {
+enum NodeEvent {
     Acknowledged,
-    SignOfLife,
+    Heartbeat,
     Output(String),
     Exit(i64),
-    /// Something that no node writes; the line to print.
-    Strange(String),
+    /// A key or value of an unknown form; contains the message to print.
+    Unexpected(String),
 }
 
-/// What comes in, each key once.
+/// The stream of results: each key below the job's prefix, once.
 struct Results<'a> {
     job: &'a Job,
-    /// What their keys begin with.
+    /// The prefix of the keys.
     keys: String,
     index: u64,
     seen: BTreeSet<String>,
-    /// Keys that are new, in their order.
-    new: VecDeque<String>,
+    /// New keys, in order.
+    queue: VecDeque<String>,
 }
 
 impl<'a> Results<'a> {
     fn new(job: &'a Job, keys: String) -> Self {
-        Self { job, keys, index: 0, seen: BTreeSet::new(), new: VecDeque::new() }
+        Self { job, keys, index: 0, seen: BTreeSet::new(), queue: VecDeque::new() }
     }
 
-    /// Which node has written what.
-    async fn next(&mut self) -> Result<(String, Told), client::Error> {
+    /// Waits for the next result and returns it with the name of its node.
+    async fn next(&mut self) -> Result<(String, NodeEvent), client::Error> {
         loop {
-            while let Some(key) = self.new.pop_front() {
-                if let Some(told) = self.look_at(&key).await {
-                    return Ok(told);
+            while let Some(key) = self.queue.pop_front() {
+                if let Some(result) = self.read_key(&key).await {
+                    return Ok(result);
                 }
             }
             let wait = Wait { index: self.index, time: self.job.wait };
@@ -387,51 +380,51 @@ impl<'a> Results<'a> {
                 QueryOptions { wait: (self.index > 0).then_some(wait), ..self.job.query_options() };
             let answer = self.job.client.kv_keys(&self.keys, "", &options).await?;
             if answer.meta.index == self.index {
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
                 continue;
             }
             self.index = answer.meta.index;
             for key in answer.value {
                 if self.seen.insert(key.clone()) {
-                    self.new.push_back(key);
+                    self.queue.push_back(key);
                 }
             }
         }
     }
 
-    /// What this key says; nothing if it is the job itself, or gone already.
-    async fn look_at(&self, key: &str) -> Option<(String, Told)> {
+    /// Reads the result in a key; `None` for the job itself and for deleted keys.
+    async fn read_key(&self, key: &str) -> Option<(String, NodeEvent)> {
         let name = key.strip_prefix(&self.keys)?;
         if name == "job" {
             return None;
         }
         if let Some(node) = name.strip_suffix("/ack") {
-            return Some((node.to_owned(), Told::Acknowledged));
+            return Some((node.to_owned(), NodeEvent::Acknowledged));
         }
         let is_exit = name.strip_suffix("/exit");
         let is_output = name.rsplit_once("/out/").map(|(node, _)| node);
         let Some(node) = is_exit.or(is_output) else {
             let line = format!("Unknown key {key:?}, ignoring.");
-            return Some((String::new(), Told::Strange(line)));
+            return Some((String::new(), NodeEvent::Unexpected(line)));
         };
         let options = self.job.query_options();
         let answer = self.job.client.kv_get(key, &options).await;
         let value = answer.ok()?.value?.value;
         let text = String::from_utf8_lossy(&value);
-        let told = match is_exit {
+        let event = match is_exit {
             Some(_) => match text.parse() {
-                Ok(code) => Told::Exit(code),
-                Err(why) => Told::Strange(format!("Failed to parse exit code: {why}")),
+                Ok(code) => NodeEvent::Exit(code),
+                Err(why) => NodeEvent::Unexpected(format!("Failed to parse exit code: {why}")),
             },
-            None if value.is_empty() => Told::SignOfLife,
-            None => Told::Output(text.into_owned()),
+            None if value.is_empty() => NodeEvent::Heartbeat,
+            None => NodeEvent::Output(text.into_owned()),
         };
-        Some((node.to_owned(), told))
+        Some((node.to_owned(), event))
     }
 }
 
-/// A text with the name of its node before each line; blanks at its end are left out.
-fn lines(arrow: &str, node: &str, text: &str) -> String {
+/// Prefixes each line with the name of its node and trims trailing blanks, as the original does.
+fn prefix_lines(arrow: &str, node: &str, text: &str) -> String {
     let mut out = String::new();
     for line in text.split('\n') {
         let _ = writeln!(out, "{arrow} {node}: {line}");

@@ -1,4 +1,4 @@
-//! What the commands that ask an agent have in common: flags, environment variables, a client, a small runtime.
+//! Code shared by the commands that send requests to an agent: flags, environment variables, HTTP client, runtime, signals.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -12,81 +12,80 @@ use super::FAILED;
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Value};
 
-/// Which agent to ask, and as whom.
+/// Flags for the address of the agent, the ACL token and TLS.
 pub(super) const AGENT: &[Flag] = &[
     Flag::new(
         "http-addr",
         Value::Text(""),
         "address",
-        "The agent to ask: host:port, also with http:// or https:// in front, or unix:///path. CONSUL_HTTP_ADDR when not given, \
-         else 127.0.0.1:8500.",
+        "Address of the agent: host:port, http://host:port, https://host:port or unix:///path. [env: CONSUL_HTTP_ADDR] \
+         [default: 127.0.0.1:8500]",
     ),
     Flag::new(
         "token",
         Value::Text(""),
         "token",
-        "The ACL token to ask with. CONSUL_HTTP_TOKEN when not given.",
+        "ACL token of the request. [env: CONSUL_HTTP_TOKEN]",
     ),
     Flag::new(
         "ca-file",
         Value::Text(""),
         "file",
-        "With https: the certificate authorities to trust, in PEM. CONSUL_CACERT when not given, else the system's.",
+        "PEM file of the certificate authorities to trust with HTTPS, instead of the system's. [env: CONSUL_CACERT]",
     ),
     Flag::new(
         "ca-path",
         Value::Text(""),
-        "folder",
-        "With https: a folder of such files, all of which are trusted. CONSUL_CAPATH when not given.",
+        "dir",
+        "Directory of PEM files of certificate authorities to trust with HTTPS. [env: CONSUL_CAPATH]",
     ),
     Flag::new(
         "client-cert",
         Value::Text(""),
         "file",
-        "With https: a certificate to show to the agent, in PEM. CONSUL_CLIENT_CERT when not given.",
+        "PEM file of the client certificate for HTTPS. [env: CONSUL_CLIENT_CERT]",
     ),
     Flag::new(
         "client-key",
         Value::Text(""),
         "file",
-        "With https: the key of that certificate, in PEM. CONSUL_CLIENT_KEY when not given.",
+        "PEM file of the client certificate's private key. [env: CONSUL_CLIENT_KEY]",
     ),
     Flag::new(
         "tls-server-name",
         Value::Text(""),
         "name",
-        "With https: the name that the agent's certificate must be valid for. CONSUL_TLS_SERVER_NAME when not given, \
-         else the host in the address.",
+        "Name to verify the agent's certificate against, instead of the host in -http-addr. [env: CONSUL_TLS_SERVER_NAME]",
     ),
     Flag::switch(
         "tls-skip-verify",
         false,
-        "With https: any certificate will do. Also with CONSUL_HTTP_SSL_VERIFY=false.",
+        "Do not verify the agent's certificate. [env: CONSUL_HTTP_SSL_VERIFY=false]",
     ),
 ];
 
-/// Where to.
+/// Flag for the datacenter of the request.
 pub(super) const DATACENTER: &[Flag] = &[Flag::new(
     "datacenter",
     Value::Text(""),
     "name",
-    "The datacenter to ask; the agent's own when not given.",
+    "Datacenter to send the request to, instead of the agent's own.",
 )];
 
-/// How fresh the answer must be.
+/// Flag for stale reads.
 pub(super) const STALE: &[Flag] = &[Flag::switch(
     "stale",
     false,
-    "Any server may answer, also while there is no leader, with a state that may be old.",
+    "Let any server respond, even without a leader. The result may be out of date.",
 )];
 
-/// A flag of releases whose command line had a protocol of its own.
+/// Flag of the original's separate RPC protocol for the command line; accepted and ignored.
 pub(super) const RPC: &[Flag] =
     &[Flag::new("rpc-addr", Value::Text(""), "address", "Ignored.").hidden()];
 
-/// The client that flags and environment ask for.
+/// Creates a client from flags and environment variables.
 pub(super) fn client(parsed: &Parsed, console: &mut Console<'_>) -> Result<Client, client::Error> {
-    let variable = |name| console.variable(name).map(str::to_owned);
+    let variable = |name| console.env_var(name).map(str::to_owned);
     let flag = |name| Some(parsed.text(name).to_owned()).filter(|text| !text.is_empty());
 
     let address = flag("http-addr").or_else(|| variable("CONSUL_HTTP_ADDR"));
@@ -102,44 +101,44 @@ pub(super) fn client(parsed: &Parsed, console: &mut Console<'_>) -> Result<Clien
         skip_verification: parsed.switch("tls-skip-verify"),
     };
     let config = Config { address, token, tls, ..Config::default() };
-    Client::new(from_environment(config, console))
+    Client::new(apply_env(config, console))
 }
 
-/// The same with what only environment variables say: a password, and switches of TLS.
-pub(super) fn from_environment(mut config: Config, console: &mut Console<'_>) -> Config {
+/// Applies the settings that exist only as environment variables: basic authentication and TLS switches.
+pub(super) fn apply_env(mut config: Config, console: &mut Console<'_>) -> Config {
     config.credentials =
-        console.variable("CONSUL_HTTP_AUTH").map(|text| match text.split_once(':') {
+        console.env_var("CONSUL_HTTP_AUTH").map(|text| match text.split_once(':') {
             Some((user, password)) => {
                 Credentials { user: user.to_owned(), password: Some(password.to_owned()) }
             }
             None => Credentials { user: text.to_owned(), password: None },
         });
     for name in ["CONSUL_HTTP_SSL", "CONSUL_HTTP_SSL_VERIFY"] {
-        let Some(text) = console.variable(name).map(str::to_owned) else {
+        let Some(text) = console.env_var(name).map(str::to_owned) else {
             continue;
         };
         match model::strconv::parse_bool(&text) {
             Some(true) if name == "CONSUL_HTTP_SSL" => config.address = config.address.with_tls(),
             Some(false) if name == "CONSUL_HTTP_SSL_VERIFY" => config.tls.skip_verification = true,
             Some(_) => {}
-            None => console.note(format_args!("{name} is neither true nor false: {text}")),
+            None => console.eprintln(format_args!("ignoring {name}: {text:?} is not a boolean")),
         }
     }
     config
 }
 
-/// The same for commands that once had a protocol of their own.
-pub(super) fn client_instead_of_rpc(
+/// Creates a client for a command that used the original's RPC protocol, and warns about `-rpc-addr`.
+pub(super) fn client_ignoring_rpc_addr(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Client, client::Error> {
     if parsed.given("rpc-addr") {
-        console.note("-rpc-addr is ignored: the RPC interface is gone, HTTP is used instead");
+        console.eprintln("-rpc-addr is ignored: requests go to the HTTP API, see -http-addr");
     }
     client(parsed, console)
 }
 
-/// How the flags want a read to be made.
+/// Returns the options for reads from the flags `-datacenter` and `-stale`.
 pub(super) fn query_options(parsed: &Parsed) -> QueryOptions {
     let consistency = if parsed.switch("stale") { Consistency::Stale } else { Consistency::Leader };
     QueryOptions {
@@ -149,27 +148,27 @@ pub(super) fn query_options(parsed: &Parsed) -> QueryOptions {
     }
 }
 
-/// How the flags want a write to be made.
+/// Returns the options for writes from the flag `-datacenter`.
 pub(super) fn write_options(parsed: &Parsed) -> WriteOptions {
     WriteOptions { datacenter: parsed.text("datacenter").to_owned(), ..WriteOptions::default() }
 }
 
-/// Runs the part of a command that waits for an agent.
-pub(super) fn wait_for<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+/// Runs a future to completion on a runtime of its own.
+pub(super) fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|why| format!("Error starting: {why}"))?;
+        .map_err(|why| format!("Error starting async runtime: {why}"))?;
     runtime.block_on(work)
 }
 
-/// Gives up on `work` when a signal asks the program to end, so that what was begun on disk is cleared away.
+/// Runs `work` and cancels it with an error on SIGINT, SIGTERM or SIGHUP, so that temporary files are removed.
 ///
-/// Only for work that never blocks on a stream of the console: from the first call on these signals do nothing else.
-pub(super) async fn unless_stopped<T>(
+/// `work` must never block on a standard stream: from the first call on, these signals no longer end the process.
+pub(super) async fn interruptible<T>(
     work: impl Future<Output = Result<T, String>>,
 ) -> Result<T, String> {
-    let stopped = stopped(&[SignalKind::hangup()])?;
+    let stopped = stop_signal(&[SignalKind::hangup()])?;
     tokio::select! {
         biased;
         done = work => done,
@@ -181,11 +180,11 @@ pub(super) async fn unless_stopped<T>(
     }
 }
 
-/// Waits for `work` until a signal asks the program to end; `None` if one did.
-pub(super) async fn until_stopped<T>(
+/// Runs `work` until SIGINT, SIGTERM or SIGHUP; returns `None` after a signal.
+pub(super) async fn until_signal<T>(
     work: impl Future<Output = Result<T, String>>,
 ) -> Result<Option<T>, String> {
-    let stopped = stopped(&[SignalKind::hangup()])?;
+    let stopped = stop_signal(&[SignalKind::hangup()])?;
     tokio::select! {
         biased;
         _ = stopped => Ok(None),
@@ -193,13 +192,13 @@ pub(super) async fn until_stopped<T>(
     }
 }
 
-/// Returns the first signal that asks the program to end: interrupt, terminate, or one of `others`.
+/// Returns a future that resolves to the first SIGINT, SIGTERM or signal of `others`.
 ///
-/// Those of `others` that were ignored when the program was started stay so, as `nohup` wants it.
-pub(super) fn stopped(
+/// Signals of `others` that were ignored at the start of the program stay ignored, which `nohup` relies on.
+pub(super) fn stop_signal(
     others: &[SignalKind],
 ) -> Result<impl Future<Output = SignalKind> + Send + use<>, String> {
-    let ignored = ignored();
+    let ignored = ignored_signals();
     let others = others.iter().copied();
     let others = others.filter(|kind| ignored >> (kind.as_raw_value() - 1) & 1 == 0);
     let mut signals = [SignalKind::interrupt(), SignalKind::terminate()]
@@ -207,7 +206,7 @@ pub(super) fn stopped(
         .chain(others)
         .map(|kind| Ok((kind, signal(kind)?)))
         .collect::<std::io::Result<Vec<_>>>()
-        .map_err(|why| format!("Error starting: {why}"))?;
+        .map_err(|why| format!("Error installing signal handlers: {why}"))?;
     Ok(std::future::poll_fn(move |context| {
         let came = signals
             .iter_mut()
@@ -216,21 +215,21 @@ pub(super) fn stopped(
     }))
 }
 
-/// The signals that this process ignores, a bit for each, the lowest for signal 1.
-fn ignored() -> u64 {
+/// Returns the mask of signals that this process ignores; the lowest bit is signal 1.
+fn ignored_signals() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
 }
 
-/// Says why a command failed, where the original says it, and gives the status.
-pub(super) fn failed(console: &mut Console<'_>, why: impl std::fmt::Display) -> u8 {
-    console.say(why);
+/// Prints an error to standard output, as the original does, and returns the exit status.
+pub(super) fn fail(console: &mut Console<'_>, why: impl std::fmt::Display) -> u8 {
+    console.println(why);
     FAILED
 }
 
-/// The text for a client that can't be made.
-pub(super) fn cannot_connect(why: &client::Error) -> String {
+/// Formats the error of [`client`].
+pub(super) fn connect_error(why: &client::Error) -> String {
     format!("Error connecting to Consul agent: {why}")
 }
 
@@ -240,19 +239,19 @@ mod tests {
     use std::path::{Path, PathBuf};
     use std::thread::JoinHandle;
 
-    use api::http::{Engine, Listener, Reaction, Request, Response, StatusCode};
+    use api::http::{Listener, Request, Response, Server, ServiceResponse, StatusCode};
     use client::{Address, Client, Config, QueryOptions, Tls};
     use rpc::tls;
-    use testkit::{Authority, Pair};
+    use testkit::{Authority, CertificateFiles};
     use tokio::sync::oneshot;
 
-    use crate::command::stub::{Reply, Stub};
+    use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::consul;
 
     #[test]
-    fn flags_and_environment_choose_agent_and_token() {
-        let stub = Stub::tcp(|_| Reply::ok(r#"[{"Key":"k","Value":null}]"#));
-        let address = stub.address.as_str();
+    fn flags_override_environment_variables() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok(r#"[{"Key":"k","Value":null}]"#));
+        let address = mock.address.as_str();
         let (http, elsewhere) = (format!("http://{address}"), "127.0.0.1:1");
         let flag = format!("-http-addr={address}");
         type Case<'a> = (&'a [&'a str], &'a [(&'a str, &'a str)], &'a str);
@@ -267,12 +266,12 @@ mod tests {
         for (flags, environment, token) in cases {
             let printed = consul(&[&["kv", "get"], *flags, &["k"]].concat(), b"", environment);
             assert_eq!(
-                (printed.status, printed.output.as_str()),
+                (printed.status, printed.stdout.as_str()),
                 (0, "\n"),
                 "{flags:?} {environment:?}"
             );
-            let asked = stub.asked().remove(0);
-            let sent = asked.headers.get("x-consul-token").map_or("", String::as_str);
+            let received = mock.requests().remove(0);
+            let sent = received.headers.get("x-consul-token").map_or("", String::as_str);
             assert_eq!(sent, *token, "{flags:?} {environment:?}");
         }
 
@@ -283,24 +282,24 @@ mod tests {
         ] {
             let environment = [("CONSUL_HTTP_AUTH", text)];
             consul(&["kv", "get", &flag, "k"], b"", &environment);
-            assert_eq!(stub.asked()[0].headers["authorization"], header, "{text}");
+            assert_eq!(mock.requests()[0].headers["authorization"], header, "{text}");
         }
         let printed = consul(&["kv", "get", &flag, "k"], b"", &[("CONSUL_HTTP_SSL", "maybe")]);
-        assert_eq!(printed.errors, "CONSUL_HTTP_SSL is neither true nor false: maybe\n");
+        assert_eq!(printed.stderr, "ignoring CONSUL_HTTP_SSL: \"maybe\" is not a boolean\n");
     }
 
     #[test]
-    fn speaks_over_a_unix_socket() {
-        let room = tempfile::tempdir().unwrap();
-        let stub = Stub::unix(&room.path().join("c.sock"), |_| {
-            Reply::ok(r#"[{"Key":"k","Value":"NQ=="}]"#)
+    fn connects_to_a_unix_socket() {
+        let dir = tempfile::tempdir().unwrap();
+        let mock = MockAgent::unix(&dir.path().join("c.sock"), |_| {
+            MockResponse::ok(r#"[{"Key":"k","Value":"NQ=="}]"#)
         });
-        let printed = consul(&["kv", "get", "k"], b"", &[("CONSUL_HTTP_ADDR", &stub.address)]);
-        assert_eq!((printed.status, printed.output.as_str()), (0, "5\n"));
+        let printed = consul(&["kv", "get", "k"], b"", &[("CONSUL_HTTP_ADDR", &mock.address)]);
+        assert_eq!((printed.status, printed.stdout.as_str()), (0, "5\n"));
     }
 
     #[test]
-    fn says_why_nobody_answered() {
+    fn reports_connection_errors() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         drop(listener);
@@ -324,26 +323,26 @@ mod tests {
         ];
         for (flag, output) in cases {
             let printed = consul(&["kv", "get", &flag, "k"], b"", &[]);
-            assert_eq!((printed.status, printed.output), (1, output));
+            assert_eq!((printed.status, printed.stdout), (1, output));
         }
     }
 
-    /// An agent that answers over HTTPS alone, with the value 5 for every key.
-    struct Secure {
+    /// A mock agent with HTTPS only; every key has the value 5.
+    struct HttpsAgent {
         address: String,
         authority: Authority,
-        pair: Pair,
+        pair: CertificateFiles,
         stop: Option<oneshot::Sender<()>>,
         thread: Option<JoinHandle<()>>,
     }
 
-    impl Secure {
-        /// One whose certificate is for a name that the address doesn't have, unless `names` has it.
+    impl HttpsAgent {
+        /// Starts an agent on 127.0.0.1 whose certificate is valid for `names`.
         fn start(names: &[&str], verify_incoming: bool) -> Self {
             let authority = Authority::new();
             let pair = authority.sign("agent", names);
             let settings = tls::Config {
-                ca_file: Some(authority.file()),
+                ca_file: Some(authority.ca_file()),
                 cert_file: Some(pair.certificate.clone()),
                 key_file: Some(pair.key.clone()),
                 verify_incoming,
@@ -351,7 +350,7 @@ mod tests {
                 https: true,
                 ..tls::Config::default()
             };
-            let incoming = tls::Tls::load(settings).unwrap().https().unwrap();
+            let incoming = tls::Tls::load(settings).unwrap().https_acceptor().unwrap();
             let address = "127.0.0.1:0".parse().unwrap();
             let listener = Listener::https(address, incoming).unwrap();
             let address = listener.local_addr().unwrap().to_string();
@@ -359,17 +358,17 @@ mod tests {
             let thread = std::thread::spawn(move || {
                 let answer = |_: Request| {
                     let body = r#"[{"Key":"k","Value":"NQ=="}]"#;
-                    Reaction::Now(Response::text(StatusCode::OK, body))
+                    ServiceResponse::Ready(Response::text(StatusCode::OK, body))
                 };
-                let engine = Engine::new(answer, api::http::Config::default());
+                let engine = Server::new(answer, api::http::Config::default());
                 let serving = engine.serve(vec![listener], async { drop(stopped.await) });
-                super::wait_for(async { serving.await.map_err(|why| why.to_string()) }).unwrap();
+                super::block_on(async { serving.await.map_err(|why| why.to_string()) }).unwrap();
             });
             Self { address, authority, pair, stop: Some(stop), thread: Some(thread) }
         }
     }
 
-    impl Drop for Secure {
+    impl Drop for HttpsAgent {
         fn drop(&mut self) {
             drop(self.stop.take());
             self.thread.take().map(JoinHandle::join);
@@ -377,27 +376,27 @@ mod tests {
     }
 
     #[test]
-    fn speaks_tls_as_flags_and_environment_say() {
-        let agent = Secure::start(&["127.0.0.1"], false);
-        let elsewhere = Secure::start(&["agent.example"], false);
-        let demanding = Secure::start(&["127.0.0.1"], true);
-        let get = |agent: &Secure, flags: &[&str], environment: &[(&str, &str)]| {
+    fn flags_and_environment_configure_tls() {
+        let agent = HttpsAgent::start(&["127.0.0.1"], false);
+        let elsewhere = HttpsAgent::start(&["agent.example"], false);
+        let demanding = HttpsAgent::start(&["127.0.0.1"], true);
+        let get = |agent: &HttpsAgent, flags: &[&str], environment: &[(&str, &str)]| {
             let address = format!("-http-addr=https://{}", agent.address);
             consul(&[&["kv", "get", &address], flags, &["k"]].concat(), b"", environment)
         };
         let path = |path: PathBuf| path.into_os_string().into_string().unwrap();
-        let ca = |agent: &Secure| path(agent.authority.file());
-        let failed = |agent: &Secure, why: &str| {
+        let ca = |agent: &HttpsAgent| path(agent.authority.ca_file());
+        let failed = |agent: &HttpsAgent, why: &str| {
             let url = format!("https://{}/v1/kv/k", agent.address);
             (1, format!("Error querying Consul agent: Get {url}: TLS: {why}\n"))
         };
         let found = || (0, "5\n".to_owned());
-        let check = |printed: crate::console::tests::Printed, expected: (u8, String)| {
-            assert_eq!((printed.status, printed.output), expected);
+        let check = |printed: crate::console::tests::Output, expected: (u8, String)| {
+            assert_eq!((printed.status, printed.stdout), expected);
         };
 
-        // Whom to trust.
-        let unknown = "invalid peer certificate: \"CN=agent\" was signed by \"CN=test authority\", which is neither among the system's certificate authorities nor was sent along: add that authority there, or put the certificates in between into the file of the certificate, after it";
+        // Certificate authorities.
+        let unknown = "invalid peer certificate: \"CN=agent\" was issued by \"CN=test authority\", which is neither among the system's certificate authorities nor in the chain of the peer: add that authority there, or append the intermediate certificates to the peer's certificate file";
         let foreign = ca(&elsewhere);
         check(get(&agent, &["-ca-file", &ca(&agent)], &[]), found());
         check(get(&agent, &[], &[("CONSUL_CACERT", &ca(&agent))]), found());
@@ -406,7 +405,7 @@ mod tests {
             found(),
         );
         let printed = get(&agent, &["-ca-file", &foreign], &[]);
-        assert!(printed.output.contains("TLS: invalid peer certificate: "), "{}", printed.output);
+        assert!(printed.stdout.contains("TLS: invalid peer certificate: "), "{}", printed.stdout);
         check(get(&agent, &["-tls-skip-verify"], &[]), found());
         check(get(&agent, &[], &[("CONSUL_HTTP_SSL_VERIFY", "false")]), found());
         check(
@@ -417,16 +416,16 @@ mod tests {
             ),
             found(),
         );
-        // Where this machine has authorities of its own, they don't know ours.
+        // The system's certificate authorities, if there are any, don't include the test authority.
         let printed = get(&agent, &[], &[]);
         assert!(
-            (printed.status, printed.output.clone()) == failed(&agent, unknown)
-                || printed.output.contains("the system's certificate authorities can't be used"),
+            (printed.status, printed.stdout.clone()) == failed(&agent, unknown)
+                || printed.stdout.contains("the system's certificate authorities can't be used"),
             "{}",
-            printed.output
+            printed.stdout
         );
 
-        // The scheme may come from the environment.
+        // The environment can set the scheme.
         let flag = format!("-http-addr={}", agent.address);
         for (value, expected) in [("true", found()), ("1", found())] {
             let environment = [("CONSUL_HTTP_SSL", value), ("CONSUL_CACERT", &ca(&agent))];
@@ -435,21 +434,21 @@ mod tests {
         let printed = consul(&["kv", "get", &flag, "k"], b"", &[("CONSUL_HTTP_SSL", "0")]);
         assert_eq!(printed.status, 1);
 
-        // The name.
+        // Server name.
         let trusted = ["-ca-file", &foreign];
         let printed = get(&elsewhere, &trusted, &[]);
         assert!(
-            printed.output.contains(
-                " is valid for agent.example and not for 127.0.0.1: use one of these names, or make a certificate with subjectAltName=IP:127.0.0.1"
+            printed.stdout.contains(
+                " is valid for agent.example, but not for 127.0.0.1: use one of these names, or create a certificate with subjectAltName=IP:127.0.0.1"
             ),
             "{}",
-            printed.output
+            printed.stdout
         );
         let name = "agent.example";
         check(get(&elsewhere, &[&trusted[..], &["-tls-server-name", name]].concat(), &[]), found());
         check(get(&elsewhere, &trusted, &[("CONSUL_TLS_SERVER_NAME", name)]), found());
 
-        // What to show.
+        // Client certificate.
         let trusted = ["-ca-file", &ca(&demanding)];
         let (cert, key) =
             (path(demanding.pair.certificate.clone()), path(demanding.pair.key.clone()));
@@ -476,15 +475,15 @@ mod tests {
     }
 
     #[test]
-    fn says_what_is_wrong_with_a_file() {
+    fn reports_invalid_tls_files() {
         let authority = Authority::new();
         let (pair, other) = (authority.sign("a", &["a"]), authority.sign("b", &["b"]));
         let text = |path: &Path| path.to_str().unwrap().to_owned();
         let (cert, key) = (text(&pair.certificate), text(&pair.key));
         let other_key = text(&other.key);
-        let junk = text(&authority.room().join("junk"));
+        let junk = text(&authority.directory().join("junk"));
         std::fs::write(&junk, "nothing").unwrap();
-        let ca = format!("-ca-file={}", text(&authority.file()));
+        let ca = format!("-ca-file={}", text(&authority.ca_file()));
         let cases: &[(&[&str], String)] = &[
             (
                 &["-ca-file=/nonexistent/ca"],
@@ -514,36 +513,36 @@ mod tests {
                 &[],
             );
             let output = format!("Error connecting to Consul agent: {text}\n");
-            assert_eq!((printed.status, printed.output), (1, output));
+            assert_eq!((printed.status, printed.stdout), (1, output));
         }
-        // Without TLS nobody reads them.
-        let stub = Stub::tcp(|_| Reply::ok(r#"[{"Key":"k","Value":"NQ=="}]"#));
-        let address = format!("-http-addr={}", stub.address);
+        // Without TLS the files aren't read.
+        let mock = MockAgent::tcp(|_| MockResponse::ok(r#"[{"Key":"k","Value":"NQ=="}]"#));
+        let address = format!("-http-addr={}", mock.address);
         let printed = consul(&["kv", "get", &address, "-ca-file=/nonexistent/ca", "k"], b"", &[]);
-        assert_eq!((printed.status, printed.output.as_str()), (0, "5\n"));
-        // And HTTPS with somebody who speaks HTTP is told apart from a certificate that is refused.
+        assert_eq!((printed.status, printed.stdout.as_str()), (0, "5\n"));
+        // An HTTP server at an https:// address has its own error.
         let environment = [("CONSUL_HTTP_SSL", "true"), ("CONSUL_HTTP_SSL_VERIFY", "false")];
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = format!("-http-addr={}", listener.local_addr().unwrap());
         let thread = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").unwrap();
-            // Until the other side has had enough.
+            // Wait until the client closes the connection.
             drop(stream.read_to_end(&mut Vec::new()));
         });
         let printed = consul(&["kv", "get", &address, "k"], b"", &environment);
         thread.join().unwrap();
         assert_eq!(printed.status, 1);
         assert!(
-            printed.output.contains("TLS: what answers there doesn't speak it"),
+            printed.stdout.contains("TLS: the server doesn't speak TLS on this port"),
             "{}",
-            printed.output
+            printed.stdout
         );
     }
 
     #[test]
-    fn authorities_can_be_a_folder_of_files() {
-        let agent = Secure::start(&["127.0.0.1"], false);
+    fn ca_path_is_a_directory_of_files() {
+        let agent = HttpsAgent::start(&["127.0.0.1"], false);
         let foreign = Authority::new();
         let get = |folder: &Path| {
             let client = Client::new(Config {
@@ -552,27 +551,27 @@ mod tests {
                 ..Config::default()
             })
             .map_err(|why| why.to_string())?;
-            super::wait_for(async {
+            super::block_on(async {
                 let answer = client.kv_get("k", &QueryOptions::default()).await;
                 answer.map(drop).map_err(|why| why.to_string())
             })
         };
-        let room = tempfile::tempdir().unwrap();
-        let folder = room.path();
+        let dir = tempfile::tempdir().unwrap();
+        let folder = dir.path();
         let shown = folder.display();
         let read = |what: &str, why: &str| Err(format!("CA file {what}: {why}"));
         std::fs::create_dir(folder.join("folder")).unwrap();
         std::fs::write(folder.join(".hidden"), "x").unwrap();
         let empty = get(folder);
-        std::fs::copy(foreign.file(), folder.join("a.pem")).unwrap();
+        std::fs::copy(foreign.ca_file(), folder.join("a.pem")).unwrap();
         let refused = get(folder).unwrap_err();
         assert!(refused.contains("invalid peer certificate"), "{refused}");
-        std::fs::copy(agent.authority.file(), folder.join("b.pem")).unwrap();
+        std::fs::copy(agent.authority.ca_file(), folder.join("b.pem")).unwrap();
         assert_eq!(get(folder), Ok(()));
         std::fs::write(folder.join("c.pem"), "x").unwrap();
         let bad = get(folder).unwrap_err();
         assert!(bad.contains(&format!("{shown}/c.pem")), "{bad}");
-        assert_eq!(empty, read(&shown.to_string(), "no file is in this folder"));
+        assert_eq!(empty, read(&shown.to_string(), "the folder contains no files"));
         let gone = get(&folder.join("gone")).unwrap_err();
         assert!(gone.contains(&format!("{shown}/gone")), "{gone}");
     }

@@ -7,54 +7,53 @@ use crate::flags::{Parsed, Syntax};
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "info",
     arguments: "",
-    summary: "Prints an agent's figures about itself",
-    about: "Prints what the agent knows about itself and its part in the cluster: its build, its role, its log, \
-            its members. Meant for people who look for a fault.",
+    summary: "Print debugging information about an agent",
+    about: "Print runtime information about an agent for debugging: build, role, Raft state and gossip pools.",
     example: "consul info",
     flags: &[http::AGENT, http::RPC],
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let client = match http::client_instead_of_rpc(parsed, console) {
+    let client = match http::client_ignoring_rpc_addr(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::failed(console, http::cannot_connect(&why)),
+        Err(why) => return http::fail(console, http::connect_error(&why)),
     };
-    let stats = http::wait_for(async {
+    let stats = http::block_on(async {
         client.agent_stats().await.map_err(|why| format!("Error querying agent: {why}"))
     });
     match stats {
         Ok(sections) => {
-            for (section, figures) in sections {
-                let section = console.field(&section).into_owned();
-                console.say(format_args!("{section}:"));
-                for (name, value) in figures {
-                    let (name, value) = (console.field(&name), console.field(&value));
+            for (section, stats) in sections {
+                let section = console.escape(&section).into_owned();
+                console.println(format_args!("{section}:"));
+                for (name, value) in stats {
+                    let (name, value) = (console.escape(&name), console.escape(&value));
                     let line = format!("\t{name} = {value}");
-                    console.say(line);
+                    console.println(line);
                 }
             }
             OK
         }
-        Err(why) => http::failed(console, why),
+        Err(why) => http::fail(console, why),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::command::stub::{Reply, Stub};
+    use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::consul;
 
     #[test]
-    fn prints_sections_in_order() {
-        let stub = Stub::tcp(|_| {
-            Reply::ok(
+    fn prints_sorted_sections() {
+        let mock = MockAgent::tcp(|_| {
+            MockResponse::ok(
                 r#"{"Config":{},"Stats":{"raft":{"term":"2","state":"Leader"},"agent":{"checks":"0"}}}"#,
             )
         });
-        let flag = format!("-http-addr={}", stub.address);
+        let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&["info", &flag, "-rpc-addr=x"], b"", &[]);
-        assert_eq!(printed.output, "agent:\n\tchecks = 0\nraft:\n\tstate = Leader\n\tterm = 2\n");
-        assert!(printed.errors.contains("-rpc-addr is ignored"), "{}", printed.errors);
-        assert_eq!(stub.lines(), ["GET /v1/agent/self"]);
+        assert_eq!(printed.stdout, "agent:\n\tchecks = 0\nraft:\n\tstate = Leader\n\tterm = 2\n");
+        assert!(printed.stderr.contains("-rpc-addr is ignored"), "{}", printed.stderr);
+        assert_eq!(mock.request_lines(), ["GET /v1/agent/self"]);
     }
 }

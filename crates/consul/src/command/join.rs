@@ -1,18 +1,18 @@
 //! `consul join`.
 
-use super::{FAILED, OK, http};
+use super::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "join",
     arguments: "ADDRESS...",
-    summary: "Lets an agent join the cluster of another",
-    about: "Lets a running agent get to know the members at these addresses, and through them all others. One that \
-            answers is enough. An address is host, host:port or [ip]:port; the port is the one of gossip.",
+    summary: "Tell a Consul agent to join a cluster",
+    about: "Tell a running agent to join a cluster through one or more of its members. One reachable member is enough. \
+            An address is host, host:port or [ip]:port, with the port for gossip.",
     example: "consul join 10.0.0.1 10.0.0.2:8301",
     flags: &[
-        &[Flag::switch("wan", false, "Join the pool of servers of all datacenters.")],
+        &[Flag::switch("wan", false, "Join a server to the WAN pool, which connects datacenters.")],
         http::AGENT,
         http::RPC,
     ],
@@ -20,16 +20,15 @@ pub(super) const SYNTAX: Syntax = Syntax {
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     if parsed.arguments.is_empty() {
-        console.say("At least one address to join must be specified.\n");
-        console.say(SYNTAX.help());
-        return FAILED;
+        let message = "At least one address to join must be specified.";
+        return usage_error(console, &SYNTAX, message);
     }
-    let client = match http::client_instead_of_rpc(parsed, console) {
+    let client = match http::client_ignoring_rpc_addr(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::failed(console, http::cannot_connect(&why)),
+        Err(why) => return http::fail(console, http::connect_error(&why)),
     };
     let wan = parsed.switch("wan");
-    let outcome = http::wait_for(async {
+    let outcome = http::block_on(async {
         let mut failures = Vec::new();
         for address in &parsed.arguments {
             if let Err(why) = client.agent_join(address, wan).await {
@@ -40,24 +39,21 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     });
     let failures = match outcome {
         Ok(failures) => failures,
-        Err(why) => return http::failed(console, why),
+        Err(why) => return http::fail(console, why),
     };
     let reached = parsed.arguments.len() - failures.len();
     if reached == 0 {
         let why: Vec<String> = failures.iter().map(reason).collect();
-        return http::failed(
-            console,
-            format_args!("Error joining the cluster: {}", why.join("\n")),
-        );
+        return http::fail(console, format_args!("Error joining the cluster: {}", why.join("\n")));
     }
     for failure in &failures {
-        console.note(reason(failure));
+        console.eprintln(reason(failure));
     }
-    console.say(format_args!("Successfully joined cluster by contacting {reached} nodes."));
+    console.println(format_args!("Successfully joined cluster by contacting {reached} nodes."));
     OK
 }
 
-/// What the agent says itself, without the words of HTTP around it.
+/// Returns the agent's error message, without the HTTP status.
 fn reason(failure: &client::Error) -> String {
     match failure {
         client::Error::Unexpected { code: 500, body } => body.clone(),
@@ -67,44 +63,47 @@ fn reason(failure: &client::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::stub::{Reply, Stub};
+    use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::consul;
 
     #[test]
-    fn one_that_answers_is_enough() {
-        let stub = Stub::tcp(|asked| {
-            if asked.line.contains("10.9") {
-                Reply::status(
+    fn one_reachable_member_is_enough() {
+        let mock = MockAgent::tcp(|received| {
+            if received.line.contains("10.9") {
+                MockResponse::status(
                     500,
                     "1 error(s) occurred:\n\n* Failed to join 10.9.0.1: connection refused",
                 )
             } else {
-                Reply::ok("")
+                MockResponse::ok("")
             }
         });
-        let flag = format!("-http-addr={}", stub.address);
+        let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&["join", &flag, "10.0.0.1:8301", "10.9.0.1"], b"", &[]);
         assert_eq!(printed.status, 0);
-        assert_eq!(printed.output, "Successfully joined cluster by contacting 1 nodes.\n");
+        assert_eq!(printed.stdout, "Successfully joined cluster by contacting 1 nodes.\n");
         assert_eq!(
-            stub.lines(),
+            mock.request_lines(),
             ["PUT /v1/agent/join/10.0.0.1:8301", "PUT /v1/agent/join/10.9.0.1"]
         );
 
         let printed = consul(&["join", "-wan", &flag, "10.9.0.1"], b"", &[]);
         assert_eq!(printed.status, 1);
         assert_eq!(
-            printed.output,
+            printed.stdout,
             "Error joining the cluster: 1 error(s) occurred:\n\n* Failed to join 10.9.0.1: connection refused\n"
         );
-        assert_eq!(stub.lines(), ["PUT /v1/agent/join/10.9.0.1?wan=1"]);
+        assert_eq!(mock.request_lines(), ["PUT /v1/agent/join/10.9.0.1?wan=1"]);
     }
 
     #[test]
-    fn somebody_must_be_named() {
+    fn an_address_is_required() {
         let printed = consul(&["join"], b"", &[]);
         assert_eq!(printed.status, 1);
-        assert!(printed.output.starts_with("At least one address"));
-        assert!(printed.output.contains("Usage: consul join"));
+        assert_eq!(printed.stdout, "At least one address to join must be specified.\n");
+        assert_eq!(
+            printed.stderr,
+            "Usage: consul join [options] ADDRESS...\nFor more information, try 'consul join -h'.\n"
+        );
     }
 }

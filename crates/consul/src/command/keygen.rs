@@ -10,29 +10,29 @@ use crate::flags::{Flag, Parsed, Syntax};
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "keygen",
     arguments: "",
-    summary: "Makes a new key for the encryption of gossip or snapshots",
-    about: "Prints a new random key for -encrypt. It is a secret that all members of a cluster share.\n\n\
-            With -snapshot it prints an identity, which reads encrypted snapshots, as a file for -identity; the public \
-            key in it is what they are encrypted to. Keep it where the snapshots are not.",
+    summary: "Generate a new encryption key",
+    about: "Generate a random key for gossip encryption and print it. Pass it to all members of a cluster with -encrypt.\n\n\
+            With -snapshot, generate a key pair for encrypted snapshots instead. The output is an identity file, which \
+            -identity reads; the public key in it is the recipient for -encrypt-to. Don't store it with the snapshots.",
     example: "consul keygen\nconsul keygen -snapshot > backup.key",
     flags: &[&[Flag::switch(
         "snapshot",
         false,
-        "Makes an identity for encrypted snapshots instead.",
+        "Generate an identity file for encrypted snapshots instead.",
     )]],
 };
 
-/// As long as the original's: AES with 128 bits.
+/// Size of a key in bytes, for AES-128 as in the original.
 const KEY_SIZE: usize = 16;
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     if parsed.switch("snapshot") {
-        let file = Identities::generate().file(Timestamp::now());
-        console.say(file.expose_secret().trim_end());
+        let file = Identities::generate().to_file(Timestamp::now());
+        console.println(file.expose_secret().trim_end());
         return OK;
     }
     let key: [u8; KEY_SIZE] = rand::random();
-    console.say(base64_simd::STANDARD.encode_to_string(key));
+    console.println(base64_simd::STANDARD.encode_to_string(key));
     OK
 }
 
@@ -41,17 +41,17 @@ mod tests {
     use crate::console::tests::consul;
 
     #[test]
-    fn prints_another_key_each_time() {
+    fn keys_are_random() {
         let (one, two) = (consul(&["keygen"], b"", &[]), consul(&["keygen"], b"", &[]));
-        let decoded = base64_simd::STANDARD.decode_to_vec(one.output.trim()).unwrap();
+        let decoded = base64_simd::STANDARD.decode_to_vec(one.stdout.trim()).unwrap();
         assert_eq!((one.status, decoded.len()), (0, 16));
-        assert_ne!(one.output, two.output);
+        assert_ne!(one.stdout, two.stdout);
     }
 
     #[test]
-    fn an_identity_is_a_file_of_age() {
+    fn snapshot_identities_are_age_files() {
         let made = consul(&["keygen", "-snapshot"], b"", &[]);
-        let lines: Vec<&str> = made.output.lines().collect();
+        let lines: Vec<&str> = made.stdout.lines().collect();
         assert_eq!(made.status, 0);
         assert!(lines[1].starts_with("# public key: age1"), "{lines:?}");
         assert!(lines[2].starts_with("AGE-SECRET-KEY-1"), "{lines:?}");

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use client::{Client, DeleteCondition, KvPair, KvPut, PutCondition};
 use serde::Serialize;
 
-use super::{OK, http};
+use super::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 use daemon::config;
@@ -19,15 +19,15 @@ const MODIFY_INDEX: Flag = Flag::new(
     "modify-index",
     Value::Uint(0),
     "index",
-    "With -cas: the index at which the key must have changed last.",
+    "Expected ModifyIndex of the key, with -cas.",
 );
 
 pub(super) const DELETE: Syntax = Syntax {
     name: "kv delete",
     arguments: "KEY_OR_PREFIX",
-    summary: "Removes a key, or all keys with a prefix",
-    about: "Removes one key. That it wasn't there is no failure. With -recurse it removes every key that begins \
-            with the given text, which is not limited to whole directories.",
+    summary: "Remove data from the KV store",
+    about: "Delete a key, or with -recurse all keys that start with a prefix. The prefix needn't end at a slash. Deleting \
+            a key that doesn't exist is no error.",
     example: "consul kv delete config/db\n\
               consul kv delete -recurse config/\n\
               consul kv delete -cas -modify-index=42 config/db",
@@ -36,10 +36,10 @@ pub(super) const DELETE: Syntax = Syntax {
             Flag::switch(
                 "cas",
                 false,
-                "Removes the key only if it hasn't changed since -modify-index.",
+                "Delete the key only if its ModifyIndex is still -modify-index.",
             ),
             MODIFY_INDEX,
-            Flag::switch("recurse", false, "Removes every key that begins with KEY_OR_PREFIX."),
+            Flag::switch("recurse", false, "Delete all keys that start with KEY_OR_PREFIX."),
         ],
         http::AGENT,
         http::DATACENTER,
@@ -50,9 +50,9 @@ pub(super) const DELETE: Syntax = Syntax {
 pub(super) const EXPORT: Syntax = Syntax {
     name: "kv export",
     arguments: "[PREFIX]",
-    summary: "Prints keys and values as JSON",
-    about: "Prints every key that begins with PREFIX as a JSON list, which kv import reads. Without PREFIX it \
-            prints all of them. Locks are not part of it.",
+    summary: "Export part of the KV tree in JSON format",
+    about: "Print all keys that start with PREFIX, with their values and flags, as a JSON array for kv import. Without \
+            PREFIX, print all keys. Locks aren't exported.",
     example: "consul kv export config/ > config.json",
     flags: &[http::AGENT, http::DATACENTER, http::STALE],
 };
@@ -60,25 +60,25 @@ pub(super) const EXPORT: Syntax = Syntax {
 pub(super) const GET: Syntax = Syntax {
     name: "kv get",
     arguments: "[KEY_OR_PREFIX]",
-    summary: "Prints a value, or keys",
-    about: "Prints the value of a key. With -recurse it prints every key that begins with the given text and its \
-            value, with -keys only the keys.",
+    summary: "Retrieve or list data from the KV store",
+    about: "Print the value of a key. With -recurse, print all keys that start with a prefix and their values; with \
+            -keys, print only the keys.",
     example: "consul kv get config/db\n\
               consul kv get -detailed config/db\n\
               consul kv get -recurse config/\n\
               consul kv get -keys -separator= config/",
     flags: &[
         &[
-            Flag::switch("base64", false, "Prints values in base64."),
-            Flag::switch("detailed", false, "Prints what is stored with the value too."),
-            Flag::switch("keys", false, "Prints keys, without their values."),
-            Flag::switch("recurse", false, "Prints every key that begins with KEY_OR_PREFIX."),
+            Flag::switch("base64", false, "Encode values in base64."),
+            Flag::switch("detailed", false, "Print the metadata of each key as well."),
+            Flag::switch("keys", false, "Print only keys, without values."),
+            Flag::switch("recurse", false, "Print all keys that start with KEY_OR_PREFIX."),
             Flag::new(
                 "separator",
                 Value::Text("/"),
                 "text",
-                "With -keys: names are cut behind this text, so that a directory is one line; with an empty one \
-                 all keys are listed whole.",
+                "With -keys, cut keys after the first separator behind the prefix, so that a directory is one line. \
+                 Set it to an empty string to list all keys.",
             ),
         ],
         http::AGENT,
@@ -90,10 +90,10 @@ pub(super) const GET: Syntax = Syntax {
 pub(super) const IMPORT: Syntax = Syntax {
     name: "kv import",
     arguments: "DATA",
-    summary: "Writes the keys and values of a JSON list",
-    about: "Writes every key of a JSON list as kv export prints it. DATA is the list itself, the name of a file \
-            behind @, or - for standard input. Every entry is checked before anything is written; then the keys are \
-            written in order, up to the first that fails.",
+    summary: "Import part of the KV tree in JSON format",
+    about: "Write the keys of a JSON array in the format of kv export. DATA is the JSON text, @ and the name of a file, \
+            or - for standard input. All entries are validated before the first is written. The keys are written in \
+            order; the first error ends the import.",
     example: "consul kv import @config.json\n\
               consul kv export config/ | consul kv import -http-addr=other:8500 -",
     flags: &[http::AGENT, http::DATACENTER, http::STALE],
@@ -102,30 +102,35 @@ pub(super) const IMPORT: Syntax = Syntax {
 pub(super) const PUT: Syntax = Syntax {
     name: "kv put",
     arguments: "KEY [DATA]",
-    summary: "Writes a value",
-    about: "Writes a value to a key, which is made if it isn't there. DATA is the value itself, the name of a file \
-            behind @, or - for standard input; without it the value is empty.",
+    summary: "Set or update data in the KV store",
+    about: "Set the value of a key, and create the key if it doesn't exist. DATA is the value, @ and the name of a file, \
+            or - for standard input. Without DATA, the value is empty.",
     example: "consul kv put config/db 10.0.0.5\n\
               consul kv put config/motd @/etc/motd\n\
               consul kv put -cas -modify-index=42 config/db 10.0.0.6\n\
               consul kv put -acquire -session=5dbf0f0c-0b4c-4d0f-9a5e-3b7a3f7a8f2c leader me",
     flags: &[
         &[
-            Flag::switch("acquire", false, "Takes the lock of the key; needs -session."),
-            Flag::switch("base64", false, "DATA is in base64; what it stands for is written."),
+            Flag::switch("acquire", false, "Acquire the lock on the key for -session."),
+            Flag::switch("base64", false, "Decode DATA from base64 before writing it."),
             Flag::switch(
                 "cas",
                 false,
-                "Writes only if the key hasn't changed since -modify-index; 0 means that it must not exist.",
+                "Write only if the key's ModifyIndex is still -modify-index; 0 requires that the key doesn't exist.",
             ),
-            Flag::new("flags", Value::Uint(0), "number", "A number to keep with the value."),
+            Flag::new(
+                "flags",
+                Value::Uint(0),
+                "number",
+                "Unsigned integer to store with the value.",
+            ),
             MODIFY_INDEX,
-            Flag::switch("release", false, "Gives the lock of the key back; needs -session."),
+            Flag::switch("release", false, "Release the lock on the key for -session."),
             Flag::new(
                 "session",
                 Value::Text(""),
                 "id",
-                "The session that takes or gives back the lock.",
+                "ID of the session for -acquire and -release.",
             ),
         ],
         http::AGENT,
@@ -134,10 +139,10 @@ pub(super) const PUT: Syntax = Syntax {
     ],
 };
 
-/// The most that is read from a file or standard input for one value; servers take half a MiB.
+/// Maximum size of a value to read from a file or standard input. Servers accept 512 KiB.
 const VALUE_SIZE_MAX: u64 = 64 << 20;
 
-/// The most that is read for an import: ten times a million keys of 256 bytes.
+/// Maximum size of an import; a million keys of 256 bytes need a tenth of it.
 const IMPORT_SIZE_MAX: u64 = 4 << 30;
 
 pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
@@ -145,21 +150,21 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let key = match &parsed.arguments[..] {
         [] => "",
         [key] => strip_slash(key),
-        more => return http::failed(console, too_many("1", more.len())),
+        more => return usage_error(console, &GET, too_many("1", more.len())),
     };
     if key.is_empty() && !listing {
-        return http::failed(console, "Error! Missing KEY argument");
+        return usage_error(console, &GET, "Error! Missing KEY argument");
     }
     with_client(parsed, console, async |client, console| {
         let options = http::query_options(parsed);
         let failed = |why| format!("Error querying Consul agent: {why}");
-        let key = &typed_key(client, parsed, listing).await?;
+        let key = &resolve_key(client, parsed, listing).await?;
         if parsed.switch("keys") {
             let keys =
                 client.kv_keys(key, parsed.text("separator"), &options).await.map_err(failed)?;
-            let on_terminal = console.output_is_terminal;
-            return print(console, keys.value.iter(), |text, key| {
-                text.extend_from_slice(&one_line(key.as_bytes(), on_terminal));
+            let on_terminal = console.stdout_is_terminal;
+            return print_chunked(console, keys.value.iter(), |text, key| {
+                text.extend_from_slice(&escape_on_terminal(key.as_bytes(), on_terminal));
                 text.push(b'\n');
             });
         }
@@ -168,13 +173,13 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         if parsed.switch("recurse") {
             let pairs = client.kv_list(key, &options).await.map_err(failed)?.value;
             let mut first = true;
-            // A value with line ends would look like further keys.
-            let on_terminal = console.output_is_terminal;
-            return print(console, pairs.iter(), |text, pair| {
+            // A line break in a value would look like another key.
+            let on_terminal = console.stdout_is_terminal;
+            return print_chunked(console, pairs.iter(), |text, pair| {
                 let value = shown_value(pair, encode);
-                let value = one_line(&value, on_terminal);
+                let value = escape_on_terminal(&value, on_terminal);
                 if !detailed {
-                    text.extend_from_slice(&one_line(pair.key.as_bytes(), on_terminal));
+                    text.extend_from_slice(&escape_on_terminal(pair.key.as_bytes(), on_terminal));
                     text.push(b':');
                     text.extend_from_slice(&value);
                     text.push(b'\n');
@@ -183,17 +188,17 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
                 if !std::mem::take(&mut first) {
                     text.push(b'\n');
                 }
-                block(text, pair, &value, on_terminal);
+                write_details(text, pair, &value, on_terminal);
             });
         }
         let Some(pair) = client.kv_get(key, &options).await.map_err(failed)?.value else {
             return Err(format!("Error! No key exists at: {key}"));
         };
         let value = shown_value(&pair, encode);
-        let on_terminal = console.output_is_terminal;
-        print(console, [&pair].into_iter(), |text, pair| {
+        let on_terminal = console.stdout_is_terminal;
+        print_chunked(console, [&pair].into_iter(), |text, pair| {
             if detailed {
-                block(text, pair, &value, on_terminal);
+                write_details(text, pair, &value, on_terminal);
             } else {
                 text.extend_from_slice(&value);
                 text.push(b'\n');
@@ -204,26 +209,24 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 
 pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let (key, data) = match &parsed.arguments[..] {
-        [] => return http::failed(console, "Error! Missing KEY argument"),
+        [] => return usage_error(console, &PUT, "Error! Missing KEY argument"),
         [key] => (strip_slash(key), ""),
         [key, data] => (strip_slash(key), data.as_str()),
-        more => return http::failed(console, too_many("1 or 2", more.len())),
+        more => return usage_error(console, &PUT, too_many("1 or 2", more.len())),
     };
     if key.is_empty() {
-        return http::failed(console, "Error! Missing KEY argument");
+        return usage_error(console, &PUT, "Error! Missing KEY argument");
     }
     let session = parsed.text("session").to_owned();
     let locking = parsed.switch("acquire") || parsed.switch("release");
     if locking && session.is_empty() {
-        return http::failed(
-            console,
-            "Error! Missing -session (required with -acquire and -release)",
-        );
+        let message = "Error! Missing -session (required with -acquire and -release)";
+        return usage_error(console, &PUT, message);
     }
     let condition = if parsed.switch("cas") {
-        // An index of 0 that was given means "only if it doesn't exist", as in the API.
+        // An explicit index of 0 means "only if the key doesn't exist", as in the API.
         if !parsed.given("modify-index") {
-            return http::failed(console, "Must specify -modify-index with -cas!");
+            return usage_error(console, &PUT, "Must specify -modify-index with -cas!");
         }
         PutCondition::Unchanged(parsed.uint("modify-index"))
     } else if parsed.switch("acquire") {
@@ -243,11 +246,11 @@ pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     });
     let value = match value {
         Ok(value) => Bytes::from(value),
-        Err(why) => return http::failed(console, why),
+        Err(why) => return http::fail(console, why),
     };
     let put = KvPut { key: key.to_owned(), value, flags: parsed.uint("flags"), condition };
     with_client(parsed, console, async |client, console| {
-        let put = KvPut { key: typed_key(client, parsed, false).await?, ..put };
+        let put = KvPut { key: resolve_key(client, parsed, false).await?, ..put };
         let written = client
             .kv_put(&put, &http::write_options(parsed))
             .await
@@ -270,21 +273,21 @@ pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             }
             (PutCondition::Always, false) => return Err(format!("Error! Did not write to {key}")),
         };
-        console.say(line);
+        console.println(line);
         Ok(())
     })
 }
 
 pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let key = match &parsed.arguments[..] {
-        [] => return http::failed(console, "Error! Missing KEY argument"),
+        [] => return usage_error(console, &DELETE, "Error! Missing KEY argument"),
         [key] => strip_slash(key),
-        more => return http::failed(console, too_many("1", more.len())),
+        more => return usage_error(console, &DELETE, too_many("1", more.len())),
     };
     let (cas, recurse) = (parsed.switch("cas"), parsed.switch("recurse"));
-    // Deleting everything is possible, but only if it was said outright.
+    // Deleting all keys requires an explicit empty prefix.
     if key.is_empty() && !recurse {
-        return http::failed(console, "Error! Missing KEY argument");
+        return usage_error(console, &DELETE, "Error! Missing KEY argument");
     }
     let problem = match (cas, recurse, parsed.given("modify-index")) {
         (true, true, _) => Some("Cannot specify both -cas and -recurse!"),
@@ -293,15 +296,15 @@ pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         (true, false, true) | (false, _, false) => None,
     };
     if let Some(problem) = problem {
-        return http::failed(console, problem);
+        return usage_error(console, &DELETE, problem);
     }
     with_client(parsed, console, async |client, console| {
         let options = http::write_options(parsed);
-        let key = &typed_key(client, parsed, recurse).await?;
+        let key = &resolve_key(client, parsed, recurse).await?;
         if recurse {
             let deleted = client.kv_delete_tree(key, &options).await;
             deleted.map_err(|why| format!("Error! Did not delete prefix {key}: {why}"))?;
-            console.say(format_args!("Success! Deleted keys with prefix: {key}"));
+            console.println(format_args!("Success! Deleted keys with prefix: {key}"));
             return Ok(());
         }
         let condition = if cas {
@@ -313,14 +316,14 @@ pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         if !deleted.map_err(|why| format!("Error! Did not delete key {key}: {why}"))? {
             return Err(format!("Error! Did not delete key {key}: CAS failed"));
         }
-        console.say(format_args!("Success! Deleted key: {key}"));
+        console.println(format_args!("Success! Deleted key: {key}"));
         Ok(())
     })
 }
 
-/// One key in the form of `kv export`.
+/// An entry of `kv export`.
 #[derive(Debug, Serialize)]
-struct Exported {
+struct ExportedPair {
     key: String,
     flags: u64,
     value: String,
@@ -328,10 +331,10 @@ struct Exported {
 
 pub(super) fn export(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     if let more @ [_, _, ..] = &parsed.arguments[..] {
-        return http::failed(console, too_many("1", more.len()));
+        return usage_error(console, &EXPORT, too_many("1", more.len()));
     }
     with_client(parsed, console, async |client, console| {
-        let prefix = &typed_key(client, parsed, true).await?;
+        let prefix = &resolve_key(client, parsed, true).await?;
         let pairs = client
             .kv_list(prefix, &http::query_options(parsed))
             .await
@@ -339,41 +342,43 @@ pub(super) fn export(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             .value;
         let mut first = true;
         let begun = if pairs.is_empty() { "[]\n" } else { "[" };
-        console.write(begun.as_bytes()).map_err(|why| broken_output(&why))?;
-        print(console, pairs.iter(), |text, pair| {
+        console.write(begun.as_bytes()).map_err(|why| output_error(&why))?;
+        print_chunked(console, pairs.iter(), |text, pair| {
             text.extend_from_slice(if std::mem::take(&mut first) { b"\n\t" } else { b",\n\t" });
-            let exported = Exported {
+            let exported = ExportedPair {
                 key: pair.key.clone(),
                 flags: pair.flags,
                 value: base64_simd::STANDARD.encode_to_string(&pair.value),
             };
-            // One level in, because it is a member of the list.
+            // Indented by one level, as an element of the array.
             let json = pretty_json(&exported, b"\t");
             text.extend_from_slice(json.replace('\n', "\n\t").as_bytes());
         })?;
         if pairs.is_empty() {
             return Ok(());
         }
-        console.write(b"\n]\n").map_err(|why| broken_output(&why))
+        console.write(b"\n]\n").map_err(|why| output_error(&why))
     })
 }
 
 pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let data = match &parsed.arguments[..] {
-        [] => return http::failed(console, "Error! Missing DATA argument"),
-        [data] if data.is_empty() => return http::failed(console, "Error! Empty DATA argument"),
+        [] => return usage_error(console, &IMPORT, "Error! Missing DATA argument"),
+        [data] if data.is_empty() => {
+            return usage_error(console, &IMPORT, "Error! Empty DATA argument");
+        }
         [data] => data,
-        more => return http::failed(console, too_many("1", more.len())),
+        more => return usage_error(console, &IMPORT, too_many("1", more.len())),
     };
     let puts = read_data(data, IMPORT_SIZE_MAX, console).and_then(|json| import::decode(&json));
     let puts = match puts {
         Ok(puts) => puts,
-        Err(why) => return http::failed(console, why),
+        Err(why) => return http::fail(console, why),
     };
-    for (first, last) in import::repeated(&puts) {
+    for (first, last) in import::conflicting_duplicates(&puts) {
         let key = &puts[last].key;
-        console.note(format_args!(
-            "entries {} and {} both have the key {key:?}: the value of the last one stays",
+        console.eprintln(format_args!(
+            "duplicate key {key:?} in entries {} and {}: the last one wins",
             first + 1,
             last + 1
         ));
@@ -385,20 +390,20 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         while !rest.is_empty() {
             let (batch, after) = rest.split_at(batch_len(rest));
             rest = after;
-            // One round trip for many keys; where that isn't to be had, one by one, so that it is known which one failed.
+            // Write many keys in one transaction. If that fails, write them one by one to find out which key is at fault.
             let together =
                 batch.len() > 1 && client.kv_put_all(batch, &options).await.is_ok_and(|all| all);
             for put in batch {
                 let key = &put.key;
                 if !together {
-                    let written = if is_clean(key) {
+                    let written = if is_canonical(key) {
                         client.kv_put(put, &options).await
                     } else {
                         client.kv_put_all(std::slice::from_ref(put), &options).await
                     };
                     let why = match written {
                         Ok(true) => None,
-                        Ok(false) => Some("refused by the servers".to_owned()),
+                        Ok(false) => Some("rejected by the server".to_owned()),
                         Err(why) => Some(why.to_string()),
                     };
                     if let Some(why) = why {
@@ -410,15 +415,15 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
                     }
                 }
                 count += 1;
-                let line = format!("Imported: {}", console.field(key));
-                console.say(line);
+                let line = format!("Imported: {}", console.escape(key));
+                console.println(line);
             }
         }
         Ok(())
     })
 }
 
-/// How many of the next keys go into one transaction, at least 1: the servers' limits, with room to spare.
+/// Returns the number of keys for the next transaction, at least 1, well below the servers' limits.
 fn batch_len(puts: &[KvPut]) -> usize {
     const COUNT_MAX: usize = 64;
     const SIZE_MAX: usize = 256 << 10;
@@ -430,7 +435,7 @@ fn batch_len(puts: &[KvPut]) -> usize {
     puts.iter().take(COUNT_MAX).take_while(fits).count().max(1)
 }
 
-/// Runs `work` with the client that the flags ask for, and says why it failed if it did.
+/// Runs `work` with a client for the agent, prints its error if it fails, and returns the exit status.
 fn with_client<'a, 'c>(
     parsed: &Parsed,
     console: &'a mut Console<'c>,
@@ -438,19 +443,19 @@ fn with_client<'a, 'c>(
 ) -> u8 {
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::failed(console, http::cannot_connect(&why)),
+        Err(why) => return http::fail(console, http::connect_error(&why)),
     };
-    match http::wait_for(work(&client, console)) {
+    match http::block_on(work(&client, console)) {
         Ok(()) => OK,
-        Err(why) => http::failed(console, why),
+        Err(why) => http::fail(console, why),
     }
 }
 
-/// The text of a command's DATA argument: itself, or what a file or standard input holds.
+/// Reads a DATA argument: the text itself, or the content of a file or of standard input.
 fn read_data(data: &str, size_max: u64, console: &mut Console<'_>) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let read = if data == "-" {
-        console.input.take(size_max + 1).read_to_end(&mut bytes)
+        console.stdin.take(size_max + 1).read_to_end(&mut bytes)
     } else if let Some(path) = data.strip_prefix('@') {
         std::fs::File::open(path)
             .and_then(|file| file.take(size_max + 1).read_to_end(&mut bytes))
@@ -462,22 +467,22 @@ fn read_data(data: &str, size_max: u64, console: &mut Console<'_>) -> Result<Vec
         Err(why) if data == "-" => Err(format!("Error! Failed to read stdin: {why}")),
         Err(why) => Err(format!("Error! Failed to read file: {why}")),
         Ok(size) if size as u64 > size_max => {
-            Err(format!("Error! The data is larger than {} MiB", size_max >> 20))
+            Err(format!("Error! Data exceeds the limit of {} MiB", size_max >> 20))
         }
         Ok(_) => Ok(bytes),
     }
 }
 
-/// People write keys like paths; the leading slash is theirs.
+/// Removes the leading slash that users write because keys look like paths.
 fn strip_slash(key: &str) -> &str {
     key.strip_prefix('/').unwrap_or(key)
 }
 
-/// The key that was typed, or the prefix of keys: without its leading slash, unless keys are stored with one.
+/// Returns the key or prefix on the command line without its leading slash, unless stored keys start with one.
 ///
-/// Servers find that out by themselves. But those of earlier releases take the slash for a part of every key, so they
-/// are sent it only where they have such keys.
-async fn typed_key(client: &Client, parsed: &Parsed, is_prefix: bool) -> Result<String, String> {
+/// Servers resolve this by themselves, but earlier releases treat the slash as a part of the key. So it is sent only if
+/// such keys exist.
+async fn resolve_key(client: &Client, parsed: &Parsed, is_prefix: bool) -> Result<String, String> {
     let typed = parsed.arguments.first().map_or("", String::as_str);
     let key = strip_slash(typed);
     if key.is_empty() || key == typed {
@@ -494,8 +499,8 @@ async fn typed_key(client: &Client, parsed: &Parsed, is_prefix: bool) -> Result<
     Ok(if is_stored { typed } else { key }.to_owned())
 }
 
-/// Whether the path of a key names just this key. Servers clean paths; in the body of a transaction a key is what it is.
-fn is_clean(key: &str) -> bool {
+/// Returns whether a key can be written through its URL. Servers clean paths; the body of a transaction is left as it is.
+fn is_canonical(key: &str) -> bool {
     let inner = key.strip_suffix('/').unwrap_or(key);
     inner.split('/').all(|segment| !matches!(segment, "" | "." | ".."))
 }
@@ -512,15 +517,15 @@ fn shown_value(pair: &KvPair, encode: bool) -> Bytes {
     }
 }
 
-/// A key or value as a part of a line. On a terminal it can't forge others; to programs it goes as it is.
-fn one_line(bytes: &[u8], on_terminal: bool) -> Cow<'_, [u8]> {
+/// Escapes control characters of a key or value for a terminal, so that it can't forge lines.
+fn escape_on_terminal(bytes: &[u8], on_terminal: bool) -> Cow<'_, [u8]> {
     if on_terminal { Cow::Owned(escape::bytes(bytes).into_bytes()) } else { Cow::Borrowed(bytes) }
 }
 
-/// Everything that is stored with a key, one line each.
-fn block(text: &mut Vec<u8>, pair: &KvPair, value: &[u8], on_terminal: bool) {
+/// Appends the details of a key, one field per line.
+fn write_details(text: &mut Vec<u8>, pair: &KvPair, value: &[u8], on_terminal: bool) {
     let session = if pair.session.is_empty() { "-" } else { &pair.session };
-    let key = one_line(pair.key.as_bytes(), on_terminal);
+    let key = escape_on_terminal(pair.key.as_bytes(), on_terminal);
     let lines = format!(
         "CreateIndex      {}\nFlags            {}\nKey              {}\nLockIndex        {}\n\
          ModifyIndex      {}\nSession          {session}\nValue            ",
@@ -543,8 +548,8 @@ pub(super) fn pretty_json(value: &impl Serialize, indent: &[u8]) -> String {
     String::from_utf8(json).expect("JSON is text")
 }
 
-/// Prints many items in pieces that are large enough to be quick and small enough to be no memory.
-fn print<T>(
+/// Prints items in chunks, to limit both memory and the number of writes.
+fn print_chunked<T>(
     console: &mut Console<'_>,
     items: impl Iterator<Item = T>,
     mut render: impl FnMut(&mut Vec<u8>, T),
@@ -554,54 +559,58 @@ fn print<T>(
     for item in items {
         render(&mut piece, item);
         if piece.len() >= PIECE_SIZE {
-            console.write(&piece).map_err(|why| broken_output(&why))?;
+            console.write(&piece).map_err(|why| output_error(&why))?;
             piece.clear();
         }
     }
-    console.write(&piece).map_err(|why| broken_output(&why))
+    console.write(&piece).map_err(|why| output_error(&why))
 }
 
-fn broken_output(why: &std::io::Error) -> String {
+fn output_error(why: &std::io::Error) -> String {
     format!("Error writing the result: {}", config::reason(why))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::stub::{Asked, Reply, Stub};
-    use crate::console::tests::{Printed, consul, on_terminal};
+    use crate::command::mock_agent::{MockAgent, MockResponse, ReceivedRequest};
+    use crate::console::tests::{Output, consul, on_terminal};
 
     const PAIRS: &str = r#"[
         {"LockIndex":0,"Key":"foo/a","Flags":7,"Value":"NQ==","CreateIndex":17,"ModifyIndex":18},
         {"LockIndex":1,"Key":"foo/b","Flags":0,"Value":null,"Session":"s1","CreateIndex":19,"ModifyIndex":20}]"#;
 
-    fn agent(asked: &Asked) -> Reply {
-        match asked.line.as_str() {
+    fn agent(received: &ReceivedRequest) -> MockResponse {
+        match received.line.as_str() {
             line if line.starts_with("PUT") || line.starts_with("DELETE") => {
                 let conditional =
                     ["cas=", "acquire=", "release="].iter().any(|part| line.contains(part));
-                Reply::ok(if conditional && line.contains("held") { "false" } else { "true" })
+                MockResponse::ok(if conditional && line.contains("held") {
+                    "false"
+                } else {
+                    "true"
+                })
             }
-            line if line.contains("keys=") => Reply::ok(r#"["foo/","top"]"#),
-            line if line.contains("missing") => Reply::status(404, ""),
-            line if line.contains("secret") => Reply::status(403, "Permission denied"),
-            line if line.contains("recurse=") => Reply::ok(PAIRS),
-            _ => Reply::ok(format!(
+            line if line.contains("keys=") => MockResponse::ok(r#"["foo/","top"]"#),
+            line if line.contains("missing") => MockResponse::status(404, ""),
+            line if line.contains("secret") => MockResponse::status(403, "Permission denied"),
+            line if line.contains("recurse=") => MockResponse::ok(PAIRS),
+            _ => MockResponse::ok(format!(
                 "[{}]",
                 PAIRS.trim().trim_matches(['[', ']']).split("},").next().unwrap().to_owned() + "}"
             )),
         }
     }
 
-    fn run(stub: &Stub, line: &[&str], input: &[u8]) -> Printed {
+    fn run(mock: &MockAgent, line: &[&str], input: &[u8]) -> Output {
         let (words, rest) = line.split_at(2);
-        let address = format!("-http-addr={}", stub.address);
+        let address = format!("-http-addr={}", mock.address);
         consul(&[words, &[&address], rest].concat(), input, &[])
     }
 
     #[test]
-    fn every_command_asks_and_prints() {
-        let stub = Stub::tcp(agent);
+    fn requests_and_output_of_every_command() {
+        let mock = MockAgent::tcp(agent);
         let detailed = "CreateIndex      17\nFlags            7\nKey              foo/a\nLockIndex        0\n\
                         ModifyIndex      18\nSession          -\nValue            5\n";
         let both = format!(
@@ -717,25 +726,25 @@ mod tests {
             (&["kv", "export", "missing"], "GET /v1/kv/missing?recurse=", 0, "[]\n"),
         ];
         for (line, request, status, output) in cases {
-            let printed = run(&stub, line, b"");
-            assert_eq!((printed.output.as_str(), printed.status), (*output, *status), "{line:?}");
-            assert_eq!(printed.errors, "", "{line:?}");
-            assert_eq!(stub.lines(), [*request], "{line:?}");
+            let printed = run(&mock, line, b"");
+            assert_eq!((printed.stdout.as_str(), printed.status), (*output, *status), "{line:?}");
+            assert_eq!(printed.stderr, "", "{line:?}");
+            assert_eq!(mock.request_lines(), [*request], "{line:?}");
         }
     }
 
-    /// Earlier releases have stored keys with a leading slash, and may be asked by this one.
+    /// Earlier releases stored keys with a leading slash, and their servers may serve this command.
     #[test]
-    fn a_leading_slash_belongs_to_a_key_only_where_it_is_stored() {
-        let stub = Stub::tcp(|asked| match asked.line.as_str() {
+    fn a_leading_slash_is_removed_unless_keys_have_one() {
+        let mock = MockAgent::tcp(|received| match received.line.as_str() {
             "GET /v1/kv//old?keys=&separator=%2F" | "GET /v1/kv//ol?keys=&separator=%2F" => {
-                Reply::ok(r#"["/old","/old/"]"#)
+                MockResponse::ok(r#"["/old","/old/"]"#)
             }
-            "GET /v1/kv//new?keys=&separator=%2F" => Reply::status(404, ""),
-            // What a server answers that cleans the path by itself.
-            "GET /v1/kv//clean?keys=&separator=%2F" => Reply::ok(r#"["clean"]"#),
+            "GET /v1/kv//new?keys=&separator=%2F" => MockResponse::status(404, ""),
+            // Response of a server that cleans the path by itself.
+            "GET /v1/kv//clean?keys=&separator=%2F" => MockResponse::ok(r#"["clean"]"#),
             line if line.contains("keys=") => panic!("{line}"),
-            _ => agent(asked),
+            _ => agent(received),
         });
         for (line, request) in [
             (&["kv", "get", "/old"][..], "GET /v1/kv//old"),
@@ -751,15 +760,15 @@ mod tests {
             (&["kv", "export", "/ol"], "GET /v1/kv//ol?recurse="),
             (&["kv", "export", "/new"], "GET /v1/kv/new?recurse="),
         ] {
-            let printed = run(&stub, line, b"");
-            assert_eq!(printed.status, 0, "{line:?}: {}", printed.output);
-            assert_eq!(stub.lines().pop().as_deref(), Some(request), "{line:?}");
+            let printed = run(&mock, line, b"");
+            assert_eq!(printed.status, 0, "{line:?}: {}", printed.stdout);
+            assert_eq!(mock.request_lines().pop().as_deref(), Some(request), "{line:?}");
         }
     }
 
     #[test]
-    fn mistakes_are_found_before_anybody_is_asked() {
-        let stub = Stub::tcp(agent);
+    fn invalid_arguments_send_no_request() {
+        let mock = MockAgent::tcp(agent);
         let cases: &[(&[&str], &str)] = &[
             (&["kv", "get"], "Error! Missing KEY argument"),
             (&["kv", "get", "a", "b"], "Too many arguments (expected 1, got 2)"),
@@ -791,7 +800,7 @@ mod tests {
             (&["kv", "import", "-"], "Error! Empty DATA argument"),
             (
                 &["kv", "import", "{}"],
-                "Cannot unmarshal data: invalid type: map, expected a list as kv export prints it: \
+                "Cannot unmarshal data: invalid type: map, expected an array in the format of kv export: \
                  [{\"key\": \"a\", \"flags\": 0, \"value\": \"base64\"}] at line 1 column 2",
             ),
             (
@@ -800,24 +809,24 @@ mod tests {
                     "import",
                     r#"[{"key":"a","flags":0,"value":"YQ=="},{"key":"b","flags":0,"value":"?"}]"#,
                 ],
-                "Error base 64 decoding value for key b: illegal base64 data in entry 2; values must be in base64, as kv \
-                 export writes them",
+                "Error base 64 decoding value for key b: illegal base64 data in entry 2; values must be \
+                 base64-encoded, as in the output of kv export",
             ),
         ];
         for (line, problem) in cases {
-            let printed = run(&stub, line, b"");
+            let printed = run(&mock, line, b"");
             assert_eq!(
-                (printed.output.as_str(), printed.status),
+                (printed.stdout.as_str(), printed.status),
                 (format!("{problem}\n").as_str(), 1),
                 "{line:?}"
             );
-            assert_eq!(stub.lines(), [""; 0], "{line:?}");
+            assert_eq!(mock.request_lines(), [""; 0], "{line:?}");
         }
     }
 
     #[test]
-    fn data_comes_from_the_line_a_file_or_standard_input() {
-        let stub = Stub::tcp(agent);
+    fn data_is_an_argument_a_file_or_standard_input() {
+        let mock = MockAgent::tcp(agent);
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "from a file\n").unwrap();
         let at_file = format!("@{}", file.path().display());
@@ -827,71 +836,71 @@ mod tests {
             (&["kv", "put", "k", &at_file], "from a file\n"),
             (&["kv", "put", "-base64", "k", "aGVsbG8="], "hello"),
         ] {
-            assert_eq!(run(&stub, line, b"from standard input").status, 0, "{line:?}");
-            assert_eq!(stub.asked()[0].body, body.as_bytes(), "{line:?}");
+            assert_eq!(run(&mock, line, b"from standard input").status, 0, "{line:?}");
+            assert_eq!(mock.requests()[0].body, body.as_bytes(), "{line:?}");
         }
     }
 
     #[test]
-    fn values_forge_no_keys_on_a_terminal() {
-        let stub = Stub::tcp(|_| {
-            Reply::ok(
+    fn values_are_escaped_on_a_terminal() {
+        let mock = MockAgent::tcp(|_| {
+            MockResponse::ok(
                 r#"[{"LockIndex":0,"Key":"k","Flags":0,"Value":"YQpiOmMbWzJK/w==","CreateIndex":1,"ModifyIndex":1}]"#,
             )
         });
-        let flag = format!("-http-addr={}", stub.address);
+        let flag = format!("-http-addr={}", mock.address);
         let recursive = on_terminal(&["kv", "get", &flag, "-recurse", "k"]);
         assert_eq!(recursive, "k:a\\nb:c\\x1b[2J\\xff\n");
-        // One value has nothing beside it: its lines stay lines.
+        // A single value keeps its line breaks.
         let single = on_terminal(&["kv", "get", &flag, "k"]);
         assert!(single.starts_with("a\nb:c"), "{single}");
     }
 
     #[test]
     fn an_import_writes_in_order_and_stops_at_the_first_failure() {
-        let stub = Stub::tcp(|asked| match asked.line.as_str() {
-            "PUT /v1/kv/bad" => Reply::status(500, "No cluster leader"),
-            "PUT /v1/txn" if asked.body.windows(5).any(|part| part == b"\"bad\"") => {
-                Reply::status(409, "{}")
+        let mock = MockAgent::tcp(|received| match received.line.as_str() {
+            "PUT /v1/kv/bad" => MockResponse::status(500, "No cluster leader"),
+            "PUT /v1/txn" if received.body.windows(5).any(|part| part == b"\"bad\"") => {
+                MockResponse::status(409, "{}")
             }
-            _ => Reply::ok("true"),
+            _ => MockResponse::ok("true"),
         });
         let list =
             br#"[{"key":"a","flags":5,"value":"YQ=="},{"Key":"/b/../c","Flags":0,"Value":""}]"#;
-        let printed = run(&stub, &["kv", "import", "-"], list);
+        let printed = run(&mock, &["kv", "import", "-"], list);
         assert_eq!(
-            (printed.status, printed.output.as_str()),
+            (printed.status, printed.stdout.as_str()),
             (0, "Imported: a\nImported: /b/../c\n")
         );
-        let asked = stub.asked();
-        assert_eq!(asked[0].line, "PUT /v1/txn");
+        let received = mock.requests();
+        assert_eq!(received[0].line, "PUT /v1/txn");
         assert_eq!(
-            String::from_utf8_lossy(&asked[0].body),
+            String::from_utf8_lossy(&received[0].body),
             r#"[{"KV":{"Verb":"set","Key":"a","Value":"YQ==","Flags":5}},{"KV":{"Verb":"set","Key":"/b/../c","Value":"","Flags":0}}]"#
         );
 
         let single = r#"[{"key":"b/c","flags":5,"value":"YQ=="}]"#;
-        assert_eq!(run(&stub, &["kv", "import", single], b"").status, 0);
-        let asked = stub.asked();
-        assert_eq!(asked[0].line, "PUT /v1/kv/b/c?flags=5");
-        assert_eq!(asked[0].body, b"a");
+        assert_eq!(run(&mock, &["kv", "import", single], b"").status, 0);
+        let received = mock.requests();
+        assert_eq!(received[0].line, "PUT /v1/kv/b/c?flags=5");
+        assert_eq!(received[0].body, b"a");
 
-        // The path of this one would name `c`.
+        // The URL of this key would be cleaned to that of `c`.
         let single = r#"[{"key":"/b/../c","flags":5,"value":"YQ=="}]"#;
-        assert_eq!(run(&stub, &["kv", "import", single], b"").status, 0);
-        assert_eq!(stub.lines(), ["PUT /v1/txn"]);
+        assert_eq!(run(&mock, &["kv", "import", single], b"").status, 0);
+        assert_eq!(mock.request_lines(), ["PUT /v1/txn"]);
 
         let list = r#"[{"key":"a","value":""},{"key":"bad","value":""},{"key":"c","value":""}]"#;
-        let printed = run(&stub, &["kv", "import", list], b"");
+        let printed = run(&mock, &["kv", "import", list], b"");
         assert_eq!(
-            (printed.status, printed.output.as_str()),
+            (printed.status, printed.stdout.as_str()),
             (
                 1,
                 "Imported: a\nError! Failed writing data for key bad: Unexpected response code: 500 (No cluster leader)\n\
                  1 of 3 keys were written before it\n"
             )
         );
-        assert_eq!(stub.lines(), ["PUT /v1/txn", "PUT /v1/kv/a", "PUT /v1/kv/bad"]);
+        assert_eq!(mock.request_lines(), ["PUT /v1/txn", "PUT /v1/kv/a", "PUT /v1/kv/bad"]);
     }
 
     #[test]

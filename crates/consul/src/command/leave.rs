@@ -1,59 +1,57 @@
 //! `consul leave`.
 
-use super::{FAILED, OK, http};
+use super::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "leave",
     arguments: "",
-    summary: "Lets an agent leave the cluster and stop",
-    about: "Lets a running agent say good-bye to the cluster and stop. The catalog forgets its node with all its \
-            services at once, and a server stops taking part in consensus.",
+    summary: "Gracefully leave the cluster and shut down",
+    about: "Tell a running agent to leave the cluster gracefully and shut down. Its node and services are removed from \
+            the catalog immediately, and a server is removed from the Raft peers.",
     example: "consul leave",
     flags: &[http::AGENT, http::RPC],
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     if !parsed.arguments.is_empty() {
-        console
-            .say(format_args!("Error found unexpected args: [{}]\n", parsed.arguments.join(" ")));
-        console.say(SYNTAX.help());
-        return FAILED;
+        let message = format!("Error found unexpected args: [{}]", parsed.arguments.join(" "));
+        return usage_error(console, &SYNTAX, message);
     }
-    let client = match http::client_instead_of_rpc(parsed, console) {
+    let client = match http::client_ignoring_rpc_addr(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::failed(console, http::cannot_connect(&why)),
+        Err(why) => return http::fail(console, http::connect_error(&why)),
     };
-    let done = http::wait_for(async {
+    let done = http::block_on(async {
         let done = client.agent_leave().await;
         done.map_err(|why| format!("Error leaving: {why}"))
     });
     match done {
         Ok(()) => {
-            console.say("Graceful leave complete");
+            console.println("Graceful leave complete");
             OK
         }
-        Err(why) => http::failed(console, why),
+        Err(why) => http::fail(console, why),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::command::stub::{Reply, Stub};
+    use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::consul;
 
     #[test]
-    fn asks_once_and_says_so() {
-        let stub = Stub::tcp(|_| Reply::ok(""));
-        let flag = format!("-http-addr={}", stub.address);
+    fn sends_one_request() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok(""));
+        let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&["leave", &flag], b"", &[]);
-        assert_eq!((printed.status, printed.output.as_str()), (0, "Graceful leave complete\n"));
-        assert_eq!(stub.lines(), ["PUT /v1/agent/leave"]);
+        assert_eq!((printed.status, printed.stdout.as_str()), (0, "Graceful leave complete\n"));
+        assert_eq!(mock.request_lines(), ["PUT /v1/agent/leave"]);
 
         let printed = consul(&["leave", &flag, "x"], b"", &[]);
         assert_eq!(printed.status, 1);
-        assert!(printed.output.starts_with("Error found unexpected args: [x]\n"));
-        assert!(stub.lines().is_empty());
+        assert_eq!(printed.stdout, "Error found unexpected args: [x]\n");
+        assert!(mock.request_lines().is_empty());
     }
 }

@@ -11,22 +11,23 @@ use model::GoDuration;
 use tokio::signal::unix::SignalKind;
 use tokio::time::timeout;
 
-use super::child::{self, Child, Input};
-use super::{OK, http};
+use super::child::{self, Child, Stdin};
+use super::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "lock",
     arguments: "PREFIX CHILD...",
-    summary: "Runs a program while holding a lock",
-    about: "Takes the lock at PREFIX/.lock, runs CHILD in a shell as soon as it has it, and gives it back when CHILD \
-            has ended. With -n it is a semaphore, which so many may hold at a time. Others wait meanwhile, \
-            wherever they are.\n\n\
-            When the lock is lost, or a signal ends this command, CHILD and what it has started are sent TERM, and 5 s \
-            later KILL; only daemons that it has detached go on. The same happens when this command is killed. CHILD \
-            finds CONSUL_LOCK_HELD=true in its environment. The status is 0 whatever becomes of CHILD, and 1 when it could not be started under the \
-            lock; see -child-exit-code.",
+    summary: "Execute a command holding a lock",
+    about: "Acquire the lock at PREFIX/.lock, run CHILD in a shell, and release the lock when CHILD exits. Other \
+            instances with the same PREFIX wait until the lock is free. With -n, use a semaphore with that many holders \
+            instead.\n\n\
+            If the lock is lost or this command is interrupted, CHILD and its descendants receive SIGTERM, and SIGKILL \
+            5 s later; daemons that CHILD has detached keep running. The same happens if this command is killed. The \
+            environment of CHILD contains CONSUL_LOCK_HELD=true.\n\n\
+            The exit status is 0 whatever the status of CHILD, unless -child-exit-code is given, and 1 if the lock \
+            can't be acquired.",
     example: "consul lock service/backup ./backup.sh\nconsul lock -n=5 -try=10s service/import \"./import.sh --all\"",
     flags: &[
         &[
@@ -34,152 +35,154 @@ pub(super) const SYNTAX: Syntax = Syntax {
                 "n",
                 Value::Int(1),
                 "count",
-                "How many may hold it at a time; all who use the same prefix must say the same.",
+                "Maximum number of holders; it must be the same for all instances with this prefix.",
             ),
             Flag::new(
                 "name",
                 Value::Text(""),
                 "text",
-                "The name of the session, for people; it tells the child and the prefix when not given.",
+                "Name of the session. Defaults to a text with CHILD and PREFIX.",
             ),
-            Flag::switch("pass-stdin", false, "Let the child read this command's input."),
+            Flag::switch("pass-stdin", false, "Pass standard input to the child."),
             Flag::new(
                 "try",
                 Value::Text(""),
                 "time",
-                "Give up when the lock can't be had in this time, such as 10s.",
+                "Give up if the lock can't be acquired in this time, for example 10s.",
             ),
             Flag::new(
                 "monitor-retry",
                 Value::Int(3),
                 "count",
-                "How often in a row servers may fail, a second apart, before the lock counts as lost.",
+                "Number of failed checks of the lock in a row, a second apart, before it counts as lost.",
             ),
             Flag::switch(
                 "child-exit-code",
                 false,
-                "End with status 2 when the child doesn't end with 0.",
+                "Exit with 2 if the child exits with another status than 0.",
             ),
-            Flag::switch("verbose", false, "Say what is being done."),
+            Flag::switch("verbose", false, "Print each step."),
         ],
         http::AGENT,
     ],
 };
 
-/// The key below the prefix.
+/// Name of the lock's key below the prefix.
 const KEY: &str = ".lock";
 
-/// How long a child that was asked to end may take for it.
+/// Time between SIGTERM and SIGKILL for a child.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// The status when the child failed and that matters.
+/// Exit status for a failed child with `-child-exit-code`.
 const CHILD_FAILED: u8 = 2;
 
-/// What the command line asks for.
-struct Wish {
+const MISSING_ARGUMENTS: &str = "Key prefix and child command must be specified";
+
+/// The parsed command line.
+struct LockCommand {
     prefix: String,
-    line: String,
+    command_line: String,
     limit: u64,
     session_name: String,
-    /// How long it may take.
-    patience: Option<Duration>,
+    /// Maximum time to wait for the lock.
+    try_timeout: Option<Duration>,
     monitor_retries: u32,
-    input: Input,
+    input: Stdin,
     shell: String,
-    child_matters: bool,
+    report_child_status: bool,
     is_verbose: bool,
 }
 
-/// What is competed for.
-enum Contest {
+/// The lock to acquire: a semaphore if it can have several holders.
+enum LockOrSemaphore {
     Lock(Lock),
     Semaphore(Semaphore),
 }
 
-/// What was got.
+/// A held lock or semaphore slot.
 enum Held {
     Lock(HeldLock),
     Slot(HeldSlot),
 }
 
-/// Why the child has to end, or that it has.
-enum End {
-    Child(Result<Option<String>, String>),
-    Stopped,
-    Lost,
+/// Reasons to stop waiting for the child.
+enum StopCause {
+    ChildExited(Result<Option<String>, String>),
+    Signal,
+    LockLost,
 }
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let wish = match Wish::read(parsed, console) {
-        Ok(wish) => wish,
-        Err(why) => return http::failed(console, why),
+    let command = match LockCommand::read(parsed, console) {
+        Ok(command) => command,
+        Err(why) => return usage_error(console, &SYNTAX, why),
     };
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::failed(console, http::cannot_connect(&why)),
+        Err(why) => return http::fail(console, http::connect_error(&why)),
     };
-    match http::wait_for(wish.fulfil(&client, console)) {
+    match http::block_on(command.execute(&client, console)) {
         Ok(status) => status,
-        Err(why) => http::failed(console, why),
+        Err(why) => http::fail(console, why),
     }
 }
 
-impl Wish {
+impl LockCommand {
     fn read(parsed: &Parsed, console: &Console<'_>) -> Result<Self, String> {
         let limit = u64::try_from(parsed.int("n")).unwrap_or(0);
         if limit == 0 {
             return Err("Lock holder limit must be positive".to_owned());
         }
         let [prefix, words @ ..] = parsed.arguments.as_slice() else {
-            return Err(incomplete());
+            return Err(MISSING_ARGUMENTS.to_owned());
         };
         if words.is_empty() {
-            return Err(incomplete());
+            return Err(MISSING_ARGUMENTS.to_owned());
         }
-        let prefix = clean(prefix.strip_prefix('/').unwrap_or(prefix));
+        let prefix = clean_path(prefix.strip_prefix('/').unwrap_or(prefix));
         let line = words.join(" ");
         let session_name = match parsed.text("name") {
             "" => format!("Consul lock for '{line}' at '{prefix}'"),
             name => name.to_owned(),
         };
-        let patience = match parsed.text("try") {
+        let try_timeout = match parsed.text("try") {
             "" => None,
             text => Some(try_time(text)?),
         };
         let monitor_retries = u32::try_from(parsed.int("monitor-retry"))
             .map_err(|_| "Number for 'monitor-retry' must be >= 0".to_owned())?;
-        let input = if parsed.switch("pass-stdin") { Input::Inherited } else { Input::Nothing };
+        let input = if parsed.switch("pass-stdin") { Stdin::Inherit } else { Stdin::Null };
         Ok(Self {
             prefix,
-            line,
+            command_line: line,
             limit,
             session_name,
-            patience,
+            try_timeout,
             monitor_retries,
             input,
             shell: child::shell(console),
-            child_matters: parsed.switch("child-exit-code"),
+            report_child_status: parsed.switch("child-exit-code"),
             is_verbose: parsed.switch("verbose"),
         })
     }
 
-    /// Takes the lock, runs the child, gives the lock back; the status.
-    async fn fulfil(&self, client: &Client, console: &mut Console<'_>) -> Result<u8, String> {
-        // What is typed at the terminal, and what it sends when it is closed.
-        let stop = http::stopped(&[SignalKind::hangup(), SignalKind::quit()])?;
+    /// Acquires the lock, runs the child, releases the lock, and returns the exit status.
+    async fn execute(&self, client: &Client, console: &mut Console<'_>) -> Result<u8, String> {
+        // Signals that the terminal sends for Ctrl-C and Ctrl-\, and when it is closed.
+        let stop = http::stop_signal(&[SignalKind::hangup(), SignalKind::quit()])?;
         let mut stop = pin!(stop);
-        // Somebody who isn't allowed to look at the agent may be allowed to lock.
+        // A token without read access to the agent may still acquire locks, so only connection errors count.
         if let Err(why @ (Error::Request { .. } | Error::Body(_))) = client.agent_node().await {
             return Err(format!("Error querying Consul agent: {why}"));
         }
-        let contest = self.contest(client, console);
-        self.tell(console, "Attempting lock acquisition");
+        let contest = self.create_lock(client, console);
+        self.log_verbose(console, "Attempting lock acquisition");
         let held = match contest
             .acquire(
                 async {
                     let _ = stop.as_mut().await;
                 },
-                self.patience,
+                self.try_timeout,
             )
             .await
         {
@@ -194,25 +197,27 @@ impl Wish {
             return Err(format!("Lock release failed: {why}"));
         }
         match contest.clean_up().await {
-            Ok(Cleanup::Removed | Cleanup::Absent) => self.tell(console, "Cleanup succeeded"),
-            Err(LockError::InUse(_)) => self.tell(console, "Cleanup aborted, lock in use"),
+            Ok(Cleanup::Removed | Cleanup::Absent) => {
+                self.log_verbose(console, "Cleanup succeeded")
+            }
+            Err(LockError::InUse(_)) => self.log_verbose(console, "Cleanup aborted, lock in use"),
             Err(why) => return Err(format!("Lock cleanup failed: {why}")),
         }
-        Ok(if is_content || !self.child_matters { OK } else { CHILD_FAILED })
+        Ok(if is_content || !self.report_child_status { OK } else { CHILD_FAILED })
     }
 
-    fn contest(&self, client: &Client, console: &mut Console<'_>) -> Contest {
+    fn create_lock(&self, client: &Client, console: &mut Console<'_>) -> LockOrSemaphore {
         const RETRY_TIME: Duration = Duration::from_secs(1);
         if self.limit == 1 {
-            let key = below(&self.prefix, KEY);
-            self.tell(console, format_args!("Setting up lock at path: {key}"));
+            let key = join_path(&self.prefix, KEY);
+            self.log_verbose(console, format_args!("Setting up lock at path: {key}"));
             let mut options = LockOptions::new(key);
             options.new_session.name.clone_from(&self.session_name);
             options.monitor_retries = self.monitor_retries;
             options.monitor_retry_time = RETRY_TIME;
-            Contest::Lock(Lock::new(client, options))
+            LockOrSemaphore::Lock(Lock::new(client, options))
         } else {
-            self.tell(
+            self.log_verbose(
                 console,
                 format_args!(
                     "Setting up semaphore (limit {}) at prefix: {}",
@@ -223,118 +228,123 @@ impl Wish {
             options.new_session.name.clone_from(&self.session_name);
             options.monitor_retries = self.monitor_retries;
             options.monitor_retry_time = RETRY_TIME;
-            Contest::Semaphore(Semaphore::new(client, options))
+            LockOrSemaphore::Semaphore(Semaphore::new(client, options))
         }
     }
 
-    /// Runs the child under the lock until one of them ends, and says whether the child was content. It has ended
-    /// when this returns.
+    /// Runs the child until it exits or the lock is lost, and returns whether it succeeded.
+    ///
+    /// The child has exited when this returns.
     async fn run_child(
         &self,
         held: &Held,
         mut stop: std::pin::Pin<&mut (impl Future<Output = SignalKind> + Send)>,
         console: &mut Console<'_>,
     ) -> bool {
-        // One last look: neither of them may have come first.
-        let told = tokio::select! {
+        // Check again for a signal or a lost lock before starting the child.
+        let signaled = tokio::select! {
             biased;
             _ = stop.as_mut() => true,
             () = std::future::ready(()) => false,
         };
-        if told || !held.is_held() {
-            console.say(if told {
+        if signaled || !held.is_held() {
+            console.println(if signaled {
                 "Shutdown triggered during lock acquisition"
             } else {
                 "Lock lost during lock acquisition"
             });
             return false;
         }
-        self.tell(console, format_args!("Starting handler '{}'", self.line));
-        if self.input == Input::Inherited {
-            self.tell(console, "Stdin passed to handler process");
+        self.log_verbose(console, format_args!("Starting handler '{}'", self.command_line));
+        if self.input == Stdin::Inherit {
+            self.log_verbose(console, "Stdin passed to handler process");
         }
         let variables = [("CONSUL_LOCK_HELD", "true".to_owned())];
-        let started =
-            Child::start_supervised(&self.shell, &self.line, &variables, self.input.clone());
+        let started = Child::start_supervised(
+            &self.shell,
+            &self.command_line,
+            &variables,
+            self.input.clone(),
+        );
         let mut child = match started {
             Ok(child) => child,
             Err(why) => return self.failed(console, &format!("Error starting handler: {why}")),
         };
         let end = tokio::select! {
             biased;
-            _ = stop.as_mut() => End::Stopped,
-            () = held.lost() => End::Lost,
-            status = child.wait() => End::Child(status.map(child::complaint).map_err(|why| why.to_string())),
+            _ = stop.as_mut() => StopCause::Signal,
+            () = held.lost() => StopCause::LockLost,
+            status = child.wait() => StopCause::ChildExited(status.map(child::exit_error).map_err(|why| why.to_string())),
         };
         match end {
-            End::Child(Ok(None)) => {
-                self.tell(console, "Child terminated, releasing lock");
+            StopCause::ChildExited(Ok(None)) => {
+                self.log_verbose(console, "Child terminated, releasing lock");
                 true
             }
-            End::Child(Ok(Some(why)) | Err(why)) => {
+            StopCause::ChildExited(Ok(Some(why)) | Err(why)) => {
                 self.failed(console, &why);
-                self.tell(console, "Child terminated, releasing lock");
+                self.log_verbose(console, "Child terminated, releasing lock");
                 false
             }
-            End::Stopped => {
-                self.tell(console, "Shutdown triggered, killing child");
-                self.end(&mut child, console).await
+            StopCause::Signal => {
+                self.log_verbose(console, "Shutdown triggered, killing child");
+                self.terminate_child(&mut child, console).await
             }
-            End::Lost => {
-                self.tell(console, "Lock lost, killing child");
-                self.end(&mut child, console).await
+            StopCause::LockLost => {
+                self.log_verbose(console, "Lock lost, killing child");
+                self.terminate_child(&mut child, console).await
             }
         }
     }
 
-    /// Ends the child, by force if it must be.
-    async fn end(&self, child: &mut Child, console: &mut Console<'_>) -> bool {
+    /// Terminates the child, and kills it after the grace period.
+    async fn terminate_child(&self, child: &mut Child, console: &mut Console<'_>) -> bool {
         if let Some(id) = child.id() {
-            self.tell(console, format_args!("Terminating child pid {id}"));
+            self.log_verbose(console, format_args!("Terminating child pid {id}"));
         }
         child.terminate();
         if let Ok(status) = timeout(GRACE, child.wait()).await {
-            self.tell(console, "Child terminated");
+            self.log_verbose(console, "Child terminated");
             return status.is_ok_and(|status| status.success());
         }
-        self.tell(
+        self.log_verbose(
             console,
             format_args!("Child did not exit after grace period of {}s", GRACE.as_secs()),
         );
         if let Some(id) = child.id() {
-            self.tell(console, format_args!("Killing child pid {id}"));
+            self.log_verbose(console, format_args!("Killing child pid {id}"));
         }
         child.kill();
-        // Nobody survives that, so it is over soon.
+        // SIGKILL can't be ignored, so this returns soon.
         let _ = child.wait().await;
         false
     }
 
-    /// Says that the child failed, twice, as the original does.
+    /// Prints the child's exit error twice, as the original does.
     fn failed(&self, console: &mut Console<'_>, why: &str) -> bool {
-        console.say(format_args!("Error running handler: {why}"));
-        console.say(why);
+        console.println(format_args!("Error running handler: {why}"));
+        console.println(why);
         false
     }
 
-    fn tell(&self, console: &mut Console<'_>, what: impl std::fmt::Display) {
+    fn log_verbose(&self, console: &mut Console<'_>, what: impl std::fmt::Display) {
         if self.is_verbose {
-            console.say(what);
-            let _ = console.output.flush();
+            console.println(what);
+            let _ = console.stdout.flush();
         }
     }
 }
 
-impl Contest {
+impl LockOrSemaphore {
     async fn acquire(
         &self,
         stop: impl Future<Output = ()> + Send,
-        patience: Option<Duration>,
+        try_timeout: Option<Duration>,
     ) -> Result<Option<Held>, LockError> {
         Ok(match self {
-            Self::Lock(lock) => lock.acquire_unless(stop, patience).await?.map(Held::Lock),
+            Self::Lock(lock) => lock.acquire_unless(stop, try_timeout).await?.map(Held::Lock),
             Self::Semaphore(semaphore) => {
-                let slot = semaphore.acquire_unless(stop, patience).await?;
+                let slot = semaphore.acquire_unless(stop, try_timeout).await?;
                 slot.map(Held::Slot)
             }
         })
@@ -371,10 +381,6 @@ impl Held {
     }
 }
 
-fn incomplete() -> String {
-    format!("Key prefix and child command must be specified\n\n{}", SYNTAX.help())
-}
-
 fn try_time(text: &str) -> Result<Duration, String> {
     let time =
         GoDuration::parse(text).map_err(|why| format!("Error parsing try timeout: {why}"))?;
@@ -384,8 +390,8 @@ fn try_time(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// The prefix without doubled and final slashes, and with `.` and `..` gone, as the original's path of it is.
-fn clean(prefix: &str) -> String {
+/// Cleans a prefix like Go's `path.Join`, which the original uses: no repeated or trailing slashes, no `.` and `..`.
+fn clean_path(prefix: &str) -> String {
     let is_rooted = prefix.starts_with('/');
     let mut parts: Vec<&str> = Vec::new();
     for part in prefix.split('/') {
@@ -400,7 +406,7 @@ fn clean(prefix: &str) -> String {
     format!("{root}{}", parts.join("/"))
 }
 
-fn below(prefix: &str, name: &str) -> String {
+fn join_path(prefix: &str, name: &str) -> String {
     if prefix.is_empty() || prefix.ends_with('/') {
         format!("{prefix}{name}")
     } else {
@@ -411,40 +417,38 @@ fn below(prefix: &str, name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::stub::{Reply, Stub};
+    use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::consul;
 
     #[test]
-    fn what_cannot_be_asked_for() {
-        let help = SYNTAX.help();
-        let incomplete = format!("Key prefix and child command must be specified\n\n{help}");
+    fn invalid_arguments() {
         for (words, printed) in [
             (&["-n=0", "p", "c"][..], "Lock holder limit must be positive"),
             (&["-n=-1", "p", "c"], "Lock holder limit must be positive"),
-            (&[], &incomplete),
-            (&["p"], &incomplete),
+            (&[], "Key prefix and child command must be specified"),
+            (&["p"], "Key prefix and child command must be specified"),
             (&["-try=x", "p", "c"], "Error parsing try timeout: time: invalid duration x"),
             (&["-try=0s", "p", "c"], "Try timeout must be positive"),
             (&["-try=-1s", "p", "c"], "Try timeout must be positive"),
             (&["-monitor-retry=-1", "p", "c"], "Number for 'monitor-retry' must be >= 0"),
         ] {
             let printed = format!("{printed}\n");
-            let told = consul(&[&["lock"], words].concat(), b"", &[]);
-            assert_eq!((told.status, told.output), (1, printed), "{words:?}");
+            let output = consul(&[&["lock"], words].concat(), b"", &[]);
+            assert_eq!((output.status, output.stdout), (1, printed), "{words:?}");
         }
     }
 
     #[test]
-    fn an_agent_that_refuses() {
-        let stub = Stub::tcp(|_| Reply::status(403, "Permission denied"));
-        let address = format!("-http-addr={}", stub.address);
-        let told = consul(&["lock", &address, "p", "c"], b"", &[]);
+    fn reports_rejected_sessions() {
+        let mock = MockAgent::tcp(|_| MockResponse::status(403, "Permission denied"));
+        let address = format!("-http-addr={}", mock.address);
+        let output = consul(&["lock", &address, "p", "c"], b"", &[]);
         let why = "Lock acquisition failed: failed to create session: Unexpected response code: 403 (Permission denied)\n";
-        assert_eq!((told.status, told.output.as_str()), (1, why));
+        assert_eq!((output.status, output.stdout.as_str()), (1, why));
     }
 
     #[test]
-    fn prefixes_and_keys() {
+    fn prefixes_are_cleaned() {
         for (prefix, key) in [
             ("p", "p/.lock"),
             ("p/", "p/.lock"),
@@ -457,7 +461,7 @@ mod tests {
             ("/../p", "/p/.lock"),
             ("/", "/.lock"),
         ] {
-            assert_eq!(below(&clean(prefix), KEY), key, "{prefix}");
+            assert_eq!(join_path(&clean_path(prefix), KEY), key, "{prefix}");
         }
     }
 }

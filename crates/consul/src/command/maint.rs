@@ -2,33 +2,33 @@
 
 use client::{Client, HealthCheck, Maintenance};
 
-use super::{FAILED, OK, http};
+use super::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "maint",
     arguments: "",
-    summary: "Takes a node or a service out of use, and back",
-    about: "Takes the agent's node, or one service on it, out of use until it is taken into use again: a check that \
-            is critical keeps it out of every answer that asks for what is healthy, also after a restart of the \
-            agent. Without a flag it shows what is out of use, and why.",
+    summary: "Control node or service maintenance mode",
+    about: "Enable or disable maintenance mode for the agent's node or for one of its services. In maintenance mode a \
+            critical check excludes it from DNS and from queries for healthy instances, even after a restart of the \
+            agent. Without flags, list what is in maintenance mode and why.",
     example: "consul maint\nconsul maint -enable -reason=\"new disks\"\nconsul maint -disable -service=web-1",
     flags: &[
         &[
-            Flag::switch("enable", false, "Take the node or the service out of use."),
-            Flag::switch("disable", false, "Take the node or the service into use."),
+            Flag::switch("enable", false, "Enable maintenance mode."),
+            Flag::switch("disable", false, "Disable maintenance mode."),
             Flag::new(
                 "reason",
                 Value::Text(""),
                 "text",
-                "Why it is out of use, for people; only with -enable.",
+                "Reason for the maintenance, with -enable.",
             ),
             Flag::new(
                 "service",
                 Value::Text(""),
                 "id",
-                "The id of the service that is meant; the whole node when not given.",
+                "ID of a service, instead of the whole node.",
             ),
         ],
         http::AGENT,
@@ -40,13 +40,14 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let (reason, service) = (parsed.text("reason"), parsed.text("service"));
     let change = match (enable, disable) {
         (true, true) => {
-            return http::failed(console, "Only one of -enable or -disable may be provided");
+            let message = "Only one of -enable or -disable may be provided";
+            return usage_error(console, &SYNTAX, message);
         }
         (false, _) if !reason.is_empty() => {
-            return http::failed(console, "Reason may only be provided with -enable");
+            return usage_error(console, &SYNTAX, "Reason may only be provided with -enable");
         }
         (false, false) if !service.is_empty() => {
-            return http::failed(console, "Service requires either -enable or -disable");
+            return usage_error(console, &SYNTAX, "Service requires either -enable or -disable");
         }
         (true, false) => Some(Maintenance::Begin(reason)),
         (false, true) => Some(Maintenance::End),
@@ -54,30 +55,27 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     };
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::failed(console, http::cannot_connect(&why)),
+        Err(why) => return http::fail(console, http::connect_error(&why)),
     };
-    let outcome = http::wait_for(async {
+    let outcome = http::block_on(async {
         match change {
-            Some(change) => changed(&client, service, change).await,
-            None => listed(&client, console).await,
+            Some(change) => set_maintenance(&client, service, change).await,
+            None => list_maintenance(&client, console).await,
         }
     });
     match outcome {
         Ok(lines) => {
             for line in lines {
-                console.say(line);
+                console.println(line);
             }
             OK
         }
-        Err(why) => {
-            console.say(why);
-            FAILED
-        }
+        Err(why) => http::fail(console, why),
     }
 }
 
-/// Takes something out of use or into it, and says so.
-async fn changed(
+/// Enables or disables maintenance mode and returns the lines to print.
+async fn set_maintenance(
     client: &Client,
     service: &str,
     change: Maintenance<'_>,
@@ -96,20 +94,20 @@ async fn changed(
     Ok(vec![format!("Service maintenance is now {done} for {service:?}")])
 }
 
-/// What is out of use.
-async fn listed(client: &Client, console: &Console<'_>) -> Result<Vec<String>, String> {
+/// Lists the node and the services in maintenance mode.
+async fn list_maintenance(client: &Client, console: &Console<'_>) -> Result<Vec<String>, String> {
     let checks = client.agent_checks().await;
     let checks = checks.map_err(|why| format!("Error getting checks: {why}"))?;
     let mut lines = Vec::new();
     let mut entry = |kind: &str, name: String, check: &HealthCheck| {
-        let reason = format!("  Reason: {}", console.field(&check.notes));
+        let reason = format!("  Reason: {}", console.escape(&check.notes));
         lines.extend([kind.to_owned(), name, reason, String::new()]);
     };
     for check in checks.values() {
         if check.check_id == "_node_maintenance" {
-            entry("Node:", format!("  Name:   {}", console.field(&check.node)), check);
+            entry("Node:", format!("  Name:   {}", console.escape(&check.node)), check);
         } else if check.check_id.starts_with("_service_maintenance:") {
-            entry("Service:", format!("  ID:     {}", console.field(&check.service_id)), check);
+            entry("Service:", format!("  ID:     {}", console.escape(&check.service_id)), check);
         }
     }
     Ok(lines)
@@ -117,21 +115,21 @@ async fn listed(client: &Client, console: &Console<'_>) -> Result<Vec<String>, S
 
 #[cfg(test)]
 mod tests {
-    use crate::command::stub::{Reply, Stub};
+    use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::{consul, on_terminal};
 
-    /// What comes of these flags, and what was asked for.
-    fn maint(flags: &[&str], reply: &Reply) -> (u8, String, Vec<String>) {
+    /// Runs the command against a mock agent; returns exit status, output and request lines.
+    fn maint(flags: &[&str], reply: &MockResponse) -> (u8, String, Vec<String>) {
         let reply = reply.clone();
-        let stub = Stub::tcp(move |_| reply.clone());
-        let address = format!("-http-addr={}", stub.address);
+        let mock = MockAgent::tcp(move |_| reply.clone());
+        let address = format!("-http-addr={}", mock.address);
         let printed = consul(&[&["maint", &address], flags].concat(), b"", &[]);
-        (printed.status, printed.output, stub.lines())
+        (printed.status, printed.stdout, mock.request_lines())
     }
 
     #[test]
-    fn takes_out_of_use_and_back() {
-        for (flags, asked, output) in [
+    fn enables_and_disables_maintenance() {
+        for (flags, received, output) in [
             (
                 &["-enable"][..],
                 "/v1/agent/maintenance?enable=true&reason=",
@@ -158,19 +156,19 @@ mod tests {
                 "Service maintenance is now disabled for \"web\"\n",
             ),
         ] {
-            let done = maint(flags, &Reply::ok(""));
-            let expected = (0, output.to_owned(), vec![format!("PUT {asked}")]);
+            let done = maint(flags, &MockResponse::ok(""));
+            let expected = (0, output.to_owned(), vec![format!("PUT {received}")]);
             assert_eq!(done, expected, "{flags:?}");
         }
     }
 
     #[test]
-    fn lists_what_is_out_of_use() {
+    fn lists_node_and_services_in_maintenance() {
         let checks = r#"{
             "service:web":{"Node":"n1","CheckID":"service:web","Notes":"x","ServiceID":"web"},
             "_service_maintenance:web":{"Node":"n1","CheckID":"_service_maintenance:web","Notes":"a | b","ServiceID":"web"},
             "_node_maintenance":{"Node":"n1","CheckID":"_node_maintenance","Notes":"new disks","ServiceID":""}}"#;
-        let (status, output, asked) = maint(&[], &Reply::ok(checks));
+        let (status, output, received) = maint(&[], &MockResponse::ok(checks));
         let expected = "\
 Node:
   Name:   n1
@@ -182,43 +180,43 @@ Service:
 
 ";
         assert_eq!((status, output.as_str()), (0, expected));
-        assert_eq!(asked, ["GET /v1/agent/checks"]);
-        assert_eq!(maint(&[], &Reply::ok("{}")).1, "");
+        assert_eq!(received, ["GET /v1/agent/checks"]);
+        assert_eq!(maint(&[], &MockResponse::ok("{}")).1, "");
     }
 
     #[test]
-    fn a_reason_forges_nothing_on_a_terminal() {
+    fn reasons_are_escaped_on_a_terminal() {
         let checks = r#"{"_node_maintenance":{"Node":"n1","CheckID":"_node_maintenance","Notes":"x\u001b[2J\n\nNode:\n  Name:   n2","ServiceID":""}}"#;
-        let stub = Stub::tcp(move |_| Reply::ok(checks));
-        let address = format!("-http-addr={}", stub.address);
+        let mock = MockAgent::tcp(move |_| MockResponse::ok(checks));
+        let address = format!("-http-addr={}", mock.address);
         assert_eq!(
             on_terminal(&["maint", &address]),
             "Node:\n  Name:   n1\n  Reason: x\\x1b[2J\\n\\nNode:\\n  Name:   n2\n\n"
         );
-        // Programs get what was stored.
+        // Programs get the text unchanged.
         let printed = consul(&["maint", &address], b"", &[]);
         assert_eq!(
-            printed.output,
+            printed.stdout,
             "Node:\n  Name:   n1\n  Reason: x\u{1b}[2J\n\nNode:\n  Name:   n2\n\n"
         );
     }
 
     #[test]
-    fn what_makes_no_sense_is_not_asked() {
+    fn invalid_flags_send_no_request() {
         for (flags, output) in [
             (&["-enable", "-disable"][..], "Only one of -enable or -disable may be provided\n"),
             (&["-disable", "-reason=x"], "Reason may only be provided with -enable\n"),
             (&["-reason=x"], "Reason may only be provided with -enable\n"),
             (&["-service=web"], "Service requires either -enable or -disable\n"),
         ] {
-            let refused = maint(flags, &Reply::ok(""));
-            assert_eq!(refused, (1, output.to_owned(), Vec::new()), "{flags:?}");
+            let outcome = maint(flags, &MockResponse::ok(""));
+            assert_eq!(outcome, (1, output.to_owned(), Vec::new()), "{flags:?}");
         }
     }
 
     #[test]
-    fn says_what_the_agent_refuses() {
-        let unknown = Reply::status(404, "No service registered with ID \"x\"");
+    fn reports_errors_of_the_agent() {
+        let unknown = MockResponse::status(404, "No service registered with ID \"x\"");
         for (flags, beginning) in [
             (&["-enable"][..], "Error enabling node maintenance: "),
             (&["-disable"], "Error disabling node maintenance: "),

@@ -5,58 +5,59 @@ use std::collections::BTreeMap;
 use client::Member;
 
 use super::table::Table;
-use super::{OK, http};
+use super::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "members",
     arguments: "",
-    summary: "Lists the members of a cluster",
-    about: "Lists everybody that gossips in the agent's datacenter, and how it is with them. The exit status is 2 when \
-            nobody is left to list.",
+    summary: "List the members of a Consul cluster",
+    about: "List the members of the agent's datacenter with their address, status and version. The exit status is 2 if \
+            no member matches.",
     example: "consul members\nconsul members -status=failed",
     flags: &[
         &[
-            Flag::switch("detailed", false, "Show all that the members tell of themselves."),
+            Flag::switch("detailed", false, "Print all gossip tags of each member."),
             Flag::new(
                 "status",
                 Value::Text(".*"),
                 "regexp",
-                "Only members whose status matches: alive, leaving, left or failed.",
+                "List only members whose status matches: alive, leaving, left or failed.",
             ),
-            Flag::switch("wan", false, "List the servers of all datacenters."),
+            Flag::switch("wan", false, "List the servers of all datacenters instead."),
         ],
         http::AGENT,
         http::RPC,
     ],
 };
 
-/// The exit status when nobody is left to list, as the original has it.
-const NOBODY: u8 = 2;
+/// Exit status if no member matches, as in the original.
+const NO_MEMBERS: u8 = 2;
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let wanted = match model::re2::compile(parsed.text("status").as_bytes()) {
         Ok(wanted) => wanted,
         Err(why) => {
-            return http::failed(console, format_args!("Failed to compile status regexp: {why}"));
+            let message = format!("Failed to compile status regexp: {why}");
+            return usage_error(console, &SYNTAX, message);
         }
     };
-    let client = match http::client_instead_of_rpc(parsed, console) {
+    let client = match http::client_ignoring_rpc_addr(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::failed(console, http::cannot_connect(&why)),
+        Err(why) => return http::fail(console, http::connect_error(&why)),
     };
-    let members = http::wait_for(async {
+    let members = http::block_on(async {
         let members = client.agent_members(parsed.switch("wan")).await;
         members.map_err(|why| format!("Error retrieving members: {why}"))
     });
     let mut members = match members {
         Ok(members) => members,
-        Err(why) => return http::failed(console, why),
+        Err(why) => return http::fail(console, why),
     };
     members.retain(|member| wanted.is_match(status(member).as_bytes()));
     if members.is_empty() {
-        return NOBODY;
+        return NO_MEMBERS;
     }
     members.sort_by(|a, b| a.name.cmp(&b.name));
     let table = if parsed.switch("detailed") { detailed(&members) } else { plain(&members) };
@@ -71,7 +72,7 @@ fn plain(members: &[Member]) -> Table {
         let row = match tag("role") {
             Some(role @ ("consul" | "node")) => [
                 if role == "consul" { "server" } else { "client" },
-                // Agents from before this tag are older than what follows.
+                // Agents older than 0.3 don't have this tag.
                 tag("build").map_or("< 0.3", |build| {
                     build.split_once(':').map_or(build, |(version, _)| version)
                 }),
@@ -127,7 +128,7 @@ fn status(member: &Member) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::stub::{Reply, Stub};
+    use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::{consul, on_terminal};
 
     const MEMBERS: &str = r#"[
@@ -136,14 +137,14 @@ mod tests {
         {"Name":"odd","Addr":"10.0.0.3","Port":8301,"Tags":null,"Status":3}]"#;
 
     fn members(flags: &[&str]) -> (u8, String) {
-        let stub = Stub::tcp(|_| Reply::ok(MEMBERS));
-        let flag = format!("-http-addr={}", stub.address);
+        let mock = MockAgent::tcp(|_| MockResponse::ok(MEMBERS));
+        let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&[&["members", &flag], flags].concat(), b"", &[]);
-        (printed.status, printed.output)
+        (printed.status, printed.stdout)
     }
 
     #[test]
-    fn a_table_by_name() {
+    fn prints_a_table_sorted_by_name() {
         let expected = "\
 Node  Address         Status  Type     Build  Protocol  DC
 cli1  [fd00::2]:8301  failed  client   < 0.3  2         dc1
@@ -155,11 +156,11 @@ srv1  10.0.0.1:8301   alive   server   0.7.1  2         dc1\n";
     }
 
     #[test]
-    fn a_name_forges_no_row_on_a_terminal() {
+    fn names_are_escaped_on_a_terminal() {
         let members =
             r#"[{"Name":"a\nb\u009b2J","Addr":"10.0.0.1","Port":1,"Tags":null,"Status":1}]"#;
-        let stub = Stub::tcp(move |_| Reply::ok(members));
-        let flag = format!("-http-addr={}", stub.address);
+        let mock = MockAgent::tcp(move |_| MockResponse::ok(members));
+        let flag = format!("-http-addr={}", mock.address);
         let expected = "\
 Node          Address     Status  Type     Build  Protocol  DC
 a\\nb\\u009b2J  10.0.0.1:1  alive   unknown\n";
@@ -167,7 +168,7 @@ a\\nb\\u009b2J  10.0.0.1:1  alive   unknown\n";
     }
 
     #[test]
-    fn all_tags() {
+    fn detailed_output_has_all_tags() {
         let expected = "\
 Node  Address        Status  Tags
 srv1  10.0.0.1:8301  alive   build=0.7.1:a9455cd,dc=dc1,port=8300,role=consul,vsn=2\n";
@@ -175,7 +176,7 @@ srv1  10.0.0.1:8301  alive   build=0.7.1:a9455cd,dc=dc1,port=8300,role=consul,vs
     }
 
     #[test]
-    fn nobody_is_two_and_a_bad_expression_one() {
+    fn exits_with_2_without_a_match_and_1_for_an_invalid_regexp() {
         assert_eq!(members(&["-status=^x"]), (2, String::new()));
         let (status, output) = members(&["-status=("]);
         assert_eq!(status, 1);

@@ -1,9 +1,11 @@
-//! The commands of the program, and the choice of one by the first words of the command line.
+//! The list of commands, and the dispatch by the first words of the command line.
 //!
 //! A new command is a file of its name with a `SYNTAX` and a `run`, a variant of [`Command`], and a line in each match below.
 
 mod agent;
 mod child;
+#[cfg(test)]
+mod compatibility;
 mod completion;
 mod configtest;
 mod event;
@@ -19,31 +21,30 @@ mod leave;
 mod lock;
 mod maint;
 mod members;
+#[cfg(test)]
+mod mock_agent;
 mod monitor;
 mod operator;
-#[cfg(test)]
-mod released;
 mod reload;
 mod rtt;
 mod snapshot;
-#[cfg(test)]
-mod stub;
 mod supervisor;
 mod table;
 mod version;
 mod watch;
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 use crate::console::Console;
-use crate::flags::{self, Stop, Syntax};
+use crate::flags::{self, ParseError, Syntax};
 use daemon::escape::Terminal;
 
-pub use snapshot::agent::speaks_to_snapshot_agent;
+pub use snapshot::agent::has_snapshot_agent_settings;
 
-/// Everything the program can be told to do.
+/// A command of the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Command {
     /// `agent`
@@ -120,7 +121,7 @@ pub enum Command {
     Watch,
 }
 
-/// A first word that stands before several commands.
+/// A command with subcommands, such as `kv`.
 struct Group {
     name: &'static str,
     summary: &'static str,
@@ -128,7 +129,7 @@ struct Group {
 }
 
 impl Command {
-    /// The commands in alphabetical order of their names.
+    /// All commands, sorted by name.
     pub const ALL: &'static [Self] = &[
         Self::Agent,
         Self::Completion,
@@ -168,7 +169,7 @@ impl Command {
         Self::Watch,
     ];
 
-    /// How the command's line is read and explained.
+    /// Returns the command's flags, arguments and help.
     pub fn syntax(self) -> &'static Syntax {
         match self {
             Self::Agent => &agent::SYNTAX,
@@ -255,29 +256,30 @@ impl Command {
 const GROUPS: &[Group] = &[
     Group {
         name: "kv",
-        summary: "Reads and writes keys and values",
-        about: "Reads and writes the key/value store. Keys look like paths, but a prefix is just the beginning of a \
-                text.",
+        summary: "Read and write the key/value store",
+        about: "Read and write the key/value store. Keys look like paths, but a prefix is a plain string prefix: it \
+                needn't end at a slash.",
     },
     Group {
         name: "operator",
-        summary: "Tools for the operators of a cluster",
-        about: "Looks at and mends what keeps the servers together. Not needed day by day; know what you do.",
+        summary: "Inspect and repair the Raft peers of a cluster",
+        about: "Inspect and repair the set of Raft peers. This is needed only when servers were lost for good; a wrong \
+                change can cost the cluster its quorum.",
     },
     Group {
         name: "snapshot",
-        summary: "Saves, restores, compares and looks into snapshots",
-        about: "Saves the whole state of a cluster to a file or into a cloud, restores it, compares two, looks into one, \
-                or tells what a store of them has. A snapshot holds secrets: every token and every value.",
+        summary: "Save, restore, compare and inspect snapshots",
+        about: "Save the state of a cluster to a file or to cloud storage, restore it, and inspect, compare or list \
+                snapshots. A snapshot contains secrets: every ACL token and every value.",
     },
 ];
 
-/// The status of a command that did what it was told.
+/// Exit status of a successful command.
 const OK: u8 = 0;
-/// The status of a command that didn't.
+/// Exit status of a failed command.
 const FAILED: u8 = 1;
 
-/// Runs the program with the process's own arguments, streams and environment.
+/// Runs the program with the arguments, standard streams and environment of the process.
 pub fn main() -> ExitCode {
     if let Some(status) = supervisor::run(std::env::args_os()) {
         return status;
@@ -285,34 +287,34 @@ pub fn main() -> ExitCode {
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect::<BTreeMap<_, _>>();
-    // None of the streams is locked for good: a running agent logs from other threads.
+    // The streams aren't locked permanently: a running agent logs from other threads.
     let (mut stdin, mut stdout, mut stderr) = (io::stdin(), io::stdout(), io::stderr());
     let (output_is_terminal, errors_is_terminal) = (stdout.is_terminal(), stderr.is_terminal());
     let (mut shown, mut shown_errors) = (Terminal::new(io::stdout()), Terminal::new(io::stderr()));
     let mut console = Console {
-        input: &mut stdin,
-        output: if output_is_terminal { &mut shown } else { &mut stdout },
-        errors: if errors_is_terminal { &mut shown_errors } else { &mut stderr },
-        output_is_terminal,
-        errors_is_terminal,
-        environment,
+        stdin: &mut stdin,
+        stdout: if output_is_terminal { &mut shown } else { &mut stdout },
+        stderr: if errors_is_terminal { &mut shown_errors } else { &mut stderr },
+        stdout_is_terminal: output_is_terminal,
+        stderr_is_terminal: errors_is_terminal,
+        env: environment,
     };
     let arguments = std::env::args_os().skip(1).map(std::ffi::OsString::into_string);
     let status = match arguments.collect::<Result<Vec<_>, _>>() {
         Ok(arguments) => dispatch(&arguments, &mut console),
         Err(argument) => {
-            console.note(format_args!("an argument is not valid UTF-8: {}", argument.display()));
+            console.eprintln(format_args!("argument is not valid UTF-8: {}", argument.display()));
             FAILED
         }
     };
-    let _ = console.output.flush();
+    let _ = console.stdout.flush();
     let _ = shown.finish().and_then(|()| shown_errors.finish());
     ExitCode::from(status)
 }
 
-/// Runs the command that the arguments name, and returns the exit status.
+/// Runs the command that the arguments name and returns the exit status.
 pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
-    // The original answers a version flag wherever it stands, also behind a command.
+    // The original accepts a version flag at any position, even after a command.
     let before_dashes = arguments.iter().take_while(|argument| *argument != "--");
     if before_dashes.into_iter().any(|argument| argument == "-v" || argument == "--version") {
         return version::run(console);
@@ -327,31 +329,33 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
         named.then(|| (*command, &words[length..]))
     });
     let group = words.first().and_then(|word| GROUPS.iter().find(|group| group.name == word));
-    let help_asked =
+    let wants_help =
         flags_before.iter().any(|flag| matches!(flag.as_str(), "-h" | "-help" | "--help"));
     match (chosen, group) {
-        // Scripts ask `consul --help WORD` whether WORD is a command.
-        (Some((command, _)), _) if help_asked => console.note(command.syntax().help()),
+        // Scripts use `consul --help WORD` to find out whether WORD is a command.
+        (Some((command, _)), _) if wants_help => console.eprintln(command.syntax().help()),
         (Some((command, _)), _) if !flags_before.is_empty() => {
-            console.note("Invalid flags before the subcommand: put them after it.\n");
-            console.note(command.syntax().help());
+            let (flags, syntax) = (flags_before.join(" "), command.syntax());
+            console.eprintln(format_args!(
+                "Invalid flags before the subcommand: put {flags} after '{}'",
+                syntax.name
+            ));
+            console.eprintln(syntax.hint());
         }
         (Some((command, rest)), _) => return run(command, rest, console),
         (None, Some(group)) => {
-            console.note(group_help(group));
-            let names = members(group).map(|(name, _)| name);
-            if let Some(near) = words.get(1).and_then(|word| flags::nearest(word, names)) {
-                console.note(format_args!("did you mean consul {} {near}?", group.name));
+            console.eprintln(group_help(group));
+            if let Some(word) = words.get(1).filter(|word| !word.starts_with('-')) {
+                let names = subcommands(group).map(|(name, _)| name);
+                unknown_command(&format!("{} ", group.name), word, names, console);
             }
         }
         (None, None) => {
-            console.note(usage());
-            let names = Command::ALL.iter().map(|command| command.syntax().name);
-            if let Some(word) = words.first()
-                && let Some(near) =
-                    flags::nearest(word, names.chain(GROUPS.iter().map(|group| group.name)))
-            {
-                console.note(format_args!("did you mean consul {near}?"));
+            console.eprintln(usage());
+            if let Some(word) = words.first() {
+                let names = Command::ALL.iter().map(|command| command.syntax().name);
+                let names = names.chain(GROUPS.iter().map(|group| group.name));
+                unknown_command("", word, names, console);
             }
         }
     }
@@ -359,19 +363,43 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
 }
 
 fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> u8 {
-    match command.syntax().parse(arguments) {
-        Ok(parsed) => command.run(&parsed, console),
-        Err(stop) => {
-            if let Stop::Bad(problem) = stop {
-                console.note(problem);
-            }
-            console.say(command.syntax().help());
-            FAILED
+    let syntax = command.syntax();
+    match syntax.parse(arguments) {
+        Ok(parsed) => return command.run(&parsed, console),
+        Err(ParseError::Help) => console.println(syntax.help()),
+        Err(ParseError::Invalid(message)) => {
+            console.eprintln(message);
+            console.eprintln(syntax.hint());
         }
+    }
+    FAILED
+}
+
+/// Prints why a command line is invalid and where to find help, and returns the exit status.
+///
+/// The message goes to standard output, where the original's scripts look for it, the rest to standard error.
+fn usage_error(console: &mut Console<'_>, syntax: &Syntax, message: impl Display) -> u8 {
+    console.println(message);
+    console.eprintln(syntax.hint());
+    FAILED
+}
+
+/// Reports an unknown command, with the most similar known one. `parent` is empty or ends in a blank.
+fn unknown_command<'a>(
+    parent: &str,
+    word: &str,
+    names: impl Iterator<Item = &'a str>,
+    console: &mut Console<'_>,
+) {
+    match flags::nearest(word, names) {
+        Some(near) => console.eprintln(format_args!(
+            "unknown command 'consul {parent}{word}', did you mean 'consul {parent}{near}'?"
+        )),
+        None => console.eprintln(format_args!("unknown command 'consul {parent}{word}'")),
     }
 }
 
-/// The listing of commands; those of a group count as one.
+/// Returns the list of commands; a group is one entry.
 fn usage() -> String {
     let single = Command::ALL.iter().map(|command| command.syntax());
     let single = single.filter(|syntax| !syntax.name.contains(' '));
@@ -387,7 +415,7 @@ fn usage() -> String {
 }
 
 fn group_help(group: &Group) -> String {
-    let members: Vec<(&str, &str)> = members(group).collect();
+    let members: Vec<(&str, &str)> = subcommands(group).collect();
     format!(
         "Usage: consul {} <subcommand> [options] [args]\n\n{}\nSubcommands:\n\n{}",
         group.name,
@@ -396,8 +424,8 @@ fn group_help(group: &Group) -> String {
     )
 }
 
-/// The commands of a group, by their second words, each with a line about it.
-fn members(group: &Group) -> impl Iterator<Item = (&'static str, &'static str)> {
+/// Returns names and synopses of a group's commands.
+fn subcommands(group: &Group) -> impl Iterator<Item = (&'static str, &'static str)> {
     let syntaxes = Command::ALL.iter().map(|command| command.syntax());
     syntaxes.filter_map(|syntax| {
         let (first, second) = syntax.name.split_once(' ')?;
@@ -412,12 +440,12 @@ fn listing(lines: &[(&str, &str)]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::stub::{Reply, Stub};
+    use super::mock_agent::{MockAgent, MockResponse};
     use super::*;
     use crate::console::tests::consul;
 
     #[test]
-    fn the_lists_are_in_order_and_explained() {
+    fn every_command_has_help_and_an_example() {
         let names: Vec<&str> = Command::ALL.iter().map(|command| command.syntax().name).collect();
         assert!(names.is_sorted(), "{names:?}");
         for command in Command::ALL {
@@ -436,20 +464,20 @@ mod tests {
                 b"",
                 &[],
             );
-            assert_eq!((printed.status, printed.errors.as_str()), (1, ""), "{}", syntax.name);
-            assert!(printed.output.starts_with(&format!("Usage: consul {} ", syntax.name)));
+            assert_eq!((printed.status, printed.stderr.as_str()), (1, ""), "{}", syntax.name);
+            assert!(printed.stdout.starts_with(&format!("Usage: consul {} ", syntax.name)));
             let example = syntax.example.lines().map(|line| format!("      $ {line}\n"));
-            let example = format!("\nExample:\n\n{}", example.collect::<String>());
-            assert!(printed.output.contains(&example), "{}", printed.output);
+            let example = format!("\nExamples:\n\n{}", example.collect::<String>());
+            assert!(printed.stdout.contains(&example), "{}", printed.stdout);
         }
     }
 
     #[test]
-    fn every_command_ends_with_the_status_of_the_contract() {
-        // Whatever it is asked, this agent refuses.
-        let refusing = Stub::tcp(|_| Reply::status(500, "no"));
+    fn failing_commands_exit_with_1() {
+        // An agent that rejects every request.
+        let refusing = MockAgent::tcp(|_| MockResponse::status(500, "no"));
         let flag = format!("-http-addr={}", refusing.address);
-        // A line for each command that can only fail, by being refused or for want of what it needs.
+        // One failing command line per command: the agent rejects the request, or a file is missing.
         let cases: &[(Command, &[&str])] = &[
             (Command::Agent, &["-config-file=/nonexistent"]),
             (Command::Completion, &["nonsense"]),
@@ -486,7 +514,7 @@ mod tests {
             (Command::Validate, &["/nonexistent"]),
             (Command::Watch, &[&flag, "-type=nodes"]),
         ];
-        // These need nobody; they fail by their flags alone.
+        // These need neither agent nor file; only invalid flags make them fail.
         const SELF_SUFFICIENT: &[Command] = &[Command::Keygen, Command::Version];
         for command in Command::ALL {
             let line = cases.iter().find(|(listed, _)| listed == command);
@@ -498,34 +526,37 @@ mod tests {
             };
             let printed = consul(&[&name[..], arguments].concat(), b"", &[]);
             assert_eq!(printed.status, 1, "{command:?}: {printed:?}");
-            // What went wrong is said where the original says it.
-            assert!(!printed.output.is_empty(), "{command:?}: {printed:?}");
+            // The original prints errors to standard output.
+            assert!(!printed.stdout.is_empty(), "{command:?}: {printed:?}");
             let printed = consul(&[&name[..], &["-no-such-flag"]].concat(), b"", &[]);
             assert_eq!(printed.status, 1, "{command:?}");
             assert!(
-                printed.errors.starts_with("flag provided but not defined: -no-such-flag\n"),
+                printed.stderr.starts_with("flag provided but not defined: -no-such-flag\n"),
                 "{command:?}: {printed:?}"
             );
         }
-        // Exceptions: an operator's command without an action explains itself, and nobody there is a status of its own.
+        // Exceptions: `operator raft` without an action prints its help, and `members` without a match exits with 2.
         assert_eq!(consul(&["operator", "raft", &flag], b"", &[]).status, 0);
-        let alone = Stub::tcp(|_| Reply::ok("[]"));
+        let alone = MockAgent::tcp(|_| MockResponse::ok("[]"));
         let flag = format!("-http-addr={}", alone.address);
         let printed = consul(&["members", &flag], b"", &[]);
-        assert_eq!((printed.status, printed.output.as_str()), (2, ""));
+        assert_eq!((printed.status, printed.stdout.as_str()), (2, ""));
     }
 
     #[test]
-    fn a_group_explains_itself() {
+    fn a_group_lists_its_subcommands() {
         for (line, hint) in [
             (&["kv"][..], ""),
             (&["kv", "-h"], ""),
-            (&["kv", "nonsense"], ""),
-            (&["kv", "gte", "k"], "did you mean consul kv get?\n"),
+            (&["kv", "nonsense"], "unknown command 'consul kv nonsense'\n"),
+            (
+                &["kv", "gte", "k"],
+                "unknown command 'consul kv gte', did you mean 'consul kv get'?\n",
+            ),
         ] {
             let printed = consul(line, b"", &[]);
-            assert_eq!((printed.status, printed.output.as_str()), (1, ""), "{line:?}");
-            let errors = &printed.errors;
+            assert_eq!((printed.status, printed.stdout.as_str()), (1, ""), "{line:?}");
+            let errors = &printed.stderr;
             assert!(
                 errors.starts_with("Usage: consul kv <subcommand> [options] [args]\n"),
                 "{errors}"
@@ -537,7 +568,7 @@ mod tests {
 
     /// The original prints the help of the command that follows, to standard error, and ends with 1.
     #[test]
-    fn a_help_flag_before_a_command_is_about_that_command() {
+    fn a_help_flag_before_a_command_prints_its_help() {
         for (line, usage) in [
             (&["--help", "members"][..], "consul members [options]"),
             (&["-h", "members"], "consul members [options]"),
@@ -549,11 +580,11 @@ mod tests {
             (&["--help", "agent", "--help"], "consul agent [options]"),
         ] {
             let printed = consul(line, b"", &[]);
-            assert_eq!((printed.status, printed.output.as_str()), (1, ""), "{line:?}");
+            assert_eq!((printed.status, printed.stdout.as_str()), (1, ""), "{line:?}");
             assert!(
-                printed.errors.starts_with(&format!("Usage: {usage}")),
+                printed.stderr.starts_with(&format!("Usage: {usage}")),
                 "{line:?}: {}",
-                printed.errors
+                printed.stderr
             );
         }
     }
@@ -570,31 +601,37 @@ mod tests {
             &["help", "members"],
         ] {
             let printed = consul(line, b"", &[]);
-            assert_eq!((printed.status, printed.output.as_str()), (1, ""), "{line:?}");
+            assert_eq!((printed.status, printed.stdout.as_str()), (1, ""), "{line:?}");
             assert!(
-                printed.errors.starts_with(
+                printed.stderr.starts_with(
                     "usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n    agent"
                 ),
                 "{}",
-                printed.errors
+                printed.stderr
             );
         }
-        assert!(consul(&["agnet"], b"", &[]).errors.ends_with("did you mean consul agent?\n"));
+        assert!(consul(&["agnet"], b"", &[]).stderr.ends_with("did you mean 'consul agent'?\n"));
     }
 
     #[test]
     fn bad_flags() {
         let printed = consul(&["agent", "-nonsense"], b"", &[]);
         assert_eq!(printed.status, 1);
-        assert_eq!(printed.errors, "flag provided but not defined: -nonsense\n");
-        assert!(printed.output.starts_with("Usage: consul agent "));
-
+        assert_eq!(
+            printed.stderr,
+            "flag provided but not defined: -nonsense\n\
+             Usage: consul agent [options]\n\
+             For more information, try 'consul agent -h'.\n"
+        );
+        assert_eq!(printed.stdout, "");
         let printed = consul(&["-stale", "agent"], b"", &[]);
-        assert_eq!((printed.status, printed.output.as_str()), (1, ""));
+        assert_eq!((printed.status, printed.stdout.as_str()), (1, ""));
         assert!(
-            printed.errors.starts_with("Invalid flags before the subcommand"),
+            printed
+                .stderr
+                .starts_with("Invalid flags before the subcommand: put -stale after 'agent'\n"),
             "{}",
-            printed.errors
+            printed.stderr
         );
     }
 
@@ -604,8 +641,8 @@ mod tests {
             [&["--version"][..], &["-v"], &["agent", "-v"], &["nonsense", "--version", "--"]]
         {
             let printed = consul(line, b"", &[]);
-            assert_eq!((printed.status, printed.errors.as_str()), (0, ""), "{line:?}");
-            assert!(printed.output.starts_with("Consul v0.7.1\n"), "{}", printed.output);
+            assert_eq!((printed.status, printed.stderr.as_str()), (0, ""), "{line:?}");
+            assert!(printed.stdout.starts_with("Consul v0.7.1\n"), "{}", printed.stdout);
         }
         assert_eq!(consul(&["nonsense", "--", "--version"], b"", &[]).status, 1);
     }

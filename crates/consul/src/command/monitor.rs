@@ -7,37 +7,37 @@ use crate::flags::{Flag, Parsed, Syntax, Value};
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "monitor",
     arguments: "",
-    summary: "Shows the log of an agent as it flows",
-    about: "Shows the last lines of a running agent's log and those that follow, until it is interrupted. The level \
-            is independent of the agent's own: it can show more than the agent prints.",
+    summary: "Stream logs from a Consul agent",
+    about: "Print the most recent log lines of a running agent, then new lines as they are written, until interrupted. \
+            The log level is independent of the agent's own, so this can show more than the agent prints.",
     example: "consul monitor -log-level=debug",
     flags: &[
         &[Flag::new(
             "log-level",
             Value::Text("INFO"),
             "level",
-            "The least level to show: trace, debug, info, warn or err.",
+            "Minimum log level: trace, debug, info, warn or err.",
         )],
         http::AGENT,
         http::RPC,
     ],
 };
 
-/// Why following a log ended.
-enum End {
-    /// The agent ended, or the connection broke.
-    Gone,
-    /// Somebody has seen enough, or nobody reads any more.
-    Enough,
+/// Reasons for the end of the stream.
+enum StreamEnd {
+    /// The agent exited or the connection was lost.
+    Disconnected,
+    /// Standard output is closed.
+    OutputClosed,
 }
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let client = match http::client_instead_of_rpc(parsed, console) {
+    let client = match http::client_ignoring_rpc_addr(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::failed(console, http::cannot_connect(&why)),
+        Err(why) => return http::fail(console, http::connect_error(&why)),
     };
     let level = parsed.text("log-level").to_uppercase();
-    let ended = http::wait_for(async {
+    let ended = http::block_on(async {
         let mut lines = client.agent_monitor(&level).await.map_err(|why| match why {
             client::Error::Unexpected { code: 400, body } => {
                 format!("Error starting monitor: {body}")
@@ -46,47 +46,47 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         })?;
         let follow = async {
             while let Ok(Some(piece)) = lines.next().await {
-                let written = console.write(&piece).and_then(|()| console.output.flush());
+                let written = console.write(&piece).and_then(|()| console.stdout.flush());
                 if written.is_err() {
-                    return Ok(End::Enough);
+                    return Ok(StreamEnd::OutputClosed);
                 }
             }
-            Ok(End::Gone)
+            Ok(StreamEnd::Disconnected)
         };
-        http::until_stopped(follow).await
+        http::until_signal(follow).await
     });
     match ended {
-        Ok(Some(End::Gone)) => {
-            console.say("\nRemote side ended the monitor! This usually means that the\nremote side has exited or crashed.");
+        Ok(Some(StreamEnd::Disconnected)) => {
+            console.println("\nRemote side ended the monitor! This usually means that the\nremote side has exited or crashed.");
             FAILED
         }
-        Ok(Some(End::Enough) | None) => OK,
-        Err(why) => http::failed(console, why),
+        Ok(Some(StreamEnd::OutputClosed) | None) => OK,
+        Err(why) => http::fail(console, why),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::command::stub::{Reply, Stub};
+    use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::consul;
 
     #[test]
-    fn shows_lines_until_the_agent_is_gone() {
-        let stub = Stub::tcp(|_| Reply::ok("one\ntwo\n"));
-        let flag = format!("-http-addr={}", stub.address);
+    fn streams_lines_until_the_agent_exits() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok("one\ntwo\n"));
+        let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&["monitor", &flag, "-log-level=debug"], b"", &[]);
         assert_eq!(printed.status, 1);
-        assert!(printed.output.starts_with("one\ntwo\n\nRemote side ended the monitor!"));
-        assert_eq!(stub.lines(), ["GET /v1/agent/monitor?loglevel=DEBUG"]);
+        assert!(printed.stdout.starts_with("one\ntwo\n\nRemote side ended the monitor!"));
+        assert_eq!(mock.request_lines(), ["GET /v1/agent/monitor?loglevel=DEBUG"]);
     }
 
     #[test]
-    fn there_are_only_so_many_levels() {
-        let stub = Stub::tcp(|_| Reply::status(400, "Unknown log level: BOGUS"));
-        let flag = format!("-http-addr={}", stub.address);
+    fn reports_an_unknown_level() {
+        let mock = MockAgent::tcp(|_| MockResponse::status(400, "Unknown log level: BOGUS"));
+        let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&["monitor", &flag, "-log-level=BOGUS"], b"", &[]);
         assert_eq!(
-            (printed.status, printed.output.as_str()),
+            (printed.status, printed.stdout.as_str()),
             (1, "Error starting monitor: Unknown log level: BOGUS\n")
         );
     }

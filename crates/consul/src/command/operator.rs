@@ -3,26 +3,26 @@
 use super::table::Table;
 use super::{FAILED, OK, http};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Flag, ParseError, Parsed, Syntax, Value};
 
 pub(super) const RAFT: Syntax = Syntax {
     name: "operator raft",
     arguments: "[list-peers | remove-peer]",
-    summary: "Looks at and changes who takes part in consensus",
-    about: "Looks at and changes which servers take part in consensus. A server that has failed and won't come back \
-            is removed by force-leave; remove-peer is for one that gossip has forgotten and consensus has not. What \
-            to do can be given as a flag or, as with later releases, as a word in front of the flags.",
+    summary: "List and remove Raft peers",
+    about: "List the Raft peers, or remove one. To remove a failed server, use force-leave; use remove-peer only for a \
+            server that is no longer a member but still a Raft peer. The action can be a flag or, as in later releases, \
+            a subcommand in front of the flags.",
     example: "consul operator raft -list-peers\nconsul operator raft -remove-peer -address=10.0.0.3:8300",
     flags: &[
         &[
-            Flag::switch("list-peers", false, "List the servers that take part."),
-            Flag::switch("remove-peer", false, "Remove the server that -address names."),
-            Flag::new("address", Value::Text(""), "ip:port", "The server to remove."),
+            Flag::switch("list-peers", false, "List the Raft peers."),
+            Flag::switch("remove-peer", false, "Remove the Raft peer given by -address."),
+            Flag::new("address", Value::Text(""), "ip:port", "Address of the server to remove."),
             Flag::new(
                 "id",
                 Value::Text(""),
                 "id",
-                "The same: a server is identified by its address.",
+                "ID of the server to remove, which is its address.",
             ),
         ],
         http::STALE,
@@ -31,14 +31,14 @@ pub(super) const RAFT: Syntax = Syntax {
     ],
 };
 
-/// What was asked for.
+/// The requested action.
 enum Action {
     List,
     Remove,
 }
 
 pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    // The word of later releases stands where flags end here, so what follows it is read again.
+    // Flag parsing stops at a subcommand, so the arguments after it are parsed separately.
     let (word, rest) = match &parsed.arguments[..] {
         [] => (None, &[][..]),
         [word, rest @ ..] => (Some(word.as_str()), rest),
@@ -52,34 +52,38 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
                 again = read;
                 &again
             }
-            Err(_) => return refuse(console, format_args!("cannot read {:?}", rest.join(" "))),
+            Err(ParseError::Help) => {
+                console.println(RAFT.help());
+                return FAILED;
+            }
+            Err(ParseError::Invalid(message)) => return fail(console, message),
         }
     };
     let action = match word {
         Some("list-peers") => Action::List,
         Some("remove-peer") => Action::Remove,
-        Some(other) => return refuse(console, format_args!("unknown subcommand {other:?}")),
+        Some(other) => return fail(console, format_args!("unknown subcommand {other:?}")),
         None if parsed.switch("list-peers") => Action::List,
         None if parsed.switch("remove-peer") => Action::Remove,
         None => {
-            console.say(RAFT.help());
+            console.println(RAFT.help());
             return OK;
         }
     };
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::failed(console, http::cannot_connect(&why)),
+        Err(why) => return http::fail(console, http::connect_error(&why)),
     };
     match action {
         Action::List => {
             let options = http::query_options(parsed);
-            let listed = http::wait_for(async {
+            let listed = http::block_on(async {
                 let listed = client.raft_configuration(&options).await;
                 listed.map_err(|why| why.to_string())
             });
             let configuration = match listed {
                 Ok(configuration) => configuration,
-                Err(why) => return refuse(console, why),
+                Err(why) => return fail(console, why),
             };
             let mut table = Table::new(["Node", "ID", "Address", "State", "Voter"]);
             for server in &configuration.servers {
@@ -93,35 +97,35 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Action::Remove => {
             let address = match (parsed.text("address"), parsed.text("id")) {
                 ("", "") => {
-                    return refuse(console, "an address is required for the peer to remove");
+                    return fail(console, "an address is required for the peer to remove");
                 }
                 ("", id) => id,
                 (address, _) => address,
             };
             let options = http::write_options(parsed);
-            let removed = http::wait_for(async {
+            let removed = http::block_on(async {
                 let removed = client.raft_remove_peer(address, &options).await;
                 removed.map_err(|why| why.to_string())
             });
             match removed {
                 Ok(()) => {
-                    console.say(format_args!("Removed peer with address {address:?}"));
+                    console.println(format_args!("Removed peer with address {address:?}"));
                     OK
                 }
-                Err(why) => refuse(console, why),
+                Err(why) => fail(console, why),
             }
         }
     }
 }
 
-fn refuse(console: &mut Console<'_>, why: impl std::fmt::Display) -> u8 {
-    console.say(format_args!("Operator \"raft\" subcommand failed: {why}"));
+fn fail(console: &mut Console<'_>, why: impl std::fmt::Display) -> u8 {
+    console.println(format_args!("Operator \"raft\" subcommand failed: {why}"));
     FAILED
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::command::stub::{Reply, Stub};
+    use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::consul;
 
     #[test]
@@ -131,46 +135,46 @@ Node       ID             Address        State     Voter
 n1         10.0.0.1:8300  10.0.0.1:8300  leader    true
 (unknown)  10.0.0.2:8300  10.0.0.2:8300  follower  false\n";
         for words in [&["-list-peers", "-stale"][..], &["list-peers", "-stale"]] {
-            let stub = Stub::tcp(|_| {
-                Reply::ok(
+            let mock = MockAgent::tcp(|_| {
+                MockResponse::ok(
                     r#"{"Servers":[{"ID":"10.0.0.1:8300","Node":"n1","Address":"10.0.0.1:8300","Leader":true,"Voter":true},{"ID":"10.0.0.2:8300","Node":"(unknown)","Address":"10.0.0.2:8300","Leader":false,"Voter":false}],"Index":22}"#,
                 )
             });
-            let flag = format!("-http-addr={}", stub.address);
+            let flag = format!("-http-addr={}", mock.address);
             let line = [&["operator", "raft"], words, &[&flag]].concat();
             let printed = consul(&line, b"", &[]);
-            assert_eq!((printed.status, printed.output.as_str()), (0, table));
-            assert_eq!(stub.lines(), ["GET /v1/operator/raft/configuration?stale="]);
+            assert_eq!((printed.status, printed.stdout.as_str()), (0, table));
+            assert_eq!(mock.request_lines(), ["GET /v1/operator/raft/configuration?stale="]);
         }
     }
 
     #[test]
     fn removes_a_peer() {
-        let stub = Stub::tcp(|_| Reply::ok(""));
-        let flag = format!("-http-addr={}", stub.address);
+        let mock = MockAgent::tcp(|_| MockResponse::ok(""));
+        let flag = format!("-http-addr={}", mock.address);
         let line = ["operator", "raft", "-remove-peer", "-address=10.0.0.2:8300", &flag];
         let printed = consul(&line, b"", &[]);
         assert_eq!(
-            (printed.status, printed.output.as_str()),
+            (printed.status, printed.stdout.as_str()),
             (0, "Removed peer with address \"10.0.0.2:8300\"\n")
         );
-        assert_eq!(stub.lines(), ["DELETE /v1/operator/raft/peer?address=10.0.0.2%3A8300"]);
+        assert_eq!(mock.request_lines(), ["DELETE /v1/operator/raft/peer?address=10.0.0.2%3A8300"]);
     }
 
     #[test]
-    fn what_makes_no_sense() {
+    fn invalid_actions() {
         let output = |words: &[&str]| consul(&[&["operator", "raft"], words].concat(), b"", &[]);
         assert_eq!(
-            output(&["-remove-peer"]).output,
+            output(&["-remove-peer"]).stdout,
             "Operator \"raft\" subcommand failed: an address is required for the peer to remove\n"
         );
         let unknown = output(&["foo"]);
         assert_eq!(
-            (unknown.status, unknown.output.as_str()),
+            (unknown.status, unknown.stdout.as_str()),
             (1, "Operator \"raft\" subcommand failed: unknown subcommand \"foo\"\n")
         );
         let nothing = output(&[]);
         assert_eq!(nothing.status, 0);
-        assert!(nothing.output.starts_with("Usage: consul operator raft"));
+        assert!(nothing.stdout.starts_with("Usage: consul operator raft"));
     }
 }

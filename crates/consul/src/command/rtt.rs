@@ -4,108 +4,110 @@ use std::time::Duration;
 
 use client::{Client, Coordinate};
 
-use super::{FAILED, OK, http};
+use super::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "rtt",
     arguments: "NODE [NODE]",
-    summary: "Estimates the round-trip time between two nodes",
-    about: "Estimates how long a packet takes from one node to another and back, from the network coordinates that \
-            all members keep. The second node is the agent's own when not given. With -wan the names are those of \
-            servers, each followed by a dot and its datacenter.",
+    summary: "Estimate network round trip time between nodes",
+    about: "Estimate the network round-trip time between two nodes from their network coordinates. The second node \
+            defaults to the agent's own. With -wan, nodes are servers of any datacenter, in the form <node>.<datacenter>.",
     example: "consul rtt db-1 web-3\nconsul rtt db-1",
     flags: &[
-        &[Flag::switch("wan", false, "Use the coordinates between datacenters.")],
+        &[Flag::switch(
+            "wan",
+            false,
+            "Use WAN coordinates, to compare servers of different datacenters.",
+        )],
         http::AGENT,
     ],
 };
 
-/// What is wrong with the names.
-enum Problem {
-    /// How many there are.
-    Count,
-    /// A message.
-    Text(String),
+/// Errors of an estimate.
+enum RttError {
+    /// The number of node names is wrong.
+    Arguments,
+    /// Any other error; contains the message.
+    Message(String),
 }
 
-impl From<client::Error> for Problem {
+impl From<client::Error> for RttError {
     fn from(error: client::Error) -> Self {
-        Self::Text(format!("Error getting coordinates: {error}"))
+        Self::Message(format!("Error getting coordinates: {error}"))
     }
 }
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::failed(console, http::cannot_connect(&why)),
+        Err(why) => return http::fail(console, http::connect_error(&why)),
     };
-    let outcome = http::wait_for(async {
+    let outcome = http::block_on(async {
         Ok(if parsed.switch("wan") {
-            between_datacenters(&client, &parsed.arguments).await
+            estimate_wan(&client, &parsed.arguments).await
         } else {
-            within(&client, &parsed.arguments).await
+            estimate_lan(&client, &parsed.arguments).await
         })
     });
     match outcome {
-        Ok(Ok((from, to, space, trip))) => {
-            let millis = trip.as_secs_f64() * 1000.0;
-            console.say(format_args!(
-                "Estimated {from} <-> {to} rtt: {millis:.3} ms (using {space} coordinates)"
+        Ok(Ok((from, to, pool, rtt))) => {
+            let millis = rtt.as_secs_f64() * 1000.0;
+            console.println(format_args!(
+                "Estimated {from} <-> {to} rtt: {millis:.3} ms (using {pool} coordinates)"
             ));
             OK
         }
-        Ok(Err(Problem::Count)) => {
-            console.say("One or two node names must be specified\n");
-            console.say(SYNTAX.help());
-            FAILED
+        Ok(Err(RttError::Arguments)) => {
+            usage_error(console, &SYNTAX, "One or two node names must be specified")
         }
-        Ok(Err(Problem::Text(why))) | Err(why) => http::failed(console, why),
+        Ok(Err(RttError::Message(why))) | Err(why) => http::fail(console, why),
     }
 }
 
-type Trip = (String, String, &'static str, Duration);
+/// Both node names, the pool whose coordinates are used, and the round-trip time.
+type Estimate = (String, String, &'static str, Duration);
 
-async fn within(client: &Client, names: &[String]) -> Result<Trip, Problem> {
+async fn estimate_lan(client: &Client, names: &[String]) -> Result<Estimate, RttError> {
     let (from, to) = match names {
         [from] => (from.clone(), client.agent_node().await?),
         [from, to] => (from.clone(), to.clone()),
-        _ => return Err(Problem::Count),
+        _ => return Err(RttError::Arguments),
     };
     let entries = client.coordinate_nodes().await?;
     let find = |name: &str| {
         let entry = entries.iter().find(|entry| entry.node == name);
         entry.map(|entry| &entry.coord).ok_or_else(|| missing(name))
     };
-    let trip = trip(find(&from)?, find(&to)?)?;
-    Ok((from, to, "LAN", trip))
+    let rtt = round_trip(find(&from)?, find(&to)?)?;
+    Ok((from, to, "LAN", rtt))
 }
 
-async fn between_datacenters(client: &Client, names: &[String]) -> Result<Trip, Problem> {
+async fn estimate_wan(client: &Client, names: &[String]) -> Result<Estimate, RttError> {
     let (from, to) = match names {
         [from] => {
-            let stats = client.agent_members(true).await?;
+            let members = client.agent_members(true).await?;
             let node = client.agent_node().await?;
-            let own = stats
+            let own = members
                 .into_iter()
                 .find(|member| member.name.rsplit_once('.').is_some_and(|(name, _)| name == node));
             let own = own.ok_or_else(|| {
-                Problem::Text(format!(
-                    "Could not find the agent's own node {node:?} among the servers of all datacenters"
+                RttError::Message(format!(
+                    "Could not find the agent's node {node:?} in the WAN pool: specify both nodes"
                 ))
             })?;
             (from.clone(), own.name)
         }
         [from, to] => (from.clone(), to.clone()),
-        _ => return Err(Problem::Count),
+        _ => return Err(RttError::Arguments),
     };
     let datacenters = client.coordinate_datacenters().await?;
     let find = |name: &str| {
         let mut parts = name.split('.');
         let (Some(node), Some(datacenter), None) = (parts.next(), parts.next(), parts.next())
         else {
-            return Err(Problem::Text(
+            return Err(RttError::Message(
                 "Node names must be specified as <node name>.<datacenter> with -wan".to_owned(),
             ));
         };
@@ -116,31 +118,31 @@ async fn between_datacenters(client: &Client, names: &[String]) -> Result<Trip, 
             .map(|entry| &entry.coord)
             .ok_or_else(|| missing(name))
     };
-    let trip = trip(find(&from)?, find(&to)?)?;
-    Ok((from, to, "WAN", trip))
+    let rtt = round_trip(find(&from)?, find(&to)?)?;
+    Ok((from, to, "WAN", rtt))
 }
 
-fn missing(name: &str) -> Problem {
-    Problem::Text(format!("Could not find a coordinate for node {name:?}"))
+fn missing(name: &str) -> RttError {
+    RttError::Message(format!("Could not find a coordinate for node {name:?}"))
 }
 
-fn trip(from: &Coordinate, to: &Coordinate) -> Result<Duration, Problem> {
+fn round_trip(from: &Coordinate, to: &Coordinate) -> Result<Duration, RttError> {
     from.distance(to).ok_or_else(|| {
-        Problem::Text("The coordinates of the two nodes don't belong to the same space".to_owned())
+        RttError::Message("The coordinates of the two nodes have different dimensions".to_owned())
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::command::stub::{Reply, Stub};
+    use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::consul;
 
     fn rtt(arguments: &[&str]) -> (u8, String) {
-        let stub = Stub::tcp(|asked| {
+        let mock = MockAgent::tcp(|received| {
             let coord =
                 |x: f64| format!(r#"{{"Vec":[{x}],"Error":1,"Adjustment":0,"Height":0.0001}}"#);
             let entry = |node, x| format!(r#"{{"Node":"{node}","Coord":{}}}"#, coord(x));
-            Reply::ok(match asked.line.as_str() {
+            MockResponse::ok(match received.line.as_str() {
                 "GET /v1/agent/self" => r#"{"Config":{"NodeName":"n1"}}"#.to_owned(),
                 "GET /v1/coordinate/nodes" => {
                     format!("[{},{}]", entry("n1", 0.0), entry("n2", 0.001))
@@ -153,9 +155,9 @@ mod tests {
                 other => panic!("unexpected {other}"),
             })
         });
-        let flag = format!("-http-addr={}", stub.address);
+        let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&[&["rtt", &flag], arguments].concat(), b"", &[]);
-        (printed.status, printed.output)
+        (printed.status, printed.stdout)
     }
 
     #[test]
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_make_no_sense() {
+    fn invalid_node_names() {
         let missing = "Could not find a coordinate for node \"x\"\n".to_owned();
         assert_eq!(rtt(&["x"]), (1, missing));
         let (status, output) = rtt(&[]);

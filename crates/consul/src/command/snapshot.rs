@@ -1,4 +1,4 @@
-//! `consul snapshot`: a file for each of its commands, and what they have in common.
+//! `consul snapshot`: one file per subcommand, and the code that they share.
 
 pub(super) mod agent;
 mod compare;
@@ -21,35 +21,36 @@ pub(super) use save::{SAVE, save};
 
 use crate::flags::{Flag, Parsed, Value};
 
-/// What a command does, and where snapshots can be.
-macro_rules! about_places {
+/// Appends the possible values of FILE to the description of a command.
+macro_rules! describe_with_file {
     ($about:literal) => {
         concat!(
             $about,
-            "\n\nFILE is the name of a file, - for standard input or output, or the URL of an object in a cloud: \
-             s3://bucket/key, gs://bucket/name, az://container/name, or \
-             az://account.blob.core.windows.net/container/name. Credentials, region, endpoint and account come from \
-             the environment, by the names that the clouds' own tools use: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, \
-             AWS_SESSION_TOKEN, AWS_REGION, and AWS_S3_ENDPOINT for a store that isn't Amazon's; \
-             GOOGLE_APPLICATION_CREDENTIALS; AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY. Without them \
-             ~/.aws/credentials and the role of the machine are asked."
+            "\n\nFILE is the name of a file, - for standard input or output, or the URL of an object in cloud storage: \
+             s3://bucket/key, gs://bucket/name, az://container/name or \
+             az://account.blob.core.windows.net/container/name.\n\n\
+             Cloud storage is configured by the environment variables of the providers' own tools: AWS_ACCESS_KEY_ID, \
+             AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION, and AWS_S3_ENDPOINT for S3-compatible storage; \
+             GOOGLE_APPLICATION_CREDENTIALS; AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY. Without \
+             credentials there, ~/.aws/credentials and the role of the machine are used."
         )
     };
 }
-use about_places;
+use describe_with_file;
 
-/// How the result is shown.
-const FORMAT: &[Flag] = &[Flag::new("format", Value::Text("pretty"), "format", "pretty or json.")];
+/// Flag for the output format.
+const FORMAT: &[Flag] =
+    &[Flag::new("format", Value::Text("pretty"), "format", "Output format: pretty or json.")];
 
 fn wants_json(parsed: &Parsed) -> Result<bool, String> {
     match parsed.text("format") {
         "json" => Ok(true),
         "pretty" | "text" => Ok(false),
-        other => Err(format!("Unknown format {other}: it is pretty or json")),
+        other => Err(format!("Unknown format {other:?}: expected pretty or json")),
     }
 }
 
-fn only_argument(parsed: &Parsed) -> Result<&str, String> {
+fn file_argument(parsed: &Parsed) -> Result<&str, String> {
     match &parsed.arguments[..] {
         [] => Err("Missing FILE argument".to_owned()),
         [file] if file.is_empty() => Err("Missing FILE argument".to_owned()),
@@ -58,7 +59,7 @@ fn only_argument(parsed: &Parsed) -> Result<&str, String> {
     }
 }
 
-/// Names come out of the file, and must not steer the terminal.
+/// Escapes control characters: names in a file could contain control sequences for the terminal.
 fn printable(name: &str) -> String {
     name.chars()
         .flat_map(|c| {
@@ -69,8 +70,8 @@ fn printable(name: &str) -> String {
         .collect()
 }
 
-/// A size in the largest unit that fits, with one decimal where it isn't whole: `1.5KB`.
-fn human(size: u64) -> String {
+/// Formats a size in the largest unit that fits, with at most one decimal: `1.5KB`.
+fn human_size(size: u64) -> String {
     const UNITS: [&str; 4] = ["KB", "MB", "GB", "TB"];
     if size == 0 {
         return "0".to_owned();

@@ -25,11 +25,11 @@ impl Table {
     /// Prints it. On a terminal no cell breaks out of its place.
     pub(super) fn print(mut self, console: &mut Console<'_>) {
         for cell in self.rows.iter_mut().flatten() {
-            if let Cow::Owned(shown) = console.field(cell) {
+            if let Cow::Owned(shown) = console.escape(cell) {
                 *cell = shown;
             }
         }
-        console.say(self);
+        console.println(self);
     }
 }
 

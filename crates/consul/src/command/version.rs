@@ -3,25 +3,25 @@
 use super::OK;
 use crate::console::Console;
 use crate::flags::Syntax;
+use agent::{PROTOCOL_DEFAULT, PROTOCOL_MAX, PROTOCOL_MIN};
 use daemon::release::{BUILD, COMPATIBLE_VERSION};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "version",
     arguments: "",
-    summary: "Prints the version of this program",
-    about: "Prints the version of Consul that this program is compatible with, the protocol versions it \
-            speaks, and its own build.",
+    summary: "Print the Consul version",
+    about: "Print the Consul version that this program is compatible with, its protocol versions and its own build.",
     example: "consul version",
     flags: &[],
 };
 
 pub(super) fn run(console: &mut Console<'_>) -> u8 {
-    // Tools read the first line, so our own build stands on a later one.
-    console.say(format_args!("Consul v{COMPATIBLE_VERSION}"));
-    console.say(
-        "Protocol 2 spoken by default, understands 2 to 3 (agent will automatically use protocol >2 when \
-         speaking to compatible agents)",
-    );
-    console.say(format_args!("Build {BUILD} (Rust, an independent implementation)"));
+    // Tools parse the first line, so this program's own build is on a later one.
+    console.println(format_args!("Consul v{COMPATIBLE_VERSION}"));
+    console.println(format_args!(
+        "Protocol {PROTOCOL_DEFAULT} spoken by default, understands {PROTOCOL_MIN} to {PROTOCOL_MAX} (agent will \
+         automatically use protocol >2 when speaking to compatible agents)"
+    ));
+    console.println(format_args!("Build {BUILD} (Rust, an independent implementation)"));
     OK
 }

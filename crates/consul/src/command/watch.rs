@@ -8,8 +8,8 @@ use client::{Change, Client, Error, Plan, Watch};
 use serde_json::{Map, Value as Json};
 use tokio::time::timeout;
 
-use super::child::{self, Child, Input};
-use super::{FAILED, OK, http};
+use super::child::{self, Child, Stdin};
+use super::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
@@ -20,11 +20,10 @@ const fn text(name: &'static str, placeholder: &'static str, help: &'static str)
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "watch",
     arguments: "[CHILD...]",
-    summary: "Waits for changes, and runs a program for each",
-    about: "Looks at keys, nodes, services, checks or events. Without a child it prints what there is, as JSON, and \
-            ends. With one it runs it once for what there is and then for each change, with the JSON on its standard \
-            input and the index in CONSUL_INDEX, until the child fails. The words of the child are joined by blanks \
-            and given to the shell.",
+    summary: "Watch for changes in Consul",
+    about: "Watch keys, nodes, services, checks or events. With CHILD, run it for the current value and again after each \
+            change, until it fails; its standard input is the value as JSON, and CONSUL_INDEX the index. The arguments \
+            are joined by blanks and passed to the shell. Without CHILD, print the current value as JSON and exit.",
     example: "consul watch -type=key -key=config/db cat\n\
               consul watch -type=service -service=web -passingonly=true /usr/local/bin/reload\n\
               consul watch -type=nodes",
@@ -33,23 +32,23 @@ pub(super) const SYNTAX: Syntax = Syntax {
             text(
                 "type",
                 "type",
-                "What to look at: key, keyprefix, services, nodes, service, checks or event.",
+                "Type of watch: key, keyprefix, services, nodes, service, checks or event. Required.",
             ),
-            text("key", "key", "With key: which one."),
-            text("prefix", "prefix", "With keyprefix: how the keys begin."),
-            text("service", "name", "With service: which one. With checks: those of this service."),
-            text("tag", "tag", "With service: only instances with this tag."),
-            text("passingonly", "bool", "With service: true for only instances that are well."),
+            text("key", "key", "Key to watch, for type key."),
+            text("prefix", "prefix", "Prefix of the keys to watch, for type keyprefix."),
+            text("service", "name", "Service to watch, for types service and checks."),
+            text("tag", "tag", "Watch only instances with this tag, for type service."),
+            text("passingonly", "bool", "Watch only passing instances if true, for type service."),
             text(
                 "state",
                 "state",
-                "With checks: those in this state, passing, warning, critical or any.",
+                "Watch only checks in this state: passing, warning, critical or any. For type checks.",
             ),
-            text("name", "name", "With event: only those of this name."),
+            text("name", "name", "Watch only events of this name, for type event."),
             text(
                 "stale",
                 "bool",
-                "True if any server may answer, also while there is no leader, with a state that may be old. Not with event.",
+                "Let any server respond if true, even without a leader. The result may be out of date. Not for type event.",
             ),
         ],
         http::DATACENTER,
@@ -57,30 +56,28 @@ pub(super) const SYNTAX: Syntax = Syntax {
     ],
 };
 
-/// How long a child may take to end that is told to.
+/// Time for a child to exit after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     if parsed.text("type").is_empty() {
-        console.say("Watch type must be specified\n");
-        console.say(SYNTAX.help());
-        return FAILED;
+        return usage_error(console, &SYNTAX, "Watch type must be specified");
     }
     let plan = match plan(parsed) {
         Ok(plan) => plan,
-        Err(why) => return http::failed(console, why),
+        Err(why) => return usage_error(console, &SYNTAX, why),
     };
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::failed(console, http::cannot_connect(&why)),
+        Err(why) => return http::fail(console, http::connect_error(&why)),
     };
     let line = parsed.arguments.join(" ");
-    let followed = http::wait_for(async {
-        let mut stopped = pin!(http::until_stopped(pending::<Result<(), String>>()));
+    let followed = http::block_on(async {
+        let mut stopped = pin!(http::until_signal(pending::<Result<(), String>>()));
         tokio::select! {
             biased;
             _ = &mut stopped => return Ok(()),
-            reached = reach(&client) => reached?,
+            reached = check_agent(&client) => reached?,
         }
         let mut watch = Watch::new(client, plan);
         loop {
@@ -92,28 +89,28 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             match next {
                 Ok(change) if line.is_empty() => {
                     let json = change.value.json_indented();
-                    console.say(json.map_err(|why| format!("Error encoding output: {why}"))?);
+                    console.println(json.map_err(|why| format!("Error encoding output: {why}"))?);
                     return Ok(());
                 }
                 Ok(change) => {
-                    if handle(&line, &change, console, stopped.as_mut()).await? {
+                    if run_handler(&line, &change, console, stopped.as_mut()).await? {
                         return Ok(());
                     }
                 }
                 Err(failure) => {
                     let now = jiff::Zoned::now().strftime("%Y/%m/%d %H:%M:%S").to_string();
-                    console.note(format_args!("{now} consul.watch: {failure}"));
+                    console.eprintln(format_args!("{now} consul.watch: {failure}"));
                 }
             }
         }
     });
     match followed {
         Ok(()) => OK,
-        Err(why) => http::failed(console, why),
+        Err(why) => http::fail(console, why),
     }
 }
 
-/// What the flags ask to look at.
+/// Parses the watch that the flags describe.
 fn plan(parsed: &Parsed) -> Result<Plan, String> {
     let mut parameters = Map::new();
     for name in ["type", "datacenter", "key", "prefix", "service", "tag", "state", "name"] {
@@ -136,17 +133,17 @@ fn plan(parsed: &Parsed) -> Result<Plan, String> {
     Plan::parse(parameters).map_err(|why| why.to_string())
 }
 
-/// Makes sure that there is an agent, since later nobody would hear that there is none.
-async fn reach(client: &Client) -> Result<(), String> {
+/// Returns an error if there is no agent; later connection errors are only logged and retried.
+async fn check_agent(client: &Client) -> Result<(), String> {
     match client.agent_node().await {
-        // An answer is an answer: access rules may hide from this token who the agent is.
+        // The agent responds, even if the token may not read its configuration.
         Ok(_) | Err(Error::Unexpected { code: 403, .. }) => Ok(()),
         Err(why) => Err(format!("Error querying Consul agent: {why}")),
     }
 }
 
-/// Runs the child for a change; true if the command is to end.
-async fn handle(
+/// Runs the child for a change; returns true if a signal arrived meanwhile.
+async fn run_handler(
     line: &str,
     change: &Change,
     console: &mut Console<'_>,
@@ -156,7 +153,7 @@ async fn handle(
     let mut json = change.value.json().map_err(|why| failed(why.to_string()))?;
     json.push('\n');
     let variables = [("CONSUL_INDEX", change.index.to_string())];
-    let input = Input::Bytes(json.into_bytes());
+    let input = Stdin::Bytes(json.into_bytes());
     let mut child = Child::start(&child::shell(console), line, &variables, input)
         .map_err(|why| failed(why.to_string()))?;
     let status = tokio::select! {
@@ -166,13 +163,13 @@ async fn handle(
     };
     let Some(status) = status else {
         child.terminate();
-        // Who is not through then is killed.
+        // Dropping the child kills it if it is still running.
         let _ = timeout(GRACE, child.wait()).await;
         return Ok(true);
     };
-    match child::complaint(status.map_err(|why| failed(why.to_string()))?) {
+    match child::exit_error(status.map_err(|why| failed(why.to_string()))?) {
         None => Ok(false),
-        Some(complaint) => Err(failed(complaint)),
+        Some(error) => Err(failed(error)),
     }
 }
 
@@ -180,26 +177,26 @@ async fn handle(
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use crate::command::stub::{Reply, Stub};
+    use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::consul;
 
-    /// An agent with one key, whose index moves with every question.
-    fn agent() -> Stub {
-        let asked = AtomicUsize::new(0);
-        Stub::tcp(move |question| {
-            if question.line.contains("/v1/agent/self") {
-                return Reply::ok(r#"{"Config":{"NodeName":"n"}}"#);
+    /// A mock agent with one key, whose index increases with each request.
+    fn agent() -> MockAgent {
+        let count = AtomicUsize::new(0);
+        MockAgent::tcp(move |request| {
+            if request.line.contains("/v1/agent/self") {
+                return MockResponse::ok(r#"{"Config":{"NodeName":"n"}}"#);
             }
             let indexes: [&[(&str, &str)]; 3] = [
                 &[("X-Consul-Index", "7")],
                 &[("X-Consul-Index", "8")],
                 &[("X-Consul-Index", "9")],
             ];
-            let number = asked.fetch_add(1, Ordering::SeqCst).min(2);
+            let number = count.fetch_add(1, Ordering::SeqCst).min(2);
             let value = ["NQ==", "NQ==", "Ng=="][number];
-            Reply {
+            MockResponse {
                 headers: indexes[number],
-                ..Reply::ok(format!(
+                ..MockResponse::ok(format!(
                     r#"[{{"LockIndex":0,"Key":"<k>","Flags":0,"Value":"{value}","CreateIndex":7,"ModifyIndex":7}}]"#
                 ))
             }
@@ -207,9 +204,9 @@ mod tests {
     }
 
     #[test]
-    fn prints_what_there_is() {
-        let stub = agent();
-        let address = format!("-http-addr={}", stub.address);
+    fn prints_the_current_value() {
+        let mock = agent();
+        let address = format!("-http-addr={}", mock.address);
         let printed =
             consul(&["watch", &address, "-type=key", "-key", "k", "-stale", "true"], b"", &[]);
         let expected = r#"{
@@ -222,28 +219,28 @@ mod tests {
     "Session": ""
 }
 "#;
-        assert_eq!((printed.status, printed.output.as_str()), (0, expected));
-        assert_eq!(stub.lines(), ["GET /v1/agent/self", "GET /v1/kv/k?stale="]);
+        assert_eq!((printed.status, printed.stdout.as_str()), (0, expected));
+        assert_eq!(mock.request_lines(), ["GET /v1/agent/self", "GET /v1/kv/k?stale="]);
 
-        let missing = Stub::tcp(|question| {
-            if question.line.contains("/v1/agent/self") {
-                Reply::status(403, "Permission denied")
+        let missing = MockAgent::tcp(|request| {
+            if request.line.contains("/v1/agent/self") {
+                MockResponse::status(403, "Permission denied")
             } else {
-                Reply::status(404, "")
+                MockResponse::status(404, "")
             }
         });
         let address = format!("-http-addr={}", missing.address);
         let printed = consul(&["watch", &address, "-type=key", "-key=k"], b"", &[]);
-        assert_eq!((printed.status, printed.output.as_str()), (0, "null\n"));
+        assert_eq!((printed.status, printed.stdout.as_str()), (0, "null\n"));
     }
 
     #[test]
     fn runs_a_child_for_each_change_until_it_fails() {
-        let stub = agent();
-        let address = format!("-http-addr={}", stub.address);
-        let room = tempfile::tempdir().unwrap();
-        let log = room.path().join("log").display().to_string();
-        // The value stays the same once, and the second different one is one too many.
+        let mock = agent();
+        let address = format!("-http-addr={}", mock.address);
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("log").display().to_string();
+        // The second response has a new index but the same value; the child fails at the third.
         let line =
             format!("echo $CONSUL_INDEX >> {log}; cat >> {log}; test $(wc -l < {log}) -lt 4");
         let printed = consul(
@@ -252,7 +249,7 @@ mod tests {
             &[("SHELL", "/bin/sh")],
         );
         assert_eq!(
-            (printed.status, printed.output.as_str()),
+            (printed.status, printed.stdout.as_str()),
             (1, "Error executing handler: exit status 1\n")
         );
         let fields = r#""CreateIndex":7,"ModifyIndex":7,"LockIndex":0,"Flags":0"#;
@@ -262,7 +259,7 @@ mod tests {
         );
         assert_eq!(std::fs::read_to_string(&log).unwrap(), expected);
         assert_eq!(
-            stub.lines(),
+            mock.request_lines(),
             [
                 "GET /v1/agent/self",
                 "GET /v1/kv/k",
@@ -277,13 +274,13 @@ mod tests {
             &[("SHELL", "/no/shell")],
         );
         assert_eq!(printed.status, 1);
-        assert!(printed.output.starts_with("Error executing handler: "), "{}", printed.output);
+        assert!(printed.stdout.starts_with("Error executing handler: "), "{}", printed.stdout);
     }
 
     #[test]
-    fn what_makes_no_sense_is_not_asked() {
-        let stub = agent();
-        let address = format!("-http-addr={}", stub.address);
+    fn invalid_arguments_send_no_request() {
+        let mock = agent();
+        let address = format!("-http-addr={}", mock.address);
         for (flags, output) in [
             (&["-type=moon"][..], "Unsupported watch type: moon\n"),
             (&["-type=key"], "Must specify a single key to watch\n"),
@@ -297,27 +294,24 @@ mod tests {
             ),
         ] {
             let printed = consul(&[&["watch", &address], flags].concat(), b"", &[]);
-            assert_eq!((printed.status, printed.output.as_str()), (1, output), "{flags:?}");
+            assert_eq!((printed.status, printed.stdout.as_str()), (1, output), "{flags:?}");
         }
         let printed = consul(&["watch", &address], b"", &[]);
         assert_eq!(printed.status, 1);
-        assert!(
-            printed.output.starts_with("Watch type must be specified\n\nUsage: consul watch "),
-            "{}",
-            printed.output
-        );
-        assert_eq!(stub.lines(), [""; 0]);
+        assert!(printed.stderr.starts_with("Usage: consul watch "), "{}", printed.stderr);
+        assert_eq!(printed.stdout, "Watch type must be specified\n");
+        assert_eq!(mock.request_lines(), [""; 0]);
     }
 
     #[test]
-    fn without_an_agent_it_ends() {
+    fn fails_without_an_agent() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         drop(listener);
         let flag = format!("-http-addr={address}");
         let printed = consul(&["watch", &flag, "-type=nodes"], b"", &[]);
         assert_eq!(
-            (printed.status, printed.output),
+            (printed.status, printed.stdout),
             (
                 1,
                 format!(

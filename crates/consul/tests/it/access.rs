@@ -1,48 +1,47 @@
-//! Every endpoint and every kind of token, before version 8 of access control and with it: who may, as HTTP shows it.
+//! Access control of every endpoint for every kind of token, with and without `acl_enforce_version_8`.
 //!
-//! The endpoints are those of the program's own list, so one that nobody has thought about here fails the test.
-//! `access.txt` has what comes out, one line for each request.
+//! The endpoints are those of the program's own list, so a new one without a request here fails the test.
+//! `access.txt` has the expected results, one line per request.
 
 use std::fmt::Write as _;
 use std::path::Path;
 
 use serde_json::json;
-use testkit::http::Answer;
+use testkit::http::Response;
 
 use crate::process::Agent;
 
-/// The tokens, as the columns of the table: without rules, not there, with a right to read everything, to write
-/// everything, and of management.
+/// The tokens, in the order of the table's columns: no rules, unknown token, read access, write access, management.
 const TOKENS: [&str; 5] = ["anonymous", "unknown", "reader", "writer", "root"];
 
-/// How the answers to different tokens are told apart.
+/// How to compare the responses for different tokens.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// Somebody may see less of it than others.
-    Shown,
-    /// Somebody may do it, or not. Before each attempt there is something new to do it to.
-    Done,
-    /// The same, and the agent is gone afterwards: only those are asked who may not change an agent.
-    Ends,
-    /// The answer has no end: only those are asked who may not look at an agent.
-    Endless,
+    /// A read, whose result may be filtered.
+    Read,
+    /// A write, which is allowed or not. Each attempt gets a new object.
+    Write,
+    /// A write that stops the agent; sent only with tokens that must be rejected.
+    Stops,
+    /// A read with an endless response; sent only with tokens that must be rejected.
+    Streams,
 }
 
-use Kind::{Done, Endless, Ends, Shown};
+use Kind::{Read, Stops, Streams, Write};
 
-/// A request: method, path and body, in which names in braces stand for what was made just before.
-type Asked = (&'static str, String, String);
+/// Method, path and body of a request. Names in braces are placeholders for new objects.
+type Request = (&'static str, String, String);
 
-/// What to ask an endpoint.
-fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Asked)>> {
+/// Returns the requests for an endpoint.
+fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
     let kv = "[{\"KV\":{\"Verb\":\"VERB\",\"Key\":\"app/x\",\"Value\":\"eA==\"}}]";
     let node = r#"{"Node":"NODE","Address":"10.0.0.9"}"#;
     let web = r#"{"Node":"other","Address":"10.0.0.7","Service":{"ID":"web","Service":"web"}}"#;
     let check = r#"{"Node":"other","Address":"10.0.0.7","Check":{"CheckID":"c","Name":"c"}}"#;
     let query = r#"{"Name":"NAME","Service":{"Service":"web"}}"#;
     let key = r#"{"Key":"cg8StVXbQJ0gPvMd9o7yrg=="}"#;
-    let get = |path: &str| (Shown, ("GET", path.to_owned(), String::new()));
-    let send = |method, path: &str, body: &str| (Done, (method, path.to_owned(), body.to_owned()));
+    let get = |path: &str| (Read, ("GET", path.to_owned(), String::new()));
+    let send = |method, path: &str, body: &str| (Write, (method, path.to_owned(), body.to_owned()));
     let put = |path: &str, body: &str| send("PUT", path, body);
     let same = || vec![get(path)];
     Some(match (method, path) {
@@ -56,7 +55,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Asked)>> {
         ("PUT", "/v1/txn") => vec![
             put(path, &kv.replace("VERB", "set")),
             put(path, &kv.replace("VERB", "check-index")),
-            (Shown, ("PUT", path.to_owned(), kv.replace("VERB", "get"))),
+            (Read, ("PUT", path.to_owned(), kv.replace("VERB", "get"))),
         ],
         ("ANY", "/v1/health/service/") => vec![get("/v1/health/service/web")],
         ("ANY", "/v1/health/checks/") => vec![get("/v1/health/checks/web")],
@@ -120,9 +119,9 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Asked)>> {
         }
         ("ANY", "/v1/agent/join/") => vec![put("/v1/agent/join/127.0.0.1:1", "")],
         ("ANY", "/v1/agent/force-leave/") => vec![put("/v1/agent/force-leave/nobody", "")],
-        ("PUT", "/v1/agent/leave") => vec![(Ends, ("PUT", path.to_owned(), String::new()))],
+        ("PUT", "/v1/agent/leave") => vec![(Stops, ("PUT", path.to_owned(), String::new()))],
         ("PUT", "/v1/agent/reload") => vec![put(path, "")],
-        ("GET", "/v1/agent/monitor") => vec![(Endless, ("GET", path.to_owned(), String::new()))],
+        ("GET", "/v1/agent/monitor") => vec![(Streams, ("GET", path.to_owned(), String::new()))],
         ("ANY", "/v1/agent/check/register") => vec![
             put(path, r#"{"Name":"node-check","TTL":"1h"}"#),
             put(path, r#"{"Name":"web-check","TTL":"1h","ServiceID":"web"}"#),
@@ -159,105 +158,105 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Asked)>> {
     })
 }
 
-/// An agent with rules, and things for them to be about.
-struct Ruled {
+/// An agent with ACLs and some data.
+struct AclAgent {
     agent: Agent,
-    made: u32,
+    created: u32,
 }
 
-impl Ruled {
-    fn start(room: &Path, enforce_version_8: bool) -> Self {
+impl AclAgent {
+    fn start(dir: &Path, enforce_version_8: bool) -> Self {
         let configuration = json!({
             "acl_datacenter": "dc1",
             "acl_default_policy": "deny",
             "acl_master_token": "root",
-            // Who brings no token here is the operator who sets the stage; the table's tokens are always brought.
+            // Requests without a token set up the data; requests of the table always have one.
             "acl_token": "root",
             "acl_enforce_version_8": enforce_version_8,
-            // They come when they like, and would change what is compared.
+            // Coordinate updates would change the responses.
             "disable_coordinates": true,
         });
-        let folder = room.join("conf");
-        std::fs::create_dir_all(&folder).unwrap();
-        std::fs::write(folder.join("acl.json"), configuration.to_string()).unwrap();
-        let flag = format!("-config-dir={}", folder.display());
-        let mut ruled = Self { agent: Agent::start_as(room, "one", &[&flag]), made: 0 };
+        let config_dir = dir.join("conf");
+        std::fs::create_dir_all(&config_dir).unwrap();
+        std::fs::write(config_dir.join("acl.json"), configuration.to_string()).unwrap();
+        let flag = format!("-config-dir={}", config_dir.display());
+        let mut agent = Self { agent: Agent::start_as(dir, "one", &[&flag]), created: 0 };
         for (token, access) in [("reader", "read"), ("writer", "write")] {
             let mut rules = format!("operator = \"{access}\" keyring = \"{access}\"\n");
             for kind in ["key", "service", "event", "query", "node", "session", "agent"] {
                 writeln!(rules, "{kind} \"\" {{ policy = \"{access}\" }}").unwrap();
             }
-            ruled.set("/v1/acl/create", &json!({"ID": token, "Rules": rules}).to_string());
+            agent.put_ok("/v1/acl/create", &json!({"ID": token, "Rules": rules}).to_string());
         }
-        ruled.set("/v1/kv/app/x", "x");
-        ruled.set("/v1/kv/other", "x");
-        ruled.set(
+        agent.put_ok("/v1/kv/app/x", "x");
+        agent.put_ok("/v1/kv/other", "x");
+        agent.put_ok(
             "/v1/catalog/register",
             r#"{"Node":"other","Address":"10.0.0.7","Service":{"ID":"web","Service":"web"},
                 "Checks":[{"CheckID":"up","Name":"up","ServiceID":"web"},{"CheckID":"c","Name":"c"}]}"#,
         );
-        // A single instance, since of several the order is drawn by lot, on a node that nothing is said to be wrong with.
-        ruled.set(
+        // A single instance, since the order of several is random, on a node without critical checks.
+        agent.put_ok(
             "/v1/catalog/register",
             r#"{"Node":"third","Address":"10.0.0.6","Service":{"ID":"api","Service":"api"}}"#,
         );
-        ruled.set("/v1/agent/service/register", r#"{"Name":"web"}"#);
-        ruled.set("/v1/agent/check/register", r#"{"Name":"mem","TTL":"1h"}"#);
-        ruled.set("/v1/event/fire/deploy", "");
-        let (session, query) = (ruled.make("{session}"), ruled.make("{query}"));
+        agent.put_ok("/v1/agent/service/register", r#"{"Name":"web"}"#);
+        agent.put_ok("/v1/agent/check/register", r#"{"Name":"mem","TTL":"1h"}"#);
+        agent.put_ok("/v1/event/fire/deploy", "");
+        let (session, query) = (agent.create("{session}"), agent.create("{query}"));
         assert!(session.len() == 36 && query.len() == 36);
-        ruled.agent.answers("/v1/event/list", "deploy");
-        ruled
+        agent.agent.wait_for_body("/v1/event/list", "deploy");
+        agent
     }
 
-    /// Does something that must succeed.
-    fn set(&mut self, path: &str, body: &str) -> Answer {
-        let answer = self.agent.request("PUT", path, body.as_bytes());
-        assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-        answer
+    /// Sends a `PUT` that must succeed.
+    fn put_ok(&mut self, path: &str, body: &str) -> Response {
+        let response = self.agent.request("PUT", path, body.as_bytes());
+        assert_eq!(response.status, 200, "{path}: {}", response.text());
+        response
     }
 
-    /// What stands for a name in braces.
-    fn make(&mut self, name: &str) -> String {
-        self.made += 1;
-        let fresh = format!("fresh-{}", self.made);
-        let id = |answer: &Answer| answer.json()["ID"].as_str().unwrap().to_owned();
+    /// Creates an object for a placeholder and returns its ID.
+    fn create(&mut self, name: &str) -> String {
+        self.created += 1;
+        let fresh = format!("fresh-{}", self.created);
+        let id = |response: &Response| response.json()["ID"].as_str().unwrap().to_owned();
         match name {
             "{session}" => {
                 let session = r#"{"Node":"other","Checks":[]}"#;
-                return id(&self.set("/v1/session/create", session));
+                return id(&self.put_ok("/v1/session/create", session));
             }
             "{query}" => {
                 let query = json!({"Name": fresh, "Service": {"Service": "api"}}).to_string();
-                let made = self.agent.request("POST", "/v1/query", query.as_bytes());
-                return id(&made);
+                let created = self.agent.request("POST", "/v1/query", query.as_bytes());
+                return id(&created);
             }
             "{node}" => {
                 let node = json!({
                     "Node": fresh, "Address": "10.0.0.8", "Service": {"ID": "s", "Service": "web"},
                     "Check": {"CheckID": "c", "Name": "c"},
                 });
-                self.set("/v1/catalog/register", &node.to_string());
+                self.put_ok("/v1/catalog/register", &node.to_string());
             }
             "{service}" => {
                 let service = json!({"Name": fresh}).to_string();
-                self.set("/v1/agent/service/register", &service);
+                self.put_ok("/v1/agent/service/register", &service);
             }
             "{check}" => {
                 let check = json!({"Name": fresh, "TTL": "1h"}).to_string();
-                self.set("/v1/agent/check/register", &check);
+                self.put_ok("/v1/agent/check/register", &check);
             }
             _ => {}
         }
         fresh
     }
 
-    /// The same request with what its names stand for.
-    fn filled(&mut self, (method, path, body): &Asked) -> Asked {
+    /// Replaces the placeholders of a request with new objects.
+    fn fill_placeholders(&mut self, (method, path, body): &Request) -> Request {
         let (mut path, mut body) = (path.clone(), body.clone());
         for name in ["{session}", "{query}", "{node}", "{service}", "{check}", "{fresh}"] {
             if path.contains(name) || body.contains(name) {
-                let value = self.make(name);
+                let value = self.create(name);
                 path = path.replace(name, &value);
                 body = body.replace(name, &value);
             }
@@ -265,57 +264,58 @@ impl Ruled {
         (method, path, body)
     }
 
-    fn ask(&self, token: &str, (method, path, body): &Asked) -> Answer {
-        let mark = if path.contains('?') { '&' } else { '?' };
-        let path = format!("{path}{mark}token={token}");
+    fn send(&self, token: &str, (method, path, body): &Request) -> Response {
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let path = format!("{path}{separator}token={token}");
         self.agent.request(method, &path, body.as_bytes())
     }
 
-    /// What each token comes to, in a word.
+    /// Sends a request with each token and returns the results.
     fn verdicts(
         &mut self,
         kind: Kind,
-        asked: &Asked,
+        request: &Request,
         enforce_version_8: bool,
     ) -> [&'static str; 5] {
         match kind {
-            Shown => {
-                let asked = self.filled(asked);
-                let whole = self.ask("root", &asked);
+            Read => {
+                let request = self.fill_placeholders(request);
+                let unfiltered = self.send("root", &request);
                 TOKENS.map(|token| {
-                    let answer = self.ask(token, &asked);
-                    let is_less = (answer.status, &answer.body) != (whole.status, &whole.body);
-                    verdict(&answer).unwrap_or(if is_less { "less" } else { "yes" })
+                    let response = self.send(token, &request);
+                    let is_filtered =
+                        (response.status, &response.body) != (unfiltered.status, &unfiltered.body);
+                    verdict(&response).unwrap_or(if is_filtered { "less" } else { "yes" })
                 })
             }
-            Done => TOKENS.map(|token| {
-                let asked = self.filled(asked);
-                verdict(&self.ask(token, &asked)).unwrap_or("yes")
+            Write => TOKENS.map(|token| {
+                let request = self.fill_placeholders(request);
+                verdict(&self.send(token, &request)).unwrap_or("yes")
             }),
-            Ends | Endless => TOKENS.map(|token| {
-                let may = match token {
+            Stops | Streams => TOKENS.map(|token| {
+                let is_allowed = match token {
                     "anonymous" | "unknown" => false,
-                    "reader" => kind == Endless,
+                    "reader" => kind == Streams,
                     _ => true,
                 };
-                if may || !enforce_version_8 {
+                if is_allowed || !enforce_version_8 {
                     return "-";
                 }
-                verdict(&self.ask(token, asked)).unwrap_or("yes")
+                verdict(&self.send(token, request)).unwrap_or("yes")
             }),
         }
     }
 }
 
-/// `None` if it was not refused for the token's sake.
-fn verdict(answer: &Answer) -> Option<&'static str> {
-    let text = answer.text();
-    match answer.status {
+/// Returns how the request was rejected; `None` if the token was accepted.
+fn verdict(response: &Response) -> Option<&'static str> {
+    let text = response.text();
+    match response.status {
         403 if text.contains("ACL not found") => Some("unknown"),
         403 => Some("no"),
-        // The texts about the keyring.
+        // Errors of the keyring endpoints.
         500 if text.contains("denied") => Some("no"),
-        // A transaction says it for each operation.
+        // Errors of a transaction's operations.
         409 if text.contains("Permission denied") => Some("no"),
         _ => None,
     }
@@ -323,25 +323,25 @@ fn verdict(answer: &Answer) -> Option<&'static str> {
 
 #[test]
 fn every_endpoint_and_every_kind_of_token() {
-    let rooms = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let [mut before, mut with] = [false, true]
-        .map(|version_8| Ruled::start(rooms[usize::from(version_8)].path(), version_8));
+    let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+    let [mut without, mut with] = [false, true]
+        .map(|version_8| AclAgent::start(dirs[usize::from(version_8)].path(), version_8));
     let mut table = String::from(
-        "# Who may: each of five tokens before version 8 of access control, and with it. Everything is denied by default.\n\
-         # no: refused; unknown: refused because there is no such token; less: shown less than management is; -: not asked.\n",
+        "# Access of five tokens, without and with acl_enforce_version_8. The default policy is deny.\n\
+         # no: rejected; unknown: rejected because the token doesn't exist; less: fewer results than for management; -: not sent.\n",
     );
     let columns = TOKENS.map(|token| format!("{token:<9} ")).concat();
     writeln!(table, "{:<84} {columns}| {}", "", columns.trim_end()).unwrap();
     for (method, path) in api::endpoints() {
         let requests = requests(method, path);
-        let requests = requests.unwrap_or_else(|| panic!("nobody says who may {method} {path}"));
-        for (kind, asked) in requests {
-            let row = [(&mut before, false), (&mut with, true)].map(|(ruled, version_8)| {
-                let verdicts = ruled.verdicts(kind, &asked, version_8);
+        let requests = requests.unwrap_or_else(|| panic!("no request for {method} {path}"));
+        for (kind, request) in requests {
+            let row = [(&mut without, false), (&mut with, true)].map(|(agent, version_8)| {
+                let verdicts = agent.verdicts(kind, &request, version_8);
                 verdicts.map(|verdict| format!("{verdict:<9} ")).concat()
             });
-            let (method, path, body) = &asked;
-            let what = match path.as_str() {
+            let (method, path, body) = &request;
+            let label = match path.as_str() {
                 "/v1/txn"
                 | "/v1/catalog/register"
                 | "/v1/catalog/deregister"
@@ -352,8 +352,8 @@ fn every_endpoint_and_every_kind_of_token() {
                 }
                 _ => format!("{method} {path}"),
             };
-            let what: String = what.chars().take(84).collect();
-            writeln!(table, "{what:<84} {}| {}", row[0], row[1].trim_end()).unwrap();
+            let label: String = label.chars().take(84).collect();
+            writeln!(table, "{label:<84} {}| {}", row[0], row[1].trim_end()).unwrap();
         }
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/access.txt");

@@ -1,8 +1,8 @@
-//! kill -9 at random moments: what was acknowledged is there afterwards, and nothing is half there.
+//! Kills a server with SIGKILL at random moments and checks that acknowledged writes survive and none is partial.
 //!
-//! A run is small by default. `cargo xtask crash` makes it long through the environment: `CRASH_ROUNDS`,
-//! `CRASH_RESTORE_ROUNDS`, and `CRASH_SEED`, which is printed so that the same moments can be tried again (what the
-//! machine does in between is not ours to repeat).
+//! There are few rounds by default. `cargo xtask crash` sets more by the environment variables `CRASH_ROUNDS` and
+//! `CRASH_RESTORE_ROUNDS`. `CRASH_SEED` repeats the random choices of a run, which prints it; the timing of the
+//! processes can't be repeated.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
@@ -12,26 +12,25 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::process::{Agent, PATIENCE};
+use crate::process::{Agent, TIMEOUT};
 use testkit::http::Client;
 
 const WRITERS: usize = 4;
-/// Keys of one writer that are set one by one.
+/// Number of keys per writer that are written one by one.
 const SINGLES: usize = 8;
-/// Keys of one writer that are only ever set together, by one transaction.
+/// Number of keys per writer that are always written together, by a transaction.
 const TOGETHER: usize = 8;
 
 #[test]
-fn every_acknowledged_write_survives_and_none_is_half_there() {
+fn acknowledged_writes_survive_and_are_atomic() {
     let rounds = number("CRASH_ROUNDS").unwrap_or(5);
-    let mut chance = Chance::seeded();
-    let folder = tempfile::tempdir().unwrap();
-    let mut writers: Vec<Writer> =
-        (0..WRITERS).map(|name| Writer::new(name, chance.next())).collect();
+    let mut rng = Rng::seeded();
+    let dir = tempfile::tempdir().unwrap();
+    let mut writers: Vec<Writer> = (0..WRITERS).map(|name| Writer::new(name, rng.next())).collect();
     let mut index = 0;
     for round in 0..rounds {
-        let agent = Agent::start(folder.path());
-        index = survived(&agent, &mut writers, index, round);
+        let agent = Agent::start(dir.path());
+        index = check_survived(&agent, &mut writers, index, round);
         let (acknowledged, acknowledgements) = channel();
         let address = agent.address;
         std::thread::scope(|scope| {
@@ -40,68 +39,62 @@ fn every_acknowledged_write_survives_and_none_is_half_there() {
                 scope.spawn(move || writer.write_until_killed(address, &acknowledged));
             }
             drop(acknowledged);
-            wait_for_a_moment(&mut chance, &acknowledgements);
+            wait_for_a_moment(&mut rng, &acknowledgements);
             agent.kill();
-            // The writers end by themselves: their connections are gone.
+            // The writers end when their connections break.
         });
     }
-    let agent = Agent::start(folder.path());
-    survived(&agent, &mut writers, index, rounds);
+    let agent = Agent::start(dir.path());
+    check_survived(&agent, &mut writers, index, rounds);
     let writes: u64 = writers.iter().map(|writer| writer.acknowledged).sum();
     println!("{rounds} kills, {writes} acknowledged writes, none lost");
-    assert!(writes > 0 || rounds == 0, "nothing was ever acknowledged, so nothing was tried");
+    assert!(writes > 0 || rounds == 0, "no write was acknowledged, so nothing was tested");
 }
 
-/// Lets a random number of writes pass, and then a random moment within the next one.
-fn wait_for_a_moment(chance: &mut Chance, acknowledgements: &Receiver<()>) {
-    for _ in 0..chance.below(300) {
+/// Waits for a random number of writes and then for a random time within the next one.
+fn wait_for_a_moment(rng: &mut Rng, acknowledgements: &Receiver<()>) {
+    for _ in 0..rng.below(300) {
         if acknowledgements.recv().is_err() {
-            // All writers gave up before the kill; what they saw is checked after it.
+            // All writers have ended before the kill; their writes are checked after it.
             return;
         }
     }
-    let moment = Instant::now() + Duration::from_micros(chance.below(2_000));
+    let moment = Instant::now() + Duration::from_micros(rng.below(2_000));
     while Instant::now() < moment {
         std::hint::spin_loop();
     }
 }
 
-/// One client that writes to keys of its own, and remembers what it was told.
+/// A client that writes to its own keys and records the responses.
 #[derive(Debug)]
 struct Writer {
     name: usize,
-    chance: Chance,
-    /// The last acknowledged value of each key of its own, and of the transaction's.
-    singles: [Memory; SINGLES],
-    together: Memory,
+    rng: Rng,
+    /// Expected values of the keys that are written one by one.
+    singles: [KeyHistory; SINGLES],
+    together: KeyHistory,
     acknowledged: u64,
 }
 
-/// What a key may hold after a kill: what was acknowledged last, or what was under way.
+/// The values that a key may have after a kill.
 #[derive(Debug, Default)]
-struct Memory {
+struct KeyHistory {
     acknowledged: Option<String>,
-    /// Sent and not answered: it may be there or not, but whole. `Some(None)` is a deletion.
-    under_way: Option<Option<String>>,
+    /// A write without a response, which may have been applied or not. `Some(None)` is a deletion.
+    in_flight: Option<Option<String>>,
 }
 
-impl Memory {
+impl KeyHistory {
     fn allows(&self, found: Option<&String>) -> bool {
         found == self.acknowledged.as_ref()
-            || self.under_way.as_ref().is_some_and(|value| found == value.as_ref())
+            || self.in_flight.as_ref().is_some_and(|value| found == value.as_ref())
     }
 }
 
 impl Writer {
     fn new(name: usize, seed: u64) -> Self {
-        let singles = std::array::from_fn(|_| Memory::default());
-        Self {
-            name,
-            chance: Chance(seed | 1),
-            singles,
-            together: Memory::default(),
-            acknowledged: 0,
-        }
+        let singles = std::array::from_fn(|_| KeyHistory::default());
+        Self { name, rng: Rng(seed | 1), singles, together: KeyHistory::default(), acknowledged: 0 }
     }
 
     fn write_until_killed(&mut self, address: SocketAddr, acknowledged: &Sender<()>) {
@@ -110,46 +103,46 @@ impl Writer {
         };
         while self.write_once(&mut client) {
             self.acknowledged += 1;
-            // The other side may have stopped counting.
+            // The receiver may be gone.
             let _ = acknowledged.send(());
         }
     }
 
-    /// False once the server is gone.
+    /// Sends a write. Returns false once the server is gone.
     fn write_once(&mut self, client: &mut Client) -> bool {
         let value = self.value();
-        let kind = self.chance.below(8);
-        let (memory, value, method, path, body) = match kind {
+        let kind = self.rng.below(8);
+        let (history, value, method, path, body) = match kind {
             0 | 1 => {
                 let body = transaction(self.name, &value);
                 (&mut self.together, Some(value), "PUT", "/v1/txn".to_owned(), body)
             }
             _ => {
-                let at = usize::try_from(self.chance.below(SINGLES as u64)).unwrap();
+                let at = usize::try_from(self.rng.below(SINGLES as u64)).unwrap();
                 let path = format!("/v1/kv/{}", single(self.name, at));
-                let memory = &mut self.singles[at];
+                let history = &mut self.singles[at];
                 if kind == 2 {
-                    (memory, None, "DELETE", path, String::new())
+                    (history, None, "DELETE", path, String::new())
                 } else {
-                    (memory, Some(value.clone()), "PUT", path, value)
+                    (history, Some(value.clone()), "PUT", path, value)
                 }
             }
         };
-        memory.under_way = Some(value);
-        match client.request(method, &path, body.as_bytes(), PATIENCE) {
+        history.in_flight = Some(value);
+        match client.request(method, &path, body.as_bytes(), TIMEOUT) {
             Ok(answer) => {
                 assert_eq!(answer.status, 200, "{method} {path}: {}", answer.text());
-                memory.acknowledged = memory.under_way.take().unwrap();
+                history.acknowledged = history.in_flight.take().unwrap();
                 true
             }
             Err(_) => false,
         }
     }
 
-    /// A value that no other write has, from a few bytes to many pages, so that half of it would show.
+    /// Returns a unique value, from a few bytes to many pages, so that a partial write would be noticed.
     fn value(&mut self) -> String {
-        let tag = format!("{:016x}.", self.chance.next());
-        let times = match self.chance.below(8) {
+        let tag = format!("{:016x}.", self.rng.next());
+        let times = match self.rng.below(8) {
             0 => 2_000,
             1 | 2 => 200,
             _ => 2,
@@ -174,8 +167,8 @@ fn transaction(writer: usize, value: &str) -> String {
     Value::from(operations).to_string()
 }
 
-/// Compares the server's keys with what the writers remember; returns the index that the server reports.
-fn survived(agent: &Agent, writers: &mut [Writer], index: u64, round: u64) -> u64 {
+/// Compares the server's keys with the expected values, and returns the server's index.
+fn check_survived(agent: &Agent, writers: &mut [Writer], index: u64, round: u64) -> u64 {
     let answer = agent.request("GET", "/v1/kv/crash/?recurse", b"");
     let now: u64 = answer.header("x-consul-index").unwrap_or("0").parse().unwrap();
     let kept = match answer.status {
@@ -188,9 +181,9 @@ fn survived(agent: &Agent, writers: &mut [Writer], index: u64, round: u64) -> u6
         Some(String::from_utf8(from_base64(row["Value"].as_str().unwrap())).unwrap())
     };
     for writer in writers {
-        for (at, memory) in writer.singles.iter_mut().enumerate() {
+        for (at, history) in writer.singles.iter_mut().enumerate() {
             let key = single(writer.name, at);
-            settle(memory, value(&key), &key, round);
+            settle(history, value(&key), &key, round);
         }
         let first = value(&together(writer.name, 0));
         for at in 1..TOGETHER {
@@ -198,7 +191,7 @@ fn survived(agent: &Agent, writers: &mut [Writer], index: u64, round: u64) -> u6
             assert_eq!(
                 brief(value(&key).as_ref()),
                 brief(first.as_ref()),
-                "round {round}: half a transaction at {key}"
+                "round {round}: partial transaction at {key}"
             );
         }
         settle(&mut writer.together, first, &together(writer.name, 0), round);
@@ -207,18 +200,18 @@ fn survived(agent: &Agent, writers: &mut [Writer], index: u64, round: u64) -> u6
     now
 }
 
-fn settle(memory: &mut Memory, found: Option<String>, key: &str, round: u64) {
+fn settle(history: &mut KeyHistory, found: Option<String>, key: &str, round: u64) {
     assert!(
-        memory.allows(found.as_ref()),
-        "round {round}: {key} holds {}; acknowledged was {}, under way {:?}",
+        history.allows(found.as_ref()),
+        "round {round}: {key} has {}; acknowledged: {}, in flight: {:?}",
         brief(found.as_ref()),
-        brief(memory.acknowledged.as_ref()),
-        memory.under_way.as_ref().map(|value| brief(value.as_ref())),
+        brief(history.acknowledged.as_ref()),
+        history.in_flight.as_ref().map(|value| brief(value.as_ref())),
     );
-    *memory = Memory { acknowledged: found, under_way: None };
+    *history = KeyHistory { acknowledged: found, in_flight: None };
 }
 
-/// Enough of a value to tell it from others.
+/// Abbreviates a value for messages.
 fn brief(value: Option<&String>) -> String {
     match value {
         Some(value) => format!("{} bytes of {:.20}", value.len(), value),
@@ -226,7 +219,7 @@ fn brief(value: Option<&String>) -> String {
     }
 }
 
-/// Two states that differ in every row, so that a mix of them can't look like either.
+/// One of two states that differ in every entry, so that a mixture is detected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Red,
@@ -257,12 +250,12 @@ impl State {
         }
     }
 
-    /// Makes this the server's state and returns an archive of it.
+    /// Creates this state on a new server and returns a snapshot of it.
     fn build(self) -> Vec<u8> {
-        let folder = tempfile::tempdir().unwrap();
-        let agent = Agent::start(folder.path());
+        let dir = tempfile::tempdir().unwrap();
+        let agent = Agent::start(dir.path());
         let name = self.name();
-        // Long enough that the archive takes several chunks of the log.
+        // Large enough for several restore chunks in the log.
         let value = base64(name.repeat(100).as_bytes());
         let keys: Vec<usize> = (0..self.keys()).collect();
         for keys in keys.chunks(64) {
@@ -270,23 +263,23 @@ impl State {
                 .iter()
                 .map(|key| serde_json::json!({"KV": {"Verb": "set", "Key": format!("state/{key:06}"), "Value": value}}))
                 .collect();
-            agent.expect("PUT", "/v1/txn", Value::from(operations).to_string().as_bytes());
+            agent.request_ok("PUT", "/v1/txn", Value::from(operations).to_string().as_bytes());
         }
         let node = serde_json::json!({"Node": name, "Address": "10.0.0.1", "Service": {"Service": name, "Port": 80}});
-        agent.expect("PUT", "/v1/catalog/register", node.to_string().as_bytes());
-        agent.expect("GET", "/v1/snapshot", b"")
+        agent.request_ok("PUT", "/v1/catalog/register", node.to_string().as_bytes());
+        agent.request_ok("GET", "/v1/snapshot", b"")
     }
 
-    /// Which of the two states the server is in; anything else fails the test.
+    /// Returns the state of a server, and fails if it is neither of the two.
     fn of(agent: &Agent, round: u64) -> Self {
         let rows: Value =
-            serde_json::from_slice(&agent.expect("GET", "/v1/kv/state/?recurse", b"")).unwrap();
+            serde_json::from_slice(&agent.request_ok("GET", "/v1/kv/state/?recurse", b"")).unwrap();
         let rows = rows.as_array().unwrap();
         let first = rows[0]["Value"].as_str().unwrap();
         let found = Self::BOTH
             .into_iter()
             .find(|state| base64(state.name().repeat(100).as_bytes()) == first);
-        let found = found.unwrap_or_else(|| panic!("round {round}: a value that nobody wrote"));
+        let found = found.unwrap_or_else(|| panic!("round {round}: unknown value"));
         assert_eq!(rows.len(), found.keys(), "round {round}: keys of {}", found.name());
         assert!(
             rows.iter().all(|row| row["Value"] == first),
@@ -294,7 +287,7 @@ impl State {
         );
         for state in Self::BOTH {
             let services =
-                agent.expect("GET", &format!("/v1/catalog/service/{}", state.name()), b"");
+                agent.request_ok("GET", &format!("/v1/catalog/service/{}", state.name()), b"");
             let services: Value = serde_json::from_slice(&services).unwrap();
             let expected = usize::from(state == found);
             assert_eq!(
@@ -309,28 +302,28 @@ impl State {
 }
 
 #[test]
-fn a_killed_restore_leaves_the_old_state_or_the_new_one() {
+fn an_interrupted_restore_leaves_the_old_or_the_new_state() {
     let rounds = number("CRASH_RESTORE_ROUNDS").unwrap_or(4);
-    let mut chance = Chance::seeded();
+    let mut rng = Rng::seeded();
     let archives = State::BOTH.map(|state| (state, state.build()));
     let archive = |state| &archives.iter().find(|(other, _)| *other == state).unwrap().1;
-    let folder = tempfile::tempdir().unwrap();
-    let agent = Agent::start(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
     let start = Instant::now();
-    agent.expect("PUT", "/v1/snapshot", archive(State::Red));
+    agent.request_ok("PUT", "/v1/snapshot", archive(State::Red));
     let usual = start.elapsed();
     agent.kill();
     let mut before = State::Red;
     let mut outcomes = [0, 0];
     for round in 0..rounds {
-        let agent = Agent::start(folder.path());
+        let agent = Agent::start(dir.path());
         assert_eq!(
             State::of(&agent, round),
             before,
             "round {round}: the state changed without a restore"
         );
         let wanted = before.other();
-        // What tells the states apart is all in this part.
+        // This part contains everything in which the states differ.
         let path = match round % 2 {
             0 => "/v1/snapshot",
             _ => "/v1/snapshot/part?only=catalog,kv",
@@ -339,13 +332,13 @@ fn a_killed_restore_leaves_the_old_state_or_the_new_one() {
         let mut client = agent.client();
         let acknowledged = std::thread::scope(|scope| {
             let restore = scope.spawn(move || {
-                let answer = client.request("PUT", path, archive(wanted), PATIENCE);
+                let answer = client.request("PUT", path, archive(wanted), TIMEOUT);
                 let _ = done.send(());
                 answer
             });
-            // A little more than it usually takes: some rounds kill it after the answer.
+            // Slightly longer than a restore, so that some rounds kill the server after the response.
             let span = u64::try_from(usual.as_micros()).unwrap() * 5 / 4;
-            let _ = answered.recv_timeout(Duration::from_micros(chance.below(span.max(1))));
+            let _ = answered.recv_timeout(Duration::from_micros(rng.below(span.max(1))));
             agent.kill();
             match restore.join().unwrap() {
                 Ok(answer) => {
@@ -355,7 +348,7 @@ fn a_killed_restore_leaves_the_old_state_or_the_new_one() {
                 Err(_) => false,
             }
         });
-        let agent = Agent::start(folder.path());
+        let agent = Agent::start(dir.path());
         let after = State::of(&agent, round);
         assert!(!acknowledged || after == wanted, "round {round}: an acknowledged restore is gone");
         outcomes[usize::from(after == wanted)] += 1;
@@ -368,7 +361,7 @@ fn a_killed_restore_leaves_the_old_state_or_the_new_one() {
     );
 }
 
-/// A number from the environment.
+/// Parses a number from an environment variable.
 fn number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
@@ -376,10 +369,10 @@ fn number(name: &str) -> Option<u64> {
 
 /// A small seeded generator (xorshift).
 #[derive(Debug)]
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
-    /// From `CRASH_SEED`, or from nowhere; printed, so that it can be given again.
+impl Rng {
+    /// Seeds the generator from `CRASH_SEED` or randomly, and prints the seed.
     #[allow(clippy::print_stdout, reason = "a failed test shows what it printed")]
     fn seeded() -> Self {
         let seed = number("CRASH_SEED")
@@ -395,7 +388,7 @@ impl Chance {
         self.0
     }
 
-    /// A number below `end`.
+    /// Returns a number below `end`.
     fn below(&mut self, end: u64) -> u64 {
         self.next() % end
     }

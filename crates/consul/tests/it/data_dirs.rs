@@ -1,5 +1,4 @@
-//! Data directories over which a server must not start: it says which file is the reason and what to do, and changes
-//! nothing.
+//! Data directories with which a server must refuse to start, without changing anything in them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,27 +6,27 @@ use std::process::Command;
 
 use crate::process::Agent;
 
-/// The directory of a single server that a release with format 1 left behind; see `fixtures/data`.
-fn released(room: &Path) -> PathBuf {
+/// Unpacks the data directory of a single server of a release with format 1 (`fixtures/data`).
+fn released(dir: &Path) -> PathBuf {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fixtures/data/format-1.tar.gz");
     let unpacked =
-        Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(room).arg("single").status();
+        Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir).arg("single").status();
     assert!(unpacked.unwrap().success());
-    let data = room.join("data");
-    fs::rename(room.join("single"), &data).unwrap();
+    let data = dir.join("data");
+    fs::rename(dir.join("single"), &data).unwrap();
     data.join("raft")
 }
 
-/// The error with which a server ends that starts here.
-fn refusal(room: &Path) -> String {
-    let (status, log) = Agent::refuse(room);
+/// Starts a server that fails, and returns its error message.
+fn refusal(dir: &Path) -> String {
+    let (status, log) = Agent::start_failing(dir);
     assert_eq!(status, Some(1), "{log}");
     let line = log.lines().find(|line| line.contains("Error starting agent"));
     line.unwrap_or_else(|| panic!("no error:\n{log}")).to_owned()
 }
 
-fn names(folder: &Path) -> Vec<String> {
-    let entries = fs::read_dir(folder).unwrap();
+fn names(dir: &Path) -> Vec<String> {
+    let entries = fs::read_dir(dir).unwrap();
     let mut names: Vec<String> =
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     names.sort_unstable();
@@ -35,14 +34,14 @@ fn names(folder: &Path) -> Vec<String> {
 }
 
 #[test]
-fn state_of_the_original_is_no_empty_state() {
-    let room = tempfile::tempdir().unwrap();
-    let data = room.path().join("data");
+fn refuses_a_data_directory_of_the_original() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
     fs::create_dir_all(data.join("raft/snapshots")).unwrap();
     fs::create_dir_all(data.join("serf")).unwrap();
     fs::write(data.join("raft/raft.db"), [0; 4096]).unwrap();
     fs::write(data.join("serf/local.snapshot"), "alive: n1 127.0.0.1:8301\n").unwrap();
-    let error = refusal(room.path());
+    let error = refusal(dir.path());
     for part in ["raft/raft.db", "consul snapshot save", "consul snapshot restore"] {
         assert!(error.contains(part), "{error}");
     }
@@ -52,23 +51,23 @@ fn state_of_the_original_is_no_empty_state() {
 }
 
 #[test]
-fn state_of_the_original_beside_our_own_is_a_warning() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
-    agent.expect("PUT", "/v1/kv/precious", b"yes");
+fn warns_about_old_files_of_the_original() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    agent.request_ok("PUT", "/v1/kv/precious", b"yes");
     agent.kill();
-    let theirs = room.path().join("data/raft/raft.db");
+    let theirs = dir.path().join("data/raft/raft.db");
     fs::write(&theirs, [0; 4096]).unwrap();
-    let agent = Agent::start(room.path());
-    assert_eq!(agent.expect("GET", "/v1/kv/precious?raw", b""), b"yes");
+    let agent = Agent::start(dir.path());
+    assert_eq!(agent.request_ok("GET", "/v1/kv/precious?raw", b""), b"yes");
     let warned = |line: &str| line.contains("WARNING") && line.contains("raft/raft.db");
     assert!(agent.log().lines().any(warned), "{}", agent.log());
 }
 
 #[test]
-fn a_file_of_a_later_release_is_refused_by_name() {
-    let room = tempfile::tempdir().unwrap();
-    let raft = released(room.path());
+fn refuses_files_of_a_later_release() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = released(dir.path());
     for name in names(&raft) {
         let path = raft.join(&name);
         let good = fs::read(&path).unwrap();
@@ -80,7 +79,7 @@ fn a_file_of_a_later_release_is_refused_by_name() {
         assert_eq!(later[7], b'1', "{name}");
         later[7] = b'2';
         fs::write(&path, &later).unwrap();
-        let error = refusal(room.path());
+        let error = refusal(dir.path());
         let expected = format!("raft/{name} has format 2, and this release knows format 1");
         assert!(error.contains(&expected), "{error}");
         assert!(error.contains("start that release again"), "{error}");
@@ -90,25 +89,25 @@ fn a_file_of_a_later_release_is_refused_by_name() {
 }
 
 #[test]
-fn a_server_does_not_start_without_its_newest_log_file() {
-    let room = tempfile::tempdir().unwrap();
-    let raft = released(room.path());
+fn refuses_to_start_without_the_latest_log_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = released(dir.path());
     let newest = raft.join("log-0000000000000002");
-    let aside = room.path().join("aside");
+    let aside = dir.path().join("aside");
     let refuses = || {
         fs::rename(&newest, &aside).unwrap();
-        let error = refusal(room.path());
+        let error = refusal(dir.path());
         assert!(error.contains("raft/log-0000000000000002 is missing"), "{error}");
         assert!(error.contains("new member"), "{error}");
         fs::rename(&aside, &newest).unwrap();
     };
-    // The release that wrote the directory kept no list of log files, but the checkpoint tells.
+    // That release wrote no manifest of log files, but the checkpoint refers to this one.
     refuses();
-    let agent = Agent::start(room.path());
-    agent.expect("PUT", "/v1/kv/precious", b"yes");
+    let agent = Agent::start(dir.path());
+    agent.request_ok("PUT", "/v1/kv/precious", b"yes");
     agent.kill();
     assert!(raft.join("manifest").is_file());
     refuses();
-    let agent = Agent::start(room.path());
-    assert_eq!(agent.expect("GET", "/v1/kv/precious?raw", b""), b"yes");
+    let agent = Agent::start(dir.path());
+    assert_eq!(agent.request_ok("GET", "/v1/kv/precious?raw", b""), b"yes");
 }

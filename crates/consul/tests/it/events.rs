@@ -1,4 +1,4 @@
-//! User events and remote exec between a server and a client agent, as the commands and HTTP show them.
+//! User events and remote execution between a server and a client agent.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
@@ -9,12 +9,12 @@ use std::time::Instant;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::process::{Agent, PATIENCE};
+use crate::process::{Agent, TIMEOUT};
 
-/// Longer than a busy machine is silent.
-const PATIENT: &str = "-wait=5s";
+/// Long enough for a busy machine to send the next result.
+const WAIT_FLAG: &str = "-wait=5s";
 
-/// How a command ended.
+/// Exit status and output of a command.
 #[derive(Debug, PartialEq, Eq)]
 struct Ended {
     status: Option<i32>,
@@ -35,7 +35,7 @@ fn command(agent: &Agent, words: &[&str]) -> Command {
     command
 }
 
-/// Runs `consul` with these words against this agent.
+/// Runs `consul` with these arguments and this agent.
 fn consul(agent: &Agent, words: &[&str], input: &[u8]) -> Ended {
     let mut child = command(agent, words).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input).unwrap();
@@ -47,52 +47,52 @@ fn consul(agent: &Agent, words: &[&str], input: &[u8]) -> Ended {
     }
 }
 
-/// Writes a configuration into this folder; the flags that bring it in.
-fn configured(room: &Path, configuration: &Value) -> [String; 1] {
-    let folder = room.join("conf");
-    std::fs::create_dir_all(&folder).unwrap();
-    std::fs::write(folder.join("more.json"), configuration.to_string()).unwrap();
-    [format!("-config-dir={}", folder.display())]
+/// Writes a configuration file and returns the flag that loads it.
+fn configured(dir: &Path, configuration: &Value) -> [String; 1] {
+    let config_dir = dir.join("conf");
+    std::fs::create_dir_all(&config_dir).unwrap();
+    std::fs::write(config_dir.join("more.json"), configuration.to_string()).unwrap();
+    [format!("-config-dir={}", config_dir.display())]
 }
 
-/// A server that takes no part in remote exec, and a client agent with a service that does.
+/// Starts a server without remote execution, and a client agent with remote execution and a service.
 fn pair(one: &Path, two: &Path) -> (Agent, Agent) {
     let server = Agent::start(one);
     let client = start_two(two, &server);
     (server, client)
 }
 
-fn start_two(room: &Path, server: &Agent) -> Agent {
+fn start_two(dir: &Path, server: &Agent) -> Agent {
     let configuration = json!({
         "service": {"id": "web-1", "name": "frontend", "tags": ["v1"]},
         "disable_remote_exec": false,
     });
-    let [flag] = configured(room, &configuration);
-    Agent::start_client(room, "two", server, &[&flag])
+    let [flag] = configured(dir, &configuration);
+    Agent::start_client(dir, "two", server, &[&flag])
 }
 
-/// The names of the events that an agent shows.
+/// Returns the names of events.
 fn names(list: &Value) -> Vec<String> {
     let events = list.as_array().unwrap().iter();
     events.map(|event| event["Name"].as_str().unwrap().to_owned()).collect()
 }
 
-/// Waits until the agent shows these events.
+/// Waits until the agent lists these events.
 fn shows(agent: &Agent, expected: &[&str]) -> Value {
     agent
-        .answers_so("/v1/event/list", &format!("shows {expected:?}"), |answer| {
+        .wait_for_response("/v1/event/list", &format!("shows {expected:?}"), |answer| {
             answer.status == 200 && names(&answer.json()) == expected
         })
         .json()
 }
 
 #[test]
-fn an_event_reaches_whom_it_is_for() {
+fn events_reach_the_selected_agents() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (server, client) = pair(one.path(), two.path());
     shows(&server, &[]);
 
-    // Asked before it comes; who waits is answered when it has come.
+    // A blocking query returns when the event arrives.
     let waiting = thread::scope(|scope| {
         let waiting =
             scope.spawn(|| client.request("GET", "/v1/event/list?index=1&name=deploy", b"").json());
@@ -110,9 +110,9 @@ fn an_event_reaches_whom_it_is_for() {
     );
     assert!(event["LTime"].as_u64().unwrap() > 0, "{event}");
 
-    // Fired by the server, for all; its order shows that the first wasn't for the server.
+    // This event is for all agents. Once the server has it, the previous one can't arrive there any more.
     let largest = vec![b'x'; 430];
-    server.expect("PUT", "/v1/event/fire/large", &largest);
+    server.request_ok("PUT", "/v1/event/fire/large", &largest);
     let refused = client.request("PUT", "/v1/event/fire/large", &vec![b'x'; 450]);
     assert_eq!(refused.status, 500);
     assert!(
@@ -127,10 +127,10 @@ fn an_event_reaches_whom_it_is_for() {
         "Error firing event: Unexpected response code: 500 (rpc error: No path to datacenter)\n";
     assert_eq!((refused.status, refused.out.as_str()), (Some(1), why));
 
-    // Who is started anew doesn't hear of them again.
+    // A restarted agent doesn't receive old events again.
     let file = two.path().join("data/serf/local.snapshot");
     let newest = all[1]["LTime"].as_u64().unwrap();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let known = std::fs::read_to_string(&file).unwrap_or_default();
         let clocks = known.lines().filter_map(|line| line.strip_prefix("event-clock: "));
@@ -142,19 +142,19 @@ fn an_event_reaches_whom_it_is_for() {
     }
     client.kill();
     let client = start_two(two.path(), &server);
-    server.expect("PUT", "/v1/event/fire/later", b"");
+    server.request_ok("PUT", "/v1/event/fire/later", b"");
     shows(&client, &["later"]);
     shows(&server, &["large", "later"]);
 }
 
 #[test]
-fn remote_exec_runs_where_it_is_switched_on() {
+fn remote_exec_runs_where_it_is_enabled() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (server, _client) = pair(one.path(), two.path());
     let done = |lines: &[&str]| lines.iter().flat_map(|line| [line, "\n"]).collect::<String>();
 
-    // At once, or it might come in two pieces from a machine that is busy.
-    let line = ["exec", PATIENT, "printf", "'hello\\nthere\\n';", "exit", "3"];
+    // Printed by one call, so that the output arrives in one chunk.
+    let line = ["exec", WAIT_FLAG, "printf", "'hello\\nthere\\n';", "exit", "3"];
     let ended = consul(&server, &line, b"");
     let expected = done(&[
         "    two: hello",
@@ -167,7 +167,7 @@ fn remote_exec_runs_where_it_is_switched_on() {
     assert_eq!(ended.errors, "");
 
     let script = b"#!/bin/sh\ntest -x \"$0\" && echo script\n";
-    let ended = consul(&server, &["exec", PATIENT, "-service=web", "-tag=v1", "-"], script);
+    let ended = consul(&server, &["exec", WAIT_FLAG, "-service=web", "-tag=v1", "-"], script);
     let expected = done(&[
         "    two: script",
         "    two:",
@@ -180,16 +180,16 @@ fn remote_exec_runs_where_it_is_switched_on() {
     let expected = "0 / 0 node(s) completed / acknowledged\n";
     assert_eq!((ended.status, ended.out.as_str()), (Some(0), expected));
     assert!(ended.errors.contains("\"disable_remote_exec\": false"), "{}", ended.errors);
-    server.prints("ignoring a remote exec event");
+    server.wait_for_log("ignoring a remote exec event");
 
-    // Neither is kept as an event, and nothing is left behind.
+    // The event isn't listed, and no key or session remains.
     shows(&server, &[]);
     assert_eq!(server.request("GET", "/v1/kv/_rexec?keys", b"").status, 404);
     assert_eq!(server.request("GET", "/v1/session/list", b"").text(), "[]");
 }
 
 #[test]
-fn who_interrupts_remote_exec_leaves_nothing_behind() {
+fn interrupted_remote_exec_cleans_up() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (server, client) = pair(one.path(), two.path());
     let note = two.path().join("pid");
@@ -204,11 +204,12 @@ fn who_interrupts_remote_exec_leaves_nothing_behind() {
     assert_eq!(child.wait().unwrap().code(), Some(1));
     out.read_to_string(&mut read).unwrap();
     assert!(!read.contains("completed / acknowledged"), "{read}");
-    server.answers_so("/v1/session/list", "shows no session", |answer| answer.text() == "[]");
-    server.answers_so("/v1/kv/_rexec?keys", "shows no keys", |answer| answer.status == 404);
+    server
+        .wait_for_response("/v1/session/list", "shows no session", |answer| answer.text() == "[]");
+    server.wait_for_response("/v1/kv/_rexec?keys", "shows no keys", |answer| answer.status == 404);
 
-    // The program goes on, but not without its agent.
-    let deadline = Instant::now() + PATIENCE;
+    // The remote command keeps running until its agent stops.
+    let deadline = Instant::now() + TIMEOUT;
     let pid = loop {
         if let Ok(text) = std::fs::read_to_string(&note) {
             break text.trim().to_owned();
@@ -221,7 +222,7 @@ fn who_interrupts_remote_exec_leaves_nothing_behind() {
         stat.contains("(sleep) S") || stat.contains("(sh) S")
     };
     client.signal(Signal::TERM);
-    client.ended();
+    client.wait_for_exit();
     while is_running() {
         assert!(Instant::now() < deadline);
         thread::park_timeout(std::time::Duration::from_millis(2));

@@ -1,11 +1,11 @@
-//! What an agent does that may open few files.
+//! An agent with a low limit on open files.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
 use crate::process::Agent;
 
-/// A connection as other members make it, if it is served: "requests, version 1", and a ping (`docs/rpc.md`).
+/// Opens an RPC connection and sends a ping (`docs/rpc.md`). Returns `None` if the agent closes the connection.
 fn call(address: SocketAddr) -> Option<TcpStream> {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.write_all(&[4, 1, 6, 0, 0, 0, 0, 0, 0, 0, 0]).ok()?;
@@ -16,11 +16,11 @@ fn call(address: SocketAddr) -> Option<TcpStream> {
 }
 
 #[test]
-fn connections_leave_files_for_the_log() {
-    let room = tempfile::tempdir().unwrap();
-    // 256 are kept for what is no connection, half of the others are for other members, and one address has a quarter of these.
-    let agent = Agent::start_with_files(room.path(), 256 + 64);
-    let calls: Vec<_> = (0..20).filter_map(|_| call(agent.calls)).collect();
+fn connections_leave_file_descriptors_for_the_log() {
+    let dir = tempfile::tempdir().unwrap();
+    // 256 descriptors are reserved; half of the others are for RPC, of which one address gets a quarter.
+    let agent = Agent::start_with_file_limit(dir.path(), 256 + 64);
+    let calls: Vec<_> = (0..20).filter_map(|_| call(agent.rpc_address)).collect();
     assert_eq!(calls.len(), 8, "{}", agent.log());
-    agent.expect("PUT", "/v1/kv/key", b"value");
+    agent.request_ok("PUT", "/v1/kv/key", b"value");
 }

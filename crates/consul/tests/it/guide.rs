@@ -1,7 +1,7 @@
-//! `docs/snapshots.md` as somebody who follows it: its blocks, in its order, in one folder.
+//! Executes the commands of `docs/snapshots.md`, in order, in one directory.
 //!
-//! A block `sh run` must succeed, `sh run=2` end with that status, `sh run=until` succeed within a while, and what
-//! `sh run=starts` starts goes on beside the others. A remark `<!-- run: … -->` is something that happens to the operator.
+//! A block `sh run` must succeed, `sh run=2` must exit with that status, `sh run=until` is repeated until it succeeds,
+//! and `sh run=starts` keeps running in the background. A comment `<!-- run: … -->` prepares the next step.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -11,70 +11,73 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
+use manual::Item;
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::process::{PATIENCE, free_ports};
+use crate::process::{TIMEOUT, free_ports};
 
-/// How a block is run.
+/// How to run a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum RunMode {
     Status(i32),
     Until,
-    Starts,
+    Background,
 }
 
-/// What the guide says next.
+/// A step of the guide.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
-    Run(Way, String),
-    /// All servers end, and their data is gone.
-    Lose,
-    /// A file of the repository is there under a name.
-    Put(String, String),
+    Run(RunMode, String),
+    /// Kill all servers and delete their data.
+    LoseServers,
+    /// Copy a file of the repository to this name.
+    CopyFile(String, String),
 }
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// The steps of a page.
+/// Parses the steps of a page.
 fn steps(page: &str) -> Vec<Step> {
     let mut steps = Vec::new();
-    let mut lines = page.lines();
-    while let Some(line) = lines.next() {
-        if let Some(remark) = line.strip_prefix("<!-- run: ") {
+    for item in manual::items(page) {
+        if let Item::Line(line) = item
+            && let Some(remark) = line.strip_prefix("<!-- run: ")
+        {
             let remark = remark.strip_suffix(" -->").expect("the end of a remark");
             steps.push(match remark.strip_prefix("put ").and_then(|it| it.split_once(" as ")) {
-                Some((file, name)) => Step::Put(file.to_owned(), name.to_owned()),
-                None if remark == "the servers are lost" => Step::Lose,
+                Some((file, name)) => Step::CopyFile(file.to_owned(), name.to_owned()),
+                None if remark == "the servers are lost" => Step::LoseServers,
                 None => panic!("unknown remark {remark:?}"),
             });
         }
-        let Some(info) = line.strip_prefix("```sh run") else {
+        let Item::Block { info, code } = item else { continue };
+        let Some(info) = info.strip_prefix("sh run") else {
             continue;
         };
         let way = match info {
-            "" => Way::Status(0),
-            "=until" => Way::Until,
-            "=starts" => Way::Starts,
-            status => Way::Status(status[1..].parse().expect("a status")),
+            "" => RunMode::Status(0),
+            "=until" => RunMode::Until,
+            "=starts" => RunMode::Background,
+            status => RunMode::Status(status[1..].parse().expect("a status")),
         };
-        let block = lines.by_ref().take_while(|line| *line != "```");
-        let script: Vec<&str> = block.map(|line| line.strip_prefix("$ ").unwrap_or(line)).collect();
+        let script: Vec<&str> =
+            code.lines().map(|line| line.strip_prefix("$ ").unwrap_or(line)).collect();
         steps.push(Step::Run(way, script.join("\n")));
     }
     steps
 }
 
-/// Where the guide is followed. What it started ends with it.
-struct Room {
+/// The directory in which the guide is executed. Dropping it kills the background processes.
+struct Sandbox {
     folder: tempfile::TempDir,
     address: String,
     started: Vec<Child>,
 }
 
-impl Room {
-    /// A folder with a program `consul` in it, whose agents listen on free ports.
+impl Sandbox {
+    /// Creates a directory with a wrapper of `consul` whose agents listen on free ports.
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let [http, server, serf_lan, serf_wan, dns] = free_ports();
@@ -110,14 +113,14 @@ impl Room {
         shell
     }
 
-    fn run(&mut self, way: Way, script: &str) {
-        let deadline = Instant::now() + PATIENCE;
+    fn run(&mut self, way: RunMode, script: &str) {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            if way == Way::Starts {
+            if way == RunMode::Background {
                 let log =
                     File::create(self.folder.path().join(format!(".log-{}", self.started.len())))
                         .unwrap();
-                // A group of its own, so that the shell ends together with what it runs.
+                // In a process group of its own, so that the shell can be killed with its children.
                 let child = self
                     .shell(script)
                     .process_group(0)
@@ -128,11 +131,11 @@ impl Room {
                 return;
             }
             let output = self.shell(script).output().unwrap();
-            let expected = if let Way::Status(status) = way { status } else { 0 };
+            let expected = if let RunMode::Status(status) = way { status } else { 0 };
             if output.status.code() == Some(expected) {
                 return;
             }
-            let is_over = way != Way::Until || Instant::now() > deadline;
+            let is_over = way != RunMode::Until || Instant::now() > deadline;
             assert!(
                 !is_over,
                 "{script}\nended with {}\n{}{}\n{}",
@@ -141,7 +144,7 @@ impl Room {
                 String::from_utf8_lossy(&output.stderr),
                 self.logs()
             );
-            // Asked again soon; nothing tells when another process is ready.
+            // There is no event for another process becoming ready, so poll.
             std::thread::park_timeout(std::time::Duration::from_millis(20));
         }
     }
@@ -153,54 +156,54 @@ impl Room {
 
     fn end_all(&mut self) {
         for mut child in std::mem::take(&mut self.started) {
-            // It may have ended by itself.
+            // This fails if the process has exited already.
             let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
             let _ = child.wait();
         }
     }
 }
 
-impl Drop for Room {
+impl Drop for Sandbox {
     fn drop(&mut self) {
         self.end_all();
     }
 }
 
 #[test]
-fn the_guide_to_snapshots_can_be_followed() {
+fn the_commands_of_the_snapshot_guide_work() {
     let page = fs::read_to_string(root().join("docs/snapshots.md")).unwrap();
     let mut left = VecDeque::from(steps(&page));
     assert!(left.len() > 20, "the page has too few steps: {left:?}");
-    let mut room = Room::new();
+    let mut dir = Sandbox::new();
     while let Some(step) = left.pop_front() {
         match step {
-            Step::Run(way, script) => room.run(way, &script),
-            Step::Lose => {
-                room.end_all();
-                fs::remove_dir_all(room.folder.path().join("data")).unwrap();
+            Step::Run(way, script) => dir.run(way, &script),
+            Step::LoseServers => {
+                dir.end_all();
+                fs::remove_dir_all(dir.folder.path().join("data")).unwrap();
             }
-            Step::Put(file, name) => {
-                fs::copy(root().join(file), room.folder.path().join(name)).unwrap();
+            Step::CopyFile(file, name) => {
+                fs::copy(root().join(file), dir.folder.path().join(name)).unwrap();
             }
         }
     }
 }
 
 #[test]
-fn steps_are_read_from_a_page() {
+fn parses_the_steps_of_a_page() {
     let page = "a\n```sh run=2\n$ x \\\n  y\n$ z\n```\n```sh\nnot this\n```\n<!-- run: put a as b -->\n<!-- run: the servers are lost -->\n```sh run=until\n$ u\n```\n";
     let expected = [
-        Step::Run(Way::Status(2), "x \\\n  y\nz".to_owned()),
-        Step::Put("a".to_owned(), "b".to_owned()),
-        Step::Lose,
-        Step::Run(Way::Until, "u".to_owned()),
+        Step::Run(RunMode::Status(2), "x \\\n  y\nz".to_owned()),
+        Step::CopyFile("a".to_owned(), "b".to_owned()),
+        Step::LoseServers,
+        Step::Run(RunMode::Until, "u".to_owned()),
     ];
     assert_eq!(steps(page), expected);
 }
 
 #[test]
-fn units_call_the_program_as_it_can_be_called() {
-    let room = Room::new();
+fn service_units_have_valid_command_lines() {
+    let dir = Sandbox::new();
     for file in [
         "systemd/consul-snapshot.service",
         "systemd/consul-snapshot-once.service",
@@ -213,14 +216,14 @@ fn units_call_the_program_as_it_can_be_called() {
         let call = &text[at + "/usr/local/bin/".len()..];
         let end = call.find(['\n', '>']).unwrap_or(call.len());
         let call = call[..end].trim_end_matches(" 2");
-        // Everything is understood but for the folder, which isn't there.
+        // The only error is the missing directory.
         let asked = call
             .replace("/etc/consul-snapshot.d", "missing")
             .replace("/etc/consul.d", "missing")
             .replace("/var/lib/consul", "data");
-        let output = room.shell(&asked).output().unwrap();
-        let said = String::from_utf8_lossy(&output.stdout).into_owned()
+        let output = dir.shell(&asked).output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout).into_owned()
             + &String::from_utf8_lossy(&output.stderr);
-        assert!(said.contains("missing") && !said.contains("flag provided"), "{file}: {said}");
+        assert!(text.contains("missing") && !text.contains("flag provided"), "{file}: {text}");
     }
 }

@@ -1,4 +1,4 @@
-//! `consul lock`: what stands in the store meanwhile, what is printed, and what becomes of the child.
+//! `consul lock`: keys and sessions, output, and the fate of the child.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Command, Stdio};
@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::process::{Agent, PATIENCE};
+use crate::process::{Agent, TIMEOUT};
 
-/// A command that runs. Killed when dropped.
+/// A running `consul lock`. Killed when dropped.
 struct Running {
     child: Child,
     out: std::io::Lines<BufReader<std::process::ChildStdout>>,
 }
 
-/// How a command ended, and what else it printed.
+/// Exit status and remaining output of a command.
 #[derive(Debug, PartialEq, Eq)]
 struct Ended {
     status: Option<i32>,
@@ -23,7 +23,7 @@ struct Ended {
 }
 
 impl Running {
-    /// Starts `consul lock` with these words.
+    /// Starts `consul lock` with these arguments.
     fn start(agent: &Agent, words: &[&str]) -> Self {
         Self::start_by(Command::new(env!("CARGO_BIN_EXE_consul")), agent, words)
     }
@@ -42,7 +42,7 @@ impl Running {
         Self { child, out }
     }
 
-    /// The next line that it or its child prints.
+    /// Returns the next line that the command or its child prints.
     fn line(&mut self) -> String {
         self.out.next().unwrap().unwrap()
     }
@@ -55,9 +55,9 @@ impl Running {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// Waits for its end.
+    /// Waits for the command to exit.
     fn ended(mut self) -> Ended {
-        // Its end of input, should its child wait for that.
+        // Close standard input, in case the child waits for that.
         drop(self.child.stdin.take());
         let out = self.out.by_ref().map(Result::unwrap).collect();
         let status = self.child.wait().unwrap().code();
@@ -67,7 +67,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended; then there is nothing to kill.
+        // This fails if the command has exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -82,7 +82,7 @@ fn lines(lines: &[&str]) -> Vec<String> {
     lines.iter().map(|&line| line.to_owned()).collect()
 }
 
-/// What stands in a key; null if there is none.
+/// Returns the entry of a key; null if the key doesn't exist.
 fn key(agent: &Agent, key: &str) -> Value {
     let path = format!("/v1/kv/{key}");
     agent.request("GET", &path, b"").json()[0].clone()
@@ -93,18 +93,18 @@ fn sessions(agent: &Agent) -> Vec<Value> {
     all.as_array().unwrap().clone()
 }
 
-/// Waits until somebody has locked a key; its session.
-fn holder(agent: &Agent, path: &str) -> String {
+/// Waits until a key is locked and returns its session.
+fn wait_for_holder(agent: &Agent, path: &str) -> String {
     let path = format!("/v1/kv/{path}");
-    let answer =
-        agent.answers_so(&path, "is locked", |answer| answer.json()[0]["Session"].is_string());
+    let answer = agent
+        .wait_for_response(&path, "is locked", |answer| answer.json()[0]["Session"].is_string());
     answer.json()[0]["Session"].as_str().unwrap().to_owned()
 }
 
 #[test]
 fn a_child_runs_under_the_lock() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
     let mut running = Running::start(
         &agent,
         &[
@@ -135,14 +135,14 @@ fn a_child_runs_under_the_lock() {
     assert_eq!((&session["TTL"], &session["Behavior"]), (&json!("15s"), &json!("release")));
     assert_eq!(session["LockDelay"], json!(15_000_000_000_u64));
 
-    // Who else wants it waits, or gives up.
+    // Other instances wait or give up.
     let refused = "Shutdown triggered or timeout during lock acquisition";
     assert_eq!(ends(&agent, &["-try=30ms", "p", "echo never"]), (Some(1), lines(&[refused])));
     let conflict = "Lock acquisition failed: Existing key does not match semaphore use";
     assert_eq!(ends(&agent, &["-n=2", "p", "echo never"]), (Some(1), lines(&[conflict])));
     let mut next = Running::start(&agent, &["-name=next", "-verbose", "p", "echo mine"]);
     next.prints("Setting up lock at path: p/.lock");
-    agent.answers("/v1/session/list", r#""Name":"next""#);
+    agent.wait_for_body("/v1/session/list", r#""Name":"next""#);
 
     let mut input = running.child.stdin.take().unwrap();
     input.write_all(b"go on\n").unwrap();
@@ -160,8 +160,8 @@ fn a_child_runs_under_the_lock() {
 
 #[test]
 fn some_children_run_under_a_semaphore() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
     let start = || {
         let mut running =
             Running::start(&agent, &["-n=2", "-pass-stdin", "s", "echo in; read x || :"]);
@@ -181,7 +181,7 @@ fn some_children_run_under_a_semaphore() {
     }
     ids.sort_unstable();
     let value = format!(r#"{{"Limit":2,"Holders":{{"{}":true,"{}":true}}}}"#, ids[0], ids[1]);
-    let raw = agent.expect("GET", "/v1/kv/s/.lock?raw", b"");
+    let raw = agent.request_ok("GET", "/v1/kv/s/.lock?raw", b"");
     assert_eq!(String::from_utf8(raw).unwrap(), value);
 
     let refused = "Shutdown triggered or timeout during lock acquisition";
@@ -202,9 +202,9 @@ fn some_children_run_under_a_semaphore() {
 }
 
 #[test]
-fn a_lost_lock_ends_the_child() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
+fn a_lost_lock_terminates_the_child() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
     for flag in ["-n=1", "-n=2"] {
         let words = [
             flag,
@@ -215,7 +215,7 @@ fn a_lost_lock_ends_the_child() {
         let mut running = Running::start(&agent, &words);
         while running.line() != "in" {}
         let id = sessions(&agent)[0]["ID"].as_str().unwrap().to_owned();
-        agent.expect("PUT", &format!("/v1/session/destroy/{id}"), b"");
+        agent.request_ok("PUT", &format!("/v1/session/destroy/{id}"), b"");
         running.prints("Lock lost, killing child");
         assert!(running.line().starts_with("Terminating child pid "));
         running.prints("bye");
@@ -226,16 +226,16 @@ fn a_lost_lock_ends_the_child() {
 }
 
 #[test]
-fn a_signal_ends_the_child_and_gives_the_lock_back() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
+fn a_signal_terminates_the_child_and_releases_the_lock() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
     for (signal, flags) in [(Signal::TERM, &[][..]), (Signal::INT, &["-child-exit-code"])] {
         let words = [flags, &["p", "echo in; exec sleep 600"]].concat();
         let mut running = Running::start(&agent, &words);
         running.prints("in");
-        // One who waits is told as well, and never starts its child.
+        // A waiting instance exits too, without starting its child.
         let waiting = Running::start(&agent, &["-name=waiting", "p", "echo never"]);
-        agent.answers("/v1/session/list", r#""Name":"waiting""#);
+        agent.wait_for_body("/v1/session/list", r#""Name":"waiting""#);
         waiting.signal(signal);
         let refused = "Shutdown triggered or timeout during lock acquisition";
         let ended = waiting.ended();
@@ -250,46 +250,46 @@ fn a_signal_ends_the_child_and_gives_the_lock_back() {
 }
 
 #[test]
-fn a_child_that_does_not_want_to_end_is_killed() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
+fn a_child_that_ignores_sigterm_is_killed() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
     let stubborn = "trap '' TERM; echo in; while :; do read x || sleep 0.01; done";
     let mut running = Running::start(&agent, &["-verbose", "p", stubborn]);
     while running.line() != "in" {}
-    let told = Instant::now();
+    let signaled = Instant::now();
     running.signal(Signal::TERM);
     running.prints("Shutdown triggered, killing child");
     let pid = running.line();
     let pid = pid.strip_prefix("Terminating child pid ").unwrap().to_owned();
-    // As long as it lives, it runs under the lock.
-    holder(&agent, "p/.lock");
+    // The lock is held as long as the child is running.
+    wait_for_holder(&agent, "p/.lock");
     running.prints("Child did not exit after grace period of 5s");
-    assert!(told.elapsed().as_secs() >= 5 && told.elapsed() < PATIENCE);
+    assert!(signaled.elapsed().as_secs() >= 5 && signaled.elapsed() < TIMEOUT);
     running.prints(&format!("Killing child pid {pid}"));
     assert_eq!(running.ended(), Ended { status: Some(0), out: lines(&["Cleanup succeeded"]) });
     assert_eq!(key(&agent, "p/.lock"), json!(null));
 }
 
-/// Whether a process lives; one that nobody has waited for doesn't.
-fn lives(process: &str) -> bool {
+/// Returns whether a process is running; a zombie isn't.
+fn is_alive(process: &str) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with(['Z', 'X']))
 }
 
-/// Waits until a process has ended.
+/// Waits until a process has exited.
 fn ends_soon(process: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    while lives(process) {
-        assert!(Instant::now() < deadline, "process {process} goes on");
+    let deadline = Instant::now() + TIMEOUT;
+    while is_alive(process) {
+        assert!(Instant::now() < deadline, "process {process} is still running");
         std::thread::park_timeout(Duration::from_millis(2));
     }
 }
 
 #[test]
-fn whatever_ends_the_command_ends_all_that_runs_under_the_lock() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
-    // A child with a child of its own, one in the background, one in another session, and a daemon.
+fn all_descendants_end_with_the_command() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    // A child with a foreground process, a background process, one in another session, and a daemon.
     let child = "\
         (setsid sh -c 'echo daemon $$; exec sleep 600 >/dev/null 2>&1' &); \
         setsid sh -c 'echo $$; exec sleep 600' & \
@@ -299,7 +299,7 @@ fn whatever_ends_the_command_ends_all_that_runs_under_the_lock() {
         Signal::HUP,
         Signal::QUIT,
         Signal::TERM,
-        // Nothing in the command gets to run after these.
+        // The command can't handle these.
         Signal::KILL,
         Signal::USR1,
     ] {
@@ -312,29 +312,29 @@ fn whatever_ends_the_command_ends_all_that_runs_under_the_lock() {
         let ended = running.ended();
         assert_eq!(ended.status, is_orderly.then_some(0), "{signal:?}");
         for process in others {
-            // The lock is given back only after all of them.
-            assert!(!is_orderly || !lives(process), "{signal:?}: {process}");
+            // The lock is released only after all of them have exited.
+            assert!(!is_orderly || !is_alive(process), "{signal:?}: {process}");
             ends_soon(process);
         }
         let daemon = daemons[0].trim_start_matches("daemon ");
-        assert!(lives(daemon), "{signal:?}");
+        assert!(is_alive(daemon), "{signal:?}");
         let daemon = Pid::from_raw(daemon.parse().unwrap()).unwrap();
         kill_process(daemon, Signal::KILL).unwrap();
         if !is_orderly {
-            // Or the next one would wait for the session to expire.
-            let id = holder(&agent, "p/.lock");
-            agent.expect("PUT", &format!("/v1/session/destroy/{id}"), b"");
-            agent.expect("DELETE", "/v1/kv/p/.lock", b"");
+            // Otherwise the next round would wait for the session to expire.
+            let id = wait_for_holder(&agent, "p/.lock");
+            agent.request_ok("PUT", &format!("/v1/session/destroy/{id}"), b"");
+            agent.request_ok("DELETE", "/v1/kv/p/.lock", b"");
         }
     }
 }
 
 #[test]
-fn a_hang_up_that_was_ignored_stays_so() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
+fn an_ignored_sighup_stays_ignored() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
     let mut command = Command::new("sh");
-    // As nohup does it.
+    // Like nohup.
     command.args(["-c", "trap '' HUP; exec \"$0\" \"$@\""]);
     command.arg(env!("CARGO_BIN_EXE_consul"));
     let words = ["-pass-stdin", "p", "echo in; read line; echo $line"];
@@ -348,18 +348,18 @@ fn a_hang_up_that_was_ignored_stays_so() {
 }
 
 #[test]
-fn statuses() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
-    let complaint = ["Error running handler: exit status 3", "exit status 3"];
+fn exit_statuses() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    let failed = ["Error running handler: exit status 3", "exit status 3"];
     let by =
         |signal| [format!("Error running handler: signal: {signal}"), format!("signal: {signal}")];
     let (terminated, killed) = (by("terminated"), by("killed"));
     let terminated = terminated.each_ref().map(String::as_str);
     let killed = killed.each_ref().map(String::as_str);
     for (words, status, printed) in [
-        (&["p", "exit 3"][..], 0, &complaint[..]),
-        (&["-child-exit-code", "p", "exit 3"], 2, &complaint),
+        (&["p", "exit 3"][..], 0, &failed[..]),
+        (&["-child-exit-code", "p", "exit 3"], 2, &failed),
         (&["p", "kill -TERM $$"], 0, &terminated),
         (&["p", "kill -KILL $$"], 0, &killed),
         (&["-child-exit-code", "p", "exit 0"], 0, &[]),
@@ -367,7 +367,7 @@ fn statuses() {
     ] {
         assert_eq!(ends(&agent, words), (Some(status), lines(printed)), "{words:?}");
     }
-    // Without an agent there is nothing to wait for.
+    // Without an agent the command fails at once.
     let address = agent.address;
     agent.kill();
     let output = Command::new(env!("CARGO_BIN_EXE_consul"))

@@ -1,15 +1,16 @@
-//! The built program, from outside.
+//! End-to-end tests of the built program.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test and shows the location")]
 
 mod access;
+mod cli_page;
 mod crash;
 mod data_dirs;
+mod dns_client;
 mod events;
 mod files;
 mod guide;
 mod lock;
-mod names;
 mod notify;
 mod process;
 mod services;

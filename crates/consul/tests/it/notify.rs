@@ -1,4 +1,4 @@
-//! What a running agent tells the service manager.
+//! Notifications to the service manager (`sd_notify`).
 
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -6,9 +6,9 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use rustix::process::Signal;
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::process::{Agent, PATIENCE};
+use crate::process::{Agent, TIMEOUT};
 
-/// The next message that isn't a sign of life or a wish for more time.
+/// Returns the next message, except for watchdog pings and timeout extensions.
 fn next(socket: &UnixDatagram) -> String {
     loop {
         let message = any(socket);
@@ -25,18 +25,18 @@ fn any(socket: &UnixDatagram) -> String {
 }
 
 #[test]
-fn the_service_manager_hears_how_it_is() {
-    let room = tempfile::tempdir().unwrap();
-    let place = room.path().join("notify").display().to_string();
+fn notifies_the_service_manager() {
+    let dir = tempfile::tempdir().unwrap();
+    let place = dir.path().join("notify").display().to_string();
     let abstract_name = format!("consul-test-{}", std::process::id());
     for (place, address) in [
         (place.clone(), SocketAddr::from_pathname(&place).unwrap()),
         (format!("@{abstract_name}"), SocketAddr::from_abstract_name(&abstract_name).unwrap()),
     ] {
         let socket = UnixDatagram::bind_addr(&address).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         let variables = [("NOTIFY_SOCKET", &*place), ("WATCHDOG_USEC", "20000")];
-        let agent = Agent::start_with_variables(room.path(), &variables);
+        let agent = Agent::start_with_env(dir.path(), &variables);
         let ready = "READY=1\nSTATUS=Serving one in dc1";
         assert_eq!(next(&socket), ready);
 
@@ -49,10 +49,10 @@ fn the_service_manager_hears_how_it_is() {
         assert!(at.unwrap() / 1_000_000 >= before, "{reloading}");
         assert_eq!(next(&socket), ready);
 
-        // Signs of life come as long as it works.
+        // Watchdog pings continue.
         while any(&socket) != "WATCHDOG=1" {}
         agent.signal(Signal::TERM);
         assert_eq!(next(&socket), "STOPPING=1\nSTATUS=Stopping");
-        agent.ended();
+        agent.wait_for_exit();
     }
 }

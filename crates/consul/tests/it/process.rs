@@ -1,4 +1,4 @@
-//! The built program as a process: started on free ports, waited for, killed.
+//! Runs the built program as a process on free ports.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use testkit::http::{Answer, Client};
+use testkit::http::{Client, Response};
 
-/// How long a server may take to come up, on a machine that is busy with other tests.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for everything that an agent does, on a machine that is busy with other tests.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often an agent is started anew because its port was taken between finding it free and binding it.
+/// Maximum attempts to start an agent if another process takes one of its ports before it does.
 const STARTS_MAX: usize = 5;
 
-/// A server that needs no other.
+/// Flags of a single-server cluster.
 const SERVER: &[&str] = &["-server", "-bootstrap"];
 
 fn program() -> Command {
@@ -26,126 +26,119 @@ fn program() -> Command {
 pub(crate) struct Agent {
     child: Child,
     pub(crate) address: SocketAddr,
-    /// Where it takes calls from other members.
-    pub(crate) calls: SocketAddr,
-    /// Where it answers DNS.
-    pub(crate) names: SocketAddr,
+    /// Address for RPC from other members.
+    pub(crate) rpc_address: SocketAddr,
+    /// Address of its DNS server.
+    pub(crate) dns_address: SocketAddr,
     log: PathBuf,
 }
 
 impl Agent {
-    /// Starts a server over the data in `folder` and waits until it accepts writes. `folder` also takes its
-    /// configuration and its log.
-    pub(crate) fn start(folder: &Path) -> Self {
-        Self::start_as(folder, "one", &[])
+    /// Starts a server and waits until it accepts writes. `dir` contains its data, configuration and log.
+    pub(crate) fn start(dir: &Path) -> Self {
+        Self::start_as(dir, "one", &[])
     }
 
-    /// The same under this node name, with further flags.
-    pub(crate) fn start_as(folder: &Path, node: &str, flags: &[&str]) -> Self {
-        Self::start_by(program, folder, node, SERVER, flags)
+    /// Starts a server with this node name and additional flags.
+    pub(crate) fn start_as(dir: &Path, node: &str, flags: &[&str]) -> Self {
+        Self::start_program(program, dir, node, SERVER, flags)
     }
 
-    /// Starts an agent that is no server and asks `server`, and waits until it is answered.
-    pub(crate) fn start_client(folder: &Path, node: &str, server: &Self, flags: &[&str]) -> Self {
+    /// Starts a client agent that joins `server`, and waits until it accepts writes.
+    pub(crate) fn start_client(dir: &Path, node: &str, server: &Self, flags: &[&str]) -> Self {
         let own = server.request("GET", "/v1/agent/self", b"").json();
         let contact = format!("-join=127.0.0.1:{}", own["Config"]["Ports"]["SerfLan"]);
         let flags: Vec<&str> = [contact.as_str()].iter().chain(flags).copied().collect();
-        Self::start_by(program, folder, node, &[], &flags)
+        Self::start_program(program, dir, node, &[], &flags)
     }
 
-    /// Starts a server over the data in `folder` that doesn't come up; its exit status, and what it has printed.
-    pub(crate) fn refuse(folder: &Path) -> (Option<i32>, String) {
+    /// Starts a server that fails to start; returns its exit status and its output.
+    pub(crate) fn start_failing(dir: &Path) -> (Option<i32>, String) {
         for _ in 0..STARTS_MAX {
-            let (status, log) = Self::spawn(program(), folder, "one", SERVER, &[]).ended();
+            let (status, log) = Self::spawn(program(), dir, "one", SERVER, &[]).wait_for_exit();
             if !log.to_lowercase().contains("address already in use") {
                 return (status, log);
             }
         }
-        panic!("{STARTS_MAX} times in a row somebody else took a port that had been free");
+        panic!("other processes took the free ports {STARTS_MAX} times in a row");
     }
 
-    /// Starts a server that may open so many files.
-    pub(crate) fn start_with_files(folder: &Path, files: u32) -> Self {
+    /// Starts a server with a limit on open files.
+    pub(crate) fn start_with_file_limit(dir: &Path, files: u32) -> Self {
         let program = || {
             let mut shell = Command::new("sh");
             let limit = format!("ulimit -n {files} && exec \"$0\" \"$@\"");
             shell.args(["-c", &limit, env!("CARGO_BIN_EXE_consul")]);
             shell
         };
-        Self::start_by(program, folder, "one", SERVER, &[])
+        Self::start_program(program, dir, "one", SERVER, &[])
     }
 
-    /// Starts a server with these environment variables, as a service manager does.
-    pub(crate) fn start_with_variables(folder: &Path, variables: &[(&str, &str)]) -> Self {
+    /// Starts a server with additional environment variables.
+    pub(crate) fn start_with_env(dir: &Path, variables: &[(&str, &str)]) -> Self {
         let program = || {
             let mut program = program();
             program.envs(variables.iter().copied());
             program
         };
-        Self::start_by(program, folder, "one", SERVER, &[])
+        Self::start_program(program, dir, "one", SERVER, &[])
     }
 
-    fn start_by(
+    fn start_program(
         program: impl Fn() -> Command,
-        folder: &Path,
+        dir: &Path,
         node: &str,
         role: &[&str],
         flags: &[&str],
     ) -> Self {
         for _ in 0..STARTS_MAX {
-            let mut agent = Self::spawn(program(), folder, node, role, flags);
-            if agent.becomes_ready() {
+            let mut agent = Self::spawn(program(), dir, node, role, flags);
+            if agent.wait_until_ready() {
                 return agent;
             }
         }
-        panic!("{STARTS_MAX} times in a row somebody else took a port that had been free");
+        panic!("other processes took the free ports {STARTS_MAX} times in a row");
     }
 
-    fn spawn(
-        mut program: Command,
-        folder: &Path,
-        node: &str,
-        role: &[&str],
-        flags: &[&str],
-    ) -> Self {
+    fn spawn(mut program: Command, dir: &Path, node: &str, role: &[&str], flags: &[&str]) -> Self {
         let [http, rpc, serf_lan, serf_wan, dns] = free_ports();
-        let configuration = folder.join("agent.json");
+        let configuration = dir.join("agent.json");
         let ports = format!(
             r#"{{"ports": {{"http": {http}, "server": {rpc}, "serf_lan": {serf_lan}, "serf_wan": {serf_wan}, "dns": {dns}}}}}"#
         );
         std::fs::write(&configuration, ports).expect("writing the configuration");
-        let log = folder.join("agent.log");
+        let log = dir.join("agent.log");
         let output = File::create(&log).expect("creating the log");
         let child = program
             .args(["agent", "-log-level=info"])
             .args(role)
             .arg(format!("-node={node}"))
             .args(["-bind=127.0.0.1", "-client=127.0.0.1"])
-            .arg(format!("-data-dir={}", folder.join("data").display()))
+            .arg(format!("-data-dir={}", dir.join("data").display()))
             .arg(format!("-config-file={}", configuration.display()))
             .args(flags)
             .stdin(Stdio::null())
-            .stderr(output.try_clone().expect("the log twice"))
+            .stderr(output.try_clone().expect("duplicating the log file handle"))
             .stdout(output)
             .spawn()
             .expect("starting the program");
         Self {
             child,
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, http)),
-            calls: SocketAddr::from((Ipv4Addr::LOCALHOST, rpc)),
-            names: SocketAddr::from((Ipv4Addr::LOCALHOST, dns)),
+            rpc_address: SocketAddr::from((Ipv4Addr::LOCALHOST, rpc)),
+            dns_address: SocketAddr::from((Ipv4Addr::LOCALHOST, dns)),
             log,
         }
     }
 
-    /// False if it ended because another process has got hold of its port in the meantime.
-    fn becomes_ready(&mut self) -> bool {
-        let deadline = Instant::now() + PATIENCE;
+    /// Waits until the agent accepts writes. Returns false if another process has taken one of its ports.
+    fn wait_until_ready(&mut self) -> bool {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            // The write changes nothing that a test looks at.
+            // No test depends on this key.
             let ready = Client::connect(self.address)
-                .and_then(|mut client| client.request("PUT", "/v1/kv/ready", b"", PATIENCE));
-            if let Some(status) = self.child.try_wait().expect("asking for the process") {
+                .and_then(|mut client| client.request("PUT", "/v1/kv/ready", b"", TIMEOUT));
+            if let Some(status) = self.child.try_wait().expect("polling the child process") {
                 let log = self.log();
                 assert!(
                     log.to_lowercase().contains("address already in use"),
@@ -161,12 +154,12 @@ impl Agent {
                 "the agent accepts no writes ({ready:?}):\n{}",
                 self.log()
             );
-            // Asked again soon; nothing wakes us when a process begins to listen.
+            // There is no event for a process that starts to listen, so poll.
             std::thread::park_timeout(Duration::from_millis(2));
         }
     }
 
-    /// What the agent has printed.
+    /// Returns the agent's output.
     pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
@@ -178,49 +171,51 @@ impl Agent {
         }
     }
 
-    /// One request that must be answered.
-    pub(crate) fn request(&self, method: &str, path: &str, body: &[u8]) -> Answer {
-        match self.client().request(method, path, body, PATIENCE) {
+    /// Sends a request and returns the response.
+    pub(crate) fn request(&self, method: &str, path: &str, body: &[u8]) -> Response {
+        match self.client().request(method, path, body, TIMEOUT) {
             Ok(answer) => answer,
             Err(error) => panic!("{method} {path}: {error}\n{}", self.log()),
         }
     }
 
-    /// One request that must be answered with 200; returns the body.
-    pub(crate) fn expect(&self, method: &str, path: &str, body: &[u8]) -> Vec<u8> {
+    /// Sends a request that must succeed, and returns the body.
+    pub(crate) fn request_ok(&self, method: &str, path: &str, body: &[u8]) -> Vec<u8> {
         let answer = self.request(method, path, body);
         assert_eq!(answer.status, 200, "{method} {path}: {}\n{}", answer.text(), self.log());
         answer.body
     }
 
-    /// Tells the agent something.
+    /// Sends a signal to the agent.
     pub(crate) fn signal(&self, signal: rustix::process::Signal) {
         let pid = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(pid, signal).expect("signalling the agent");
     }
 
-    /// Waits until the agent has printed this.
-    pub(crate) fn prints(&self, text: &str) {
-        let deadline = Instant::now() + PATIENCE;
+    /// Waits until the agent's output contains this text.
+    pub(crate) fn wait_for_log(&self, text: &str) {
+        let deadline = Instant::now() + TIMEOUT;
         while !self.log().contains(text) {
-            assert!(Instant::now() < deadline, "the agent doesn't print {text:?}:\n{}", self.log());
+            assert!(Instant::now() < deadline, "timed out waiting for {text:?}:\n{}", self.log());
             std::thread::park_timeout(Duration::from_millis(2));
         }
     }
 
-    /// Waits until the answer to a `GET` contains this.
-    pub(crate) fn answers(&self, path: &str, text: &str) {
-        self.answers_so(path, &format!("contains {text:?}"), |answer| answer.text().contains(text));
+    /// Waits until the response to a `GET` contains this text.
+    pub(crate) fn wait_for_body(&self, path: &str, text: &str) {
+        self.wait_for_response(path, &format!("contains {text:?}"), |answer| {
+            answer.text().contains(text)
+        });
     }
 
-    /// Waits until the answer to a `GET` is so; that answer.
-    pub(crate) fn answers_so(
+    /// Waits until the response to a `GET` satisfies a predicate, and returns it. `what` describes the predicate.
+    pub(crate) fn wait_for_response(
         &self,
         path: &str,
         what: &str,
-        is_so: impl Fn(&Answer) -> bool,
-    ) -> Answer {
-        let deadline = Instant::now() + PATIENCE;
+        is_so: impl Fn(&Response) -> bool,
+    ) -> Response {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let answer = self.request("GET", path, b"");
             if is_so(&answer) {
@@ -228,7 +223,7 @@ impl Agent {
             }
             assert!(
                 Instant::now() < deadline,
-                "no answer to {path} that {what}; the last one: {}\n{}",
+                "no response to {path} that {what}; the last one: {}\n{}",
                 answer.text(),
                 self.log()
             );
@@ -236,25 +231,25 @@ impl Agent {
         }
     }
 
-    /// Waits until the agent has ended by itself; its exit status, and what it has printed.
-    pub(crate) fn ended(mut self) -> (Option<i32>, String) {
-        let deadline = Instant::now() + PATIENCE;
+    /// Waits until the agent exits; returns its exit status and its output.
+    pub(crate) fn wait_for_exit(mut self) -> (Option<i32>, String) {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            if let Some(status) = self.child.try_wait().expect("asking for the process") {
+            if let Some(status) = self.child.try_wait().expect("polling the child process") {
                 return (status.code(), self.log());
             }
-            assert!(Instant::now() < deadline, "the agent doesn't end:\n{}", self.log());
+            assert!(Instant::now() < deadline, "the agent did not exit:\n{}", self.log());
             std::thread::park_timeout(Duration::from_millis(2));
         }
     }
 
-    /// `kill -9`: nothing in the process gets to run any more.
+    /// Kills the agent with SIGKILL.
     pub(crate) fn kill(mut self) {
         self.end();
     }
 
     fn end(&mut self) {
-        // It may have ended by itself; then there is nothing to kill.
+        // This fails if the agent has exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -266,9 +261,9 @@ impl Drop for Agent {
     }
 }
 
-/// Ports that were free a moment ago.
+/// Returns ports that are currently free.
 pub(crate) fn free_ports<const N: usize>() -> [u16; N] {
-    // All are held until the last is found, so that no two are the same.
+    // Keep all listeners open until the last port is found, so that no port is returned twice.
     let held = [(); N]
         .map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("looking for a free port"));
     held.each_ref().map(|listener| listener.local_addr().expect("the port that was found").port())

@@ -1,4 +1,4 @@
-//! What a running agent does when the system or an operator tells it something, and with which status it ends.
+//! Signals, reloads and exit statuses of a running agent.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal};
 
 use crate::process::{Agent, free_ports};
 
-/// Runs an agent that ends by itself; its status and what it printed.
+/// Runs an agent that exits by itself; returns its exit status and its output.
 fn ends(flags: &[&str], configuration: &Path, text: &str) -> (Option<i32>, String) {
     std::fs::write(configuration, text).unwrap();
     let ended = Command::new(env!("CARGO_BIN_EXE_consul"))
@@ -23,55 +23,55 @@ fn ends(flags: &[&str], configuration: &Path, text: &str) -> (Option<i32>, Strin
 }
 
 #[test]
-fn a_signal_ends_a_server_and_a_wish_lets_it_leave() {
-    let room = tempfile::tempdir().unwrap();
+fn signals_stop_a_server_and_leave_is_explicit() {
+    let dir = tempfile::tempdir().unwrap();
     for signal in [Signal::TERM, Signal::INT] {
-        let agent = Agent::start(room.path());
+        let agent = Agent::start(dir.path());
         agent.signal(signal);
-        let (status, log) = agent.ended();
+        let (status, log) = agent.wait_for_exit();
         assert_eq!(status, Some(1), "{log}");
         assert!(log.contains("==> Caught signal: "), "{log}");
     }
-    let file = room.path().join("leave.json");
+    let file = dir.path().join("leave.json");
     std::fs::write(&file, r#"{"leave_on_terminate": true}"#).unwrap();
     let file = file.display().to_string();
-    let agent = Agent::start_as(room.path(), "one", &["-config-file", &file]);
+    let agent = Agent::start_as(dir.path(), "one", &["-config-file", &file]);
     agent.signal(Signal::TERM);
-    let (status, log) = agent.ended();
+    let (status, log) = agent.wait_for_exit();
     assert_eq!(status, Some(0), "{log}");
 
-    let agent = Agent::start(room.path());
-    agent.expect("PUT", "/v1/agent/leave", b"");
-    let (status, log) = agent.ended();
+    let agent = Agent::start(dir.path());
+    agent.request_ok("PUT", "/v1/agent/leave", b"");
+    let (status, log) = agent.wait_for_exit();
     assert_eq!(status, Some(0), "{log}");
     assert!(log.contains("==> Gracefully shutting down agent..."), "{log}");
 }
 
 #[test]
-fn a_broken_configuration_changes_nothing_and_a_good_one_does() {
-    let room = tempfile::tempdir().unwrap();
-    let file = room.path().join("more.json");
+fn an_invalid_configuration_is_not_reloaded() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("more.json");
     std::fs::write(&file, "{}").unwrap();
-    let agent = Agent::start_as(room.path(), "one", &["-config-file", &file.display().to_string()]);
+    let agent = Agent::start_as(dir.path(), "one", &["-config-file", &file.display().to_string()]);
     std::fs::write(&file, r#"{"nonsense": 1}"#).unwrap();
     agent.signal(Signal::HUP);
-    agent.prints("==> Failed to reload configs\n");
+    agent.wait_for_log("==> Failed to reload configs\n");
     std::fs::write(&file, r#"{"leave_on_terminate": true, "domain": "other"}"#).unwrap();
     agent.signal(Signal::HUP);
-    agent.prints("at the next start of this agent: domain\n");
-    agent.prints("the configuration was read again\n");
+    agent.wait_for_log("to apply the changed settings: domain\n");
+    agent.wait_for_log("reloaded the configuration\n");
     agent.signal(Signal::TERM);
-    let (status, log) = agent.ended();
+    let (status, log) = agent.wait_for_exit();
     assert_eq!(status, Some(0), "{log}");
 }
 
 #[test]
-fn a_data_directory_and_a_port_belong_to_one_agent() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
+fn a_data_directory_and_a_port_can_be_used_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
     let [serf_lan] = free_ports();
-    let data_dir = format!("-data-dir={}", room.path().join("data").display());
-    let configuration = room.path().join("second.json");
+    let data_dir = format!("-data-dir={}", dir.path().join("data").display());
+    let configuration = dir.path().join("second.json");
     let ports = format!(r#"{{"ports": {{"http": -1, "dns": -1, "serf_lan": {serf_lan}}}}}"#);
     let (status, printed) = ends(&[&data_dir], &configuration, &ports);
     assert_eq!(status, Some(1));
@@ -92,38 +92,38 @@ fn a_data_directory_and_a_port_belong_to_one_agent() {
 }
 
 #[test]
-fn who_finds_nobody_gives_up_when_told_so() {
-    let room = tempfile::tempdir().unwrap();
-    let [serf_lan, nobody] = free_ports();
-    let data_dir = format!("-data-dir={}", room.path().join("data").display());
-    let configuration = room.path().join("agent.json");
+fn joining_fails_after_the_maximum_of_retries() {
+    let dir = tempfile::tempdir().unwrap();
+    let [serf_lan, unreachable] = free_ports();
+    let data_dir = format!("-data-dir={}", dir.path().join("data").display());
+    let configuration = dir.path().join("agent.json");
     let ports = format!(r#"{{"ports": {{"http": -1, "dns": -1, "serf_lan": {serf_lan}}}}}"#);
-    let nobody = format!("127.0.0.1:{nobody}");
-    let retry = [&data_dir, "-retry-join", &nobody, "-retry-max=1", "-retry-interval=10ms"];
+    let unreachable = format!("127.0.0.1:{unreachable}");
+    let retry = [&data_dir, "-retry-join", &unreachable, "-retry-max=1", "-retry-interval=10ms"];
     let (status, printed) = ends(&retry, &configuration, &ports);
     assert_eq!(status, Some(1), "{printed}");
     assert!(printed.contains(", retrying in 10ms\n"), "{printed}");
     assert!(printed.ends_with("[ERR] agent: max join retry exhausted, exiting\n"), "{printed}");
 
-    let (status, printed) = ends(&[&data_dir, "-join", &nobody], &configuration, &ports);
+    let (status, printed) = ends(&[&data_dir, "-join", &unreachable], &configuration, &ports);
     assert_eq!(status, Some(1), "{printed}");
     assert!(printed.contains("==> Joining cluster...\n"), "{printed}");
     assert!(printed.contains("* Failed to join 127.0.0.1: "), "{printed}");
 }
 
 #[test]
-fn a_signal_ends_an_agent_that_is_still_joining() {
-    let room = tempfile::tempdir().unwrap();
-    // The system takes the connection, and nobody ever answers on it.
+fn a_signal_stops_an_agent_during_a_join() {
+    let dir = tempfile::tempdir().unwrap();
+    // The kernel accepts the connection, but nothing ever responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let contact = silent.local_addr().unwrap().to_string();
     let [serf_lan] = free_ports();
-    let configuration = room.path().join("agent.json");
+    let configuration = dir.path().join("agent.json");
     let ports = format!(r#"{{"ports": {{"http": -1, "dns": -1, "serf_lan": {serf_lan}}}}}"#);
     std::fs::write(&configuration, ports).unwrap();
     let mut agent = Command::new(env!("CARGO_BIN_EXE_consul"))
         .args(["agent", "-bind=127.0.0.1", "-join", &contact])
-        .arg(format!("-data-dir={}", room.path().join("data").display()))
+        .arg(format!("-data-dir={}", dir.path().join("data").display()))
         .arg(format!("-config-file={}", configuration.display()))
         .stdout(Stdio::piped())
         .spawn()
@@ -139,18 +139,18 @@ fn a_signal_ends_an_agent_that_is_still_joining() {
 }
 
 #[test]
-fn a_good_bye_that_nobody_can_confirm_ends_with_a_failure() {
-    let room = tempfile::tempdir().unwrap();
-    let file = room.path().join("leave.json");
+fn an_unconfirmed_leave_exits_with_1() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("leave.json");
     std::fs::write(&file, r#"{"skip_leave_on_interrupt": false}"#).unwrap();
     let file = file.display().to_string();
-    let one = Agent::start_as(room.path(), "one", &["-config-file", &file]);
+    let one = Agent::start_as(dir.path(), "one", &["-config-file", &file]);
     let own: serde_json::Value =
-        serde_json::from_slice(&one.expect("GET", "/v1/agent/self", b"")).unwrap();
+        serde_json::from_slice(&one.request_ok("GET", "/v1/agent/self", b"")).unwrap();
     let contact = format!("127.0.0.1:{}", own["Config"]["Ports"]["SerfLan"]);
 
     let [rpc, serf_lan] = free_ports();
-    let configuration = room.path().join("two.json");
+    let configuration = dir.path().join("two.json");
     let ports = format!(
         r#"{{"ports": {{"http": -1, "dns": -1, "server": {rpc}, "serf_lan": {serf_lan}}}}}"#
     );
@@ -159,17 +159,22 @@ fn a_good_bye_that_nobody_can_confirm_ends_with_a_failure() {
         .args(["agent", "-server", "-node=two", "-bind=127.0.0.1"])
         .args(["-retry-join", &contact])
         .arg(format!("-config-file={}", configuration.display()))
-        .arg(format!("-data-dir={}", room.path().join("two").display()))
+        .arg(format!("-data-dir={}", dir.path().join("two").display()))
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
     let voter = format!(r#""Address":"127.0.0.1:{rpc}","Leader":false,"Voter":true"#);
-    one.answers("/v1/operator/raft/configuration", &voter);
+    one.wait_for_body("/v1/operator/raft/configuration", &voter);
     two.kill().unwrap();
     two.wait().unwrap();
 
     one.signal(Signal::INT);
-    let (status, log) = one.ended();
+    let (status, log) = one.wait_for_exit();
     assert_eq!(status, Some(1), "{log}");
-    assert!(log.contains("==> The others have not all heard that this agent leaves\n"), "{log}");
+    assert!(
+        log.contains(
+            "==> Graceful leave timed out; other members may report this agent as failed\n"
+        ),
+        "{log}"
+    );
 }

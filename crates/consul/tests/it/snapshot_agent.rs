@@ -1,4 +1,4 @@
-//! `consul snapshot agent` beside a real agent: what it prints, registers, keeps and gives back.
+//! `consul snapshot agent` with a real Consul agent.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,64 +6,64 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use testkit::Logged;
+use testkit::Process;
 
-use crate::process::{Agent, PATIENCE};
+use crate::process::{Agent, TIMEOUT};
 
-/// How long it may take until a crashed leader's session has run out and its lock-delay has passed.
+/// Maximum time for the session TTL and the lock-delay of a crashed leader.
 const FAILOVER: Duration = Duration::from_secs(120);
 
-/// A snapshot agent that runs.
-struct Keeper(Logged);
+/// A running snapshot agent.
+struct SnapshotAgent(Process);
 
-impl Keeper {
-    /// Starts one that asks `agent`; `name` tells its log from those of others.
-    fn start(agent: &Agent, room: &Path, name: &str, words: &[&str]) -> Self {
+impl SnapshotAgent {
+    /// Starts a snapshot agent that uses `agent`. `name` is the name of its log file.
+    fn start(agent: &Agent, dir: &Path, name: &str, args: &[&str]) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_consul"));
         command
             .args(["snapshot", "agent"])
             .arg(format!("-http-addr={}", agent.address))
-            .args(words)
-            .current_dir(room);
-        Self(Logged::start(&mut command, room.join(format!("{name}.log"))))
+            .args(args)
+            .current_dir(dir);
+        Self(Process::start(&mut command, dir.join(format!("{name}.log"))))
     }
 
     fn log(&self) -> String {
         self.0.log()
     }
 
-    fn prints_within(&self, text: &str, time: Duration) {
+    fn wait_for_log_within(&self, text: &str, time: Duration) {
         let deadline = Instant::now() + time;
         while !self.log().contains(text) {
-            assert!(Instant::now() < deadline, "it doesn't print {text:?}:\n{}", self.log());
+            assert!(Instant::now() < deadline, "timed out waiting for {text:?}:\n{}", self.log());
             std::thread::park_timeout(Duration::from_millis(2));
         }
     }
 
-    fn prints(&self, text: &str) {
-        self.prints_within(text, PATIENCE);
+    fn wait_for_log(&self, text: &str) {
+        self.wait_for_log_within(text, TIMEOUT);
     }
 
     fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.0.child), signal).unwrap();
     }
 
-    /// Waits until it has ended by itself; its status and what it printed.
-    fn ended(mut self) -> (Option<i32>, String) {
-        let deadline = Instant::now() + PATIENCE;
+    /// Waits until it exits; returns its exit status and its output.
+    fn wait_for_exit(mut self) -> (Option<i32>, String) {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Some(status) = self.0.child.try_wait().unwrap() {
                 return (status.code(), self.log());
             }
-            assert!(Instant::now() < deadline, "it doesn't end:\n{}", self.log());
+            assert!(Instant::now() < deadline, "the snapshot agent did not exit:\n{}", self.log());
             std::thread::park_timeout(Duration::from_millis(2));
         }
     }
 }
 
-/// The snapshots in a folder, by name.
-fn snapshots(folder: &Path) -> Vec<String> {
-    let Ok(entries) = std::fs::read_dir(folder) else {
+/// Returns the names of the snapshots in a directory, sorted.
+fn snapshots(directory: &Path) -> Vec<String> {
+    let Ok(entries) = std::fs::read_dir(directory) else {
         return Vec::new();
     };
     let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -72,14 +72,14 @@ fn snapshots(folder: &Path) -> Vec<String> {
     names
 }
 
-/// The services of this name that the agent knows.
+/// Returns the number of the agent's services with this name.
 fn services(agent: &Agent, name: &str) -> usize {
     let services = agent.request("GET", "/v1/agent/services", b"").json();
     let services = services.as_object().unwrap().values();
     services.filter(|service| service["Service"] == name).count()
 }
 
-/// The names and states of the checks of a service, in order.
+/// Returns names and statuses of a service's checks, sorted.
 fn checks(agent: &Agent, service: &str) -> Vec<(String, String)> {
     let path = format!("/v1/health/checks/{service}");
     let checks = agent.request("GET", &path, b"").json();
@@ -99,23 +99,24 @@ fn sessions(agent: &Agent) -> usize {
     all.as_array().unwrap().len()
 }
 
-/// Waits until something is so.
-fn comes(what: &str, is_so: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
+/// Waits until a condition is true.
+fn wait_for(what: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
         assert!(Instant::now() < deadline, "{what}");
         std::thread::park_timeout(Duration::from_millis(5));
     }
 }
 
 #[test]
-fn it_stays_saves_and_gives_everything_back() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
-    agent.expect("PUT", "/v1/kv/color", b"blue");
-    let keeper = Keeper::start(&agent, room.path(), "keeper", &["-local-path=kept"]);
-    keeper.prints("[INFO] Saved snapshot ");
-    let kept = room.path().join("kept");
+fn runs_as_a_daemon_and_cleans_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    agent.request_ok("PUT", "/v1/kv/color", b"blue");
+    let snapshot_agent =
+        SnapshotAgent::start(&agent, dir.path(), "snapshot-agent", &["-local-path=kept"]);
+    snapshot_agent.wait_for_log("[INFO] Saved snapshot ");
+    let kept = dir.path().join("kept");
     let [name] = &snapshots(&kept)[..] else {
         panic!("{:?}", snapshots(&kept));
     };
@@ -125,8 +126,8 @@ fn it_stays_saves_and_gives_everything_back() {
         .unwrap()
         .to_owned();
 
-    // What it prints is what the original prints.
-    let log = keeper.log();
+    // The output is that of the original.
+    let log = snapshot_agent.log();
     let banner = "==> Consul snapshot agent running!\n\
         \x20            Version: v0.7.1\n\
         \x20         Datacenter: (default)\n\
@@ -160,20 +161,20 @@ fn it_stays_saves_and_gives_everything_back() {
     let known: Vec<&&str> = texts.iter().filter(|text| expected.contains(text)).collect();
     assert_eq!(known, expected.iter().collect::<Vec<_>>(), "{log}");
 
-    // What the cluster knows of it.
+    // Its service, checks and lock.
     let all = [
         "Consul Snapshot Agent Alive",
         "Consul Snapshot Agent Saving Snapshots",
         "Consul Snapshot Agent Verified Restore",
     ];
-    comes("three checks that pass", || {
+    wait_for("three checks that pass", || {
         checks(&agent, "consul-snapshot") == all.map(|name| (name.to_owned(), "passing".to_owned()))
     });
     let lock = agent.request("GET", "/v1/kv/consul-snapshot/lock", b"").json();
     assert!(lock[0]["Session"].is_string(), "{lock}");
 
-    keeper.signal(Signal::TERM);
-    let (status, log) = keeper.ended();
+    snapshot_agent.signal(Signal::TERM);
+    let (status, log) = snapshot_agent.wait_for_exit();
     assert_eq!(status, Some(0), "{log}");
     assert!(log.contains("==> Caught signal: terminated"), "{log}");
     assert_eq!(services(&agent, "consul-snapshot"), 0);
@@ -184,35 +185,35 @@ fn it_stays_saves_and_gives_everything_back() {
 }
 
 #[test]
-fn once_saves_keeps_so_many_and_registers_nothing() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
-    let words = ["-interval=0", "-retain=2", "-local-path=kept"];
+fn one_shot_mode_saves_one_snapshot_and_rotates() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    let args = ["-interval=0", "-retain=2", "-local-path=kept"];
     let mut names = Vec::new();
     for round in 0..3 {
         let name = format!("round-{round}");
-        let keeper = Keeper::start(&agent, room.path(), &name, &words);
-        let (status, log) = keeper.ended();
+        let snapshot_agent = SnapshotAgent::start(&agent, dir.path(), &name, &args);
+        let (status, log) = snapshot_agent.wait_for_exit();
         assert_eq!(status, Some(0), "{log}");
         assert!(log.contains("               Mode: One-shot\n"), "{log}");
         assert!(!log.contains("leadership"), "{log}");
         assert_eq!(sessions(&agent), 0);
         assert_eq!(services(&agent, "consul-snapshot"), 0);
-        names.push(snapshots(&room.path().join("kept")).pop().unwrap());
+        names.push(snapshots(&dir.path().join("kept")).pop().unwrap());
     }
-    assert_eq!(snapshots(&room.path().join("kept")), names[1..]);
-    // What was saved can be restored.
-    let saved = std::fs::read(room.path().join("kept").join(&names[2])).unwrap();
-    agent.expect("PUT", "/v1/snapshot", &saved);
+    assert_eq!(snapshots(&dir.path().join("kept")), names[1..]);
+    // The snapshot can be restored.
+    let saved = std::fs::read(dir.path().join("kept").join(&names[2])).unwrap();
+    agent.request_ok("PUT", "/v1/snapshot", &saved);
 
-    // Nobody there.
+    // Without an agent it fails.
     agent.signal(Signal::TERM);
     let address = agent.address;
-    agent.ended();
+    agent.wait_for_exit();
     let output = Command::new(env!("CARGO_BIN_EXE_consul"))
         .args(["snapshot", "agent", &format!("-http-addr={address}")])
-        .args(words)
-        .current_dir(room.path())
+        .args(args)
+        .current_dir(dir.path())
         .output()
         .unwrap();
     let out = String::from_utf8_lossy(&output.stdout);
@@ -221,16 +222,16 @@ fn once_saves_keeps_so_many_and_registers_nothing() {
 }
 
 #[test]
-fn several_destinations_keep_each_their_own() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
+fn destinations_have_their_own_retention() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
     let text = r#"{"snapshot_agent": {
         "snapshot": {"interval": "0", "encrypt_to": ["age13zkp9lppt3c53kcdv6nk5w24re9cu3d7c2ps353sefk9t9g70fvse2svtf"]},
         "backup_destinations": {"local_storage": [{"path": "many"}, {"path": "few", "retain": 1}]}}}"#;
-    std::fs::create_dir(room.path().join("conf.d")).unwrap();
-    std::fs::write(room.path().join("conf.d/keeper.json"), text).unwrap();
-    let in_folder = |folder: &str| {
-        let entries = std::fs::read_dir(room.path().join(folder)).unwrap();
+    std::fs::create_dir(dir.path().join("conf.d")).unwrap();
+    std::fs::write(dir.path().join("conf.d/snapshot-agent.json"), text).unwrap();
+    let files_in = |directory: &str| {
+        let entries = std::fs::read_dir(dir.path().join(directory)).unwrap();
         let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
         let mut names: Vec<String> = names.filter(|name| !name.ends_with(".json")).collect();
         names.sort();
@@ -238,8 +239,9 @@ fn several_destinations_keep_each_their_own() {
     };
     for round in 0..3 {
         let name = format!("round-{round}");
-        let keeper = Keeper::start(&agent, room.path(), &name, &["-config-dir=conf.d"]);
-        let (status, log) = keeper.ended();
+        let snapshot_agent =
+            SnapshotAgent::start(&agent, dir.path(), &name, &["-config-dir=conf.d"]);
+        let (status, log) = snapshot_agent.wait_for_exit();
         assert_eq!(status, Some(0), "{log}");
         for line in [
             "       Encrypted To: 1 recipient\n",
@@ -250,16 +252,16 @@ fn several_destinations_keep_each_their_own() {
             assert!(log.contains(line), "{log}");
         }
     }
-    let (many, few) = (in_folder("many"), in_folder("few"));
+    let (many, few) = (files_in("many"), files_in("few"));
     assert_eq!((many.len(), &few[..]), (3, &many[2..]));
     assert!(many.iter().all(|name| name.ends_with(".snap.age")), "{many:?}");
 }
 
 #[test]
-fn a_disk_that_takes_no_more_leaves_nothing_behind() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
-    // What doesn't get smaller by being compressed.
+fn a_full_disk_leaves_no_partial_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    // Incompressible data.
     let mut noise = 1_u64;
     let value: Vec<u8> = std::iter::repeat_with(|| {
         noise = noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -267,14 +269,14 @@ fn a_disk_that_takes_no_more_leaves_nothing_behind() {
     })
     .take(64 << 10)
     .collect();
-    agent.expect("PUT", "/v1/kv/noise", &value);
-    // A file may have 4 kB, and writing more is an error instead of a signal.
+    agent.request_ok("PUT", "/v1/kv/noise", &value);
+    // Limit files to 4 kB; with SIGXFSZ ignored, writing more is an error.
     let output = Command::new("sh")
         .args(["-c", "trap '' XFSZ; ulimit -f 8; exec \"$0\" \"$@\""])
         .arg(env!("CARGO_BIN_EXE_consul"))
         .args(["snapshot", "agent", "-interval=0", "-local-path=kept"])
         .arg(format!("-http-addr={}", agent.address))
-        .current_dir(room.path())
+        .current_dir(dir.path())
         .output()
         .unwrap();
     let out = String::from_utf8_lossy(&output.stdout);
@@ -284,163 +286,169 @@ fn a_disk_that_takes_no_more_leaves_nothing_behind() {
         !lines.is_empty() && lines.iter().all(|line| line.contains("kept: File too large")),
         "{out}"
     );
-    let left = std::fs::read_dir(room.path().join("kept")).unwrap().count();
+    let left = std::fs::read_dir(dir.path().join("kept")).unwrap().count();
     assert_eq!(left, 0);
 }
 
 #[test]
-fn one_of_several_saves_and_another_takes_over() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
-    let words = ["-local-path=kept", "-interval=2s"];
-    let start = |name: &str| Keeper::start(&agent, room.path(), name, &words);
+fn another_instance_takes_over() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    let args = ["-local-path=kept", "-interval=2s"];
+    let start = |name: &str| SnapshotAgent::start(&agent, dir.path(), name, &args);
     let first = start("first");
-    first.prints("Saved snapshot");
+    first.wait_for_log("Saved snapshot");
     let others = ["second", "third"].map(start);
     for other in &others {
-        other.prints("Waiting to obtain leadership...");
+        other.wait_for_log("Waiting to obtain leadership...");
     }
-    comes("three instances", || services(&agent, "consul-snapshot") == 3);
-    // Those that wait say that they are there, and nothing about saving.
-    comes("checks of one leader and two others", || {
+    wait_for("three instances", || services(&agent, "consul-snapshot") == 3);
+    // Followers have only the check for being alive.
+    wait_for("checks of one leader and two others", || {
         let checks = checks(&agent, "consul-snapshot");
         let count = |name: &str| checks.iter().filter(|(of, _)| of == name).count();
         count("Consul Snapshot Agent Alive") == 3
             && count("Consul Snapshot Agent Saving Snapshots") == 1
     });
 
-    // One that stops gives the lock to another at once.
+    // A leader that stops releases the lock.
     first.signal(Signal::INT);
-    assert_eq!(first.ended().0, Some(0));
-    comes("a second leader", || others.iter().any(|other| other.log().contains("Saved snapshot")));
+    assert_eq!(first.wait_for_exit().0, Some(0));
+    wait_for("a second leader", || {
+        others.iter().any(|other| other.log().contains("Saved snapshot"))
+    });
     let (mut leading, waiting): (Vec<_>, Vec<_>) =
         others.into_iter().partition(|other| other.log().contains("Obtained leadership"));
     let (leader, [last]) = (leading.remove(0), &waiting[..]) else {
         panic!("both lead");
     };
-    // One that crashes doesn't; its session has to run out.
+    // The session of a crashed leader has to expire.
     leader.signal(Signal::KILL);
-    assert_eq!(leader.ended().0, None);
-    last.prints_within("Saved snapshot", FAILOVER);
+    assert_eq!(leader.wait_for_exit().0, None);
+    last.wait_for_log_within("Saved snapshot", FAILOVER);
 }
 
 #[test]
-fn a_reload_goes_on_with_what_can_be() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
-    let file = room.path().join("keeper.json");
-    let write = |ours: &str| {
-        std::fs::write(&file, format!(r#"{{"snapshot_agent": {ours}}}"#)).unwrap();
+fn a_reload_restarts_only_if_needed() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    let file = dir.path().join("snapshot-agent.json");
+    let write = |section: &str| {
+        std::fs::write(&file, format!(r#"{{"snapshot_agent": {section}}}"#)).unwrap();
     };
     write(r#"{"local_storage": {"path": "one"}, "snapshot": {"interval": "1s"}}"#);
-    let words = ["-config-file", file.to_str().unwrap()];
-    let keeper = Keeper::start(&agent, room.path(), "keeper", &words);
-    keeper.prints("Saved snapshot");
-    keeper.signal(Signal::HUP);
-    keeper.prints("[INFO] the configuration was read again; the agent goes on\n");
+    let args = ["-config-file", file.to_str().unwrap()];
+    let snapshot_agent = SnapshotAgent::start(&agent, dir.path(), "snapshot-agent", &args);
+    snapshot_agent.wait_for_log("Saved snapshot");
+    snapshot_agent.signal(Signal::HUP);
+    snapshot_agent.wait_for_log("[INFO] configuration reloaded; no restart needed\n");
     write(r#"{"local_storage": {"pat": "two"}}"#);
-    keeper.signal(Signal::HUP);
-    keeper.prints("snapshot_agent.local_storage.pat: there is no such key; did you mean path?\n");
+    snapshot_agent.signal(Signal::HUP);
+    snapshot_agent
+        .wait_for_log("snapshot_agent.local_storage.pat: unknown key; did you mean path?\n");
     write(r#"{"local_storage": {"path": "two"}, "snapshot": {"interval": "0"}}"#);
-    keeper.signal(Signal::HUP);
-    keeper.prints("snapshot.interval can't become 0 while the agent runs\n");
-    assert_eq!(keeper.log().matches("Obtained leadership").count(), 1);
+    snapshot_agent.signal(Signal::HUP);
+    snapshot_agent.wait_for_log("snapshot.interval can't change to 0 at runtime\n");
+    assert_eq!(snapshot_agent.log().matches("Obtained leadership").count(), 1);
 
     write(
         r#"{"local_storage": {"path": "two"}, "snapshot": {"interval": "1s", "service": "other"}}"#,
     );
-    keeper.signal(Signal::HUP);
-    keeper.prints("the agent begins anew with it: snapshot.service, local_storage.path\n");
-    comes("a snapshot at the new place", || !snapshots(&room.path().join("two")).is_empty());
+    snapshot_agent.signal(Signal::HUP);
+    snapshot_agent
+        .wait_for_log("restarting the agent to apply: snapshot.service, local_storage.path\n");
+    wait_for("a snapshot at the new place", || !snapshots(&dir.path().join("two")).is_empty());
     assert_eq!(services(&agent, "consul-snapshot"), 0);
     assert_eq!(services(&agent, "other"), 1);
-    keeper.signal(Signal::TERM);
-    let (status, log) = keeper.ended();
+    snapshot_agent.signal(Signal::TERM);
+    let (status, log) = snapshot_agent.wait_for_exit();
     assert_eq!(status, Some(0), "{log}");
     assert_eq!(services(&agent, "other"), 0);
 }
 
 #[test]
-fn a_token_that_allows_too_little_is_told() {
-    let room = tempfile::tempdir().unwrap();
-    let tokens = room.path().join("tokens.json");
+fn reports_missing_permissions() {
+    let dir = tempfile::tempdir().unwrap();
+    let tokens = dir.path().join("tokens.json");
     let text = r#"{"acl_datacenter": "dc1", "acl_master_token": "root", "acl_token": "root",
         "snapshot_agent": {"token": "root"}}"#;
     std::fs::write(&tokens, text).unwrap();
     let flag = format!("-config-file={}", tokens.display());
-    let agent = Agent::start_as(room.path(), "one", &[&flag]);
-    agent.prints(
+    let agent = Agent::start_as(dir.path(), "one", &[&flag]);
+    agent.wait_for_log(
         "these settings belong to other programs or releases and are ignored: snapshot_agent",
     );
     let rules =
         br#"{"Name": "weak", "Type": "client", "Rules": "key \"\" { policy = \"write\" }"}"#;
-    let weak = agent.expect("PUT", "/v1/acl/create?token=root", rules);
+    let weak = agent.request_ok("PUT", "/v1/acl/create?token=root", rules);
     let weak: Value = serde_json::from_slice(&weak).unwrap();
     let weak = format!("-token={}", weak["ID"].as_str().unwrap());
 
-    let words = ["-interval=0", "-local-path=kept", &weak];
-    let (status, log) = Keeper::start(&agent, room.path(), "once", &words).ended();
+    let args = ["-interval=0", "-local-path=kept", &weak];
+    let (status, log) = SnapshotAgent::start(&agent, dir.path(), "once", &args).wait_for_exit();
     assert_eq!(status, Some(1), "{log}");
     assert!(log.contains("[ERR]") && log.contains("Permission denied"), "{log}");
-    assert_eq!(snapshots(&room.path().join("kept")).len(), 0);
+    assert_eq!(snapshots(&dir.path().join("kept")).len(), 0);
 
-    let keeper = Keeper::start(&agent, room.path(), "stays", &["-local-path=kept", &weak]);
-    keeper.prints("Permission denied");
-    keeper.signal(Signal::TERM);
-    let (status, log) = keeper.ended();
+    let snapshot_agent =
+        SnapshotAgent::start(&agent, dir.path(), "daemon", &["-local-path=kept", &weak]);
+    snapshot_agent.wait_for_log("Permission denied");
+    snapshot_agent.signal(Signal::TERM);
+    let (status, log) = snapshot_agent.wait_for_exit();
     assert_eq!(status, Some(0), "{log}");
-    assert_eq!(snapshots(&room.path().join("kept")).len(), 0);
+    assert_eq!(snapshots(&dir.path().join("kept")).len(), 0);
 
-    // It may read the same files as the agent.
-    let words = ["-interval=0", "-local-path=kept", &flag];
-    let (status, log) = Keeper::start(&agent, room.path(), "root", &words).ended();
+    // It accepts the configuration files of the Consul agent.
+    let args = ["-interval=0", "-local-path=kept", &flag];
+    let (status, log) = SnapshotAgent::start(&agent, dir.path(), "root", &args).wait_for_exit();
     assert_eq!(status, Some(0), "{log}");
 }
 
 #[test]
-fn another_datacenter_is_only_saved_once() {
-    let room = tempfile::tempdir().unwrap();
-    let agent = Agent::start(room.path());
-    let words = ["-local-path=kept", "-datacenter=dc2"];
-    let (status, log) = Keeper::start(&agent, room.path(), "stays", &words).ended();
+fn another_datacenter_requires_one_shot_mode() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    let args = ["-local-path=kept", "-datacenter=dc2"];
+    let (status, log) = SnapshotAgent::start(&agent, dir.path(), "daemon", &args).wait_for_exit();
     assert_eq!(status, Some(1), "{log}");
     assert!(log.contains("[ERR]") && log.contains("dc2"), "{log}");
-    let words = [&words[..], &["-interval=0"]].concat();
-    let (status, log) = Keeper::start(&agent, room.path(), "once", &words).ended();
+    let args = [&args[..], &["-interval=0"]].concat();
+    let (status, log) = SnapshotAgent::start(&agent, dir.path(), "once", &args).wait_for_exit();
     assert_eq!(status, Some(1), "{log}");
     assert!(log.contains("No path to datacenter"), "{log}");
-    assert_eq!(snapshots(&room.path().join("kept")).len(), 0);
-    // Its own is no other.
-    let own = Keeper::start(&agent, room.path(), "own", &["-local-path=kept", "-datacenter=dc1"]);
-    own.prints("Saved snapshot");
+    assert_eq!(snapshots(&dir.path().join("kept")).len(), 0);
+    // The agent's own datacenter can be specified.
+    let own =
+        SnapshotAgent::start(&agent, dir.path(), "own", &["-local-path=kept", "-datacenter=dc1"]);
+    own.wait_for_log("Saved snapshot");
     assert!(own.log().contains("         Datacenter: \"dc1\"\n"));
     assert_eq!(services(&agent, "consul-snapshot"), 1);
 }
 
 #[test]
-fn settings_that_cannot_be_end_it_with_one_line() {
+fn invalid_settings_print_one_error() {
     let cases = [
         (
             &["-local-path=/dev/null/kept"][..],
             "==> local_storage.path: cannot write to /dev/null/kept: not a directory\n",
         ),
-        (&["-aws-s3-bucket=b"], "==> S3 needs a region, or an endpoint that isn't Amazon's\n"),
+        (&["-aws-s3-bucket=b"], "==> S3 requires a region, or the endpoint of another store\n"),
         (
             &["-config-file=/nonexistent.json"],
             "==> Error reading '/nonexistent.json': no such file or directory\n",
         ),
     ];
-    for (words, line) in cases {
+    for (args, line) in cases {
         let output = Command::new(env!("CARGO_BIN_EXE_consul"))
             .args(["snapshot", "agent"])
-            .args(words)
+            .args(args)
             .env_remove("AWS_REGION")
             .env_remove("AWS_DEFAULT_REGION")
             .env_remove("AWS_S3_ENDPOINT")
             .output()
             .unwrap();
-        assert_eq!(output.status.code(), Some(1), "{words:?}");
-        assert_eq!(String::from_utf8_lossy(&output.stdout), line, "{words:?}");
+        assert_eq!(output.status.code(), Some(1), "{args:?}");
+        assert_eq!(String::from_utf8_lossy(&output.stdout), line, "{args:?}");
     }
     let output = Command::new(env!("CARGO_BIN_EXE_consul"))
         .args(["snapshot", "agent", "-intervall=1h"])
@@ -449,6 +457,9 @@ fn settings_that_cannot_be_end_it_with_one_line() {
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(
         String::from_utf8_lossy(&output.stderr),
-        "flag provided but not defined: -intervall\ndid you mean -interval?\n"
+        "flag provided but not defined: -intervall\n\
+         did you mean -interval?\n\
+         Usage: consul snapshot agent [options]\n\
+         For more information, try 'consul snapshot agent -h'.\n"
     );
 }

@@ -1,4 +1,4 @@
-//! Snapshots that the original made, restored into the program: it answers as the original did.
+//! Restores snapshots of the original and compares the responses with those of the original.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,18 +20,18 @@ fn read_json(path: &Path) -> Value {
         .unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// An agent with tokens in use, as the one was that made the answers.
-fn start_with_tokens(folder: &Path, node: &str) -> Agent {
-    let tokens = folder.join("tokens.json");
+/// Starts an agent with ACLs, like the original agent that recorded the responses.
+fn start_with_tokens(dir: &Path, node: &str) -> Agent {
+    let tokens = dir.join("tokens.json");
     std::fs::write(
         &tokens,
         r#"{"acl_datacenter": "dc1", "acl_master_token": "root", "acl_token": "root"}"#,
     )
     .unwrap();
-    Agent::start_as(folder, node, &[&format!("-config-file={}", tokens.display())])
+    Agent::start_as(dir, node, &[&format!("-config-file={}", tokens.display())])
 }
 
-/// Asks everything that the original was asked, and compares.
+/// Repeats the recorded requests and compares the responses.
 fn compare(agent: &Agent, expected: &Path) {
     let mut differences = Vec::new();
     for case in read_json(&expected.join("index.json")).as_array().unwrap() {
@@ -59,7 +59,7 @@ fn compare(agent: &Agent, expected: &Path) {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// The order of tags is that of a hash table in the original, and it doesn't tell how long sessions have left.
+/// Removes differences that don't matter: the order of tags, which is random in the original, and `TTLLeft`, which it lacks.
 fn normal(mut value: Value) -> Value {
     match &mut value {
         Value::Object(fields) => {
@@ -82,57 +82,57 @@ fn normal(mut value: Value) -> Value {
 }
 
 #[test]
-fn a_restored_snapshot_is_answered_as_the_original_answers() {
-    let folder = tempfile::tempdir().unwrap();
-    let agent = start_with_tokens(folder.path(), "snap-server");
-    agent.expect("PUT", "/v1/snapshot", &read(&fixtures().join("full-0.7.1.snap")));
+fn responses_after_a_restore_are_those_of_the_original() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = start_with_tokens(dir.path(), "snap-server");
+    agent.request_ok("PUT", "/v1/snapshot", &read(&fixtures().join("full-0.7.1.snap")));
     let expected = fixtures().join("full-0.7.1.expected/after-restore-same-name");
     compare(&agent, &expected);
 
-    // The same after a crash. (Starting an agent writes a key of its own.)
+    // The state survives a crash. (`Agent::start` writes the key `ready`.)
     agent.kill();
-    let agent = start_with_tokens(folder.path(), "snap-server");
-    agent.expect("DELETE", "/v1/kv/ready", b"");
-    let keys = agent.expect("GET", "/v1/kv/?keys", b"");
+    let agent = start_with_tokens(dir.path(), "snap-server");
+    agent.request_ok("DELETE", "/v1/kv/ready", b"");
+    let keys = agent.request_ok("GET", "/v1/kv/?keys", b"");
     let keys: Value = serde_json::from_slice(&keys).unwrap();
     assert_eq!(keys, read_json(&expected.join("v1_kv_keys.json")));
 }
 
 #[test]
-fn what_is_restored_and_saved_again_has_the_same_records() {
+fn saving_a_restored_snapshot_preserves_its_records() {
     for name in ["full-0.7.1", "three-servers", "large-10k", "empty"] {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let snapshot = fixtures().join(format!("{name}.snap"));
-        // A node of the name that made the snapshot, so that nothing registers itself in between.
+        // The node name in the snapshot, so that the agent doesn't register another node.
         let node = match name {
             "full-0.7.1" => "snap-server",
             "three-servers" => "srv-1",
             "large-10k" => "large-server",
             _ => "empty-server",
         };
-        let agent = Agent::start_as(folder.path(), node, &[]);
-        agent.expect("PUT", "/v1/snapshot", &read(&snapshot));
-        let saved = folder.path().join("saved.snap");
-        std::fs::write(&saved, agent.expect("GET", "/v1/snapshot", b"")).unwrap();
-        // Without showing both, which would be ten thousand keys.
+        let agent = Agent::start_as(dir.path(), node, &[]);
+        agent.request_ok("PUT", "/v1/snapshot", &read(&snapshot));
+        let saved = dir.path().join("saved.snap");
+        std::fs::write(&saved, agent.request_ok("GET", "/v1/snapshot", b"")).unwrap();
+        // Not `assert_eq!`, which would print ten thousand keys.
         assert!(inspect(&saved) == inspect(&snapshot), "{name}: other records than before");
     }
 }
 
 #[test]
-fn lists_are_in_the_order_of_coordinates_that_were_measured() {
-    let folder = tempfile::tempdir().unwrap();
-    let agent = Agent::start_as(folder.path(), "snap-server", &[]);
+fn near_sorts_by_restored_coordinates() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start_as(dir.path(), "snap-server", &[]);
     let snapshot = read(&fixtures().join("full-0.7.1.snap"));
-    agent.expect("PUT", "/v1/snapshot", &snapshot);
-    // The original had measured its server and its client; nobody measured the others.
-    // The way out of the server was so long that the client seemed nearer to it than the server itself.
+    agent.request_ok("PUT", "/v1/snapshot", &snapshot);
+    // The snapshot has coordinates of the server and the client only.
+    // The server's height is so large that the client seems nearer to it than the server itself.
     let names = |path: &str| {
-        let list = agent.expect("GET", path, b"");
+        let list = agent.request_ok("GET", path, b"");
         let list: Vec<Value> = serde_json::from_slice(&list).unwrap();
         let names = list.iter().map(|row| row["Node"].as_str().unwrap());
         let mut names: Vec<String> = names.map(str::to_owned).collect();
-        // Checks of one node stand together.
+        // Checks of a node are adjacent.
         names.dedup();
         names
     };
@@ -156,7 +156,7 @@ fn lists_are_in_the_order_of_coordinates_that_were_measured() {
     }
 }
 
-/// What is in a snapshot, by type and by key.
+/// Counts the records of a snapshot by type and by key.
 fn inspect(file: &Path) -> Value {
     let output = Command::new(env!("CARGO_BIN_EXE_consul"))
         .args(["snapshot", "inspect", "-format=json", "-kvdetails", "-kvdepth=100"])
@@ -165,7 +165,7 @@ fn inspect(file: &Path) -> Value {
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     let mut shown: Value = serde_json::from_slice(&output.stdout).unwrap();
-    // Which index and term it was taken at may differ, and rows of the catalog have other indexes after a restore.
+    // Index and term may differ, and the catalog's entries have new indexes after a restore.
     shown
         .as_object_mut()
         .unwrap()
@@ -180,20 +180,20 @@ fn inspect(file: &Path) -> Value {
 }
 
 #[test]
-fn every_edge_is_taken_or_refused_as_the_original_does_or_better() {
+fn edge_cases_are_accepted_or_rejected_like_in_the_original() {
     let edge = fixtures().join("edge");
     let observed = read_json(&edge.join("observed-0.7.1.json"));
-    let folder = tempfile::tempdir().unwrap();
-    let agent = Agent::start_as(folder.path(), "empty-server", &[]);
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start_as(dir.path(), "empty-server", &[]);
     for (name, observed) in observed.as_object().unwrap() {
-        agent.expect("DELETE", "/v1/kv/?recurse", b"");
-        agent.expect("PUT", "/v1/kv/was-here", b"x");
+        agent.request_ok("DELETE", "/v1/kv/?recurse", b"");
+        agent.request_ok("PUT", "/v1/kv/was-here", b"x");
         let answer =
             agent.request("PUT", "/v1/snapshot", &read(&edge.join(format!("{name}.snap"))));
         let keys = agent.request("GET", "/v1/kv/?keys", b"").text();
         let text = answer.text();
         let (kind, _) = name.split_once('-').unwrap();
-        // Ours refuses on purpose what was damaged on its way, even if the damage did no harm.
+        // Unlike the original, damaged files are rejected even if the damage is harmless.
         let damaged =
             ["accept-cut-gzip-trailer", "accept-junk-after-gzip"].contains(&name.as_str());
         if kind == "quirk" || (kind == "accept" && !damaged) {
@@ -209,7 +209,7 @@ fn every_edge_is_taken_or_refused_as_the_original_does_or_better() {
             _ if damaged => {
                 assert!(text.starts_with("failed to decompress snapshot: gzip: "), "{name}: {text}")
             }
-            // The end of this text is that of Go's JSON parser.
+            // The rest of this message is from Go's JSON parser.
             "reject-meta-not-json" => {
                 let start = "failed to read snapshot file: failed to decode snapshot metadata: ";
                 assert!(text.starts_with(start), "{text}");
@@ -220,27 +220,28 @@ fn every_edge_is_taken_or_refused_as_the_original_does_or_better() {
             _ => {
                 let start = "Raft error when restoring snapshot: failed to restore snapshot: ";
                 assert!(text.starts_with(start), "{name}: {text}");
-                let said = text.contains("record ") || text.contains("header");
-                assert!(said, "{name} does not say where: {text}");
+                let has_position = text.contains("record ") || text.contains("header");
+                assert!(has_position, "{name}: no position in {text}");
             }
         }
     }
 }
 
 #[test]
-fn a_snapshot_of_a_later_release_is_restored_on_request() {
-    let folder = tempfile::tempdir().unwrap();
-    let agent = Agent::start_as(folder.path(), "v14", &[]);
+fn snapshots_of_a_later_release_require_skip_unknown() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start_as(dir.path(), "v14", &[]);
     let snapshot = read(&fixtures().join("from-1.4.0.snap"));
     let refused = agent.request("PUT", "/v1/snapshot", &snapshot);
     assert_eq!(refused.status, 500, "{}", refused.text());
-    agent.expect("PUT", "/v1/snapshot?skip-unknown", &snapshot);
+    agent.request_ok("PUT", "/v1/snapshot?skip-unknown", &snapshot);
     let expected = fixtures().join("from-1.4.0.expected/at-save/v1_kv_recurse.json");
-    let keys: Value = serde_json::from_slice(&agent.expect("GET", "/v1/kv/?recurse", b"")).unwrap();
+    let keys: Value =
+        serde_json::from_slice(&agent.request_ok("GET", "/v1/kv/?recurse", b"")).unwrap();
     assert_eq!(keys, read_json(&expected));
 }
 
-/// Runs a command on snapshots against an agent; its exit status, and what it printed.
+/// Runs `consul snapshot` against an agent; returns exit status and output.
 fn snapshot(agent: &Agent, words: &[&str]) -> (Option<i32>, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_consul"))
         .arg("snapshot")
@@ -253,13 +254,13 @@ fn snapshot(agent: &Agent, words: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn what_would_change_is_told_before_and_is_what_changes() {
-    let folder = tempfile::tempdir().unwrap();
-    let agent = Agent::start(folder.path());
+fn a_dry_run_predicts_the_restore() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
     for (key, value) in [("app/a", "1"), ("app/b", "1"), ("db/x", "1")] {
-        agent.expect("PUT", &format!("/v1/kv/{key}"), value.as_bytes());
+        agent.request_ok("PUT", &format!("/v1/kv/{key}"), value.as_bytes());
     }
-    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let (identity, file) = (path("key.txt"), path("a.snap.age"));
     std::fs::write(
         &identity,
@@ -273,13 +274,13 @@ fn what_would_change_is_told_before_and_is_what_changes() {
     let (status, text) = snapshot(&agent, &["verify", &identity, &file]);
     assert_eq!(status, Some(0), "{text}");
 
-    // Everything is as it was, and then it isn't.
+    // No difference at first, then some changes.
     let whole = ["restore", "-dry-run", &identity, &file];
     assert_eq!(snapshot(&agent, &whole), (Some(0), "No difference\n".to_owned()));
-    agent.expect("DELETE", "/v1/kv/app/a", b"");
-    agent.expect("PUT", "/v1/kv/app/b", b"2");
-    agent.expect("PUT", "/v1/kv/app/c", b"2");
-    agent.expect("PUT", "/v1/kv/db/x", b"2");
+    agent.request_ok("DELETE", "/v1/kv/app/a", b"");
+    agent.request_ok("PUT", "/v1/kv/app/b", b"2");
+    agent.request_ok("PUT", "/v1/kv/app/c", b"2");
+    agent.request_ok("PUT", "/v1/kv/db/x", b"2");
     let (status, text) = snapshot(&agent, &["diff", "-live", &identity, &file]);
     assert_eq!(status, Some(2), "{text}");
     let part = ["-kv-prefix=app/", &identity, &file];
@@ -299,12 +300,12 @@ fn what_would_change_is_told_before_and_is_what_changes() {
     assert_eq!(snapshot(&agent, &dry), (Some(0), "No difference\n".to_owned()));
     let keys = agent.request("GET", "/v1/kv/?keys", b"").json();
     assert_eq!(keys, serde_json::json!(["app/a", "app/b", "db/x", "ready"]));
-    assert_eq!(agent.expect("GET", "/v1/kv/db/x?raw", b""), b"2");
+    assert_eq!(agent.request_ok("GET", "/v1/kv/db/x?raw", b""), b"2");
 
-    // Somewhere else, beside what is there.
+    // Restore under another prefix.
     let moved = ["restore", "-kv-prefix=db/", "-into-prefix=old/", "-merge", &identity, &file];
     let (status, text) = snapshot(&agent, &moved);
     assert_eq!(status, Some(0), "{text}");
-    assert_eq!(agent.expect("GET", "/v1/kv/old/x?raw", b""), b"1");
-    assert_eq!(agent.expect("GET", "/v1/kv/db/x?raw", b""), b"2");
+    assert_eq!(agent.request_ok("GET", "/v1/kv/old/x?raw", b""), b"1");
+    assert_eq!(agent.request_ok("GET", "/v1/kv/db/x?raw", b""), b"2");
 }

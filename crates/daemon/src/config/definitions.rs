@@ -1,23 +1,24 @@
-//! Service and check definitions in configuration, decoded.
+//! Decoding of service and check definitions.
 //!
-//! Their keys match without regard to case and underscores, and unknown ones are ignored, as in the original. What later
-//! releases have more kinds of checks for is refused.
+//! As in the original, keys match regardless of case and underscores, and unknown keys are ignored.
+//! Check types of later Consul releases are rejected.
 
 use agent::definition::{
-    CheckDefinition, Script, ServiceDefinition, Status, Ways, later_field, later_field_refusal,
+    CheckDefinition, CheckFields, Script, ServiceDefinition, Status, unsupported_field,
+    unsupported_field_error,
 };
 use model::{GoDuration, Service, Text};
 use serde_json::{Map, Value};
 
 use super::document::{self, Document};
-use super::later;
 use super::location::{Problem, Step};
+use super::unsupported;
 
-/// Decodes the services and checks that a document defines.
+/// Validates the services and checks that a document defines.
 ///
 /// # Errors
-/// The first definition that can't be registered, and why.
-pub(super) fn judge(document: &Document) -> Result<(), Problem> {
+/// For the first invalid definition.
+pub(super) fn validate(document: &Document) -> Result<(), Problem> {
     let list = |key| match document.get(key) {
         Some(Value::Array(list)) => list.as_slice(),
         _ => &[],
@@ -30,7 +31,7 @@ pub(super) fn judge(document: &Document) -> Result<(), Problem> {
 /// Decodes a list of service definitions.
 ///
 /// # Errors
-/// The first definition that can't be registered, and why.
+/// For the first invalid definition.
 pub(super) fn services(
     list: &[Value],
     warnings: &mut Vec<String>,
@@ -41,7 +42,7 @@ pub(super) fn services(
 /// Decodes a list of check definitions.
 ///
 /// # Errors
-/// The first definition that can't be registered, and why.
+/// For the first invalid definition.
 pub(super) fn checks(
     list: &[Value],
     warnings: &mut Vec<String>,
@@ -84,7 +85,7 @@ fn service(
         tags: tags(definition)?,
         address: definition.text("address")?.into(),
         port: definition.int("port")?,
-        enable_tag_override: definition.on("enabletagoverride")?,
+        enable_tag_override: definition.boolean("enabletagoverride")?,
         ..Service::default()
     };
     let failed =
@@ -92,7 +93,7 @@ fn service(
     if service.name.is_empty() {
         return Err(failed("Service name missing"));
     }
-    // The original numbers the list first, and the single one last.
+    // The original numbers the elements of `checks` first, and `check` last.
     let list = definition.list("checks")?.iter().enumerate();
     let list = list.map(|(index, check)| {
         let steps = vec![Step::Member("checks".to_owned()), Step::Element(index)];
@@ -106,10 +107,10 @@ fn service(
             Value::Object(fields) => {
                 let check =
                     check(Definition(fields), warnings).map_err(|problem| problem.below(steps))?;
-                // The original drops what it can't run, and registers the service without it.
+                // The original drops a check without a valid type and still registers the service.
                 if check.kind.is_some() {
                     checks.push(check);
-                } else if fields.values().any(later::says_anything) {
+                } else if fields.values().any(unsupported::is_set) {
                     warnings.push(format!(
                         "service '{}' is registered without one of its checks, which lacks a ttl, or an interval and one \
                          of http, tcp and script",
@@ -124,10 +125,10 @@ fn service(
     Ok(ServiceDefinition { service, checks, token: definition.text("token")?.into() })
 }
 
-/// The tags, or the single one that old files have.
+/// Decodes `tags`, or else the legacy field `tag`.
 fn tags(definition: Definition<'_>) -> Result<Option<Vec<Text>>, Problem> {
     let single = definition.text("tag")?;
-    let tags = definition.texts("tags")?;
+    let tags = definition.strings("tags")?;
     let tags = tags.or_else(|| (!single.is_empty()).then(|| vec![single.to_owned()]));
     Ok(tags.map(|tags| tags.into_iter().map(Text::from).collect()))
 }
@@ -137,28 +138,28 @@ fn check(
     warnings: &mut Vec<String>,
 ) -> Result<CheckDefinition, Problem> {
     let name = definition.text("name")?;
-    definition.judge_later_fields(warnings)?;
+    definition.check_unsupported_fields(warnings)?;
     let status = match definition.text("status")? {
         "" => None,
-        status => Some(Status::named(status.as_bytes()).ok_or_else(|| {
+        status => Some(Status::from_name(status.as_bytes()).ok_or_else(|| {
             let why = format!(
                 "Failed to register check '{name}': status must be 'passing', 'warning' or 'critical', not '{status}'"
             );
             problem("status", why)
         })?),
     };
-    let ways = Ways {
-        ttl: definition.span("ttl")?,
-        interval: definition.span("interval")?,
-        timeout: definition.span("timeout")?,
+    let fields = CheckFields {
+        ttl: definition.duration("ttl")?,
+        interval: definition.duration("interval")?,
+        timeout: definition.duration("timeout")?,
         script: script(definition)?,
         http: definition.text("http")?.to_owned(),
-        tls_skip_verify: definition.on("tlsskipverify")?,
+        tls_skip_verify: definition.boolean("tlsskipverify")?,
         tcp: definition.text("tcp")?.to_owned(),
         docker_container: definition.text("dockercontainerid")?.to_owned(),
         shell: definition.text("shell")?.to_owned(),
     };
-    let deregister_after = definition.span("deregistercriticalserviceafter")?;
+    let deregister_after = definition.duration("deregistercriticalserviceafter")?;
     Ok(CheckDefinition {
         id: definition.text("id")?.into(),
         name: name.into(),
@@ -166,24 +167,25 @@ fn check(
         service_id: definition.text("serviceid")?.into(),
         status,
         token: definition.text("token")?.into(),
-        kind: ways.kind(),
+        kind: fields.kind(),
         deregister_after: deregister_after.to_std(),
         success_before_passing: definition.count("successbeforepassing")?,
         failures_before_critical: definition.count("failuresbeforecritical")?,
     })
 }
 
-/// What is run: a list in `args`, as later releases have it, goes before `script`, which may be a line or a list here.
+/// Decodes a check's command. `args`, from later releases, takes precedence over `script`, which
+/// may be a command line or a list.
 fn script(definition: Definition<'_>) -> Result<Option<Script>, Problem> {
-    let args = definition.texts("args")?.filter(|args| !args.is_empty());
+    let args = definition.strings("args")?.filter(|args| !args.is_empty());
     let script = match definition.member("script") {
-        Some(Value::Array(_)) => definition.texts("script")?.map(Script::List),
-        _ => Some(Script::Line(definition.text("script")?.to_owned())),
+        Some(Value::Array(_)) => definition.strings("script")?.map(Script::Args),
+        _ => Some(Script::Shell(definition.text("script")?.to_owned())),
     };
-    Ok(args.map(Script::List).or(script))
+    Ok(args.map(Script::Args).or(script))
 }
 
-/// The fields of one definition. What isn't given, or is null, is empty.
+/// The fields of one definition. Missing and null fields decode to their zero value.
 #[derive(Clone, Copy)]
 struct Definition<'a>(&'a Map<String, Value>);
 
@@ -193,17 +195,18 @@ impl<'a> Definition<'a> {
         found.map(|(_, value)| value).filter(|value| !value.is_null())
     }
 
-    /// Refuses kinds of checks that later releases have, and warns of what an HTTP check would send there: the agent may
-    /// have run with it so far.
-    fn judge_later_fields(self, warnings: &mut Vec<String>) -> Result<(), Problem> {
-        const REQUEST: &[&str] = &["Body", "DisableRedirects", "Header", "Method", "TLSServerName"];
+    /// Rejects check types of later releases. Their HTTP request options only cause a warning,
+    /// because a working configuration may already contain them.
+    fn check_unsupported_fields(self, warnings: &mut Vec<String>) -> Result<(), Problem> {
+        const REQUEST_FIELDS: &[&str] =
+            &["Body", "DisableRedirects", "Header", "Method", "TLSServerName"];
         for (name, value) in self.0 {
-            match later_field(name.as_bytes()) {
-                Some(field) if !later::says_anything(value) || value == "GET" && field == "Method" => {}
-                Some(field) if REQUEST.contains(&field) => warnings.push(format!(
+            match unsupported_field(name.as_bytes()) {
+                Some(field) if !unsupported::is_set(value) || value == "GET" && field == "Method" => {}
+                Some(field) if REQUEST_FIELDS.contains(&field) => warnings.push(format!(
                     "{name} of a check has no effect: it belongs to later releases, and an HTTP check sends a plain GET"
                 )),
-                Some(field) => return Err(problem(name, later_field_refusal(field))),
+                Some(field) => return Err(problem(name, unsupported_field_error(field))),
                 None => {}
             }
         }
@@ -214,40 +217,40 @@ impl<'a> Definition<'a> {
         match self.member(name) {
             None => Ok(""),
             Some(Value::String(text)) => Ok(text),
-            Some(other) => Err(mistyped(name, other)),
+            Some(other) => Err(type_error(name, other)),
         }
     }
 
-    fn on(self, name: &str) -> Result<bool, Problem> {
+    fn boolean(self, name: &str) -> Result<bool, Problem> {
         match self.member(name) {
             None => Ok(false),
-            Some(Value::Bool(on)) => Ok(*on),
-            Some(other) => Err(mistyped(name, other)),
+            Some(Value::Bool(boolean)) => Ok(*boolean),
+            Some(other) => Err(type_error(name, other)),
         }
     }
 
     fn int(self, name: &str) -> Result<i64, Problem> {
         match self.member(name) {
             None => Ok(0),
-            Some(value) => whole(value).ok_or_else(|| mistyped(name, value)),
+            Some(value) => integer(value).ok_or_else(|| type_error(name, value)),
         }
     }
 
-    /// How many of something.
+    /// Decodes a non-negative integer.
     fn count(self, name: &str) -> Result<u32, Problem> {
         let number = self.int(name)?;
         u32::try_from(number)
             .map_err(|_| problem(name, format!("a definition's '{name}' can't be {number}")))
     }
 
-    /// A duration: text, or a number of nanoseconds.
-    fn span(self, name: &str) -> Result<GoDuration, Problem> {
+    /// Decodes a Go duration string or a number of nanoseconds.
+    fn duration(self, name: &str) -> Result<GoDuration, Problem> {
         match self.member(name) {
             None => Ok(GoDuration(0)),
             Some(Value::String(text)) if text.is_empty() => Ok(GoDuration(0)),
             Some(Value::String(text)) => GoDuration::parse(text)
                 .map_err(|why| problem(name, format!("invalid {name} in a definition: {why}"))),
-            Some(value) => whole(value).map(GoDuration).ok_or_else(|| mistyped(name, value)),
+            Some(value) => integer(value).map(GoDuration).ok_or_else(|| type_error(name, value)),
         }
     }
 
@@ -255,35 +258,35 @@ impl<'a> Definition<'a> {
         match self.member(name) {
             None => Ok(&[]),
             Some(Value::Array(items)) => Ok(items),
-            Some(other) => Err(mistyped(name, other)),
+            Some(other) => Err(type_error(name, other)),
         }
     }
 
-    fn texts(self, name: &str) -> Result<Option<Vec<String>>, Problem> {
+    fn strings(self, name: &str) -> Result<Option<Vec<String>>, Problem> {
         let Some(list) = self.member(name) else {
             return Ok(None);
         };
         let text = |item: &Value| item.as_str().map(str::to_owned);
-        let texts: Option<Vec<String>> = self.list(name)?.iter().map(text).collect();
-        texts.map(Some).ok_or_else(|| mistyped(name, list))
+        let strings: Option<Vec<String>> = self.list(name)?.iter().map(text).collect();
+        strings.map(Some).ok_or_else(|| type_error(name, list))
     }
 }
 
-/// Whether this is the name, in any case and with underscores anywhere.
+/// Whether `key` equals `name`, ignoring case and underscores.
 fn is_named(key: &str, name: &str) -> bool {
     let letters = key.chars().filter(|c| *c != '_');
     letters.map(|c| c.to_ascii_lowercase()).eq(name.chars())
 }
 
-fn whole(value: &Value) -> Option<i64> {
+fn integer(value: &Value) -> Option<i64> {
     match value {
         Value::Number(number) => document::integer(number),
         _ => None,
     }
 }
 
-/// What holds other values isn't shown: one of them may be a token.
-fn mistyped(name: &str, value: &Value) -> Problem {
+/// Creates a type error. Lists and objects are not quoted, because they may contain a token.
+fn type_error(name: &str, value: &Value) -> Problem {
     let what = match value {
         Value::Array(_) => "a list",
         Value::Object(_) => "an object",
@@ -292,7 +295,7 @@ fn mistyped(name: &str, value: &Value) -> Problem {
     problem(name, format!("a definition's '{name}' has a value of the wrong type: {what}"))
 }
 
-/// A problem with the field of this name.
+/// Creates an error for the field `name`.
 fn problem(name: &str, why: String) -> Problem {
     Problem::from(why).below([Step::Member(name.to_owned())])
 }
@@ -301,23 +304,23 @@ fn problem(name: &str, why: String) -> Problem {
 mod tests {
     use std::time::Duration;
 
-    use agent::definition::{CheckKind, Every};
+    use agent::definition::{CheckKind, Timing};
     use serde_json::json;
 
     use super::*;
 
     #[test]
-    fn judges_definitions() {
-        type Judge = fn(&[Value]) -> Result<(), String>;
-        let check_services: Judge = |list| {
+    fn validates_definitions() {
+        type Validator = fn(&[Value]) -> Result<(), String>;
+        let check_services: Validator = |list| {
             let read = services(list, &mut Vec::new());
             read.map(drop).map_err(|problem| problem.why)
         };
-        let check_checks: Judge = |list| {
+        let check_checks: Validator = |list| {
             let read = checks(list, &mut Vec::new());
             read.map(drop).map_err(|problem| problem.why)
         };
-        let cases: &[(Judge, Value, &str)] = &[
+        let cases: &[(Validator, Value, &str)] = &[
             (check_services, json!({"Name": "web", "Port": 80, "nonsense": {}}), ""),
             (
                 check_services,
@@ -377,13 +380,13 @@ mod tests {
                 "Failed to register check 'c': Check type is not valid",
             ),
         ];
-        for (judge, definition, problem) in cases {
+        for (validator, definition, problem) in cases {
             let expected = if problem.is_empty() { Ok(()) } else { Err((*problem).to_owned()) };
-            assert_eq!(judge(std::slice::from_ref(definition)), expected, "{definition}");
+            assert_eq!(validator(std::slice::from_ref(definition)), expected, "{definition}");
         }
     }
 
-    /// A service must not be healthy because nobody looks.
+    /// Ignoring an unsupported check would make its service appear healthy.
     #[test]
     fn checks_of_later_releases_are_refused_or_warned_of() {
         for (check, named) in [
@@ -395,7 +398,7 @@ mod tests {
             (json!({"h2ping": "a:1", "interval": "1s"}), "H2PING"),
             (json!({"os_service": "web", "interval": "1s"}), "OSService"),
         ] {
-            let why = later_field_refusal(named);
+            let why = unsupported_field_error(named);
             let mut alone = check.clone();
             alone["name"] = json!("c");
             let refused = checks(&[alone], &mut Vec::new()).unwrap_err();
@@ -408,7 +411,7 @@ mod tests {
                 assert_eq!(refused.why, why);
             }
         }
-        // What has worked so far goes on to work, with a warning where it isn't what was meant.
+        // These stay valid, with a warning where a field has no effect.
         for (check, warning) in [
             (json!({}), ""),
             (
@@ -428,12 +431,12 @@ mod tests {
             let mut warnings = Vec::new();
             services(&[json!({"name": "web", "check": check})], &mut warnings).unwrap();
             assert_eq!(warnings.len(), usize::from(!warning.is_empty()), "{check}");
-            assert!(warnings.iter().all(|said| said.starts_with(warning)), "{warnings:?}");
+            assert!(warnings.iter().all(|message| message.starts_with(warning)), "{warnings:?}");
         }
     }
 
     #[test]
-    fn services_as_they_are_meant() {
+    fn decodes_services() {
         let second = Duration::from_secs(1);
         let check = |kind| CheckDefinition { kind: Some(kind), ..CheckDefinition::default() };
         let cases = [
@@ -469,7 +472,7 @@ mod tests {
                     checks: vec![
                         check(CheckKind::Tcp {
                             address: "a:1".to_owned(),
-                            every: Every { interval: second, timeout: Duration::ZERO },
+                            timing: Timing { interval: second, timeout: Duration::ZERO },
                         }),
                         check(CheckKind::Ttl(second)),
                     ],
@@ -477,30 +480,30 @@ mod tests {
                 },
             ),
         ];
-        for (written, mut meant) in cases {
-            meant.service.name = "web".into();
+        for (input, mut expected) in cases {
+            expected.service.name = "web".into();
             assert!(
-                services(std::slice::from_ref(&written), &mut Vec::new()) == Ok(vec![meant]),
-                "{written}"
+                services(std::slice::from_ref(&input), &mut Vec::new()) == Ok(vec![expected]),
+                "{input}"
             );
         }
     }
 
     #[test]
-    fn checks_as_they_are_meant() {
-        let every =
-            Every { interval: Duration::from_secs(10), timeout: Duration::from_millis(300) };
-        let line = Script::Line("true".to_owned());
-        let words = Script::List(vec!["/bin/true".to_owned(), "-x".to_owned()]);
+    fn decodes_checks() {
+        let timing =
+            Timing { interval: Duration::from_secs(10), timeout: Duration::from_millis(300) };
+        let line = Script::Shell("true".to_owned());
+        let words = Script::Args(vec!["/bin/true".to_owned(), "-x".to_owned()]);
         let cases = [
-            (json!({"script": "true"}), CheckKind::Script { script: line.clone(), every }),
+            (json!({"script": "true"}), CheckKind::Script { script: line.clone(), timing }),
             (
                 json!({"script": ["/bin/true", "-x"]}),
-                CheckKind::Script { script: words.clone(), every },
+                CheckKind::Script { script: words.clone(), timing },
             ),
             (
                 json!({"args": ["/bin/true", "-x"], "script": "true"}),
-                CheckKind::Script { script: words, every },
+                CheckKind::Script { script: words, timing },
             ),
             (
                 json!({"docker_container_id": "box", "Script": "true", "args": [], "shell": "/bin/ash"}),
@@ -508,7 +511,7 @@ mod tests {
                     container: "box".to_owned(),
                     shell: "/bin/ash".to_owned(),
                     script: line,
-                    every,
+                    timing,
                 },
             ),
             (
@@ -516,17 +519,17 @@ mod tests {
                 CheckKind::Http {
                     url: "https://localhost".to_owned(),
                     tls_skip_verify: true,
-                    every,
+                    timing,
                 },
             ),
         ];
-        for (written, kind) in cases {
-            let mut whole = json!({"id": "c1", "name": "c", "notes": "for people", "ServiceID": "w", "status": "warning",
+        for (input, kind) in cases {
+            let mut definition = json!({"id": "c1", "name": "c", "notes": "for people", "ServiceID": "w", "status": "warning",
                 "token": "t", "interval": "10s", "timeout": "300ms", "deregister_critical_service_after": "90m",
                 "success_before_passing": 2, "FailuresBeforeCritical": 3});
-            let fields = whole.as_object_mut().unwrap();
-            fields.extend(written.as_object().unwrap().clone());
-            let meant = CheckDefinition {
+            let fields = definition.as_object_mut().unwrap();
+            fields.extend(input.as_object().unwrap().clone());
+            let expected = CheckDefinition {
                 id: "c1".into(),
                 name: "c".into(),
                 notes: "for people".into(),
@@ -538,7 +541,7 @@ mod tests {
                 success_before_passing: 2,
                 failures_before_critical: 3,
             };
-            assert!(checks(&[whole], &mut Vec::new()) == Ok(vec![meant]), "{written}");
+            assert!(checks(&[definition], &mut Vec::new()) == Ok(vec![expected]), "{input}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One configuration file, read and checked against the list of keys: from bytes to plain data.
+//! Decoding of one configuration file, checked against the table of keys.
 
 use std::collections::BTreeMap;
 
@@ -6,38 +6,38 @@ use model::GoDuration;
 use serde_json::Value;
 
 use super::keys::{self, Key, Shape};
-use super::later;
 use super::location::{self, Step};
+use super::unsupported;
 
-/// Configuration as data: the path of a key, and a value of that key's shape.
-/// Integers are JSON numbers that fit an `i64`; keys without a value are absent.
+/// A decoded configuration: a map from key paths to values of each key's shape. Integers are JSON
+/// numbers that fit an `i64`. Unset keys are absent.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Document {
     values: BTreeMap<&'static str, Value>,
 }
 
-/// Why a text is no configuration.
+/// An error from decoding a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// There was nothing in it.
+    /// The file is empty.
     #[error("EOF")]
     Empty,
-    /// It isn't JSON.
+    /// The file is not valid JSON.
     #[error("{0}")]
     Syntax(String),
-    /// It is JSON, but no object.
+    /// The top-level value is not an object.
     #[error("expected a map, got '{0}'")]
     NotAnObject(&'static str),
     /// Values of the wrong type, one line each.
     #[error("{} error(s) decoding:\n\n{}", .0.len(), bullets(.0))]
     Types(Vec<String>),
-    /// Keys that don't exist, and the lines on which they stand.
-    #[error("Config has invalid keys: {} ({})", .0.join(","), on_lines(.1))]
+    /// Unknown keys and their line numbers.
+    #[error("Config has invalid keys: {} ({})", .0.join(","), format_lines(.1))]
     InvalidKeys(Vec<String>, Vec<usize>),
-    /// Keys of later releases that ask for what this one doesn't do, one text each.
+    /// Unsupported features of later Consul releases, one message each.
     #[error("{}", .0.join("; "))]
     Unsupported(Vec<String>),
-    /// A duration that isn't one.
+    /// An invalid duration.
     #[error("{name} invalid: {why}")]
     Duration {
         /// The key, as the original's messages name it.
@@ -51,7 +51,7 @@ fn bullets(lines: &[String]) -> String {
     lines.iter().map(|line| format!("* {line}")).collect::<Vec<_>>().join("\n")
 }
 
-fn on_lines(lines: &[usize]) -> String {
+fn format_lines(lines: &[usize]) -> String {
     let numbers: Vec<String> = lines.iter().map(ToString::to_string).collect();
     let word = if numbers.len() == 1 { "line" } else { "lines" };
     format!("{word} {}", numbers.join(", "))
@@ -59,10 +59,10 @@ fn on_lines(lines: &[usize]) -> String {
 
 /// Decodes one configuration file.
 ///
-/// Only the first JSON value counts, as in the original: text after it is ignored.
+/// As in the original, text after the first JSON value is ignored.
 ///
 /// # Errors
-/// With the original's texts for keys and types that don't fit.
+/// If the file is invalid. Unknown keys and wrong types have the original's messages.
 pub fn decode(bytes: &[u8]) -> Result<Document, DecodeError> {
     let text = wire::text::decode(bytes).map_err(|why| DecodeError::Syntax(why.to_string()))?;
     let mut values = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
@@ -75,29 +75,29 @@ pub fn decode(bytes: &[u8]) -> Result<Document, DecodeError> {
         return Err(DecodeError::NotAnObject(go_type(&root)));
     };
 
-    let mut reading = Reading::default();
-    reading.level("", root);
-    reading.finish(&text)
+    let mut decoder = Decoder::default();
+    decoder.object("", root);
+    decoder.finish(&text)
 }
 
 impl Document {
-    /// A document with nothing in it.
+    /// Creates an empty document.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Sets `path` from text, as a flag does: the text is read according to the key's shape.
+    /// Sets `path` from the value of a flag, parsed according to the key's shape.
     ///
     /// # Errors
-    /// When the text isn't of that shape.
+    /// If `text` is invalid for that shape.
     ///
     /// # Panics
-    /// When there is no such key: flags name keys of our own list.
+    /// If `path` is not in the table of keys.
     pub fn set_text(&mut self, path: &'static str, text: &str) -> Result<(), DecodeError> {
-        let key = keys::find(path).expect("a flag sets a key of the list");
+        let key = keys::find(path).expect("every flag maps to a known key");
         let value = match key.shape {
             Shape::Int => model::strconv::parse_int(text).map(Value::from).map_err(|_| {
-                DecodeError::Types(vec![mistyped(&keys::shown(path), "int", "string")])
+                DecodeError::Types(vec![type_error(&keys::shown(path), "int", "string")])
             })?,
             Shape::Bool => Value::Bool(model::strconv::parse_bool(text).unwrap_or(false)),
             Shape::List => {
@@ -121,7 +121,8 @@ impl Document {
                 check_duration(path, text)?;
                 Value::from(text)
             }
-            // Such keys do nothing, but "false" must not be named as if it asked for something.
+            // These keys are ignored. As a string, "false" would be reported as if it enabled a
+            // feature.
             Shape::Any if text == "false" => Value::Bool(false),
             Shape::Text
             | Shape::DurationMap
@@ -143,7 +144,7 @@ impl Document {
         self.values.iter().map(|(path, value)| (*path, value))
     }
 
-    /// Gives a key a value of its shape.
+    /// Sets a key. The value must have the key's shape.
     pub(super) fn insert(&mut self, path: &'static str, value: Value) {
         self.values.insert(path, value);
     }
@@ -157,67 +158,71 @@ impl Document {
     }
 }
 
-/// A file being taken apart; errors are collected so that the user sees them all at once.
+/// The state of decoding one file. It collects errors, so that the user sees them all at once.
 #[derive(Debug, Default)]
-struct Reading {
+struct Decoder {
     document: Document,
-    /// Values of other spellings and single elements, added after the keys they belong to.
+    /// Values of aliases and singular forms such as `service`, merged into their target keys last.
     aliased: Vec<(&'static Key, Value)>,
-    /// Where in the file the value is that is looked at.
-    place: Vec<Step>,
-    mistyped: Vec<Fault>,
-    unknown: Vec<Fault>,
-    unsupported: Vec<Fault>,
-    durations: Vec<(DecodeError, Vec<Step>)>,
+    /// The path of the current value.
+    location: Vec<Step>,
+    type_errors: Vec<LocatedError>,
+    unknown: Vec<LocatedError>,
+    unsupported: Vec<LocatedError>,
+    duration_errors: Vec<(DecodeError, Vec<Step>)>,
 }
 
-/// What is wrong with a value, and where it is.
-type Fault = (String, Vec<Step>);
+/// An error message and the path of the invalid value.
+type LocatedError = (String, Vec<Step>);
 
-impl Reading {
+impl Decoder {
     /// Reads an object whose keys all lie under `group`, which ends with a dot or is empty.
-    fn level(&mut self, group: &str, object: serde_json::Map<String, Value>) {
+    fn object(&mut self, group: &str, object: serde_json::Map<String, Value>) {
         // An exact spelling wins over one that differs in case, whichever comes first.
         let (exact, other): (Vec<_>, Vec<_>) = object.into_iter().partition(|(name, _)| {
             keys::find(&format!("{group}{name}")).is_some()
                 || (group.is_empty() && keys::find_group(name) == Some(name))
         });
-        let mut taken = Vec::new();
+        let mut seen = Vec::new();
         for (name, value) in exact.into_iter().chain(other) {
             let path = format!("{group}{name}");
-            let meaning = match keys::find_spelled(&path) {
+            let canonical = match keys::find_spelled(&path) {
                 Some(key) => key.path,
                 None if group.is_empty() => keys::find_group(&name).unwrap_or(""),
                 None => "",
             };
-            self.place.push(Step::Member(name));
-            if meaning.is_empty() || taken.contains(&meaning) {
-                self.unknown.push((keys::shown(&path), self.place.clone()));
+            self.location.push(Step::Member(name));
+            if canonical.is_empty() || seen.contains(&canonical) {
+                self.unknown.push((keys::shown(&path), self.location.clone()));
             } else {
-                taken.push(meaning);
-                match (keys::find(meaning), value) {
+                seen.push(canonical);
+                match (keys::find(canonical), value) {
                     (_, Value::Null) => {}
                     (Some(key), value) => self.value(key, value),
-                    (None, Value::Object(members)) => self.level(&format!("{meaning}."), members),
+                    (None, Value::Object(members)) => {
+                        self.object(&format!("{canonical}."), members)
+                    }
                     (None, value) => {
                         let found = go_type(&value);
-                        self.mistype(format!("'{meaning}' expected a map, got '{found}'"));
+                        self.push_type_error(format!(
+                            "'{canonical}' expected a map, got '{found}'"
+                        ));
                     }
                 }
             }
-            self.place.pop();
+            self.location.pop();
         }
     }
 
-    /// Notes that the value that is looked at has a wrong type.
-    fn mistype(&mut self, why: String) {
-        self.mistyped.push((why, self.place.clone()));
+    /// Records a type error for the current value.
+    fn push_type_error(&mut self, why: String) {
+        self.type_errors.push((why, self.location.clone()));
     }
 
-    /// The same for a value inside of it.
-    fn mistype_at(&mut self, step: Step, why: String) {
-        let place = self.place.iter().cloned().chain([step]);
-        self.mistyped.push((why, place.collect()));
+    /// Records a type error for a child of the current value.
+    fn push_type_error_at(&mut self, step: Step, why: String) {
+        let location = self.location.iter().cloned().chain([step]);
+        self.type_errors.push((why, location.collect()));
     }
 
     fn value(&mut self, key: &'static Key, value: Value) {
@@ -229,11 +234,11 @@ impl Reading {
             | (Shape::Definition, value @ Value::Object(_)) => value,
             (Shape::Int, Value::Number(number)) => match integer(&number) {
                 Some(integer) => Value::from(integer),
-                None => return self.mistype(mistyped(&shown, "int", "float64")),
+                None => return self.push_type_error(type_error(&shown, "int", "float64")),
             },
             (Shape::Duration, Value::String(text)) => {
                 if let Err(why) = check_duration(key.path, &text) {
-                    return self.durations.push((why, self.place.clone()));
+                    return self.duration_errors.push((why, self.location.clone()));
                 }
                 Value::String(text)
             }
@@ -241,8 +246,8 @@ impl Reading {
                 for (position, item) in items.iter().enumerate() {
                     if !item.is_string() {
                         let item_name = format!("{shown}[{position}]");
-                        let why = mistyped(&item_name, "string", go_type(item));
-                        self.mistype_at(Step::Element(position), why);
+                        let why = type_error(&item_name, "string", go_type(item));
+                        self.push_type_error_at(Step::Element(position), why);
                     }
                 }
                 Value::Array(items)
@@ -253,15 +258,15 @@ impl Reading {
                     match member {
                         Value::String(text) if key.shape == Shape::DurationMap => {
                             if let Err(why) = check_duration(key.path, text) {
-                                let place = self.place.iter().cloned().chain([step]);
-                                self.durations.push((why, place.collect()));
+                                let location = self.location.iter().cloned().chain([step]);
+                                self.duration_errors.push((why, location.collect()));
                             }
                         }
                         Value::String(_) => {}
                         other => {
                             let member_name = format!("{shown}[{name}]");
-                            let why = mistyped(&member_name, "string", go_type(other));
-                            self.mistype_at(step, why);
+                            let why = type_error(&member_name, "string", go_type(other));
+                            self.push_type_error_at(step, why);
                         }
                     }
                 }
@@ -272,15 +277,15 @@ impl Reading {
                     if !item.is_object() {
                         let found = go_type(item);
                         let why = format!("'{shown}[{position}]' expected a map, got '{found}'");
-                        self.mistype_at(Step::Element(position), why);
+                        self.push_type_error_at(Step::Element(position), why);
                     }
                 }
                 Value::Array(items)
             }
-            (shape, value) => return self.mistype(misshapen(&shown, shape, &value)),
+            (shape, value) => return self.push_type_error(shape_error(&shown, shape, &value)),
         };
-        if let Some(why) = later::refusal(key.path, &value) {
-            self.unsupported.push((why, self.place.clone()));
+        if let Some(why) = unsupported::error_for(key.path, &value) {
+            self.unsupported.push((why, self.location.clone()));
         }
         match key.into {
             None => self.document.insert(key.path, value),
@@ -289,27 +294,27 @@ impl Reading {
     }
 
     fn finish(mut self, text: &str) -> Result<Document, DecodeError> {
-        let line = |place: &[Step]| location::line(text, place).unwrap_or(1);
-        let with_lines = |mut faults: Vec<Fault>| -> Vec<String> {
-            faults.sort_by(|one, other| one.0.cmp(&other.0));
-            let faults = faults.iter();
-            faults.map(|(why, place)| format!("{why} (line {})", line(place))).collect()
+        let line = |location: &[Step]| location::line(text, location).unwrap_or(1);
+        let with_lines = |mut errors: Vec<LocatedError>| -> Vec<String> {
+            errors.sort_by(|one, other| one.0.cmp(&other.0));
+            let errors = errors.iter();
+            errors.map(|(why, location)| format!("{why} (line {})", line(location))).collect()
         };
-        if !self.mistyped.is_empty() {
-            return Err(DecodeError::Types(with_lines(self.mistyped)));
+        if !self.type_errors.is_empty() {
+            return Err(DecodeError::Types(with_lines(self.type_errors)));
         }
         if !self.unknown.is_empty() {
             self.unknown.sort_by(|one, other| one.0.cmp(&other.0));
-            let lines = self.unknown.iter().map(|(_, place)| line(place)).collect();
+            let lines = self.unknown.iter().map(|(_, location)| line(location)).collect();
             let names = self.unknown.into_iter().map(|(name, _)| name).collect();
             return Err(DecodeError::InvalidKeys(names, lines));
         }
         if !self.unsupported.is_empty() {
             return Err(DecodeError::Unsupported(with_lines(self.unsupported)));
         }
-        match self.durations.into_iter().next() {
-            Some((DecodeError::Duration { name, why }, place)) => {
-                let why = format!("{why} (line {})", line(&place));
+        match self.duration_errors.into_iter().next() {
+            Some((DecodeError::Duration { name, why }, location)) => {
+                let why = format!("{why} (line {})", line(&location));
                 return Err(DecodeError::Duration { name, why });
             }
             Some((why, _)) => return Err(why),
@@ -327,7 +332,7 @@ impl Reading {
                     self.document.insert(path, Value::Array(vec![value]));
                 }
                 (_, None) => self.document.insert(path, value),
-                // The new spelling wins over the old one.
+                // The canonical key wins over its alias.
                 (_, Some(_)) => {}
             }
         }
@@ -335,7 +340,7 @@ impl Reading {
     }
 }
 
-/// The whole number that was written, also as `8500.0` or `8.5e3`; the original takes those.
+/// Converts a JSON number to an integer. Accepts `8500.0` and `8.5e3`, as the original does.
 pub(super) fn integer(number: &serde_json::Number) -> Option<i64> {
     number.as_i64().or_else(|| {
         let float = number.as_f64().filter(|float| float.fract() == 0.0)?;
@@ -344,7 +349,7 @@ pub(super) fn integer(number: &serde_json::Number) -> Option<i64> {
 }
 
 fn check_duration(path: &str, text: &str) -> Result<(), DecodeError> {
-    // An empty text counts as unset, as everywhere.
+    // An empty string means unset, as for every key.
     if text.is_empty() {
         return Ok(());
     }
@@ -356,12 +361,12 @@ fn check_duration(path: &str, text: &str) -> Result<(), DecodeError> {
     Err(DecodeError::Duration { name: keys::shown_duration(path), why })
 }
 
-fn misshapen(shown: &str, shape: Shape, found: &Value) -> String {
+fn shape_error(shown: &str, shape: Shape, found: &Value) -> String {
     let found = go_type(found);
     match shape {
-        Shape::Bool => mistyped(shown, "bool", found),
-        Shape::Int => mistyped(shown, "int", found),
-        Shape::Text | Shape::Duration | Shape::Any => mistyped(shown, "string", found),
+        Shape::Bool => type_error(shown, "bool", found),
+        Shape::Int => type_error(shown, "int", found),
+        Shape::Text | Shape::Duration | Shape::Any => type_error(shown, "string", found),
         Shape::List | Shape::Definitions => {
             format!("'{shown}': source data must be an array or slice, got {found}")
         }
@@ -371,11 +376,11 @@ fn misshapen(shown: &str, shape: Shape, found: &Value) -> String {
     }
 }
 
-fn mistyped(shown: &str, expected: &str, found: &str) -> String {
+fn type_error(shown: &str, expected: &str, found: &str) -> String {
     format!("'{shown}' expected type '{expected}', got unconvertible type '{found}'")
 }
 
-/// The original's word for the type of a JSON value.
+/// The Go type name of a JSON value, as in the original's messages.
 fn go_type(value: &Value) -> &'static str {
     match value {
         Value::Null => "nil",
@@ -427,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_with_the_texts_people_know() {
+    fn errors_have_the_original_messages() {
         let cases = [
             ("", "EOF"),
             ("  \n", "EOF"),
@@ -487,7 +492,7 @@ mod tests {
         decode(&[0xff, 0xfe, 0]).unwrap_err();
     }
 
-    /// Editors and shells of Windows save text so.
+    /// Windows editors and shells write these encodings.
     #[test]
     fn byte_order_marks_and_utf16_are_read() {
         let text = r#"{"node_name": "zürich"}"#;
@@ -504,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_become_the_same_data() {
+    fn flags_decode_like_files() {
         let mut document = Document::new();
         document.set_text("start_join", "a").unwrap();
         document.set_text("start_join", "b").unwrap();

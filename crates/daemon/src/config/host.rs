@@ -1,10 +1,10 @@
-//! What configuration asks of the machine: its name, its addresses, its users.
+//! Host information that the configuration depends on: host name, addresses and users.
 
 use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Facts about the machine that fill what the configuration leaves open.
-/// A plain value, so that tests can say what the machine looks like.
+/// The host properties from which defaults are derived. It is plain data, so that tests can
+/// describe any host.
 #[derive(Debug, Clone, Default)]
 pub struct Host {
     /// The host's name; empty when it has none.
@@ -23,8 +23,8 @@ pub struct Interface {
 }
 
 impl Host {
-    /// The machine that we run on.
-    pub fn here() -> Self {
+    /// Reads the name and the network interfaces of this machine.
+    pub fn detect() -> Self {
         let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
         Self {
             name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
@@ -36,11 +36,11 @@ impl Host {
         }
     }
 
-    /// The address to advertise when the configuration names none: the only private IPv4 address,
-    /// a loopback one only where there is nothing else.
+    /// Returns the default advertise address: the only private IPv4 address, or loopback if there
+    /// is none.
     ///
     /// # Errors
-    /// The reason, when there is no such address or a choice to make.
+    /// If there is no candidate, or more than one.
     pub fn private_ipv4(&self) -> Result<IpAddr, &'static str> {
         let mut candidates: Vec<Ipv4Addr> =
             self.ipv4().filter(|ip| is_private(*ip) && !ip.is_loopback()).collect();
@@ -54,10 +54,11 @@ impl Host {
         }
     }
 
-    /// The address to advertise when bound to any IPv6 address: the only public one.
+    /// Returns the default advertise address for the bind address `[::]`: the only public IPv6
+    /// address.
     ///
     /// # Errors
-    /// The reason, when there is no such address or a choice to make.
+    /// If there is no candidate, or more than one.
     pub fn public_ipv6(&self) -> Result<IpAddr, &'static str> {
         let candidates: Vec<IpAddr> = self
             .interfaces
@@ -72,11 +73,11 @@ impl Host {
         }
     }
 
-    /// An address as it was configured: itself, or what a template such as `{{ GetPrivateIP }}` or
-    /// `{{ GetInterfaceIP "eth0" }}` stands for on this machine.
+    /// Expands an address template such as `{{ GetPrivateIP }}` or `{{ GetInterfaceIP "eth0" }}`.
+    /// Other text is returned unchanged.
     ///
     /// # Errors
-    /// When the template is unknown, or stands for no address or for several.
+    /// If the template is unsupported or does not yield exactly one address.
     pub fn resolve(&self, text: &str) -> Result<String, String> {
         let Some(template) =
             text.trim().strip_prefix("{{").and_then(|rest| rest.strip_suffix("}}"))
@@ -90,16 +91,19 @@ impl Host {
             IpAddr::V4(ip) => !is_private(*ip),
             IpAddr::V6(ip) => is_public_v6(ip),
         };
-        let every = self.interfaces.iter().map(|interface| interface.address);
+        let addresses = self.interfaces.iter().map(|interface| interface.address);
         let (found, first_only): (Vec<IpAddr>, bool) = match words[..] {
-            ["GetPrivateIP"] => (every.filter(private).collect(), true),
-            ["GetPrivateIPs"] => (every.filter(private).collect(), false),
-            ["GetPublicIP"] => (every.filter(public).collect(), true),
-            ["GetPublicIPs"] => (every.filter(public).collect(), false),
+            ["GetPrivateIP"] => (addresses.filter(private).collect(), true),
+            ["GetPrivateIPs"] => (addresses.filter(private).collect(), false),
+            ["GetPublicIP"] => (addresses.filter(public).collect(), true),
+            ["GetPublicIPs"] => (addresses.filter(public).collect(), false),
             [function @ ("GetInterfaceIP" | "GetInterfaceIPs"), name] => {
                 let name = name.trim_matches(['"', '\'', '`']);
-                let of_it = self.interfaces.iter().filter(|interface| interface.name == name);
-                (of_it.map(|interface| interface.address).collect(), function == "GetInterfaceIP")
+                let matching = self.interfaces.iter().filter(|interface| interface.name == name);
+                (
+                    matching.map(|interface| interface.address).collect(),
+                    function == "GetInterfaceIP",
+                )
             }
             _ => return Err(format!("address template {text} is not supported")),
         };
@@ -125,7 +129,7 @@ impl Host {
     }
 }
 
-/// The ranges that the original takes for private.
+/// Whether the original treats `ip` as private: RFC 1918, loopback, link-local or 100.64.0.0/10.
 fn is_private(ip: Ipv4Addr) -> bool {
     let [a, b, ..] = ip.octets();
     ip.is_private() || ip.is_loopback() || ip.is_link_local() || (a == 100 && b & 0xc0 == 64)
@@ -141,7 +145,7 @@ fn is_public_v6(ip: &std::net::Ipv6Addr) -> bool {
 
 /// The numeric id of a user, given by id or by name.
 pub fn user_id(user: &str) -> Option<u32> {
-    // Larger than any account file by far, and a bound all the same.
+    // Bounds the read; real passwd files are far smaller.
     const SIZE_MAX: u64 = 16 << 20;
     if let Ok(id) = user.parse() {
         return Some(id);
@@ -195,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn templates_stand_for_addresses() {
+    fn resolves_address_templates() {
         let machine = host(&["127.0.0.1", "10.1.2.3", "192.168.0.1", "8.8.8.8"]);
         let cases = [
             ("10.0.0.9", Ok("10.0.0.9")),
@@ -220,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_users() {
+    fn resolves_user_ids() {
         assert_eq!(user_id("1234"), Some(1234));
         assert_eq!(user_id("root"), Some(0));
         assert_eq!(user_id("no such user"), None);

@@ -1,7 +1,7 @@
-//! Every key that a configuration file may hold: its shape and what it does in this program.
-//! Reading, merging and the "no effect" warning all follow from this one list.
+//! The table of configuration keys, with the type and effect of each.
+//! Decoding, merging and the "no effect" warning are all driven by this table.
 
-/// What a key's value looks like.
+/// The JSON type of a key's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
     /// A JSON string.
@@ -18,39 +18,39 @@ pub enum Shape {
     Map,
     /// An object of durations.
     DurationMap,
-    /// A list of objects whose own keys are somebody else's business.
+    /// A list of service, check or watch definitions, whose fields are decoded separately.
     Definitions,
     /// One such object; it is added to the list that [`Key::into`] names.
     Definition,
-    /// Anything: the value is never looked at.
+    /// Any value; its type is not checked.
     Any,
 }
 
-/// What a key does here.
+/// The effect of a key in this implementation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// It does what its documentation says.
-    Acts,
-    /// It is read and checked, and does nothing until a later version; the user is told.
-    Later,
-    /// It belongs to another release or a discontinued service; the log says that it is ignored.
+    /// The key works as documented.
+    Supported,
+    /// The key is validated but has no effect; the agent logs a warning.
+    Unimplemented,
+    /// The key belongs to another release or a discontinued service; the agent logs that it is ignored.
     Ignored,
-    /// It belongs to later releases, and a value that asks for something is refused, since it would silently not be so.
+    /// The key belongs to later releases. A value that enables the feature is rejected rather than silently ignored.
     Refused,
-    /// What it switches off doesn't exist here, so there is nothing to do or to say.
-    Moot,
+    /// The key controls a feature that this agent does not have, and is accepted silently.
+    NoOp,
 }
 
-/// One key.
+/// A configuration key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Key {
-    /// The key, with its group in front: `ports.http`.
+    /// The dotted path, such as `ports.http`.
     pub path: &'static str,
-    /// What its value looks like.
+    /// The type of the value.
     pub shape: Shape,
-    /// What it does.
+    /// The effect of setting the key.
     pub effect: Effect,
-    /// The key whose value this one is another spelling of, or a single element for.
+    /// For an alias, the canonical key that it sets or appends an element to.
     pub into: Option<&'static str>,
 }
 
@@ -62,139 +62,139 @@ const fn alias(path: &'static str, shape: Shape, effect: Effect, into: &'static 
     Key { path, shape, effect, into: Some(into) }
 }
 
-use Effect::{Acts, Ignored, Later, Moot, Refused};
+use Effect::{Ignored, NoOp, Refused, Supported, Unimplemented};
 use Shape::{Any, Bool, Definition, Definitions, DurationMap, Int, List, Map, Text};
 
 /// The keys, by subject.
 pub const KEYS: &[Key] = &[
-    // what this agent is
-    key("server", Bool, Acts),
-    key("bootstrap", Bool, Acts),
-    key("bootstrap_expect", Int, Acts),
-    key("datacenter", Text, Acts),
-    key("data_dir", Text, Acts),
-    key("node_name", Text, Acts),
-    key("node_id", Text, Acts),
-    key("node_meta", Map, Acts),
-    key("domain", Text, Acts),
-    key("protocol", Int, Acts),
-    key("pid_file", Text, Acts),
-    key("performance.raft_multiplier", Int, Acts),
-    // what it says
-    key("log_level", Text, Acts),
-    key("enable_syslog", Bool, Acts),
-    key("syslog_facility", Text, Acts),
-    key("enable_debug", Bool, Later),
-    key("disable_update_check", Bool, Moot),
-    key("disable_anonymous_signature", Bool, Moot),
-    // how it stops
-    key("leave_on_terminate", Bool, Acts),
-    key("skip_leave_on_interrupt", Bool, Acts),
+    // identity and role
+    key("server", Bool, Supported),
+    key("bootstrap", Bool, Supported),
+    key("bootstrap_expect", Int, Supported),
+    key("datacenter", Text, Supported),
+    key("data_dir", Text, Supported),
+    key("node_name", Text, Supported),
+    key("node_id", Text, Supported),
+    key("node_meta", Map, Supported),
+    key("domain", Text, Supported),
+    key("protocol", Int, Supported),
+    key("pid_file", Text, Supported),
+    key("performance.raft_multiplier", Int, Supported),
+    // logging and diagnostics
+    key("log_level", Text, Supported),
+    key("enable_syslog", Bool, Supported),
+    key("syslog_facility", Text, Supported),
+    key("enable_debug", Bool, Unimplemented),
+    key("disable_update_check", Bool, NoOp),
+    key("disable_anonymous_signature", Bool, NoOp),
+    // shutdown
+    key("leave_on_terminate", Bool, Supported),
+    key("skip_leave_on_interrupt", Bool, Supported),
     // addresses and ports
-    key("bind_addr", Text, Acts),
-    key("serf_lan_bind", Text, Acts),
-    key("serf_wan_bind", Text, Later),
-    key("advertise_addr", Text, Acts),
-    key("advertise_addr_wan", Text, Acts),
-    key("advertise_addrs.serf_lan", Text, Acts),
-    key("advertise_addrs.serf_wan", Text, Later),
-    key("advertise_addrs.rpc", Text, Acts),
-    key("client_addr", Text, Acts),
-    key("addresses.dns", Text, Acts),
-    key("addresses.http", Text, Acts),
-    key("addresses.https", Text, Acts),
+    key("bind_addr", Text, Supported),
+    key("serf_lan_bind", Text, Supported),
+    key("serf_wan_bind", Text, Unimplemented),
+    key("advertise_addr", Text, Supported),
+    key("advertise_addr_wan", Text, Supported),
+    key("advertise_addrs.serf_lan", Text, Supported),
+    key("advertise_addrs.serf_wan", Text, Unimplemented),
+    key("advertise_addrs.rpc", Text, Supported),
+    key("client_addr", Text, Supported),
+    key("addresses.dns", Text, Supported),
+    key("addresses.http", Text, Supported),
+    key("addresses.https", Text, Supported),
     key("addresses.rpc", Text, Ignored),
-    key("unix_sockets.user", Text, Acts),
-    key("unix_sockets.group", Text, Acts),
-    key("unix_sockets.mode", Text, Acts),
-    key("ports.dns", Int, Acts),
-    key("ports.http", Int, Acts),
-    key("ports.https", Int, Acts),
+    key("unix_sockets.user", Text, Supported),
+    key("unix_sockets.group", Text, Supported),
+    key("unix_sockets.mode", Text, Supported),
+    key("ports.dns", Int, Supported),
+    key("ports.http", Int, Supported),
+    key("ports.https", Int, Supported),
     key("ports.rpc", Int, Ignored),
-    key("ports.serf_lan", Int, Acts),
-    key("ports.serf_wan", Int, Acts),
-    key("ports.server", Int, Acts),
-    key("translate_wan_addrs", Bool, Acts),
+    key("ports.serf_lan", Int, Supported),
+    key("ports.serf_wan", Int, Supported),
+    key("ports.server", Int, Supported),
+    key("translate_wan_addrs", Bool, Supported),
     // HTTP
-    key("http_api_response_headers", Map, Acts),
-    key("ui", Bool, Later),
-    key("ui_dir", Text, Later),
+    key("http_api_response_headers", Map, Supported),
+    key("ui", Bool, Unimplemented),
+    key("ui_dir", Text, Unimplemented),
     // sessions, coordinates, remote execution
-    key("session_ttl_min", Shape::Duration, Acts),
-    key("disable_coordinates", Bool, Acts),
-    key("disable_remote_exec", Bool, Acts),
+    key("session_ttl_min", Shape::Duration, Supported),
+    key("disable_coordinates", Bool, Supported),
+    key("disable_remote_exec", Bool, Supported),
     // access control
-    key("acl_datacenter", Text, Acts),
-    key("acl_default_policy", Text, Acts),
-    key("acl_down_policy", Text, Acts),
-    key("acl_ttl", Shape::Duration, Acts),
-    key("acl_token", Text, Acts),
-    key("acl_master_token", Text, Acts),
-    key("acl_replication_token", Text, Later),
-    key("acl_agent_token", Text, Acts),
-    key("acl_agent_master_token", Text, Acts),
-    key("acl_enforce_version_8", Bool, Acts),
+    key("acl_datacenter", Text, Supported),
+    key("acl_default_policy", Text, Supported),
+    key("acl_down_policy", Text, Supported),
+    key("acl_ttl", Shape::Duration, Supported),
+    key("acl_token", Text, Supported),
+    key("acl_master_token", Text, Supported),
+    key("acl_replication_token", Text, Unimplemented),
+    key("acl_agent_token", Text, Supported),
+    key("acl_agent_master_token", Text, Supported),
+    key("acl_enforce_version_8", Bool, Supported),
     // joining
-    key("start_join", List, Acts),
-    key("start_join_wan", List, Later),
-    key("retry_join", List, Acts),
-    key("retry_join_wan", List, Later),
-    key("retry_interval", Shape::Duration, Acts),
-    key("retry_interval_wan", Shape::Duration, Later),
-    key("retry_max", Int, Acts),
-    key("retry_max_wan", Int, Later),
-    key("retry_join_ec2.region", Text, Acts),
-    key("retry_join_ec2.tag_key", Text, Acts),
-    key("retry_join_ec2.tag_value", Text, Acts),
-    key("retry_join_ec2.access_key_id", Text, Acts),
-    key("retry_join_ec2.secret_access_key", Text, Acts),
-    key("retry_join_gce.project_name", Text, Acts),
-    key("retry_join_gce.zone_pattern", Text, Acts),
-    key("retry_join_gce.tag_value", Text, Acts),
-    key("retry_join_gce.credentials_file", Text, Acts),
-    key("rejoin_after_leave", Bool, Acts),
-    key("reconnect_timeout", Shape::Duration, Acts),
-    key("reconnect_timeout_wan", Shape::Duration, Later),
-    key("encrypt", Text, Acts),
+    key("start_join", List, Supported),
+    key("start_join_wan", List, Unimplemented),
+    key("retry_join", List, Supported),
+    key("retry_join_wan", List, Unimplemented),
+    key("retry_interval", Shape::Duration, Supported),
+    key("retry_interval_wan", Shape::Duration, Unimplemented),
+    key("retry_max", Int, Supported),
+    key("retry_max_wan", Int, Unimplemented),
+    key("retry_join_ec2.region", Text, Supported),
+    key("retry_join_ec2.tag_key", Text, Supported),
+    key("retry_join_ec2.tag_value", Text, Supported),
+    key("retry_join_ec2.access_key_id", Text, Supported),
+    key("retry_join_ec2.secret_access_key", Text, Supported),
+    key("retry_join_gce.project_name", Text, Supported),
+    key("retry_join_gce.zone_pattern", Text, Supported),
+    key("retry_join_gce.tag_value", Text, Supported),
+    key("retry_join_gce.credentials_file", Text, Supported),
+    key("rejoin_after_leave", Bool, Supported),
+    key("reconnect_timeout", Shape::Duration, Supported),
+    key("reconnect_timeout_wan", Shape::Duration, Unimplemented),
+    key("encrypt", Text, Supported),
     // TLS
-    key("ca_file", Text, Acts),
-    key("cert_file", Text, Acts),
-    key("key_file", Text, Acts),
-    key("server_name", Text, Acts),
-    key("verify_incoming", Bool, Acts),
-    key("verify_outgoing", Bool, Acts),
-    key("verify_server_hostname", Bool, Acts),
-    key("tls_min_version", Text, Acts),
+    key("ca_file", Text, Supported),
+    key("cert_file", Text, Supported),
+    key("key_file", Text, Supported),
+    key("server_name", Text, Supported),
+    key("verify_incoming", Bool, Supported),
+    key("verify_outgoing", Bool, Supported),
+    key("verify_server_hostname", Bool, Supported),
+    key("tls_min_version", Text, Supported),
     // DNS
-    key("recursors", List, Acts),
-    alias("recursor", Text, Acts, "recursors"),
-    key("dns_config.allow_stale", Bool, Acts),
-    key("dns_config.max_stale", Shape::Duration, Acts),
-    key("dns_config.node_ttl", Shape::Duration, Acts),
-    key("dns_config.service_ttl", DurationMap, Acts),
-    key("dns_config.enable_truncate", Bool, Acts),
-    key("dns_config.udp_answer_limit", Int, Acts),
-    key("dns_config.only_passing", Bool, Acts),
-    key("dns_config.disable_compression", Bool, Acts),
-    key("dns_config.recursor_timeout", Shape::Duration, Acts),
+    key("recursors", List, Supported),
+    alias("recursor", Text, Supported, "recursors"),
+    key("dns_config.allow_stale", Bool, Supported),
+    key("dns_config.max_stale", Shape::Duration, Supported),
+    key("dns_config.node_ttl", Shape::Duration, Supported),
+    key("dns_config.service_ttl", DurationMap, Supported),
+    key("dns_config.enable_truncate", Bool, Supported),
+    key("dns_config.udp_answer_limit", Int, Supported),
+    key("dns_config.only_passing", Bool, Supported),
+    key("dns_config.disable_compression", Bool, Supported),
+    key("dns_config.recursor_timeout", Shape::Duration, Supported),
     // services, checks, watches
-    key("services", Definitions, Acts),
-    alias("service", Definition, Acts, "services"),
-    key("checks", Definitions, Acts),
-    alias("check", Definition, Acts, "checks"),
-    key("check_update_interval", Shape::Duration, Acts),
-    key("enable_script_checks", Bool, Acts),
-    key("enable_link_local_checks", Bool, Acts),
-    key("follow_redirects", Bool, Acts),
-    key("watches", Definitions, Acts),
+    key("services", Definitions, Supported),
+    alias("service", Definition, Supported, "services"),
+    key("checks", Definitions, Supported),
+    alias("check", Definition, Supported, "checks"),
+    key("check_update_interval", Shape::Duration, Supported),
+    key("enable_script_checks", Bool, Supported),
+    key("enable_link_local_checks", Bool, Supported),
+    key("follow_redirects", Bool, Supported),
+    key("watches", Definitions, Supported),
     // telemetry
-    key("telemetry.statsite_address", Text, Acts),
-    key("telemetry.statsd_address", Text, Acts),
-    key("telemetry.statsite_prefix", Text, Acts),
-    key("telemetry.disable_hostname", Bool, Acts),
-    key("telemetry.single_prefix", Bool, Acts),
-    key("telemetry.dogstatsd_addr", Text, Acts),
-    key("telemetry.dogstatsd_tags", List, Acts),
+    key("telemetry.statsite_address", Text, Supported),
+    key("telemetry.statsd_address", Text, Supported),
+    key("telemetry.statsite_prefix", Text, Supported),
+    key("telemetry.disable_hostname", Bool, Supported),
+    key("telemetry.single_prefix", Bool, Supported),
+    key("telemetry.dogstatsd_addr", Text, Supported),
+    key("telemetry.dogstatsd_tags", List, Supported),
     key("telemetry.circonus_api_token", Text, Ignored),
     key("telemetry.circonus_api_app", Text, Ignored),
     key("telemetry.circonus_api_url", Text, Ignored),
@@ -208,12 +208,12 @@ pub const KEYS: &[Key] = &[
     key("telemetry.circonus_check_tags", Text, Ignored),
     key("telemetry.circonus_broker_id", Text, Ignored),
     key("telemetry.circonus_broker_select_tag", Text, Ignored),
-    alias("statsite_addr", Text, Acts, "telemetry.statsite_address"),
-    alias("statsd_addr", Text, Acts, "telemetry.statsd_address"),
-    alias("statsite_prefix", Text, Acts, "telemetry.statsite_prefix"),
-    alias("dogstatsd_addr", Text, Acts, "telemetry.dogstatsd_addr"),
-    alias("dogstatsd_tags", List, Acts, "telemetry.dogstatsd_tags"),
-    // other releases' and discontinued
+    alias("statsite_addr", Text, Supported, "telemetry.statsite_address"),
+    alias("statsd_addr", Text, Supported, "telemetry.statsd_address"),
+    alias("statsite_prefix", Text, Supported, "telemetry.statsite_prefix"),
+    alias("dogstatsd_addr", Text, Supported, "telemetry.dogstatsd_addr"),
+    alias("dogstatsd_tags", List, Supported, "telemetry.dogstatsd_tags"),
+    // other releases and discontinued services
     key("snapshot_agent", Any, Ignored),
     key("atlas_infrastructure", Any, Ignored),
     key("atlas_token", Any, Ignored),
@@ -221,14 +221,14 @@ pub const KEYS: &[Key] = &[
     key("atlas_join", Any, Ignored),
     key("atlas_endpoint", Any, Ignored),
     key("reap", Any, Ignored),
-    // later releases': other spellings
-    alias("http_config.response_headers", Map, Acts, "http_api_response_headers"),
-    alias("serf_lan", Text, Acts, "serf_lan_bind"),
-    alias("serf_wan", Text, Later, "serf_wan_bind"),
-    alias("telemetry.metrics_prefix", Text, Acts, "telemetry.statsite_prefix"),
-    alias("ui_config.dir", Text, Later, "ui_dir"),
-    alias("ui_config.enabled", Bool, Later, "ui"),
-    // later releases': would change what the agent does
+    // later releases: aliases
+    alias("http_config.response_headers", Map, Supported, "http_api_response_headers"),
+    alias("serf_lan", Text, Supported, "serf_lan_bind"),
+    alias("serf_wan", Text, Unimplemented, "serf_wan_bind"),
+    alias("telemetry.metrics_prefix", Text, Supported, "telemetry.statsite_prefix"),
+    alias("ui_config.dir", Text, Unimplemented, "ui_dir"),
+    alias("ui_config.enabled", Bool, Unimplemented, "ui"),
+    // later releases: features that would change the agent's behaviour
     key("acl", Any, Refused),
     key("allow_write_http_from", Any, Refused),
     key("alt_domain", Any, Refused),
@@ -251,7 +251,7 @@ pub const KEYS: &[Key] = &[
     key("tls_cipher_suites", Any, Refused),
     key("verify_incoming_https", Any, Refused),
     key("verify_incoming_rpc", Any, Refused),
-    // later releases': ask for nothing that would be otherwise here
+    // later releases: safe to ignore
     key("addresses.grpc", Any, Ignored),
     key("addresses.grpc_tls", Any, Ignored),
     key("advertise_addr_ipv4", Any, Ignored),
@@ -339,24 +339,24 @@ pub const KEYS: &[Key] = &[
     key("xds", Any, Ignored),
 ];
 
-/// The key of that exact path.
+/// Finds a key by its exact path.
 pub fn find(path: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.path == path)
 }
 
-/// The key that a file's spelling means: the exact one, or else one that differs in case only.
+/// Finds a key by its path, preferring an exact match to a case-insensitive one.
 pub fn find_spelled(path: &str) -> Option<&'static Key> {
     find(path).or_else(|| KEYS.iter().find(|key| key.path.eq_ignore_ascii_case(path)))
 }
 
-/// The group that a file's spelling means, such as `ports` for `Ports`.
+/// Finds a group by name, ignoring case: `ports` for `Ports`.
 pub fn find_group(name: &str) -> Option<&'static str> {
     KEYS.iter()
         .filter_map(|key| key.path.split_once('.').map(|(group, _)| group))
         .find(|group| group.eq_ignore_ascii_case(name))
 }
 
-/// How error messages spell a path: the original names two groups after its own fields.
+/// Formats a path for error messages. The original uses its Go field names for two groups.
 pub fn shown(path: &str) -> String {
     match path.split_once('.') {
         Some(("ports", name)) => format!("Ports.{name}"),
@@ -365,7 +365,7 @@ pub fn shown(path: &str) -> String {
     }
 }
 
-/// The name that a message about a malformed duration uses: `retry_interval` is `RetryInterval`.
+/// Formats a path for errors about durations: `retry_interval` becomes `RetryInterval`.
 pub fn shown_duration(path: &str) -> String {
     let name = path.rsplit('.').next().unwrap_or(path);
     name.split('_')

@@ -1,7 +1,7 @@
-//! Where in which file a value stands, so that errors can name it.
+//! Finds the file and line of a configuration value, for error messages.
 //!
-//! Positions are looked up only once something is wrong: settings are judged after all files have been merged, and
-//! a [`Problem`] says which value it is about.
+//! Validation runs after all files are merged. A [`Problem`] identifies the invalid value, and its
+//! position is looked up only then.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use super::document::Document;
 use super::keys::{self, KEYS};
 use super::merge;
 
-/// A step from a JSON value to one inside it.
+/// One segment of a path into a JSON value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
     /// The member of an object with this name.
@@ -21,15 +21,15 @@ pub(super) enum Step {
     Element(usize),
 }
 
-/// What is wrong with a configuration, and with which value.
+/// A configuration error and the value that caused it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// The text for the user.
+    /// The error message.
     pub why: String,
     key: Option<&'static str>,
-    /// The element of the key's list.
+    /// The invalid element, if the key holds a list.
     element: Option<Value>,
-    /// The way from there to the value.
+    /// The path from the key or element to the invalid value.
     path: Vec<Step>,
 }
 
@@ -40,25 +40,25 @@ impl From<String> for Problem {
 }
 
 impl Problem {
-    /// A problem with the value of a key.
+    /// Creates an error for the value of `key`.
     pub(super) fn of(key: &'static str, why: impl Into<String>) -> Self {
         Self { key: Some(key), ..Self::from(why.into()) }
     }
 
-    /// The same, seen from the value that holds the one it was about.
+    /// Prepends `steps` to the path of the invalid value.
     pub(super) fn below(mut self, steps: impl IntoIterator<Item = Step>) -> Self {
         self.path.splice(0..0, steps);
         self
     }
 
-    /// The same, about an element of the key's list.
+    /// Attributes the error to an element of the list at `key`.
     pub(super) fn in_element(mut self, key: &'static str, element: &Value) -> Self {
         (self.key, self.element) = (Some(key), Some(element.clone()));
         self
     }
 }
 
-/// Says which key an error is about, unless it says so already.
+/// Attributes an error to a key, unless it already has one.
 pub(super) trait InKey<T> {
     fn in_key(self, key: &'static str) -> Result<T, Problem>;
 }
@@ -82,7 +82,7 @@ impl Files {
         self.0.push((path.to_owned(), text));
     }
 
-    /// The problem's text, with file, key and line where a file and not a flag is the cause.
+    /// Formats an error. Adds key, file and line if the value came from a file and not from a flag.
     pub(super) fn explain(&self, problem: &Problem, flags: &Document) -> String {
         let Problem { why, key, element, .. } = problem;
         let is_from_flag = key.is_some_and(|key| match (flags.get(key), element) {
@@ -103,16 +103,16 @@ impl Files {
     }
 }
 
-/// How the file spells the way to the value, and the line on which it begins.
+/// Returns the path of the invalid value in this file, and the line on which it begins.
 fn locate(text: &str, problem: &Problem) -> Option<(String, usize)> {
     let key = problem.key?;
     let mut values = serde_json::Deserializer::from_str(text).into_iter::<Value>();
     let root = values.next()?.ok()?;
-    let spellings = KEYS.iter().filter(|other| other.into == Some(key));
-    let mut found = keys::find(key).into_iter().chain(spellings).filter_map(|key| {
+    let aliases = KEYS.iter().filter(|other| other.into == Some(key));
+    let mut found = keys::find(key).into_iter().chain(aliases).filter_map(|key| {
         let names = key.path.split('.').map(|name| Step::Member(name.to_owned()));
         let mut steps: Vec<Step> = names.collect();
-        let value = follow(&root, &steps)?;
+        let value = lookup(&root, &steps)?;
         match (&problem.element, value) {
             (None, value) if merge::is_silent(key.path, value) => return None,
             (None, _) => {}
@@ -124,29 +124,29 @@ fn locate(text: &str, problem: &Problem) -> Option<(String, usize)> {
             (Some(_), _) => return None,
         }
         steps.extend(problem.path.iter().cloned());
-        follow(&root, &steps)?;
-        Some((shown(&steps), line(text, &steps)?))
+        lookup(&root, &steps)?;
+        Some((format_path(&steps), line(text, &steps)?))
     });
     found.next()
 }
 
-fn shown(steps: &[Step]) -> String {
-    let mut shown = String::new();
+fn format_path(steps: &[Step]) -> String {
+    let mut path = String::new();
     for step in steps {
         let _ = match step {
-            Step::Member(name) if shown.is_empty() => write!(shown, "{name}"),
-            Step::Member(name) => write!(shown, ".{name}"),
-            Step::Element(index) => write!(shown, "[{index}]"),
+            Step::Member(name) if path.is_empty() => write!(path, "{name}"),
+            Step::Member(name) => write!(path, ".{name}"),
+            Step::Element(index) => write!(path, "[{index}]"),
         };
     }
-    shown
+    path
 }
 
-fn follow<'a>(root: &'a Value, steps: &[Step]) -> Option<&'a Value> {
+fn lookup<'a>(root: &'a Value, steps: &[Step]) -> Option<&'a Value> {
     steps.iter().try_fold(root, |value, step| match step {
         Step::Member(name) => {
             let members = value.as_object()?;
-            let other = || members.iter().find(|(written, _)| is_same(written, name));
+            let other = || members.iter().find(|(written, _)| names_match(written, name));
             members.get(name).or_else(|| other().map(|(_, value)| value))
         }
         Step::Element(index) => value.as_array()?.get(*index),
@@ -154,7 +154,7 @@ fn follow<'a>(root: &'a Value, steps: &[Step]) -> Option<&'a Value> {
 }
 
 /// Whether two names differ in case and underscores only.
-fn is_same(one: &str, other: &str) -> bool {
+fn names_match(one: &str, other: &str) -> bool {
     let letters = |name: &str| {
         let letters = name.bytes().filter(|byte| *byte != b'_');
         letters.map(|byte| byte.to_ascii_lowercase()).collect::<Vec<_>>()
@@ -165,7 +165,7 @@ fn is_same(one: &str, other: &str) -> bool {
 /// The line, counted from 1, on which the value at the end of `steps` begins. The text must begin with a JSON value.
 pub(super) fn line(text: &str, steps: &[Step]) -> Option<usize> {
     let text = text.as_bytes();
-    let at = steps.iter().try_fold(skip_blanks(text, 0), |at, step| match step {
+    let at = steps.iter().try_fold(skip_whitespace(text, 0), |at, step| match step {
         Step::Member(name) => member(text, at, name),
         Step::Element(index) => element(text, at, *index),
     })?;
@@ -173,34 +173,35 @@ pub(super) fn line(text: &str, steps: &[Step]) -> Option<usize> {
     Some(1 + before.iter().filter(|byte| **byte == b'\n').count())
 }
 
-/// Where the value of this name begins in the object at `at`; of several the last one counts, as when it is read.
+/// Returns the offset of the value of `name` in the object at `at`. The last duplicate wins, as in
+/// decoding.
 fn member(text: &[u8], at: usize, name: &str) -> Option<usize> {
     let (mut exact, mut similar) = (None, None);
-    let mut at = skip_blanks(text, at + 1);
+    let mut at = skip_whitespace(text, at + 1);
     while text.get(at) == Some(&b'"') {
         let name_end = end_of_string(text, at);
         let written: String = serde_json::from_slice(text.get(at..name_end)?).ok()?;
-        // Behind the colon.
-        let value = skip_blanks(text, skip_blanks(text, name_end) + 1);
+        // Skip the colon.
+        let value = skip_whitespace(text, skip_whitespace(text, name_end) + 1);
         if written == name {
             exact = Some(value);
-        } else if is_same(&written, name) {
+        } else if names_match(&written, name) {
             similar = Some(value);
         }
-        at = next(text, value);
+        at = skip_value(text, value);
     }
     exact.or(similar)
 }
 
-/// Where the element of this index begins in the list at `at`.
+/// Returns the offset of element `index` in the array at `at`.
 fn element(text: &[u8], at: usize, index: usize) -> Option<usize> {
-    let first = skip_blanks(text, at + 1);
-    let at = (0..index).fold(first, |at, _| next(text, at));
+    let first = skip_whitespace(text, at + 1);
+    let at = (0..index).fold(first, |at, _| skip_value(text, at));
     (at < text.len()).then_some(at)
 }
 
-/// Where the next member or element begins, or the closing bracket stands, behind the value at `at`.
-fn next(text: &[u8], at: usize) -> usize {
+/// Skips the value at `at`. Returns the offset of the next member, element or closing bracket.
+fn skip_value(text: &[u8], at: usize) -> usize {
     let mut at = at;
     let mut depth = 0_usize;
     while let Some(byte) = text.get(at) {
@@ -212,7 +213,7 @@ fn next(text: &[u8], at: usize) -> usize {
             b'{' | b'[' => depth += 1,
             b'}' | b']' if depth == 0 => return at,
             b'}' | b']' => depth -= 1,
-            b',' if depth == 0 => return skip_blanks(text, at + 1),
+            b',' if depth == 0 => return skip_whitespace(text, at + 1),
             _ => {}
         }
         at += 1;
@@ -232,7 +233,7 @@ fn end_of_string(text: &[u8], at: usize) -> usize {
     text.len()
 }
 
-fn skip_blanks(text: &[u8], at: usize) -> usize {
+fn skip_whitespace(text: &[u8], at: usize) -> usize {
     let rest = text.get(at..).unwrap_or_default();
     at + rest.iter().take_while(|byte| byte.is_ascii_whitespace()).count()
 }
@@ -265,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_that_counts_is_named() {
+    fn errors_name_the_file_that_takes_precedence() {
         let mut files = Files::default();
         files.add(Path::new("/a"), "{\"log_level\": \"x\",\n\"recursors\": [\"y\"]}".to_owned());
         files.add(

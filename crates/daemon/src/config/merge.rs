@@ -1,4 +1,4 @@
-//! How a later configuration changes an earlier one: one rule for each shape, and one table of exceptions.
+//! Merges configuration documents, with one rule for each value type and a table of exceptions.
 
 use model::GoDuration;
 use serde_json::Value;
@@ -8,26 +8,26 @@ use super::keys::{self, Shape};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Rule {
-    /// The later value, unless it is empty, zero or false. So `0` or `""` never resets anything.
+    /// The later value wins unless it is empty, zero or false, so `0` or `""` never resets a key.
     ReplaceUnlessEmpty,
-    /// The later value, whatever it is.
+    /// The later value always wins.
     Replace,
-    /// Both, the later after the earlier.
+    /// The later list is appended to the earlier one.
     Append,
-    /// Both, the later value for each name that they share.
+    /// The maps are merged; the later value wins for a shared name.
     MergeByName,
 }
 
 /// Keys that don't follow the rule of their shape.
 const EXCEPTIONS: &[(&str, Rule)] = &[
-    // A deliberate "no" differs from silence, because the default depends on the mode.
+    // An explicit `false` differs from an unset key, because the default depends on the mode.
     ("leave_on_terminate", Rule::Replace),
     ("skip_leave_on_interrupt", Rule::Replace),
     ("dns_config.allow_stale", Rule::Replace),
     ("acl_enforce_version_8", Rule::Replace),
-    // Off by default here and on in the original, so either must be sayable.
+    // The default differs from the original's, so both values must be settable.
     ("disable_remote_exec", Rule::Replace),
-    // "0s" means something here.
+    // "0s" is a meaningful value here.
     ("check_update_interval", Rule::Replace),
     ("acl_ttl", Rule::Replace),
     ("session_ttl_min", Rule::Replace),
@@ -52,7 +52,7 @@ fn rule(path: &str) -> Rule {
 pub(super) fn merge(earlier: &mut Document, later: Document) {
     for (path, new) in later.into_entries() {
         match (rule(path), earlier.get_mut(path), new) {
-            (Rule::ReplaceUnlessEmpty, _, new) if says_nothing(path, &new) => {}
+            (Rule::ReplaceUnlessEmpty, _, new) if is_zero_value(path, &new) => {}
             (Rule::Replace, _, Value::String(new)) if new.is_empty() => {}
             (Rule::Append, Some(Value::Array(old)), Value::Array(new)) => old.extend(new),
             (Rule::MergeByName, Some(Value::Object(old)), Value::Object(new)) => old.extend(new),
@@ -61,20 +61,20 @@ pub(super) fn merge(earlier: &mut Document, later: Document) {
     }
 }
 
-/// Whether the user would see no difference if the key weren't there.
+/// Whether the value is equivalent to leaving the key unset.
 pub(super) fn is_silent(path: &str, value: &Value) -> bool {
     match value {
         Value::String(text) if text.is_empty() => true,
-        value => rule(path) != Rule::Replace && says_nothing(path, value),
+        value => rule(path) != Rule::Replace && is_zero_value(path, value),
     }
 }
 
-/// Whether an element of a list is a text with nothing in it, as variables that aren't set leave behind.
+/// Whether a list element is a blank string, typically from an unset template variable.
 fn is_blank(item: &Value) -> bool {
     item.as_str().is_some_and(|text| text.trim().is_empty())
 }
 
-fn says_nothing(path: &str, value: &Value) -> bool {
+fn is_zero_value(path: &str, value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Bool(on) => !on,
@@ -106,7 +106,7 @@ mod tests {
                 r#"{"retry_interval":"0s"}"#,
                 r#"{"retry_interval":"5s"}"#,
             ),
-            // switches: once on, on
+            // booleans: false never resets true
             (r#"{"server":true}"#, r#"{"server":false}"#, r#"{"server":true}"#),
             (r#"{"server":false}"#, r#"{"server":true}"#, r#"{"server":true}"#),
             // lists and maps grow
@@ -146,7 +146,7 @@ mod tests {
                 r#"{"telemetry":{"dogstatsd_tags":["b"]}}"#,
                 r#"{"dogstatsd_tags":["b"]}"#,
             ),
-            // what the later one doesn't mention stays
+            // keys that the later document omits are kept
             (
                 r#"{"node_name":"n"}"#,
                 r#"{"node_name":null,"server":true}"#,

@@ -1,42 +1,42 @@
-//! Watches in configuration, decoded: what to look at, and what is told of changes.
+//! Decoding of watch definitions.
 //!
-//! Their keys are spelled exactly so, as in the original; of one that is refused everything is shown but what may be secret.
+//! Keys are case-sensitive, as in the original. Errors quote the definition with secrets redacted.
 
 use std::time::Duration;
 
-use client::{HookConfig, Plan};
+use client::{Plan, WebhookConfig};
 use model::GoDuration;
 use serde_json::{Map, Value};
 
 use super::location::Problem;
 
-/// How long a request may take that tells of a change, if nobody says otherwise.
-const HOOK_TIME: Duration = Duration::from_secs(10);
+/// The default request timeout of an HTTP handler.
+const DEFAULT_HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A watch of the configuration.
+/// A watch defined in the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WatchDefinition {
-    /// What to look at.
+    /// The query to watch.
     pub plan: Plan,
-    /// What is told of changes.
+    /// The handler to invoke on each change.
     pub handler: Handler,
 }
 
-/// What is told of changes.
+/// A watch handler.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Handler {
-    /// A line for the shell, never empty.
-    Line(String),
-    /// A program and its arguments, never without a program.
-    List(Vec<String>),
-    /// A page.
-    Page(Box<HookConfig>),
+    /// A shell command line, never empty.
+    Shell(String),
+    /// A program and its arguments, never empty.
+    Args(Vec<String>),
+    /// An HTTP endpoint.
+    Http(Box<WebhookConfig>),
 }
 
-/// Decodes a list of watches.
+/// Decodes a list of watch definitions.
 ///
 /// # Errors
-/// The first one that can't run, and why.
+/// For the first invalid definition.
 pub(super) fn watches(list: &[Value]) -> Result<Vec<WatchDefinition>, Problem> {
     let definitions = list.iter().filter_map(|value| Some((value, value.as_object()?)));
     definitions
@@ -48,48 +48,48 @@ pub(super) fn watches(list: &[Value]) -> Result<Vec<WatchDefinition>, Problem> {
 
 fn watch(fields: &Map<String, Value>) -> Result<WatchDefinition, String> {
     let mut rest = fields.clone();
-    let given = Given {
+    let handler_fields = HandlerFields {
         kind: rest.remove("handler_type"),
         line: rest.remove("handler"),
-        list: rest.remove("args"),
-        page: rest.remove("http_handler_config"),
+        args: rest.remove("args"),
+        http: rest.remove("http_handler_config"),
     };
-    let shown = || Value::Object(without_secrets(fields));
-    let plan =
-        Plan::parse(rest).map_err(|why| format!("Failed to parse watch ({}): {why}", shown()))?;
-    let handler = given
+    let redacted = || Value::Object(without_secrets(fields));
+    let plan = Plan::parse(rest)
+        .map_err(|why| format!("Failed to parse watch ({}): {why}", redacted()))?;
+    let handler = handler_fields
         .handler()
-        .map_err(|why| format!("Failed to setup watch handler ({}): {why}", shown()))?;
+        .map_err(|why| format!("Failed to setup watch handler ({}): {why}", redacted()))?;
     Ok(WatchDefinition { plan, handler })
 }
 
-/// What says who is told, as it was written.
-struct Given {
+/// The handler fields of a definition, before validation.
+struct HandlerFields {
     kind: Option<Value>,
     line: Option<Value>,
-    list: Option<Value>,
-    page: Option<Value>,
+    args: Option<Value>,
+    http: Option<Value>,
 }
 
-impl Given {
+impl HandlerFields {
     fn handler(self) -> Result<Handler, String> {
-        let is_page = match self.kind.as_ref().map(Value::as_str) {
+        let is_http = match self.kind.as_ref().map(Value::as_str) {
             None | Some(Some("" | "script")) => false,
             Some(Some("http")) => true,
             Some(Some(other)) => return Err(format!("Handler type '{other}' not recognized")),
             Some(None) => return Err("Watch handler_type must be a string".to_owned()),
         };
-        match (self.line, self.list, self.page) {
-            (None, None, Some(config)) if is_page => {
-                page(&config).map(|page| Handler::Page(Box::new(page)))
+        match (self.line, self.args, self.http) {
+            (None, None, Some(config)) if is_http => {
+                http_handler(&config).map(|http| Handler::Http(Box::new(http)))
             }
-            (None, None, None) if is_page => {
+            (None, None, None) if is_http => {
                 Err("Handler type 'http' needs http_handler_config".to_owned())
             }
-            (_, _, Some(_)) if !is_page => {
+            (_, _, Some(_)) if !is_http => {
                 Err("http_handler_config needs handler_type 'http'".to_owned())
             }
-            (Some(_), None, _) | (None, Some(_), _) if is_page => {
+            (Some(_), None, _) | (None, Some(_), _) if is_http => {
                 Err("Only one watch handler allowed".to_owned())
             }
             (Some(_), Some(_), _) => Err("Only one watch handler allowed".to_owned()),
@@ -97,18 +97,18 @@ impl Given {
             (Some(Value::String(line)), None, _) if line.is_empty() => {
                 Err("Must provide watch handler".to_owned())
             }
-            (Some(Value::String(line)), None, _) => Ok(Handler::Line(line)),
+            (Some(Value::String(line)), None, _) => Ok(Handler::Shell(line)),
             (Some(_), None, _) => Err("Watch handler must be a string".to_owned()),
-            (None, Some(list), _) => texts(&list)
+            (None, Some(list), _) => strings(&list)
                 .filter(|list| list.first().is_some_and(|program| !program.is_empty()))
-                .map(Handler::List)
+                .map(Handler::Args)
                 .ok_or_else(|| "Watch args must be a list of strings".to_owned()),
         }
     }
 }
 
-/// Who is told over HTTP, as later releases spell it.
-fn page(config: &Value) -> Result<HookConfig, String> {
+/// Decodes `http_handler_config`, in the format of later Consul releases.
+fn http_handler(config: &Value) -> Result<WebhookConfig, String> {
     let Value::Object(config) = config else {
         return Err("http_handler_config must be an object".to_owned());
     };
@@ -124,13 +124,13 @@ fn page(config: &Value) -> Result<HookConfig, String> {
     }
     let method = if method.is_empty() { "POST" } else { &method };
     let timeout = match timeout.as_str() {
-        "" => HOOK_TIME,
+        "" => DEFAULT_HTTP_TIMEOUT,
         text => GoDuration::parse(text)
             .map_err(|why| format!("http_handler_config: invalid timeout: {why}"))?
             .to_std(),
     };
     if timeout.is_zero() {
-        return Err("http_handler_config: timeout must be more than nothing".to_owned());
+        return Err("http_handler_config: timeout must be greater than zero".to_owned());
     }
     let skip_verification = match config.remove("tls_skip_verify") {
         None => false,
@@ -139,46 +139,46 @@ fn page(config: &Value) -> Result<HookConfig, String> {
     };
     let headers = match config.remove("header") {
         None => Vec::new(),
-        Some(Value::Object(headers)) => pairs(&headers)?,
-        Some(_) => return Err(HEADER.to_owned()),
+        Some(Value::Object(headers)) => header_pairs(&headers)?,
+        Some(_) => return Err(INVALID_HEADER.to_owned()),
     };
     if !config.is_empty() {
         let names: Vec<String> = config.into_iter().map(|(name, _)| name).collect();
         let names = names.join(" ");
         return Err(format!("http_handler_config: Invalid parameters: [{names}]"));
     }
-    HookConfig::new(&path, method, &headers, timeout, skip_verification)
+    WebhookConfig::new(&path, method, &headers, timeout, skip_verification)
         .map_err(|why| format!("http_handler_config: {why}"))
 }
 
-const HEADER: &str = "http_handler_config: header must be an object of lists of strings";
+const INVALID_HEADER: &str = "http_handler_config: header must be an object of lists of strings";
 
-fn pairs(headers: &Map<String, Value>) -> Result<Vec<(String, String)>, String> {
-    let mut pairs = Vec::new();
+fn header_pairs(headers: &Map<String, Value>) -> Result<Vec<(String, String)>, String> {
+    let mut header_pairs = Vec::new();
     for (name, values) in headers {
         let values = match values {
             Value::String(value) => vec![value.clone()],
-            list => texts(list).ok_or(HEADER)?,
+            list => strings(list).ok_or(INVALID_HEADER)?,
         };
-        pairs.extend(values.into_iter().map(|value| (name.clone(), value)));
+        header_pairs.extend(values.into_iter().map(|value| (name.clone(), value)));
     }
-    Ok(pairs)
+    Ok(header_pairs)
 }
 
-fn texts(list: &Value) -> Option<Vec<String>> {
+fn strings(list: &Value) -> Option<Vec<String>> {
     let items = list.as_array()?.iter();
     items.map(|item| item.as_str().map(str::to_owned)).collect()
 }
 
-/// The same, to be shown: errors end up in logs.
+/// Returns a copy with secrets redacted, because errors end up in logs.
 fn without_secrets(fields: &Map<String, Value>) -> Map<String, Value> {
-    let mut shown = fields.clone();
-    for (name, value) in &mut shown {
+    let mut redacted = fields.clone();
+    for (name, value) in &mut redacted {
         if name.eq_ignore_ascii_case("token") || name == "http_handler_config" {
             *value = Value::from("<hidden>");
         }
     }
-    shown
+    redacted
 }
 
 #[cfg(test)]
@@ -194,41 +194,41 @@ mod tests {
     }
 
     #[test]
-    fn watches_as_they_are_meant() {
+    fn decodes_valid_watches() {
         let plan =
             |parameters: Value| Plan::parse(parameters.as_object().unwrap().clone()).unwrap();
         let nodes = || plan(json!({"type": "nodes", "stale": true}));
-        let hook = |method, headers: &[(&str, &str)], seconds, skip| {
+        let webhook = |method, headers: &[(&str, &str)], seconds, skip| {
             let headers: Vec<_> = headers
                 .iter()
                 .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
                 .collect();
             let timeout = Duration::from_secs(seconds);
-            let page = HookConfig::new("http://h/x", method, &headers, timeout, skip);
-            Handler::Page(Box::new(page.unwrap()))
+            let http = WebhookConfig::new("http://h/x", method, &headers, timeout, skip);
+            Handler::Http(Box::new(http.unwrap()))
         };
         let cases = [
             (
                 json!({"type": "key", "key": "k", "token": "t", "handler": "cat > x"}),
                 plan(json!({"type": "key", "key": "k", "token": "t"})),
-                Handler::Line("cat > x".to_owned()),
+                Handler::Shell("cat > x".to_owned()),
             ),
             (
                 json!({"type": "nodes", "stale": true, "args": ["prog", "a b"], "handler_type": "script"}),
                 nodes(),
-                Handler::List(vec!["prog".to_owned(), "a b".to_owned()]),
+                Handler::Args(vec!["prog".to_owned(), "a b".to_owned()]),
             ),
             (
                 json!({"type": "nodes", "stale": true, "handler_type": "http", "http_handler_config": {"path": "http://h/x"}}),
                 nodes(),
-                hook("POST", &[], 10, false),
+                webhook("POST", &[], 10, false),
             ),
             (
                 json!({"type": "nodes", "stale": true, "handler_type": "http", "http_handler_config": {
                     "path": "http://h/x", "method": "PUT", "timeout": "3s", "tls_skip_verify": true,
                     "header": {"a": ["1", "2"], "b": "3"}}}),
                 nodes(),
-                hook("PUT", &[("a", "1"), ("a", "2"), ("b", "3")], 3, true),
+                webhook("PUT", &[("a", "1"), ("a", "2"), ("b", "3")], 3, true),
             ),
         ];
         for (definition, plan, handler) in cases {
@@ -238,24 +238,22 @@ mod tests {
     }
 
     #[test]
-    fn the_manuals_examples_can_run() {
+    fn documented_examples_are_valid() {
         const MANUAL: &str = include_str!("../../../../docs/watches.md");
-        let (_, rest) = MANUAL.split_once("```json watches\n").unwrap();
-        let (example, _) = rest.split_once("```").unwrap();
-        let example: Value = serde_json::from_str(example).unwrap();
+        let example: Value = serde_json::from_str(manual::example(MANUAL, "json watches")).unwrap();
         let read = watches(example["watches"].as_array().unwrap()).unwrap();
         assert_eq!(read.len(), 3);
-        // The page of the example says nothing that isn't so anyway, but for its header.
+        // The example's HTTP handler has the default values, except for its header.
         let headers = [("X-Key".to_owned(), "k1".to_owned())];
         let url = "https://hooks.example.com/deploy";
-        let page = HookConfig::new(url, "POST", &headers, HOOK_TIME, false).unwrap();
-        assert_eq!(read[2].handler, Handler::Page(Box::new(page)));
+        let http = WebhookConfig::new(url, "POST", &headers, DEFAULT_HTTP_TIMEOUT, false).unwrap();
+        assert_eq!(read[2].handler, Handler::Http(Box::new(http)));
     }
 
     #[test]
-    fn what_cannot_run_is_refused() {
+    fn rejects_invalid_watches() {
         let refused = |mut definition: Value, why: &str| {
-            let said = read(definition.clone()).unwrap_err();
+            let error = read(definition.clone()).unwrap_err();
             let fields = definition.as_object_mut().unwrap();
             for secret in ["token", "Token", "http_handler_config"] {
                 if let Some(value) = fields.get_mut(secret) {
@@ -263,7 +261,7 @@ mod tests {
                 }
             }
             assert_eq!(
-                said,
+                error,
                 format!(
                     "Failed to {} ({definition}): {}",
                     if why.starts_with('!') { "setup watch handler" } else { "parse watch" },
@@ -325,21 +323,24 @@ mod tests {
             (json!([]), "http_handler_config must be an object"),
             (json!({}), "http_handler_config: path must be specified"),
             (json!({"path": 1}), "http_handler_config: path must be a string"),
-            (json!({"path": "ftp://h"}), "http_handler_config: ftp: is no scheme of HTTP"),
+            (
+                json!({"path": "ftp://h"}),
+                "http_handler_config: unsupported URL scheme \"ftp\": use http or https",
+            ),
             (
                 json!({"path": "http://h", "timeout": "5"}),
                 "http_handler_config: invalid timeout: time: missing unit in duration 5",
             ),
             (
                 json!({"path": "http://h", "timeout": "-5s"}),
-                "http_handler_config: timeout must be more than nothing",
+                "http_handler_config: timeout must be greater than zero",
             ),
             (
                 json!({"path": "http://h", "tls_skip_verify": "yes"}),
                 "http_handler_config: tls_skip_verify must be a boolean",
             ),
-            (json!({"path": "http://h", "header": ["a"]}), HEADER),
-            (json!({"path": "http://h", "header": {"a": [1]}}), HEADER),
+            (json!({"path": "http://h", "header": ["a"]}), INVALID_HEADER),
+            (json!({"path": "http://h", "header": {"a": [1]}}), INVALID_HEADER),
             (
                 json!({"path": "http://h", "body": "x", "Header": {}}),
                 "http_handler_config: Invalid parameters: [Header body]",

@@ -1,4 +1,4 @@
-//! The agent's log: lines in the original's form, on standard output, after the banner, for whoever follows with `consul monitor`, and for syslog.
+//! Logging in the original's line format, to standard output, `consul monitor` and syslog.
 
 mod syslog;
 
@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use agent::{Journal, Severity};
+use agent::{LogBuffer, Severity};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
@@ -19,45 +19,48 @@ use tracing_subscriber::reload;
 use crate::config::LogLevel;
 use crate::escape;
 
-pub use syslog::{Facility, PLACES, Syslog};
+pub use syslog::{Facility, SYSLOG_PATHS, Syslog};
 
-/// How many bytes of log wait for the banner to be printed; what comes beyond that is dropped.
-const HELD_BYTES_MAX: usize = 256 * 1024;
+/// The most output that is buffered until the startup banner is printed. Further lines are dropped.
+const PENDING_BYTES_MAX: usize = 256 * 1024;
 
-/// Libraries that log what only their authors need, warnings about ordinary elections among it, unless everything is asked for.
-const QUIET: [&str; 3] = ["openraft", "hyper", "reqwest"];
+/// Libraries that are limited to errors unless the level is TRACE. They log internals, such as
+/// warnings about ordinary elections.
+const NOISY_LIBRARIES: [&str; 3] = ["openraft", "hyper", "reqwest"];
 
-/// The end of the log that the program holds: lines wait until the banner was printed.
+/// A handle to the process's logger. Standard output is buffered until [`Log::release`], so that
+/// the startup banner comes first.
 #[derive(Debug, Clone)]
 pub struct Log {
-    held: Arc<Mutex<Held>>,
+    pending: Arc<Mutex<Pending>>,
     levels: Arc<Levels>,
-    journal: Journal,
-    /// Set once it was found.
+    buffer: LogBuffer,
+    /// Set once syslog is connected.
     syslog: Arc<OnceLock<Syslog>>,
 }
 
 #[derive(Debug)]
-struct Held {
-    /// Lines so far, or `None` once they go out at once.
+struct Pending {
+    /// The buffered lines; `None` after [`Log::release`].
     lines: Option<String>,
 }
 
-/// What is printed, and what is made at all because somebody follows the log.
+/// The lowest levels that are printed and that monitors subscribe to.
 #[derive(Debug)]
 struct Levels {
-    /// Places in [`Severity::ALL`]; the second is its length if nobody follows.
+    /// Indexes into [`Severity::ALL`]. `monitored` is its length if there is no monitor.
     printed: AtomicUsize,
-    followed: AtomicUsize,
+    monitored: AtomicUsize,
     /// Set once the log has started.
     filter: OnceLock<reload::Handle<Targets, tracing_subscriber::Registry>>,
 }
 
 impl Levels {
-    /// Makes the lines that somebody wants, and no others: those cost nothing.
+    /// Sets the filter to the lower of the two levels, so that unwanted events are never formatted.
     fn apply(&self) {
-        let least = self.printed.load(Ordering::Relaxed).min(self.followed.load(Ordering::Relaxed));
-        if let (Some(filter), Some(level)) = (self.filter.get(), Severity::ALL.get(least)) {
+        let lowest =
+            self.printed.load(Ordering::Relaxed).min(self.monitored.load(Ordering::Relaxed));
+        if let (Some(filter), Some(level)) = (self.filter.get(), Severity::ALL.get(lowest)) {
             // It fails only if logging has ended.
             let _ = filter.reload(targets(*level));
         }
@@ -72,41 +75,42 @@ impl Log {
     fn new(level: LogLevel) -> Self {
         let levels = Arc::new(Levels {
             printed: AtomicUsize::new(severity(level) as usize),
-            followed: AtomicUsize::new(Severity::ALL.len()),
+            monitored: AtomicUsize::new(Severity::ALL.len()),
             filter: OnceLock::new(),
         });
-        let watched = Arc::clone(&levels);
-        let journal = Journal::new(move |least| {
-            let least = least.map_or(Severity::ALL.len(), |least| least as usize);
-            watched.followed.store(least, Ordering::Relaxed);
-            watched.apply();
+        let shared = Arc::clone(&levels);
+        let buffer = LogBuffer::new(move |lowest| {
+            let lowest = lowest.map_or(Severity::ALL.len(), |lowest| lowest as usize);
+            shared.monitored.store(lowest, Ordering::Relaxed);
+            shared.apply();
         });
-        let held = Held { lines: Some(String::new()) };
-        Self { held: Arc::new(Mutex::new(held)), levels, journal, syslog: Arc::default() }
+        let pending = Pending { lines: Some(String::new()) };
+        Self { pending: Arc::new(Mutex::new(pending)), levels, buffer, syslog: Arc::default() }
     }
 
-    /// Starts logging for the whole process; each line says which part speaks.
+    /// Installs the global logger. Each line is prefixed with its component.
     ///
     /// # Errors
-    /// If something logs already.
+    /// If a global logger is already installed.
     pub fn start(level: LogLevel) -> anyhow::Result<Self> {
-        Self::start_as(level, Voices::Named)
+        Self::start_with(level, Prefix::Always)
     }
 
-    /// The same for a program of one part, whose own lines don't say who speaks.
+    /// Like [`Self::start`], for a single-purpose process such as the snapshot agent: only lines of
+    /// third-party libraries have a component prefix.
     ///
     /// # Errors
-    /// If something logs already.
-    pub fn start_alone(level: LogLevel) -> anyhow::Result<Self> {
-        Self::start_as(level, Voices::OwnUnnamed)
+    /// If a global logger is already installed.
+    pub fn start_standalone(level: LogLevel) -> anyhow::Result<Self> {
+        Self::start_with(level, Prefix::ThirdPartyOnly)
     }
 
-    fn start_as(level: LogLevel, voices: Voices) -> anyhow::Result<Self> {
+    fn start_with(level: LogLevel, prefix: Prefix) -> anyhow::Result<Self> {
         let log = Self::new(level);
         let (filter, handle) = reload::Layer::new(targets(severity(level)));
-        // Nobody else has this log yet.
+        // This cannot fail: the log was just created.
         let _ = log.levels.filter.set(handle);
-        let lines = Lines { log: log.clone(), voices };
+        let lines = FormatLayer { log: log.clone(), prefix };
         let layer = lines.with_filter(filter);
         tracing::subscriber::set_global_default(tracing_subscriber::registry().with(layer))?;
         Ok(log)
@@ -119,44 +123,44 @@ impl Log {
         self.levels.apply();
     }
 
-    /// The log for those who follow it.
-    pub fn journal(&self) -> &Journal {
-        &self.journal
+    /// The buffer that `consul monitor` subscribes to.
+    pub fn buffer(&self) -> &LogBuffer {
+        &self.buffer
     }
 
-    /// Sends what is printed to syslog as well, from now on.
-    pub fn tell(&self, syslog: Syslog) {
-        // There is only one.
+    /// Also sends printed lines to `syslog`.
+    pub fn set_syslog(&self, syslog: Syslog) {
+        // Only the first call has an effect.
         let _ = self.syslog.set(syslog);
     }
 
-    /// Sends to syslog what still waits there; later lines are printed only.
+    /// Flushes and closes syslog. Later lines are only printed.
     pub fn finish(&self) {
         if let Some(syslog) = self.syslog.get() {
             syslog.finish();
         }
     }
 
-    /// Prints what has waited; from now on lines go out at once.
+    /// Prints the buffered lines and stops buffering.
     pub fn release(&self) {
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(lines) = held.lines.take() {
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(lines) = pending.lines.take() {
             print(&lines);
         }
     }
 
-    /// A line; what comes before `text_at` is time and level.
-    fn line(&self, level: Severity, line: &str, text_at: usize) {
-        self.journal.push(level, line.trim());
+    /// Writes a line to all outputs. Time and level end at `text_offset`; syslog has its own.
+    fn write_line(&self, level: Severity, line: &str, text_offset: usize) {
+        self.buffer.push(level, line.trim());
         if !self.levels.prints(level) {
             return;
         }
         if let Some(syslog) = self.syslog.get() {
-            syslog.send(level, line[text_at..].trim_end());
+            syslog.send(level, line[text_offset..].trim_end());
         }
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        match &mut held.lines {
-            Some(lines) if lines.len() + line.len() > HELD_BYTES_MAX => {}
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        match &mut pending.lines {
+            Some(lines) if lines.len() + line.len() > PENDING_BYTES_MAX => {}
             Some(lines) => lines.push_str(line),
             // Under the lock, so that lines of several threads don't mix.
             None => print(line),
@@ -164,7 +168,7 @@ impl Log {
     }
 }
 
-/// A reader of the log that has gone away must not end the agent.
+/// Writes to standard output. Errors are ignored: a closed pipe must not stop the agent.
 fn print(text: &str) {
     let mut out = io::stdout().lock();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
@@ -188,41 +192,41 @@ fn targets(level: Severity) -> Targets {
         Severity::Warn => (LevelFilter::WARN, LevelFilter::ERROR),
         Severity::Err => (LevelFilter::ERROR, LevelFilter::ERROR),
     };
-    Targets::new().with_default(level).with_targets(QUIET.map(|name| (name, libraries)))
+    Targets::new().with_default(level).with_targets(NOISY_LIBRARIES.map(|name| (name, libraries)))
 }
 
-/// Whether lines say which part speaks.
+/// Which lines are prefixed with their component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Voices {
-    Named,
-    /// Libraries of others do.
-    OwnUnnamed,
+enum Prefix {
+    Always,
+    /// Only components outside [`OWN_COMPONENTS`].
+    ThirdPartyOnly,
 }
 
-/// The parts that are meant where our own are not named.
-const OWN: [&str; 3] = ["backup", "client", "consul"];
+/// The components that have no prefix with [`Prefix::ThirdPartyOnly`].
+const OWN_COMPONENTS: [&str; 3] = ["backup", "client", "consul"];
 
-/// Turns events into lines.
-struct Lines {
+/// The `tracing` layer that formats events as log lines.
+struct FormatLayer {
     log: Log,
-    voices: Voices,
+    prefix: Prefix,
 }
 
-impl<S: Subscriber> Layer<S> for Lines {
+impl<S: Subscriber> Layer<S> for FormatLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut line = String::with_capacity(128);
         let now = jiff::Zoned::now().strftime("%Y/%m/%d %H:%M:%S").to_string();
         let metadata = event.metadata();
         let level = level(metadata);
         let _ = write!(line, "    {now} [{}]", level.name());
-        let text_at = line.len() + 1;
+        let text_offset = line.len() + 1;
         let component = component(metadata);
-        if self.voices == Voices::Named || !OWN.contains(&component) {
+        if self.prefix == Prefix::Always || !OWN_COMPONENTS.contains(&component) {
             let _ = write!(line, " {component}:");
         }
-        event.record(&mut Fields(&mut line));
+        event.record(&mut FieldWriter(&mut line));
         line.push('\n');
-        self.log.line(level, &line, text_at);
+        self.log.write_line(level, &line, text_offset);
     }
 }
 
@@ -236,17 +240,20 @@ fn level(metadata: &Metadata<'_>) -> Severity {
     }
 }
 
-/// The crate that speaks.
+/// Returns the crate that emitted an event. This crate logs under the program's name.
 fn component<'a>(metadata: &'a Metadata<'_>) -> &'a str {
     let target = metadata.target();
-    target.split_once("::").map_or(target, |(name, _)| name)
+    match target.split_once("::").map_or(target, |(name, _)| name) {
+        env!("CARGO_CRATE_NAME") => "consul",
+        name => name,
+    }
 }
 
-/// Writes an event's text, and its fields as ` name=value`.
-/// Control characters are escaped: one event is one line, and whoever reads the log on a terminal sees what was in it.
-struct Fields<'a>(&'a mut String);
+/// Writes an event's message, and its fields as ` name=value`. Control characters are escaped, so
+/// that an event is one line and is safe to show on a terminal.
+struct FieldWriter<'a>(&'a mut String);
 
-impl Visit for Fields<'_> {
+impl Visit for FieldWriter<'_> {
     fn record_str(&mut self, field: &Field, value: &str) {
         self.record_debug(field, &format_args!("{value}"));
     }
@@ -271,15 +278,15 @@ mod tests {
     #[test]
     fn lines_have_the_original_form() {
         let log = Log::new(LogLevel::Info);
-        let lines = Lines { log: log.clone(), voices: Voices::Named };
+        let lines = FormatLayer { log: log.clone(), prefix: Prefix::Always };
         let layer = lines.with_filter(targets(Severity::Info));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
             tracing::error!(target: "consensus::log", file = "x", "cannot\nsync\u{1b}[2J");
             tracing::debug!("not shown");
             tracing::info!(target: "openraft::core", "not shown either");
         });
-        let held = log.held.lock().unwrap();
-        let lines = held.lines.as_deref().unwrap();
+        let pending = log.pending.lock().unwrap();
+        let lines = pending.lines.as_deref().unwrap();
         let (indent, rest) = lines.split_at(4);
         assert_eq!(indent, "    ");
         assert_eq!(&rest[19..], " [ERR] consensus: cannot\\nsync\\x1b[2J file=x\n");
@@ -287,40 +294,40 @@ mod tests {
     }
 
     #[test]
-    fn a_program_of_one_part_does_not_name_it() {
+    fn standalone_log_prefixes_only_third_party_lines() {
         let log = Log::new(LogLevel::Info);
-        let lines = Lines { log: log.clone(), voices: Voices::OwnUnnamed };
+        let lines = FormatLayer { log: log.clone(), prefix: Prefix::ThirdPartyOnly };
         let layer = lines.with_filter(targets(Severity::Info));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
             tracing::info!(target: "backup::agent", "Saved snapshot 7");
             tracing::warn!(target: "object_store::retry", "again");
         });
-        let held = log.held.lock().unwrap();
+        let pending = log.pending.lock().unwrap();
         let texts: Vec<&str> =
-            held.lines.as_deref().unwrap().lines().map(|line| &line[23..]).collect();
+            pending.lines.as_deref().unwrap().lines().map(|line| &line[23..]).collect();
         assert_eq!(texts, [" [INFO] Saved snapshot 7", " [WARN] object_store: again"]);
     }
 
     #[tokio::test]
-    async fn a_follower_sees_more_than_is_printed() {
+    async fn monitor_receives_levels_that_are_not_printed() {
         let log = Log::new(LogLevel::Warn);
         let (filter, handle) = reload::Layer::new(targets(Severity::Warn));
         log.levels.filter.set(handle).unwrap();
-        let lines = Lines { log: log.clone(), voices: Voices::Named };
+        let lines = FormatLayer { log: log.clone(), prefix: Prefix::Always };
         let layer = lines.with_filter(filter);
         let subscriber = tracing_subscriber::registry().with(layer);
-        let _logs_here = tracing::subscriber::set_default(subscriber);
-        tracing::debug!("before anybody followed");
-        let mut lines = log.journal().follow(Severity::Debug);
-        tracing::debug!("seen by the follower");
+        let _guard = tracing::subscriber::set_default(subscriber);
+        tracing::debug!("before the monitor subscribed");
+        let mut lines = log.buffer().subscribe(Severity::Debug);
+        tracing::debug!("seen by the monitor");
         tracing::warn!("seen by both");
         let seen = [lines.next().await.unwrap(), lines.next().await.unwrap()];
-        assert!(seen[0].ends_with(" [DEBUG] consul: seen by the follower"), "{}", seen[0]);
+        assert!(seen[0].ends_with(" [DEBUG] consul: seen by the monitor"), "{}", seen[0]);
         assert!(seen[1].ends_with("seen by both"), "{}", seen[1]);
         drop(lines);
         log.set_level(LogLevel::Err);
-        tracing::warn!("too little now");
-        let printed = log.held.lock().unwrap().lines.clone().unwrap();
+        tracing::warn!("below the new level");
+        let printed = log.pending.lock().unwrap().lines.clone().unwrap();
         assert!(printed.ends_with("seen by both\n"), "{printed}");
         assert_eq!(printed.lines().count(), 1);
     }

@@ -1,6 +1,7 @@
-//! The log as the system's syslog gets it: RFC 3164, over its socket on this machine.
+//! Logging to the local syslog socket, in the format of RFC 3164.
 //!
-//! The lines go through a bounded queue to a thread of their own, because a syslog that is slow, full or gone must not hold up the agent.
+//! Lines pass through a bounded queue to a writer thread, so that a slow or unavailable syslog
+//! cannot block the agent.
 
 use std::io::{self, Write as _};
 use std::net::Shutdown;
@@ -15,26 +16,26 @@ use std::time::Duration;
 
 use agent::Severity;
 
-/// Where syslog listens, by system.
-pub const PLACES: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
+/// The paths of the syslog socket on Linux, macOS and BSD.
+pub const SYSLOG_PATHS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
 
-/// Who is said to speak.
+/// The program name in each message.
 const IDENT: &str = "consul";
 
-/// How many lines may wait; further ones are lost, and it is said how many were.
-const WAITING_MAX: usize = 1024;
+/// The queue's capacity in lines. Further lines are dropped, and their number is logged later.
+const QUEUE_MAX: usize = 1024;
 
-/// How much of a line is sent, in bytes: what the usual daemons take.
+/// The length at which messages are truncated, in bytes. Common syslog daemons accept this much.
 const LINE_MAX: usize = 8000;
 
-/// How long syslog may take for a line.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The timeout for writing one line, and for the flush at shutdown.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often and in which distances it is tried to reach syslog at the start.
-const TRIES: usize = 12;
-const TRY_AGAIN: Duration = Duration::from_secs(5);
+/// The number and interval of connection retries at startup.
+const RETRIES: usize = 12;
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A facility of syslog.
+/// A syslog facility.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Facility(u8);
 
@@ -42,10 +43,10 @@ impl Facility {
     /// `LOCAL0`, the default.
     pub const LOCAL0: Self = Self(16);
 
-    /// The facility of that name, in any case.
+    /// Parses a facility name, ignoring case.
     ///
     /// # Errors
-    /// The text for the user when there is none.
+    /// If the name is unknown.
     pub fn parse(name: &str) -> Result<Self, String> {
         const NAMES: [&str; 24] = [
             "KERN", "USER", "MAIL", "DAEMON", "AUTH", "SYSLOG", "LPR", "NEWS", "UUCP", "CRON",
@@ -59,7 +60,8 @@ impl Facility {
         Ok(Self(number))
     }
 
-    /// What stands before a line. What is below WARN is told as one step more urgent than its name says, as the original does.
+    /// Returns the PRI value of a message. As in the original, levels below WARN map to the next
+    /// higher severity: INFO is sent as NOTICE.
     fn priority(self, level: Severity) -> u8 {
         let severity = match level {
             Severity::Err => 3,
@@ -72,82 +74,84 @@ impl Facility {
     }
 }
 
-/// The way to syslog. Clones are the same way.
+/// A handle to the syslog writer. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Syslog(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     facility: Facility,
-    /// `None` once it is over.
+    /// `None` after [`Syslog::finish`].
     lines: Mutex<Option<SyncSender<String>>>,
-    lost: Arc<AtomicU64>,
-    ended: Mutex<Receiver<()>>,
+    dropped: Arc<AtomicU64>,
+    done: Mutex<Receiver<()>>,
 }
 
 impl Syslog {
-    /// Tries to reach it for a minute, and `says` each time why it does not.
+    /// Connects to syslog, retrying for a minute, and passes each failure to `report`. Dropping the
+    /// future cancels it.
     ///
     /// # Errors
-    /// The reason of the last time. Dropping the future ends it earlier.
+    /// If all attempts fail, or the writer thread cannot be started.
     pub async fn open(
         facility: Facility,
-        places: &[PathBuf],
-        says: impl Fn(&str),
+        paths: &[PathBuf],
+        report: impl Fn(&str),
     ) -> anyhow::Result<Self> {
         for attempt in 1.. {
-            match Socket::connect(places) {
-                Ok(socket) => return Ok(Self::start(facility, places.to_vec(), socket)?),
+            match Socket::connect(paths) {
+                Ok(socket) => return Ok(Self::start(facility, paths.to_vec(), socket)?),
                 Err(error) => {
-                    says(&format!("==> Syslog setup error: {error}"));
-                    if attempt > TRIES {
+                    report(&format!("==> Syslog setup error: {error}"));
+                    if attempt > RETRIES {
                         break;
                     }
                 }
             }
-            says("==> Retrying syslog setup in 5s...");
-            tokio::time::sleep(TRY_AGAIN).await;
+            report("==> Retrying syslog setup in 5s...");
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
         anyhow::bail!("Syslog setup did not succeed within timeout (1m0s).")
     }
 
-    fn start(facility: Facility, places: Vec<PathBuf>, socket: Socket) -> io::Result<Self> {
-        let (lines, queue) = mpsc::sync_channel::<String>(WAITING_MAX);
-        let (end, ended) = mpsc::sync_channel(1);
-        let lost = Arc::new(AtomicU64::new(0));
-        let carrier = Carrier { facility, places, socket: Some(socket), lost: Arc::clone(&lost) };
+    fn start(facility: Facility, paths: Vec<PathBuf>, socket: Socket) -> io::Result<Self> {
+        let (lines, queue) = mpsc::sync_channel::<String>(QUEUE_MAX);
+        let (done_sender, done) = mpsc::sync_channel(1);
+        let dropped = Arc::new(AtomicU64::new(0));
+        let writer =
+            Writer { facility, paths, socket: Some(socket), dropped: Arc::clone(&dropped) };
         let work = move || {
-            carrier.run(&queue);
-            // Nobody waits any more if it took too long.
-            let _ = end.send(());
+            writer.run(&queue);
+            // The receiver may be gone if `finish` timed out.
+            let _ = done_sender.send(());
         };
         thread::Builder::new().name("syslog".to_owned()).spawn(work)?;
         Ok(Self(Arc::new(Inner {
             facility,
             lines: Mutex::new(Some(lines)),
-            lost,
-            ended: Mutex::new(ended),
+            dropped,
+            done: Mutex::new(done),
         })))
     }
 
-    /// Sends a line; without waiting, so it is lost if too many wait already.
+    /// Queues a line without blocking. Drops it if the queue is full.
     pub fn send(&self, level: Severity, text: &str) {
         let line = line(self.0.facility, level, text);
         let lines = self.0.lines.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lines) = &*lines
             && lines.try_send(line).is_err()
         {
-            self.0.lost.fetch_add(1, Ordering::Relaxed);
+            self.0.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Sends what waits; what takes too long is left behind.
+    /// Closes the queue and waits a bounded time for it to drain.
     pub fn finish(&self) {
         let mut lines = self.0.lines.lock().unwrap_or_else(PoisonError::into_inner);
         drop(lines.take());
         drop(lines);
-        let ended = self.0.ended.lock().unwrap_or_else(PoisonError::into_inner);
-        let waited = ended.recv_timeout(PATIENCE);
+        let done = self.0.done.lock().unwrap_or_else(PoisonError::into_inner);
+        let waited = done.recv_timeout(WRITE_TIMEOUT);
         debug_assert!(waited != Err(RecvTimeoutError::Disconnected) || thread::panicking());
     }
 }
@@ -164,43 +168,43 @@ fn line(facility: Facility, level: Severity, text: &str) -> String {
     format!("<{priority}>{now} {IDENT}[{process}]: {text}")
 }
 
-/// What the thread holds.
-struct Carrier {
+/// The state of the writer thread.
+struct Writer {
     facility: Facility,
-    places: Vec<PathBuf>,
-    /// `None` while syslog is away.
+    paths: Vec<PathBuf>,
+    /// `None` while disconnected.
     socket: Option<Socket>,
-    lost: Arc<AtomicU64>,
+    dropped: Arc<AtomicU64>,
 }
 
-impl Carrier {
+impl Writer {
     fn run(mut self, queue: &Receiver<String>) {
         while let Ok(next) = queue.recv() {
-            let lost = self.lost.swap(0, Ordering::Relaxed);
-            if lost > 0 {
-                let text = format!("agent: {lost} lines of the log did not get here");
-                if !self.carry(&line(self.facility, Severity::Warn, &text)) {
-                    self.lost.fetch_add(lost, Ordering::Relaxed);
+            let dropped = self.dropped.swap(0, Ordering::Relaxed);
+            if dropped > 0 {
+                let text = format!("agent: {dropped} log line(s) dropped");
+                if !self.send(&line(self.facility, Severity::Warn, &text)) {
+                    self.dropped.fetch_add(dropped, Ordering::Relaxed);
                 }
             }
-            if !self.carry(&next) {
-                self.lost.fetch_add(1, Ordering::Relaxed);
+            if !self.send(&next) {
+                self.dropped.fetch_add(1, Ordering::Relaxed);
             }
         }
     }
 
-    /// Whether it was sent. A syslog that was started anew is looked for once.
-    fn carry(&mut self, line: &str) -> bool {
+    /// Sends a line and returns whether that succeeded. Reconnects once, in case syslog restarted.
+    fn send(&mut self, line: &str) -> bool {
         for _ in 0..2 {
             if self.socket.is_none() {
-                self.socket = Socket::connect(&self.places).ok();
+                self.socket = Socket::connect(&self.paths).ok();
             }
             let Some(socket) = &mut self.socket else {
                 return false;
             };
             match socket.send(line) {
                 Ok(()) => return true,
-                // It is there, and slow.
+                // Syslog is alive but slow: keep the connection.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,
                 Err(_) => self.socket = None,
             }
@@ -213,36 +217,36 @@ impl Carrier {
 #[derive(Debug)]
 enum Socket {
     Datagram(UnixDatagram),
-    /// Some daemons offer this instead.
+    /// Some daemons offer only a stream socket.
     Stream(UnixStream),
 }
 
 impl Socket {
-    fn connect(places: &[PathBuf]) -> io::Result<Self> {
-        let mut first = None;
-        for place in places {
-            match Self::connect_to(place) {
+    fn connect(paths: &[PathBuf]) -> io::Result<Self> {
+        let mut first_error = None;
+        for path in paths {
+            match Self::connect_to(path) {
                 Ok(socket) => return Ok(socket),
                 Err(error) => {
                     let error =
-                        io::Error::new(error.kind(), format!("{}: {error}", place.display()));
-                    first.get_or_insert(error);
+                        io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+                    first_error.get_or_insert(error);
                 }
             }
         }
-        Err(first.unwrap_or_else(|| io::Error::from(io::ErrorKind::NotFound)))
+        Err(first_error.unwrap_or_else(|| io::Error::from(io::ErrorKind::NotFound)))
     }
 
-    fn connect_to(place: &Path) -> io::Result<Self> {
+    fn connect_to(path: &Path) -> io::Result<Self> {
         let socket = UnixDatagram::unbound()?;
-        socket.set_write_timeout(Some(PATIENCE))?;
-        match socket.connect(place) {
+        socket.set_write_timeout(Some(WRITE_TIMEOUT))?;
+        match socket.connect(path) {
             Ok(()) => Ok(Self::Datagram(socket)),
             Err(error) => {
-                let Ok(stream) = UnixStream::connect(place) else {
+                let Ok(stream) = UnixStream::connect(path) else {
                     return Err(error);
                 };
-                stream.set_write_timeout(Some(PATIENCE))?;
+                stream.set_write_timeout(Some(WRITE_TIMEOUT))?;
                 stream.shutdown(Shutdown::Read)?;
                 Ok(Self::Stream(stream))
             }
@@ -256,7 +260,7 @@ impl Socket {
                 Ok(())
             }
             Self::Stream(stream) => {
-                // Half a line would spoil the next one: whatever is wrong, it begins anew.
+                // A partial write would corrupt the next line, so every error forces a reconnect.
                 let sent = stream.write_all(format!("{line}\n").as_bytes());
                 sent.map_err(|error| io::Error::new(io::ErrorKind::BrokenPipe, error))
             }
@@ -271,11 +275,11 @@ mod tests {
 
     use super::*;
 
-    /// Far longer than anything here takes.
+    /// A timeout that only a failing test reaches.
     const DEADLINE: Duration = Duration::from_secs(30);
 
-    fn hear(place: &Path) -> UnixDatagram {
-        let socket = UnixDatagram::bind(place).unwrap();
+    fn listen(path: &Path) -> UnixDatagram {
+        let socket = UnixDatagram::bind(path).unwrap();
         socket.set_read_timeout(Some(DEADLINE)).unwrap();
         socket
     }
@@ -286,14 +290,14 @@ mod tests {
         String::from_utf8(buffer[..length].to_vec()).unwrap()
     }
 
-    fn open(place: &Path) -> Syslog {
-        let places = vec![place.to_owned()];
-        let socket = Socket::connect(&places).unwrap();
-        Syslog::start(Facility::LOCAL0, places, socket).unwrap()
+    fn open(path: &Path) -> Syslog {
+        let paths = vec![path.to_owned()];
+        let socket = Socket::connect(&paths).unwrap();
+        Syslog::start(Facility::LOCAL0, paths, socket).unwrap()
     }
 
-    /// Without the time, in which no two lines need agree.
-    fn timeless(line: &str) -> String {
+    /// Removes the timestamp and masks the process ID.
+    fn normalize(line: &str) -> String {
         let (priority, rest) = line.split_once('>').unwrap();
         let (time, rest) = rest.split_at(15);
         assert_eq!(time.as_bytes()[3], b' ');
@@ -307,110 +311,110 @@ mod tests {
             assert_eq!(Facility::parse(name), Ok(Facility(number)));
         }
         assert_eq!(Facility::parse("LOCAL0"), Ok(Facility::LOCAL0));
-        for wrong in ["", "LOCAL8", "console"] {
-            let why = format!("invalid syslog facility: {wrong}");
-            assert_eq!(Facility::parse(wrong), Err(why));
+        for invalid in ["", "LOCAL8", "console"] {
+            let error = format!("invalid syslog facility: {invalid}");
+            assert_eq!(Facility::parse(invalid), Err(error));
         }
     }
 
     #[test]
     fn levels_have_their_priorities() {
-        let room = tempfile::tempdir().unwrap();
-        let place = room.path().join("log");
-        let heard = hear(&place);
-        let syslog = open(&place);
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
+        let server = listen(&path);
+        let syslog = open(&path);
         for level in Severity::ALL {
             syslog.send(level, "agent: hello\u{1b}[0m");
         }
         syslog.finish();
-        let lines: Vec<String> = Severity::ALL.map(|_| timeless(&next(&heard))).into();
+        let lines: Vec<String> = Severity::ALL.map(|_| normalize(&next(&server))).into();
         let expected = [135, 134, 133, 132, 131]
             .map(|priority| format!("<{priority}> consul[PID]: agent: hello [0m"));
         assert_eq!(lines, expected);
-        syslog.send(Severity::Err, "nobody is told any more");
+        syslog.send(Severity::Err, "ignored after finish");
     }
 
     #[test]
-    fn a_long_line_is_cut() {
+    fn long_lines_are_truncated() {
         let long = line(Facility::LOCAL0, Severity::Info, &"ü".repeat(LINE_MAX));
         assert!(long.len() < LINE_MAX + 100);
     }
 
     #[test]
-    fn syslog_may_be_started_anew() {
-        let room = tempfile::tempdir().unwrap();
-        let place = room.path().join("log");
-        let heard = hear(&place);
-        let syslog = open(&place);
+    fn reconnects_after_syslog_restarts() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
+        let server = listen(&path);
+        let syslog = open(&path);
         syslog.send(Severity::Info, "one");
-        assert!(next(&heard).ends_with(": one"));
-        drop(heard);
-        std::fs::remove_file(&place).unwrap();
-        syslog.send(Severity::Info, "nobody hears this");
-        // Its loss is what shows that it has been tried.
-        while syslog.0.lost.load(Ordering::Relaxed) == 0 {
+        assert!(next(&server).ends_with(": one"));
+        drop(server);
+        std::fs::remove_file(&path).unwrap();
+        syslog.send(Severity::Info, "sent while syslog is down");
+        // The drop counter shows that the writer has tried to send it.
+        while syslog.0.dropped.load(Ordering::Relaxed) == 0 {
             thread::yield_now();
         }
-        let heard = hear(&place);
+        let server = listen(&path);
         syslog.send(Severity::Info, "two");
-        assert!(next(&heard).ends_with("agent: 1 lines of the log did not get here"));
-        assert!(next(&heard).ends_with(": two"));
+        assert!(next(&server).ends_with("agent: 1 log line(s) dropped"));
+        assert!(next(&server).ends_with(": two"));
         syslog.finish();
     }
 
     #[test]
-    fn a_full_queue_holds_nobody_up() {
-        let room = tempfile::tempdir().unwrap();
-        let place = room.path().join("log");
-        let heard = hear(&place);
-        let syslog = open(&place);
-        // Nobody takes what is sent: what fits into the socket and the queue is kept, and the rest is lost at once.
-        for _ in 0..20 * WAITING_MAX {
+    fn full_queue_does_not_block() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
+        let server = listen(&path);
+        let syslog = open(&path);
+        // The server does not read, so the socket buffer and the queue overflow.
+        for _ in 0..20 * QUEUE_MAX {
             syslog.send(Severity::Info, "x");
         }
-        // Once there is room again, it is said how many.
-        while !next(&heard).ends_with("lines of the log did not get here") {}
+        // The dropped lines are reported once the server reads again.
+        while !next(&server).ends_with("log line(s) dropped") {}
     }
 
     #[test]
-    fn a_stream_will_do() {
-        let room = tempfile::tempdir().unwrap();
-        let place = room.path().join("log");
-        let listener = UnixListener::bind(&place).unwrap();
-        let syslog = open(&place);
+    fn falls_back_to_a_stream_socket() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
+        let listener = UnixListener::bind(&path).unwrap();
+        let syslog = open(&path);
         let (stream, _) = listener.accept().unwrap();
         syslog.send(Severity::Warn, "agent: hello");
         syslog.finish();
         let line = BufReader::new(stream).lines().next().unwrap().unwrap();
-        assert_eq!(timeless(&line), "<132> consul[PID]: agent: hello");
+        assert_eq!(normalize(&line), "<132> consul[PID]: agent: hello");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn it_is_tried_for_a_minute() {
-        let room = tempfile::tempdir().unwrap();
-        let place = room.path().join("log");
-        let said = std::cell::RefCell::new(Vec::new());
-        let says = |line: &str| said.borrow_mut().push(line.to_owned());
+    async fn open_retries_for_a_minute() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
+        let reported = std::cell::RefCell::new(Vec::new());
+        let report = |line: &str| reported.borrow_mut().push(line.to_owned());
         let began = tokio::time::Instant::now();
-        let places = [place.clone()];
-        let why = Syslog::open(Facility::LOCAL0, &places, says).await;
+        let paths = [path.clone()];
+        let error = Syslog::open(Facility::LOCAL0, &paths, report).await;
         assert_eq!(
-            why.unwrap_err().to_string(),
+            error.unwrap_err().to_string(),
             "Syslog setup did not succeed within timeout (1m0s)."
         );
-        assert_eq!(began.elapsed(), 12 * TRY_AGAIN);
-        assert_eq!(said.borrow().len(), 25);
-        assert!(said.borrow()[0].starts_with("==> Syslog setup error: "));
+        assert_eq!(began.elapsed(), 12 * RETRY_INTERVAL);
+        assert_eq!(reported.borrow().len(), 25);
+        assert!(reported.borrow()[0].starts_with("==> Syslog setup error: "));
 
-        let opening = Syslog::open(Facility::LOCAL0, &places, |_| ());
+        let opening = Syslog::open(Facility::LOCAL0, &paths, |_| ());
         let appear = async {
             tokio::time::sleep(Duration::from_secs(7)).await;
-            hear(&place)
+            listen(&path)
         };
-        let (opened, heard) = tokio::join!(opening, appear);
+        let (opened, server) = tokio::join!(opening, appear);
         let syslog = opened.unwrap();
         syslog.send(Severity::Info, "late");
-        assert!(next(&heard).ends_with(": late"));
+        assert!(next(&server).ends_with(": late"));
         syslog.finish();
     }
 }

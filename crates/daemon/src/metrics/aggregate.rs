@@ -1,10 +1,10 @@
-//! What several values come to.
+//! Summary statistics.
 
 use std::fmt;
 
 use jiff::Timestamp;
 
-/// What several values come to.
+/// Summary statistics of the values recorded in one interval.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Aggregate {
     pub(super) count: u64,
@@ -12,7 +12,7 @@ pub(super) struct Aggregate {
     sum_of_squares: f64,
     pub(super) min: f64,
     pub(super) max: f64,
-    /// When the last one came, in milliseconds since 1970.
+    /// The Unix time of the last value, in milliseconds.
     last_ms: i64,
 }
 
@@ -30,7 +30,7 @@ impl Aggregate {
         self.last_ms = now_ms;
     }
 
-    /// This value alone, whatever there was before.
+    /// Replaces all recorded values with `value`.
     pub(super) fn set(&mut self, value: f64, now_ms: i64) {
         *self = Self::default();
         self.add(value, now_ms);
@@ -40,26 +40,27 @@ impl Aggregate {
         if self.count == 0 {
             return 0.0;
         }
-        self.sum / exact(self.count)
+        self.sum / to_f64(self.count)
     }
 
     pub(super) fn deviation(&self) -> f64 {
         if self.count < 2 {
             return 0.0;
         }
-        let count = exact(self.count);
-        let square = (count * self.sum_of_squares - self.sum * self.sum) / (count * (count - 1.0));
-        square.max(0.0).sqrt()
+        let count = to_f64(self.count);
+        let variance =
+            (count * self.sum_of_squares - self.sum * self.sum) / (count * (count - 1.0));
+        variance.max(0.0).sqrt()
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "ten seconds have no such counts")]
-fn exact(count: u64) -> f64 {
+#[expect(clippy::cast_precision_loss, reason = "counts stay below 2^53")]
+fn to_f64(count: u64) -> f64 {
     count as f64
 }
 
 impl fmt::Display for Aggregate {
-    /// In the original's words.
+    /// Uses the format of the original's SIGUSR1 dump.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { count, sum, min, max, last_ms, .. } = self;
         let last = Timestamp::from_millisecond(*last_ms).unwrap_or_default();

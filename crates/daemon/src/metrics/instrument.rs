@@ -1,4 +1,4 @@
-//! One name that somebody counts or times under, and what has come under it.
+//! The storage of a single counter, gauge or histogram.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -7,67 +7,73 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use metrics::{CounterFn, GaugeFn, HistogramFn, Key};
 
 use super::aggregate::Aggregate;
-use super::feed::Feed;
+use super::export::ExportQueue;
 
-/// How long one interval is; the original does the same.
+/// The length of an aggregation interval, as in the original.
 pub(super) const INTERVAL_SECONDS: i64 = 10;
 
-/// How many intervals are kept, the one that is being filled included.
+/// The number of intervals kept, including the current one.
 pub(super) const INTERVALS_MAX: usize = 7;
 
-/// What is done with values.
+/// The type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
-    /// The last one counts.
+    /// Keeps the last value.
     Gauge,
-    /// They are added up.
+    /// Sums its values.
     Counter,
-    /// They are looked at one by one.
+    /// A histogram, whose values are exported individually.
     Sample,
 }
 
-/// One name that somebody counts or times under.
+/// One metric with its recent intervals and its total.
 #[derive(Debug)]
 pub(super) struct Instrument {
     pub(super) kind: Kind,
     pub(super) key: Key,
     state: Mutex<State>,
-    /// Where others are told of it.
-    feed: Option<Arc<Feed>>,
-    me: Weak<Self>,
+    /// `None` if no sink is configured.
+    queue: Option<Arc<ExportQueue>>,
+    this: Weak<Self>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// What came in each interval, by its number; the newest last.
+    /// The aggregates by interval number, oldest first.
     recent: VecDeque<(i64, Aggregate)>,
-    /// All values ever.
+    /// The number of values ever recorded.
     count: u64,
-    /// Their sum; of a gauge, the last one.
+    /// The sum of all values; for a gauge, the last value.
     sum: f64,
-    /// What the feed has not fetched yet. Counts add up here, so that they can't get lost.
+    /// The value that awaits export. Increments accumulate here, so a full queue loses none.
     pending: f64,
-    /// Whether the feed knows that there is something to fetch.
-    is_announced: bool,
+    /// Whether this instrument is in the export queue.
+    is_queued: bool,
 }
 
-/// Milliseconds since 1970.
+/// Returns the Unix time in milliseconds.
 pub(super) fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     i64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(i64::MAX)
 }
 
-/// The number of the interval that holds this moment.
+/// Returns the number of the interval that contains `now_ms`.
 pub(super) fn interval(now_ms: i64) -> i64 {
     now_ms.div_euclid(INTERVAL_SECONDS * 1000)
 }
 
 impl Instrument {
-    pub(super) fn new(kind: Kind, key: Key, feed: Option<Arc<Feed>>) -> Arc<Self> {
-        Arc::new_cyclic(|me| Self { kind, key, state: Mutex::default(), feed, me: Weak::clone(me) })
+    pub(super) fn new(kind: Kind, key: Key, queue: Option<Arc<ExportQueue>>) -> Arc<Self> {
+        Arc::new_cyclic(|this| Self {
+            kind,
+            key,
+            state: Mutex::default(),
+            queue,
+            this: Weak::clone(this),
+        })
     }
 
-    pub(super) fn note(&self, value: f64, now_ms: i64) {
+    pub(super) fn record_at(&self, value: f64, now_ms: i64) {
         let mut state = self.state();
         let current = state.current(interval(now_ms));
         match self.kind {
@@ -81,14 +87,14 @@ impl Instrument {
             }
         }
         state.count += 1;
-        let Some(feed) = &self.feed else {
+        let Some(queue) = &self.queue else {
             return;
         };
         match self.kind {
             Kind::Sample => {
                 drop(state);
-                if let Some(me) = self.me.upgrade() {
-                    feed.sample(me, value);
+                if let Some(this) = self.this.upgrade() {
+                    queue.push_sample(this, value);
                 }
             }
             Kind::Gauge | Kind::Counter => {
@@ -97,42 +103,42 @@ impl Instrument {
                 } else {
                     state.pending = value;
                 }
-                if std::mem::replace(&mut state.is_announced, true) {
+                if std::mem::replace(&mut state.is_queued, true) {
                     return;
                 }
                 drop(state);
-                if let Some(me) = self.me.upgrade()
-                    && !feed.announce(me)
+                if let Some(this) = self.this.upgrade()
+                    && !queue.push_changed(this)
                 {
-                    // There is no room now: the next value tries again.
-                    self.state().is_announced = false;
+                    // The queue is full: retry with the next value.
+                    self.state().is_queued = false;
                 }
             }
         }
     }
 
-    /// What has come since the feed fetched it the last time.
-    pub(super) fn fetch(&self) -> f64 {
+    /// Takes the value that has accumulated since the last export.
+    pub(super) fn take_pending(&self) -> f64 {
         let mut state = self.state();
-        state.is_announced = false;
+        state.is_queued = false;
         std::mem::take(&mut state.pending)
     }
 
-    /// What came in each interval before this one that is still kept.
-    pub(super) fn complete(&self, current: i64) -> Vec<(i64, Aggregate)> {
+    /// Returns the retained intervals before `current`.
+    pub(super) fn completed(&self, current: i64) -> Vec<(i64, Aggregate)> {
         let state = self.state();
         let oldest = current - INTERVALS_MAX as i64;
         let is_complete = |(number, _): &&(i64, Aggregate)| (oldest + 1..current).contains(number);
         state.recent.iter().filter(is_complete).copied().collect()
     }
 
-    /// How many values there ever were, and their sum; of a gauge, the last one.
+    /// Returns the count and the sum of all values. For a gauge, the sum is the last value.
     pub(super) fn total(&self) -> (u64, f64) {
         let state = self.state();
         (state.count, state.sum)
     }
 
-    /// Whether nothing has come for as long as intervals are kept.
+    /// Whether no retained interval has a value.
     pub(super) fn is_idle(&self, current: i64) -> bool {
         let newest = self.state().recent.back().map(|(number, _)| *number);
         newest.is_none_or(|newest| newest + (INTERVALS_MAX as i64) <= current)
@@ -144,7 +150,7 @@ impl Instrument {
 }
 
 impl State {
-    /// What is being filled now; what is too old is dropped.
+    /// Returns the aggregate of the current interval, and drops expired ones.
     fn current(&mut self, number: i64) -> &mut Aggregate {
         if self.recent.back().is_none_or(|(last, _)| *last < number) {
             let oldest = number - INTERVALS_MAX as i64;
@@ -153,26 +159,26 @@ impl State {
             }
             self.recent.push_back((number, Aggregate::default()));
         }
-        // If the wall clock was put back, the newest one goes on being filled.
+        // If the wall clock went backwards, values go to the newest interval.
         let (_, newest) = self.recent.back_mut().expect("one was just added");
         newest
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "nobody counts that far")]
-fn exact(count: u64) -> f64 {
+#[expect(clippy::cast_precision_loss, reason = "counts stay below 2^53")]
+fn to_f64(count: u64) -> f64 {
     count as f64
 }
 
 impl CounterFn for Instrument {
     fn increment(&self, value: u64) {
-        self.note(exact(value), now_ms());
+        self.record_at(to_f64(value), now_ms());
     }
 
     fn absolute(&self, value: u64) {
         let (_, before) = self.total();
-        if exact(value) > before {
-            self.note(exact(value) - before, now_ms());
+        if to_f64(value) > before {
+            self.record_at(to_f64(value) - before, now_ms());
         }
     }
 }
@@ -188,12 +194,12 @@ impl GaugeFn for Instrument {
     }
 
     fn set(&self, value: f64) {
-        self.note(value, now_ms());
+        self.record_at(value, now_ms());
     }
 }
 
 impl HistogramFn for Instrument {
     fn record(&self, value: f64) {
-        self.note(value, now_ms());
+        self.record_at(value, now_ms());
     }
 }

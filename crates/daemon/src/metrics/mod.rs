@@ -1,12 +1,12 @@
-//! What the parts count and time: kept in memory, shown on SIGUSR1 and by `/v1/agent/metrics`, told to those who keep it elsewhere.
+//! Metrics: aggregated in memory, shown on SIGUSR1 and by `/v1/agent/metrics`, and exported to
+//! statsd, statsite and Datadog.
 //!
-//! The parts speak to the `metrics` facade and know nothing of who listens.
-//! A [`Registry`] has an instrument for each name, which keeps its last minute and its total; whoever keeps the handle that
-//! the facade returns pays for a look at the clock and a lock that nobody else wants.
-//! `docs/telemetry.md` lists the names.
+//! Other crates record through the `metrics` facade. The [`Registry`] has one instrument per key,
+//! which keeps the last minute and a total. With a cached handle, recording costs a clock read and
+//! a normally uncontended lock. `docs/telemetry.md` lists the metrics.
 
 mod aggregate;
-mod feed;
+mod export;
 mod instrument;
 mod names;
 mod sinks;
@@ -18,40 +18,40 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use agent::{Figures, FiguresSnapshot, Gauge, Labels, Sampled, Total};
+use agent::{Gauge, Labels, MetricsSnapshot, MetricsSource, SampledValue, Total};
 use anyhow::Context as _;
 use jiff::Timestamp;
 use metrics::{Counter, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 
 use aggregate::Aggregate;
-use feed::{Drain, Feed};
+use export::{ExportQueue, Exporter};
 use instrument::{INTERVAL_SECONDS, Instrument, Kind, interval, now_ms};
 use names::Names;
-use sinks::{Connection, Datagrams, Sink};
+use sinks::{Sink, TcpSink, UdpSink};
 
 pub use telemetry::{Address, Telemetry};
 
-/// How many names there may be whose end, or whose label, is what users call things. If there are more, those that have been
-/// idle make room; if none has, the newcomers are not counted.
+/// The most metrics with labels, whose values users choose. At the limit, idle metrics are evicted;
+/// if none is idle, new ones are not recorded.
 const LABELLED_MAX: usize = 4096;
 
-/// How many other names there may be: as many as the program's sources have, and far fewer than this.
-const PLAIN_MAX: usize = 4096;
+/// The most metrics without labels. The source code defines far fewer.
+const UNLABELLED_MAX: usize = 4096;
 
-/// What has no room, by the kind of instrument. Ours: the original loses figures silently.
+/// The counter of values that could not be exported. The original drops them silently.
 const LOST: &str = "consul.telemetry.lost";
 
-/// The figures of this process. Clones are the same figures.
+/// The metrics recorder of this process. Clones share their state.
 #[derive(Clone)]
 pub struct Registry(Arc<Inner>);
 
 struct Inner {
     instruments: Mutex<Instruments>,
     names: Names,
-    feed: Option<Arc<Feed>>,
-    drain: Mutex<Option<Drain>>,
-    /// Whether it was said that there are too many names.
-    is_crowded: AtomicBool,
+    queue: Option<Arc<ExportQueue>>,
+    exporter: Mutex<Option<Exporter>>,
+    /// Whether the warning about too many metrics has been logged.
+    has_warned_full: AtomicBool,
 }
 
 #[derive(Default)]
@@ -59,14 +59,15 @@ struct Instruments {
     gauges: HashMap<Key, Arc<Instrument>>,
     counters: HashMap<Key, Arc<Instrument>>,
     samples: HashMap<Key, Arc<Instrument>>,
-    /// How many of them have labels.
+    /// The number of instruments with labels.
     labelled: usize,
-    /// The interval in which room was looked for the last time: it is a walk over all of them.
-    swept: i64,
+    /// The interval of the last eviction. Eviction scans all instruments, so it runs at most once
+    /// per interval.
+    last_eviction: i64,
 }
 
 impl Instruments {
-    fn of(&mut self, kind: Kind) -> &mut HashMap<Key, Arc<Instrument>> {
+    fn by_kind(&mut self, kind: Kind) -> &mut HashMap<Key, Arc<Instrument>> {
         match kind {
             Kind::Gauge => &mut self.gauges,
             Kind::Counter => &mut self.counters,
@@ -80,31 +81,31 @@ impl Instruments {
 
     fn has_room(&mut self, key: &Key, current: i64) -> bool {
         if key.labels().len() == 0 {
-            return self.len() - self.labelled < PLAIN_MAX;
+            return self.len() - self.labelled < UNLABELLED_MAX;
         }
         if self.labelled < LABELLED_MAX {
             return true;
         }
-        if self.swept == current {
+        if self.last_eviction == current {
             return false;
         }
-        self.swept = current;
+        self.last_eviction = current;
         let mut removed = 0;
         for kind in [Kind::Gauge, Kind::Counter, Kind::Sample] {
-            self.of(kind).retain(|key, instrument| {
-                // Whoever else holds it goes on counting there.
-                let goes = key.labels().len() > 0
+            self.by_kind(kind).retain(|key, instrument| {
+                // An instrument with a live handle stays, or its future values would be lost.
+                let evict = key.labels().len() > 0
                     && Arc::strong_count(instrument) == 1
                     && instrument.is_idle(current);
-                removed += usize::from(goes);
-                !goes
+                removed += usize::from(evict);
+                !evict
             });
         }
         self.labelled -= removed;
         removed > 0
     }
 
-    /// All that was ever used, by name.
+    /// Returns the instruments that have recorded a value, sorted by kind and key.
     fn sorted(&self) -> Vec<Arc<Instrument>> {
         let all = self.gauges.values();
         let all = all.chain(self.counters.values());
@@ -116,61 +117,61 @@ impl Instruments {
 }
 
 impl Registry {
-    /// Figures that are told to whom the configuration says.
+    /// Creates a registry and starts exporting to the configured sinks.
     ///
     /// # Errors
-    /// If one of them can't be found; it names the key.
+    /// If a sink cannot be started. For an unresolvable address, the error names the setting.
     pub fn start(telemetry: &Telemetry) -> anyhow::Result<Self> {
-        Self::start_with(telemetry, feed::GATHER)
+        Self::start_with(telemetry, export::FLUSH_INTERVAL)
     }
 
-    fn start_with(telemetry: &Telemetry, gather: Duration) -> anyhow::Result<Self> {
-        let is_told = telemetry.is_told();
+    fn start_with(telemetry: &Telemetry, flush_interval: Duration) -> anyhow::Result<Self> {
+        let has_sinks = telemetry.has_sinks();
         let names = Names {
             prefix: telemetry.prefix.clone(),
             single_prefix: telemetry.single_prefix,
-            // As in the original, which leaves the host out where nobody could mistake it.
-            host: telemetry.hostname.clone().filter(|_| is_told),
+            // As in the original, names include the host only if metrics are exported.
+            host: telemetry.hostname.clone().filter(|_| has_sinks),
         };
         let registry = Self(Arc::new(Inner {
             instruments: Mutex::default(),
             names,
-            feed: is_told.then(Arc::default),
-            drain: Mutex::default(),
-            is_crowded: AtomicBool::new(false),
+            queue: has_sinks.then(Arc::default),
+            exporter: Mutex::default(),
+            has_warned_full: AtomicBool::new(false),
         }));
-        if let Some(feed) = &registry.0.feed {
+        if let Some(queue) = &registry.0.queue {
             let lost = registry.instrument(Kind::Counter, &Key::from_static_name(LOST));
-            let drain = Drain::start(
-                Arc::clone(feed),
+            let exporter = Exporter::start(
+                Arc::clone(queue),
                 registry.0.names.clone(),
                 sinks(telemetry)?,
-                gather,
+                flush_interval,
                 lost.map_or_else(Counter::noop, Counter::from_arc),
             )?;
-            *registry.drain() = Some(drain);
+            *registry.exporter() = Some(exporter);
         }
         Ok(registry)
     }
 
-    /// Listens to the parts of this process from now on.
+    /// Installs this registry as the global recorder.
     ///
     /// # Errors
-    /// If somebody listens already.
+    /// If a recorder is already installed.
     pub fn install(&self) -> anyhow::Result<()> {
         metrics::set_global_recorder(self.clone())
-            .map_err(|_| anyhow::anyhow!("somebody listens to the metrics already"))
+            .map_err(|_| anyhow::anyhow!("a metrics recorder is already installed"))
     }
 
-    /// Tells what is still to be told. After that nobody is told anything.
+    /// Flushes the pending values to the sinks and stops exporting.
     pub fn finish(&self) {
-        let drain = self.drain().take();
-        if let Some(drain) = drain {
-            drain.finish();
+        let exporter = self.exporter().take();
+        if let Some(exporter) = exporter {
+            exporter.finish();
         }
     }
 
-    /// The complete intervals of the last minute, a line for each figure.
+    /// Formats the completed intervals of the last minute, one line per metric and interval.
     pub fn dump(&self) -> String {
         self.dump_at(now_ms())
     }
@@ -180,31 +181,32 @@ impl Registry {
         let mut lines: BTreeMap<(i64, Kind, String), Aggregate> = BTreeMap::new();
         for instrument in instruments {
             let name = self.0.names.wire(instrument.kind, &instrument.key);
-            for (number, aggregate) in instrument.complete(interval(now_ms)) {
+            for (number, aggregate) in instrument.completed(interval(now_ms)) {
                 lines.insert((number, instrument.kind, name.clone()), aggregate);
             }
         }
         let mut out = String::new();
         for ((number, kind, name), aggregate) in lines {
-            let begun = format!("[{}]", time(number));
+            let start = format!("[{}]", format_interval(number));
             let _ = match kind {
-                Kind::Gauge => writeln!(out, "{begun}[G] '{name}': {:.3}", aggregate.sum),
-                Kind::Counter => writeln!(out, "{begun}[C] '{name}': {aggregate}"),
-                Kind::Sample => writeln!(out, "{begun}[S] '{name}': {aggregate}"),
+                Kind::Gauge => writeln!(out, "{start}[G] '{name}': {:.3}", aggregate.sum),
+                Kind::Counter => writeln!(out, "{start}[C] '{name}': {aggregate}"),
+                Kind::Sample => writeln!(out, "{start}[S] '{name}': {aggregate}"),
             };
         }
         out
     }
 
-    fn snapshot_at(&self, now_ms: i64) -> FiguresSnapshot {
+    fn snapshot_at(&self, now_ms: i64) -> MetricsSnapshot {
         let last = interval(now_ms) - 1;
-        let mut snapshot = FiguresSnapshot { timestamp: time(last), ..FiguresSnapshot::default() };
+        let mut snapshot =
+            MetricsSnapshot { timestamp: format_interval(last), ..MetricsSnapshot::default() };
         for instrument in self.instruments().sorted() {
-            let name = self.0.names.modern(&instrument.key);
+            let name = self.0.names.http_api(&instrument.key);
             let label = |label: &metrics::Label| (label.key().to_owned(), label.value().to_owned());
             let labels: Labels = instrument.key.labels().map(label).collect();
-            let complete = instrument.complete(last + 1);
-            let recent = complete.into_iter().find(|(number, _)| *number == last);
+            let completed = instrument.completed(last + 1);
+            let recent = completed.into_iter().find(|(number, _)| *number == last);
             let recent = recent.map(|(_, aggregate)| aggregate);
             let (count, sum) = instrument.total();
             let totals = &mut snapshot.totals;
@@ -221,10 +223,10 @@ impl Registry {
             list.extend(recent.map(|recent| sampled(&name, &labels, &recent)));
             total.push(Total { name, labels, count, sum });
         }
-        // The names that they were sorted by are not those that are shown.
+        // The API's names sort differently from the internal keys.
         sort(&mut snapshot.gauges, |gauge| (&gauge.name, &gauge.labels));
-        sort(&mut snapshot.counters, |one| (&one.name, &one.labels));
-        sort(&mut snapshot.samples, |one| (&one.name, &one.labels));
+        sort(&mut snapshot.counters, |metric| (&metric.name, &metric.labels));
+        sort(&mut snapshot.samples, |metric| (&metric.name, &metric.labels));
         let totals = &mut snapshot.totals;
         sort(&mut totals.gauges, |gauge| (&gauge.name, &gauge.labels));
         sort(&mut totals.counters, |total| (&total.name, &total.labels));
@@ -234,23 +236,20 @@ impl Registry {
 
     fn instrument(&self, kind: Kind, key: &Key) -> Option<Arc<Instrument>> {
         let mut instruments = self.instruments();
-        if let Some(known) = instruments.of(kind).get(key) {
+        if let Some(known) = instruments.by_kind(kind).get(key) {
             return Some(Arc::clone(known));
         }
         if !instruments.has_room(key, interval(now_ms())) {
             drop(instruments);
-            if !self.0.is_crowded.swap(true, Ordering::Relaxed) {
-                tracing::warn!(
-                    "there are too many names to count under, '{}' is left out",
-                    key.name()
-                );
+            if !self.0.has_warned_full.swap(true, Ordering::Relaxed) {
+                tracing::warn!("too many distinct metrics: not recording '{}'", key.name());
             }
             return None;
         }
         let key = key.to_retained();
         instruments.labelled += usize::from(key.labels().len() > 0);
-        let instrument = Instrument::new(kind, key.clone(), self.0.feed.clone());
-        instruments.of(kind).insert(key, Arc::clone(&instrument));
+        let instrument = Instrument::new(kind, key.clone(), self.0.queue.clone());
+        instruments.by_kind(kind).insert(key, Arc::clone(&instrument));
         Some(instrument)
     }
 
@@ -259,30 +258,30 @@ impl Registry {
         instruments.unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn drain(&self) -> MutexGuard<'_, Option<Drain>> {
-        self.0.drain.lock().unwrap_or_else(PoisonError::into_inner)
+    fn exporter(&self) -> MutexGuard<'_, Option<Exporter>> {
+        self.0.exporter.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Finds all that the configuration names.
+/// Resolves and opens the configured sinks.
 fn sinks(telemetry: &Telemetry) -> anyhow::Result<Vec<Sink>> {
-    let find = |key: &str, address: &Address| {
-        let found = address.resolve();
-        found.with_context(|| format!("telemetry.{key}: cannot find {address}"))
+    let resolve = |key: &str, address: &Address| {
+        let resolved = address.resolve();
+        resolved.with_context(|| format!("telemetry.{key}: cannot resolve {address}"))
     };
     let mut sinks = Vec::new();
     if let Some(address) = &telemetry.statsite {
-        let found = find("statsite_address", address)?;
-        sinks.push(Sink::Connection(Connection::start(address.clone(), found)?));
+        let resolved = resolve("statsite_address", address)?;
+        sinks.push(Sink::Tcp(TcpSink::start(address.clone(), resolved)?));
     }
     if let Some(address) = &telemetry.statsd {
-        let found = find("statsd_address", address)?;
-        sinks.push(Sink::Datagrams(Datagrams::statsd(found[0])?));
+        let resolved = resolve("statsd_address", address)?;
+        sinks.push(Sink::Udp(UdpSink::statsd(resolved[0])?));
     }
     if let Some(address) = &telemetry.dogstatsd {
-        let found = find("dogstatsd_addr", address)?;
-        let sink = Datagrams::dogstatsd(found[0], &telemetry.dogstatsd_tags)?;
-        sinks.push(Sink::Datagrams(sink));
+        let resolved = resolve("dogstatsd_addr", address)?;
+        let sink = UdpSink::dogstatsd(resolved[0], &telemetry.dogstatsd_tags)?;
+        sinks.push(Sink::Udp(sink));
     }
     Ok(sinks)
 }
@@ -291,16 +290,16 @@ fn sort<T>(list: &mut [T], key: fn(&T) -> (&String, &Labels)) {
     list.sort_by(|a, b| key(a).cmp(&key(b)));
 }
 
-/// When an interval began, in the original's words.
-fn time(number: i64) -> String {
-    let begun = Timestamp::from_second(number * INTERVAL_SECONDS).unwrap_or_default();
-    begun.strftime("%Y-%m-%d %H:%M:%S +0000 UTC").to_string()
+/// Formats the start time of an interval as the original does.
+fn format_interval(number: i64) -> String {
+    let start = Timestamp::from_second(number * INTERVAL_SECONDS).unwrap_or_default();
+    start.strftime("%Y-%m-%d %H:%M:%S +0000 UTC").to_string()
 }
 
-fn sampled(name: &str, labels: &Labels, values: &Aggregate) -> Sampled {
-    #[expect(clippy::cast_precision_loss, reason = "it is ten")]
+fn sampled(name: &str, labels: &Labels, values: &Aggregate) -> SampledValue {
+    #[expect(clippy::cast_precision_loss, reason = "the constant is small")]
     let seconds = INTERVAL_SECONDS as f64;
-    Sampled {
+    SampledValue {
         name: name.to_owned(),
         labels: labels.clone(),
         count: values.count,
@@ -313,8 +312,8 @@ fn sampled(name: &str, labels: &Labels, values: &Aggregate) -> Sampled {
     }
 }
 
-impl Figures for Registry {
-    fn snapshot(&self) -> FiguresSnapshot {
+impl MetricsSource for Registry {
+    fn snapshot(&self) -> MetricsSnapshot {
         self.snapshot_at(now_ms())
     }
 }

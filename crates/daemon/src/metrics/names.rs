@@ -1,49 +1,49 @@
-//! How a figure is called outside of this process.
+//! The external names of metrics.
 
 use metrics::Key;
 
 use super::instrument::Kind;
 
-/// What stands in front of the names that this program's own parts are called by.
-const OWN: &str = "consul.";
+/// The prefix of Consul's own metrics, as opposed to `raft.`, `serf.` or `runtime.`.
+const CONSUL_PREFIX: &str = "consul.";
 
-/// How figures are called, everywhere the same.
+/// The naming options, shared by all outputs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Names {
-    /// Stands in front of every name.
+    /// The prefix of every name.
     pub(super) prefix: String,
-    /// Whether names of our own parts lose their own `consul`, which the original's wire names double.
+    /// Whether to drop the second `consul` of the original's `consul.consul.*` names.
     pub(super) single_prefix: bool,
-    /// The host, which stands before the names of gauges where anybody but this process sees them.
+    /// The host name to insert into the names of gauges.
     pub(super) host: Option<String>,
 }
 
 impl Names {
-    /// As 0.7.1 calls it, on the wire and for SIGUSR1: what tells figures of one name apart is the end of their name.
+    /// Returns the name as in 0.7.1, for sinks and SIGUSR1: label values are appended to it.
     pub(super) fn wire(&self, kind: Kind, key: &Key) -> String {
         let host = self.host.as_deref().filter(|_| kind == Kind::Gauge);
-        self.whole(host, key)
+        self.flatten(host, key)
     }
 
-    /// The same without the host, for those who know it from elsewhere.
+    /// Like [`Self::wire`], for sinks that add the host themselves.
     pub(super) fn without_host(&self, key: &Key) -> String {
-        self.whole(None, key)
+        self.flatten(None, key)
     }
 
-    /// As later releases call it, whose endpoint it is shown by: what tells figures of one name apart are labels.
-    pub(super) fn modern(&self, key: &Key) -> String {
+    /// Returns the name for `/v1/agent/metrics`, as in later releases: labels are separate.
+    pub(super) fn http_api(&self, key: &Key) -> String {
         let name = key.name();
-        format!("{}.{}", self.prefix, name.strip_prefix(OWN).unwrap_or(name))
+        format!("{}.{}", self.prefix, name.strip_prefix(CONSUL_PREFIX).unwrap_or(name))
     }
 
-    fn whole(&self, host: Option<&str>, key: &Key) -> String {
+    fn flatten(&self, host: Option<&str>, key: &Key) -> String {
         let mut name = self.prefix.clone();
-        let own = match key.name().strip_prefix(OWN) {
+        let base = match key.name().strip_prefix(CONSUL_PREFIX) {
             Some(rest) if self.single_prefix => rest,
             _ => key.name(),
         };
         let labels = key.labels().map(metrics::Label::value);
-        for part in host.into_iter().chain([own]).chain(labels) {
+        for part in host.into_iter().chain([base]).chain(labels) {
             name.push('.');
             name.push_str(part);
         }
@@ -51,15 +51,15 @@ impl Names {
     }
 }
 
-/// The name as a line of statsd can carry it. The original replaces colons and blanks; what else would end the name, or the
-/// line, may come from what users call things and is replaced as well.
-pub(super) fn plain(name: &str) -> String {
-    let plain = |c: char| match c {
+/// Replaces the delimiters of the statsd protocol in a name. The original replaces only colons and
+/// spaces, but user-chosen names may contain the others too.
+pub(super) fn sanitize(name: &str) -> String {
+    let sanitize = |c: char| match c {
         ':' | ' ' | '|' | '@' | '#' | ',' => '_',
         c if c.is_control() => '_',
         c => c,
     };
-    name.chars().map(plain).collect()
+    name.chars().map(sanitize).collect()
 }
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_by_face() {
+    fn names_for_each_output() {
         let names = |single_prefix, host: Option<&str>| Names {
             prefix: "consul".to_owned(),
             single_prefix,
@@ -91,17 +91,17 @@ mod tests {
             old.wire(Kind::Counter, &query),
             "consul.consul.catalog.service.query-tag.web.v1"
         );
-        assert_eq!(old.modern(&query), "consul.catalog.service.query-tag");
+        assert_eq!(old.http_api(&query), "consul.catalog.service.query-tag");
 
         let new = names(true, None);
         assert_eq!(new.wire(Kind::Sample, &apply), "consul.kvs.apply");
         assert_eq!(new.wire(Kind::Gauge, &active), "consul.session_ttl.active");
         assert_eq!(new.wire(Kind::Gauge, &alloc), "consul.runtime.alloc_bytes");
-        assert_eq!(new.modern(&alloc), "consul.runtime.alloc_bytes");
+        assert_eq!(new.http_api(&alloc), "consul.runtime.alloc_bytes");
     }
 
     #[test]
-    fn a_name_is_no_line_of_its_own() {
-        assert_eq!(plain("a:1|c\nb c"), "a_1_c_b_c");
+    fn names_cannot_inject_statsd_lines() {
+        assert_eq!(sanitize("a:1|c\nb c"), "a_1_c_b_c");
     }
 }

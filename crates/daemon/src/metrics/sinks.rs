@@ -1,7 +1,7 @@
-//! Those who keep figures elsewhere, each in the form that the original speaks to it.
+//! Metrics sinks, with the original's wire formats.
 //!
-//! statsd gets datagrams of lines; statsite the same lines on a connection, which is made again when it breaks; the daemon of
-//! Datadog gets lines with tags.
+//! statsd receives lines over UDP. statsite receives the same lines over TCP, with reconnection.
+//! The Datadog agent receives lines with tags over UDP.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -13,78 +13,78 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::feed::letters;
+use super::export::statsd_type;
 use super::instrument::{Instrument, Kind};
-use super::names::{Names, plain};
+use super::names::{Names, sanitize};
 use super::telemetry::Address;
 
-/// How much one datagram holds, as the original's: it passes through every Ethernet in one piece.
+/// The largest datagram payload, as in the original. It fits the Ethernet MTU.
 const DATAGRAM_MAX: usize = 1400;
 
-/// How much waits for statsite while it is away; further lines are lost, and counted as such.
-const WAITING_MAX: usize = 1 << 20;
+/// The most bytes buffered while statsite is unreachable. Further lines are dropped and counted.
+const BACKLOG_BYTES_MAX: usize = 1 << 20;
 
-/// How long statsite may take to let us in, or to take what it is sent.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The connect, write and shutdown timeout for statsite.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long an attempt to reach statsite is from the next one, at first and at most.
-const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// The initial and the longest delay between attempts to connect to statsite.
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
-/// One who keeps figures elsewhere.
+/// A destination for metrics.
 #[derive(Debug)]
 pub(super) enum Sink {
-    /// By datagrams.
-    Datagrams(Datagrams),
-    /// On a connection.
-    Connection(Connection),
+    /// statsd or Datadog.
+    Udp(UdpSink),
+    /// statsite.
+    Tcp(TcpSink),
 }
 
 impl Sink {
-    /// A figure to tell.
-    pub(super) fn line(&mut self, names: &Names, instrument: &Instrument, value: f64) {
+    /// Adds a value to the current batch.
+    pub(super) fn write(&mut self, names: &Names, instrument: &Instrument, value: f64) {
         match self {
-            Self::Datagrams(sink) => sink.line(names, instrument, value),
-            Self::Connection(sink) => sink.line(names, instrument, value),
+            Self::Udp(sink) => sink.write(names, instrument, value),
+            Self::Tcp(sink) => sink.write(names, instrument, value),
         }
     }
 
-    /// Sends what was gathered; returns how many lines could not be since the last time.
+    /// Sends the batch. Returns the number of lines lost since the last flush.
     pub(super) fn flush(&mut self) -> u64 {
         match self {
-            Self::Datagrams(sink) => sink.flush(),
-            Self::Connection(sink) => sink.flush(),
+            Self::Udp(sink) => sink.flush(),
+            Self::Tcp(sink) => sink.flush(),
         }
     }
 
-    /// Ends, having sent what can be sent at once.
+    /// Closes the sink, and waits a bounded time for its backlog to be sent.
     pub(super) fn finish(self) {
         match self {
-            Self::Datagrams(_) => {}
-            Self::Connection(sink) => sink.finish(),
+            Self::Udp(_) => {}
+            Self::Tcp(sink) => sink.finish(),
         }
     }
 }
 
-/// Statsd, or the daemon of Datadog.
+/// A sink for statsd or Datadog.
 #[derive(Debug)]
-pub(super) struct Datagrams {
+pub(super) struct UdpSink {
     socket: UdpSocket,
     to: SocketAddr,
-    /// What ends each line to Datadog; `None` for statsd.
+    /// The tag suffix of each Datadog line; `None` for statsd.
     tags: Option<String>,
     packet: String,
     lines: u64,
     lost: u64,
 }
 
-impl Datagrams {
+impl UdpSink {
     pub(super) fn statsd(to: SocketAddr) -> io::Result<Self> {
         Self::new(to, None)
     }
 
-    /// With these tags on each line.
+    /// Creates a Datadog sink that appends `tags` to each line.
     ///
-    /// The host is neither in the names nor a tag: the daemon adds it, as with the original.
+    /// As in the original, the host is in neither names nor tags: the Datadog agent adds it.
     pub(super) fn dogstatsd(to: SocketAddr, tags: &[String]) -> io::Result<Self> {
         let clean = |tag: &String| tag.replace([',', '|', '\n', '\r'], "_");
         let tags: Vec<String> = tags.iter().map(clean).collect();
@@ -96,7 +96,7 @@ impl Datagrams {
     }
 
     fn new(to: SocketAddr, tags: Option<String>) -> io::Result<Self> {
-        // Not connected: a daemon that is away for a while would make every second send fail.
+        // On a connected socket, every second send would fail while the daemon is down.
         let socket = match to {
             SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?,
             SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?,
@@ -105,16 +105,18 @@ impl Datagrams {
         Ok(Self { socket, to, tags, packet: String::new(), lines: 0, lost: 0 })
     }
 
-    fn line(&mut self, names: &Names, instrument: &Instrument, value: f64) {
+    fn write(&mut self, names: &Names, instrument: &Instrument, value: f64) {
         let Instrument { kind, key, .. } = instrument;
         let line = match &self.tags {
-            None => format(&names.wire(*kind, key), *kind, value),
+            None => statsd_line(&names.wire(*kind, key), *kind, value),
             Some(tags) => {
-                let name = plain(&names.without_host(key));
-                let letters = letters(*kind);
+                let name = sanitize(&names.without_host(key));
+                let statsd_type = statsd_type(*kind);
                 match kind {
-                    Kind::Counter => format!("{name}:{value:.0}|{letters}{tags}\n"),
-                    Kind::Gauge | Kind::Sample => format!("{name}:{value:.6}|{letters}{tags}\n"),
+                    Kind::Counter => format!("{name}:{value:.0}|{statsd_type}{tags}\n"),
+                    Kind::Gauge | Kind::Sample => {
+                        format!("{name}:{value:.6}|{statsd_type}{tags}\n")
+                    }
                 }
             }
         };
@@ -151,39 +153,40 @@ impl Datagrams {
     }
 }
 
-fn format(name: &str, kind: Kind, value: f64) -> String {
-    let mut line = plain(name);
-    let _ = writeln!(line, ":{value:.6}|{}", letters(kind));
+fn statsd_line(name: &str, kind: Kind, value: f64) -> String {
+    let mut line = sanitize(name);
+    let _ = writeln!(line, ":{value:.6}|{}", statsd_type(kind));
     line
 }
 
-/// Statsite.
+/// A sink for statsite, with its own writer thread.
 #[derive(Debug)]
-pub(super) struct Connection {
+pub(super) struct TcpSink {
     shared: Arc<Shared>,
-    gathered: String,
-    ended: mpsc::Receiver<()>,
+    batch: String,
+    done: mpsc::Receiver<()>,
 }
 
 #[derive(Debug, Default)]
 struct Shared {
-    state: Mutex<Waiting>,
+    state: Mutex<Backlog>,
     wake: Condvar,
     lost: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
-    /// Each of whole lines.
+struct Backlog {
+    /// Batches of complete lines.
     chunks: VecDeque<String>,
     bytes: usize,
     is_closed: bool,
 }
 
-impl Connection {
-    /// Begins to connect. At first to these addresses; after that its name is looked up anew.
+impl TcpSink {
+    /// Starts the writer thread. It tries `resolved` first, and resolves `address` again on
+    /// failure.
     pub(super) fn start(address: Address, resolved: Vec<SocketAddr>) -> io::Result<Self> {
-        Self::start_with(address, resolved, RETRY)
+        Self::start_with(address, resolved, BACKOFF)
     }
 
     fn start_with(
@@ -192,26 +195,26 @@ impl Connection {
         retry: (Duration, Duration),
     ) -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
-        let mine = Arc::clone(&shared);
-        let (end, ended) = mpsc::sync_channel(1);
+        let writer = Arc::clone(&shared);
+        let (done_sender, done) = mpsc::sync_channel(1);
         let work = move || {
-            carry(&mine, &address, resolved, retry);
-            // Nobody waits any more if it took too long.
-            let _ = end.send(());
+            write_loop(&writer, &address, resolved, retry);
+            // The receiver is gone if `finish` timed out.
+            let _ = done_sender.send(());
         };
         thread::Builder::new().name("statsite".to_owned()).spawn(work)?;
-        Ok(Self { shared, gathered: String::new(), ended })
+        Ok(Self { shared, batch: String::new(), done })
     }
 
-    fn line(&mut self, names: &Names, instrument: &Instrument, value: f64) {
+    fn write(&mut self, names: &Names, instrument: &Instrument, value: f64) {
         let Instrument { kind, key, .. } = instrument;
-        let line = format(&names.wire(*kind, key), *kind, value);
-        self.gathered.push_str(&line);
+        let line = statsd_line(&names.wire(*kind, key), *kind, value);
+        self.batch.push_str(&line);
     }
 
     fn flush(&mut self) -> u64 {
-        if !self.gathered.is_empty() {
-            self.shared.push(std::mem::take(&mut self.gathered));
+        if !self.batch.is_empty() {
+            self.shared.push(std::mem::take(&mut self.batch));
         }
         self.shared.lost.swap(0, Ordering::Relaxed)
     }
@@ -219,16 +222,16 @@ impl Connection {
     fn finish(self) {
         self.shared.state().is_closed = true;
         self.shared.wake.notify_all();
-        let _ = self.ended.recv_timeout(PATIENCE);
+        let _ = self.done.recv_timeout(TIMEOUT);
     }
 }
 
 impl Shared {
     fn push(&self, chunk: String) {
         let mut state = self.state();
-        if state.bytes + chunk.len() > WAITING_MAX {
+        if state.bytes + chunk.len() > BACKLOG_BYTES_MAX {
             drop(state);
-            self.lose(&chunk);
+            self.count_lost(&chunk);
             return;
         }
         state.bytes += chunk.len();
@@ -237,7 +240,7 @@ impl Shared {
         self.wake.notify_all();
     }
 
-    /// The next lines; `None` when there will be none any more.
+    /// Waits for the next batch. Returns `None` once the sink is closed and drained.
     fn next(&self) -> Option<String> {
         let waited =
             self.wake.wait_while(self.state(), |state| state.chunks.is_empty() && !state.is_closed);
@@ -247,24 +250,24 @@ impl Shared {
         Some(chunk)
     }
 
-    fn lose(&self, chunk: &str) {
+    fn count_lost(&self, chunk: &str) {
         let lines = chunk.lines().count();
         self.lost.fetch_add(lines as u64, Ordering::Relaxed);
     }
 
-    /// Waits so long, or until the end; returns whether it was that.
+    /// Sleeps for `delay` or until the sink is closed. Returns whether it is closed.
     fn pause(&self, delay: Duration) -> bool {
         let waited = self.wake.wait_timeout_while(self.state(), delay, |state| !state.is_closed);
         waited.unwrap_or_else(PoisonError::into_inner).0.is_closed
     }
 
-    fn state(&self) -> MutexGuard<'_, Waiting> {
+    fn state(&self) -> MutexGuard<'_, Backlog> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Carries lines to statsite until the end.
-fn carry(
+/// Writes batches to statsite until the sink is closed, and reconnects with exponential backoff.
+fn write_loop(
     shared: &Shared,
     address: &Address,
     mut resolved: Vec<SocketAddr>,
@@ -272,7 +275,7 @@ fn carry(
 ) {
     let mut connection: Option<TcpStream> = None;
     let mut delay = retry_min;
-    let mut is_away = false;
+    let mut is_unreachable = false;
     while let Some(chunk) = shared.next() {
         let mut stream = loop {
             if let Some(stream) = connection.take() {
@@ -280,52 +283,52 @@ fn carry(
             }
             match connect(&resolved) {
                 Ok(stream) => {
-                    if is_away {
-                        tracing::info!("statsite at {address} is there again");
+                    if is_unreachable {
+                        tracing::info!("reconnected to statsite at {address}");
                     }
-                    (is_away, delay) = (false, retry_min);
+                    (is_unreachable, delay) = (false, retry_min);
                     connection = Some(stream);
                 }
                 Err(error) => {
-                    if !is_away {
-                        tracing::warn!("statsite at {address} can't be reached: {error}");
+                    if !is_unreachable {
+                        tracing::warn!("cannot connect to statsite at {address}: {error}");
                     }
-                    is_away = true;
+                    is_unreachable = true;
                     if shared.pause(delay) {
                         return;
                     }
                     delay = (delay * 2).min(retry_max);
-                    // It may have moved.
+                    // The name may point to another address by now.
                     resolved = address.resolve().unwrap_or(resolved);
                 }
             }
         };
         match stream.write_all(chunk.as_bytes()) {
             Ok(()) => connection = Some(stream),
-            // How much of it arrived is not known; it is not sent twice, or counts would be wrong.
+            // Part of the batch may have arrived, so a retry could count values twice.
             Err(error) => {
-                tracing::debug!("the connection to statsite at {address} broke: {error}");
-                shared.lose(&chunk);
+                tracing::debug!("lost connection to statsite at {address}: {error}");
+                shared.count_lost(&chunk);
             }
         }
     }
 }
 
 fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
-    let until = Instant::now() + PATIENCE;
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "it has no address");
+    let deadline = Instant::now() + TIMEOUT;
+    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "no addresses to connect to");
     for address in addresses {
-        let left = until.saturating_duration_since(Instant::now());
+        let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
             break;
         }
         match TcpStream::connect_timeout(address, left) {
             Ok(stream) => {
-                stream.set_write_timeout(Some(PATIENCE))?;
+                stream.set_write_timeout(Some(TIMEOUT))?;
                 return Ok(stream);
             }
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }

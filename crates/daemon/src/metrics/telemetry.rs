@@ -1,25 +1,25 @@
-//! Whom figures are told, as the configuration says.
+//! The telemetry configuration.
 
 use std::fmt;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 
-/// Whom figures are told, and under which names.
+/// The sinks and naming options for metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Telemetry {
-    /// Stands in front of every name. Default: `consul`.
+    /// The prefix of every metric name. Default: `consul`.
     pub prefix: String,
-    /// Whether names begin with the prefix only, and not with `consul` once more as in 0.7.1. Default: no.
+    /// Whether to drop the second `consul` of 0.7.1's `consul.consul.*` names. Default: `false`.
     pub single_prefix: bool,
-    /// The host, which stands in the names of gauges; `None` to leave it out. Default: this host's name.
+    /// The host name in the names of gauges; `None` omits it. Default: this host's name.
     pub hostname: Option<String>,
-    /// Statsite, which is told over TCP.
+    /// The TCP address of statsite.
     pub statsite: Option<Address>,
-    /// Statsd, which is told by datagrams.
+    /// The UDP address of statsd.
     pub statsd: Option<Address>,
-    /// The daemon of Datadog, which is told by datagrams.
+    /// The UDP address of the Datadog agent.
     pub dogstatsd: Option<Address>,
-    /// What every figure is marked with that it is told.
+    /// The tags added to every metric sent to Datadog.
     pub dogstatsd_tags: Vec<String>,
 }
 
@@ -38,37 +38,40 @@ impl Default for Telemetry {
 }
 
 impl Telemetry {
-    /// Whether anybody is told.
-    pub(super) fn is_told(&self) -> bool {
+    /// Whether any sink is configured.
+    pub(super) fn has_sinks(&self) -> bool {
         self.statsite.is_some() || self.statsd.is_some() || self.dogstatsd.is_some()
     }
 }
 
-/// Where one is told: `host:port`.
+/// The address of a sink, as `host:port`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address(String);
 
 impl Address {
-    /// Reads `host:port`; whether there is such a host is seen by [`resolve`](Self::resolve).
+    /// Parses `host:port`, without [resolving](Self::resolve) the host.
     ///
     /// # Errors
-    /// The text for the user, who knows which key it is about.
+    /// If the host is missing or the port is invalid. The caller adds the setting's name.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (host, port) = text.rsplit_once(':').unwrap_or((text, ""));
         if host.is_empty() || port.parse::<u16>().ok().is_none_or(|port| port == 0) {
-            return Err(format!("{text} is no host:port"));
+            return Err(format!("{text} is not a valid host:port"));
         }
         Ok(Self(text.to_owned()))
     }
 
-    /// The addresses that it stands for, at least one. It may take long.
+    /// Resolves the host to at least one address. Blocks during the DNS lookup.
     ///
     /// # Errors
-    /// If there is none.
+    /// If the lookup fails or returns no address.
     pub fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
         let addresses: Vec<SocketAddr> = self.0.to_socket_addrs()?.collect();
         if addresses.is_empty() {
-            return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+            return Err(io::Error::new(
+                io::ErrorKind::NotFound,
+                "the host name resolved to no addresses",
+            ));
         }
         Ok(addresses)
     }

@@ -1,45 +1,47 @@
-//! The services and checks of this node, kept while the agent runs.
+//! Configures and runs the local state: this node's services and checks.
 
 use std::net::SocketAddr;
 
 use agent::{
-    ApiScripts, ExecConfig, Identity, Keeper, Local, LocalConfig, LocalError, Tokens, access,
+    AclResolver, ApiScripts, Identity, LocalConfig, LocalError, LocalState, LocalStateTask,
+    RemoteExecConfig, acl,
 };
-use model::{Pairs, Service, Text};
+use model::{Service, Text, TextMap};
 use rpc::Cluster;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-use super::node::{Node, spawn_until, until};
+use super::node::Node;
+use super::tasks::{ended, spawn_until, until};
 use crate::config::{Listener, Settings};
 
-/// The task that keeps them, and what tells it of servers.
-pub(super) struct Keeping {
+/// The local state task, and the task that notifies it when the set of servers changes.
+pub(super) struct LocalTasks {
     stop: watch::Sender<bool>,
     joined: Option<oneshot::Sender<()>>,
-    keeper: Option<JoinHandle<()>>,
-    watching: Option<JoinHandle<()>>,
+    state_task: Option<JoinHandle<()>>,
+    server_watch: Option<JoinHandle<()>>,
 }
 
-impl Keeping {
-    /// Registers what files define and what is kept on disk; the catalog hears of it once this agent has joined.
+impl LocalTasks {
+    /// Registers the configured and the persisted definitions. Anti-entropy waits for [`Self::start_sync`].
     ///
     /// # Errors
     /// When a definition can't be registered.
     pub(super) async fn start(
         settings: &Settings,
         node: &Node,
-        local: &Local,
-        keeper: Keeper,
+        local: &LocalState,
+        state_task: LocalStateTask,
     ) -> anyhow::Result<Self> {
         let (stop, stopped) = watch::channel(false);
         let (started, has_started) = oneshot::channel();
         let (joined, has_joined) = oneshot::channel();
         let pool = node.gossip.clone();
         let members = move || pool.members_count();
-        let kept = keeper.once(has_joined).until(until(&stopped)).run(
+        let run_state = state_task.sync_after(has_joined).stop_when(until(&stopped)).run(
             node.cluster.clone(),
-            settings.definitions.clone(),
+            settings.local.definitions.clone(),
             members,
             started,
         );
@@ -47,81 +49,69 @@ impl Keeping {
             let local = local.clone();
             move || local.servers_changed()
         };
-        let watched =
-            agent::servers::watch(node.gossip.clone(), settings.datacenter.clone(), changed);
-        let mut keeping = Self {
+        let watch_servers =
+            agent::servers::watch(node.gossip.clone(), settings.node.datacenter.clone(), changed);
+        let mut local_tasks = Self {
             stop,
             joined: Some(joined),
-            keeper: Some(tokio::spawn(kept)),
-            watching: Some(spawn_until(&stopped, watched)),
+            state_task: Some(tokio::spawn(run_state)),
+            server_watch: Some(spawn_until(&stopped, watch_servers)),
         };
         match has_started.await {
-            Ok(Ok(())) => Ok(keeping),
+            Ok(Ok(())) => Ok(local_tasks),
             Ok(Err(why)) => {
-                keeping.stop().await;
-                Err(anyhow::Error::msg(refused(settings, &why)))
+                local_tasks.stop().await;
+                Err(anyhow::Error::msg(registration_error(settings, &why)))
             }
             Err(_) => {
-                keeping.stop().await;
-                anyhow::bail!("the keeper of services and checks ended")
+                local_tasks.stop().await;
+                anyhow::bail!("the local state task ended unexpectedly")
             }
         }
     }
 
-    /// Says that this agent has joined those that it was to join first.
-    pub(super) fn has_joined(&mut self) {
+    /// Starts anti-entropy, once the initial join has completed.
+    pub(super) fn start_sync(&mut self) {
         if let Some(joined) = self.joined.take() {
-            // It hears it all the same when nobody can say it any more.
+            // The send fails only if the task has ended, which `ended` reports.
             let _ = joined.send(());
         }
     }
 
-    /// Returns if the keeper has ended, which it never does by itself.
+    /// Completes if the local state task ends, which happens only on a failure.
     pub(super) async fn ended(&mut self) {
-        ended(&mut self.keeper).await;
+        ended(&mut self.state_task).await;
     }
 
-    /// Ends it: checks are stopped, and the catalog isn't touched any more.
+    /// Stops the checks and anti-entropy.
     pub(super) async fn stop(&mut self) {
         self.stop.send_replace(true);
-        for task in [&mut self.keeper, &mut self.watching] {
+        for task in [&mut self.state_task, &mut self.server_watch] {
             if let Some(task) = task.take()
                 && task.await.is_err()
             {
-                tracing::error!("a task of the services and checks panicked");
+                tracing::error!("a local state task panicked");
             }
         }
     }
 }
 
-/// Why services and checks of files can't be registered, with the place in the files where it is known.
-pub(super) fn refused(settings: &Settings, why: &LocalError) -> String {
+/// Formats a registration error, with the file and line of the definition if they are known.
+pub(super) fn registration_error(settings: &Settings, why: &LocalError) -> String {
     let text = why.to_string();
-    let located = settings.unbound.iter().find_map(|(id, located)| {
+    let located = settings.diagnostics.undefined_services.iter().find_map(|(id, located)| {
         let before = text.strip_suffix(&format!("ServiceID \"{id}\" does not exist"))?;
         Some(format!("{before}{located}"))
     });
     located.unwrap_or(text)
 }
 
-/// Returns when this task has ended; never if there is none.
-pub(super) async fn ended(task: &mut Option<JoinHandle<()>>) {
-    match task {
-        Some(running) => {
-            // A panic has been printed.
-            let _ = running.await;
-            *task = None;
-        }
-        None => std::future::pending().await,
-    }
-}
-
-/// What this node's services and checks stand on.
+/// Builds the configuration of the local state.
 pub(super) fn config(settings: &Settings, identity: &Identity) -> LocalConfig {
     let tagged = [("lan", identity.address), ("wan", identity.address_wan)];
     let mut checks = agent::checks::Config::new(|name| std::env::var(name).ok());
-    checks.allow_link_local = settings.enable_link_local_checks;
-    checks.follow_redirects = settings.follow_redirects;
+    checks.allow_link_local = settings.local.enable_link_local_checks;
+    checks.follow_redirects = settings.local.follow_redirects;
     LocalConfig {
         node: identity.node.as_str().into(),
         address: identity.address.to_string().into(),
@@ -132,14 +122,14 @@ pub(super) fn config(settings: &Settings, identity: &Identity) -> LocalConfig {
         node_meta: node_meta(settings),
         token: settings.acl.token.as_str().into(),
         agent_token: settings.acl.agent_token.as_str().into(),
-        check_update_interval: settings.check_update_interval,
-        data_dir: settings.data_dir.clone(),
-        // As the leader writes it, or the two would overwrite each other.
-        own_service: settings.server.then(|| Service {
+        check_update_interval: settings.local.check_update_interval,
+        data_dir: settings.node.data_dir.clone(),
+        // This must match the leader's registration, or the two would overwrite each other.
+        own_service: settings.server.enabled.then(|| Service {
             id: "consul".into(),
             name: "consul".into(),
             tags: Some(Vec::new()),
-            port: settings.rpc_advertise.port().into(),
+            port: settings.network.rpc_advertise.port().into(),
             ..Service::default()
         }),
         api_scripts: api_scripts(settings),
@@ -148,52 +138,52 @@ pub(super) fn config(settings: &Settings, identity: &Identity) -> LocalConfig {
     }
 }
 
-/// How this agent judges who asks for what it answers by itself.
-pub(super) fn tokens(settings: &Settings, cluster: &Cluster) -> Tokens {
+/// Builds the ACL resolver for the endpoints that the agent answers itself.
+pub(super) fn acl_resolver(settings: &Settings, cluster: &Cluster) -> AclResolver {
     let acl = &settings.acl;
     if !acl.server.enforce_version_8 {
-        return Tokens::unjudged();
+        return AclResolver::unenforced();
     }
-    let config = access::Config {
-        node: settings.node_name.as_str().into(),
+    let config = acl::Config {
+        node: settings.node.name.as_str().into(),
         down_policy: acl.server.down_policy,
         agent_master_token: acl.agent_master_token.as_str().into(),
         seed: rand::random(),
     };
-    Tokens::judged(config, cluster.clone())
+    AclResolver::enforced(config, cluster.clone())
 }
 
-/// How this node takes part in remote execution, if it does.
-pub(super) fn exec(settings: &Settings) -> ExecConfig {
-    ExecConfig {
-        enabled: settings.remote_exec,
-        node: settings.node_name.as_str().into(),
+/// Builds the configuration of remote execution.
+pub(super) fn remote_exec_config(settings: &Settings) -> RemoteExecConfig {
+    RemoteExecConfig {
+        enabled: settings.local.remote_exec,
+        node: settings.node.name.as_str().into(),
         token: settings.acl.token.as_str().into(),
         shell: agent::checks::Config::new(|name| std::env::var(name).ok()).shell,
-        ..ExecConfig::default()
+        ..RemoteExecConfig::default()
     }
 }
 
-/// The facts about this node, as the catalog has them.
-pub(super) fn node_meta(settings: &Settings) -> Pairs {
-    let pairs = settings.node_meta.iter();
+/// Converts the node metadata to the catalog's type.
+pub(super) fn node_meta(settings: &Settings) -> TextMap {
+    let pairs = settings.node.meta.iter();
     pairs.map(|(name, value)| (name.as_str().into(), value.as_str().into())).collect()
 }
 
-/// Whether who reaches this agent over HTTP may make it run programs.
+/// Decides whether HTTP clients may register script checks.
 ///
-/// That is as good as an account on this machine, so only who is on it already may, unless the operator says so or access
-/// rules let nobody in who brings no token for it.
+/// That amounts to shell access. It is allowed only if all listeners are local, if the operator has enabled it, or if
+/// ACLs deny by default.
 fn api_scripts(settings: &Settings) -> ApiScripts {
-    let is_near = |listener: &Listener| match listener {
+    let is_local = |listener: &Listener| match listener {
         Listener::Tcp(address) => is_loopback(address),
         Listener::Unix(_) => true,
     };
-    let mut faces = settings.http.iter().chain(&settings.https);
-    if settings.enable_script_checks || faces.all(is_near) {
+    let mut listeners = settings.network.http.iter().chain(&settings.network.https);
+    if settings.local.enable_script_checks || listeners.all(is_local) {
         ApiScripts::Allowed
     } else if settings.acl.denies_by_default() {
-        ApiScripts::Admitted
+        ApiScripts::Authorized
     } else {
         ApiScripts::Refused
     }
@@ -209,25 +199,25 @@ mod tests {
     use crate::config::{Host, decode, settings::validate};
 
     #[test]
-    fn errors_of_definitions_name_their_place() {
+    fn registration_errors_name_file_and_line() {
         let host = Host { name: "host".to_owned(), ..Host::default() };
         let mut settings = validate(&decode(b"{}").unwrap(), true, &host).unwrap();
         let located = "ServiceID \"db\" does not exist (check.service_id in /a, line 2)";
-        settings.unbound = vec![("db".into(), located.to_owned())];
+        settings.diagnostics.undefined_services = vec![("db".into(), located.to_owned())];
         let unknown = |id: &str| LocalError::UnknownServiceOfCheck(id.into());
-        assert_eq!(refused(&settings, &unknown("db")), located);
-        // As the start says it.
+        assert_eq!(registration_error(&settings, &unknown("db")), located);
+        // Startup adds this prefix.
         let start = format!("Failed to register check 'c': {}", unknown("db"));
         assert_eq!(
-            refused(&settings, &LocalError::Refused(start)),
+            registration_error(&settings, &LocalError::Refused(start)),
             format!("Failed to register check 'c': {located}")
         );
         let other = unknown("web");
-        assert_eq!(refused(&settings, &other), other.to_string());
+        assert_eq!(registration_error(&settings, &other), other.to_string());
     }
 
     #[test]
-    fn only_who_is_near_may_bring_scripts() {
+    fn script_checks_over_http_need_local_listeners_acls_or_opt_in() {
         let cases = [
             ("{}", ApiScripts::Allowed),
             (r#"{"client_addr": "0.0.0.0"}"#, ApiScripts::Refused),
@@ -245,7 +235,7 @@ mod tests {
             (r#"{"client_addr": "10.0.0.1", "enable_script_checks": true}"#, ApiScripts::Allowed),
             (
                 r#"{"client_addr": "10.0.0.1", "acl_datacenter": "dc1", "acl_default_policy": "deny", "acl_enforce_version_8": true}"#,
-                ApiScripts::Admitted,
+                ApiScripts::Authorized,
             ),
             (
                 r#"{"client_addr": "10.0.0.1", "acl_datacenter": "dc1", "acl_default_policy": "deny"}"#,

@@ -1,4 +1,4 @@
-//! The id of this node, kept in the data directory once it was given.
+//! Persists the node ID in the data directory.
 
 use std::fs;
 use std::io::{self, Read as _};
@@ -6,17 +6,17 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
-/// The file's name is the original's.
+/// The file name, as in the original.
 const FILE: &str = "node-id";
 
-/// The longest content that is believed: an id and a line break.
+/// The maximum number of bytes read: enough for an ID and a line break.
 const LENGTH_MAX: u64 = 64;
 
-/// The id to go by: the one that is configured, else the one that was kept; a node that was never given one has none.
+/// Persists and returns the configured ID, or else returns the persisted one. It never generates an ID.
 ///
 /// # Errors
-/// If what is kept is no id, or can't be read or written.
-pub(super) fn settle(
+/// If the file cannot be read or written, or does not contain a UUID.
+pub(super) fn resolve(
     data_dir: Option<&Path>,
     configured: Option<&str>,
 ) -> anyhow::Result<Option<String>> {
@@ -25,23 +25,23 @@ pub(super) fn settle(
     };
     if let Some(id) = configured {
         fs::write(&path, id)
-            .with_context(|| format!("keeping the id of this node in {}", path.display()))?;
+            .with_context(|| format!("writing the node ID to {}", path.display()))?;
         return Ok(Some(id.to_owned()));
     }
-    let mut kept = String::new();
+    let mut stored = String::new();
     match fs::File::open(&path) {
-        Ok(file) => file.take(LENGTH_MAX).read_to_string(&mut kept),
+        Ok(file) => file.take(LENGTH_MAX).read_to_string(&mut stored),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => Err(error),
     }
-    .with_context(|| format!("reading the id of this node from {}", path.display()))?;
-    let kept = kept.trim();
+    .with_context(|| format!("reading the node ID from {}", path.display()))?;
+    let stored = stored.trim();
     anyhow::ensure!(
-        model::parse_uuid(kept.as_bytes()).is_some(),
-        "{} holds no UUID; correct or remove it",
+        model::parse_uuid(stored.as_bytes()).is_some(),
+        "{} does not contain a valid UUID; correct or remove it",
         path.display()
     );
-    Ok(Some(kept.to_lowercase()))
+    Ok(Some(stored.to_lowercase()))
 }
 
 #[cfg(test)]
@@ -49,16 +49,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn once_given_it_is_kept() {
-        let room = tempfile::tempdir().unwrap();
-        let here = Some(room.path());
+    fn a_configured_id_is_persisted() {
+        let dir = tempfile::tempdir().unwrap();
+        let data_dir = Some(dir.path());
         let id = "40e4a748-2192-161a-0510-9bf59fe950b5";
-        assert_eq!(settle(here, None).unwrap(), None);
-        assert_eq!(settle(here, Some(id)).unwrap().as_deref(), Some(id));
-        assert_eq!(settle(here, None).unwrap().as_deref(), Some(id));
-        fs::write(room.path().join(FILE), "x".repeat(1000)).unwrap();
-        let why = settle(here, None).unwrap_err().to_string();
-        assert!(why.ends_with("holds no UUID; correct or remove it"), "{why}");
-        assert_eq!(settle(None, None).unwrap(), None);
+        assert_eq!(resolve(data_dir, None).unwrap(), None);
+        assert_eq!(resolve(data_dir, Some(id)).unwrap().as_deref(), Some(id));
+        assert_eq!(resolve(data_dir, None).unwrap().as_deref(), Some(id));
+        fs::write(dir.path().join(FILE), "x".repeat(1000)).unwrap();
+        let why = resolve(data_dir, None).unwrap_err().to_string();
+        assert!(why.ends_with("does not contain a valid UUID; correct or remove it"), "{why}");
+        assert_eq!(resolve(None, None).unwrap(), None);
     }
 }

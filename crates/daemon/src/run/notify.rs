@@ -1,6 +1,7 @@
-//! Tells the service manager how it is with the agent, by the protocol of `sd_notify(3)`.
+//! Status notifications to the service manager, as specified in `sd_notify(3)`.
 //!
-//! With `Type=notify` systemd waits for `READY=1` and ends an agent that doesn't send it in time.
+//! With `Type=notify`, systemd waits for `READY=1` and kills an agent that does not send it in
+//! time.
 
 use std::convert::Infallible;
 use std::io;
@@ -11,29 +12,29 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-/// How long the service manager may take for a message.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// The timeout for sending one notification.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// While the agent starts: how often more time is asked for, and how much.
+/// How often, and by how much, the agent extends its startup timeout.
 const EXTENSION_INTERVAL: Duration = Duration::from_secs(10);
 const EXTENSION: Duration = Duration::from_secs(60);
 
-/// The way to the service manager, if there is one.
+/// Sends notifications to the service manager. Does nothing if there is none.
 pub(super) struct Notifier {
     manager: Option<(UnixDatagram, SocketAddr)>,
-    /// When it wants to hear that the agent works.
+    /// The timer for keep-alive pings, if the watchdog is enabled.
     watchdog: Option<Interval>,
 }
 
 impl Notifier {
-    /// As the variables of the service manager say.
+    /// Creates a notifier from `NOTIFY_SOCKET`, `WATCHDOG_USEC` and `WATCHDOG_PID`.
     pub(super) fn from_environment() -> Self {
         let variable = |name| std::env::var(name).ok().filter(|text| !text.is_empty());
-        let Some(place) = variable("NOTIFY_SOCKET") else {
+        let Some(socket_name) = variable("NOTIFY_SOCKET") else {
             return Self { manager: None, watchdog: None };
         };
-        let manager = open(&place).inspect_err(|why| {
-            tracing::warn!("cannot notify the service manager at {place}: {why}")
+        let manager = open(&socket_name).inspect_err(|error| {
+            tracing::warn!("cannot notify the service manager at {socket_name}: {error}")
         });
         let period = watchdog_period(
             variable("WATCHDOG_USEC").as_deref(),
@@ -50,30 +51,31 @@ impl Notifier {
         }
     }
 
-    /// The agent serves, for the first time or after a reload.
+    /// Reports that startup or a reload has finished.
     pub(super) fn ready(&self, status: &str) {
         self.send(&format!("READY=1\n{}", status_line(status)));
     }
 
-    /// The agent reads its configuration again; [`Self::ready`] ends that.
+    /// Reports that a reload has begun. [`Self::ready`] reports its end.
     pub(super) fn reloading(&self) {
-        // By this systemd knows which of several reloads is meant.
+        // systemd uses the timestamp to match the notification to its reload request.
         let now = clock_gettime(ClockId::Monotonic);
         let microseconds = now.tv_sec * 1_000_000 + now.tv_nsec / 1_000;
         self.send(&format!(
             "RELOADING=1\nMONOTONIC_USEC={microseconds}\n{}",
-            status_line("Reading the configuration again")
+            status_line("Reloading configuration")
         ));
     }
 
-    /// The agent ends.
+    /// Reports that shutdown has begun.
     pub(super) fn stopping(&self, status: &str) {
         self.send(&format!("STOPPING=1\n{}", status_line(status)));
     }
 
-    /// Waits for a part of the start, and asks for more time as long as it takes: a server may have a long log to read.
+    /// Awaits a startup step and keeps extending the startup timeout, because a server may have a
+    /// long Raft log to replay.
     pub(super) async fn starting<T>(&self, work: impl Future<Output = T>) -> T {
-        let asking = async {
+        let extend = async {
             let mut interval = interval(EXTENSION_INTERVAL);
             loop {
                 interval.tick().await;
@@ -83,12 +85,13 @@ impl Notifier {
         tokio::select! {
             biased;
             done = work => done,
-            () = asking => unreachable!("it asks until the work is done"),
+            () = extend => unreachable!("the timeout extension loop never ends"),
         }
     }
 
-    /// Says in time, again and again, that the task that polls this runs. A thread or task of its own would prove nothing.
-    pub(super) async fn beat(&mut self) -> Infallible {
+    /// Sends watchdog pings for as long as the caller polls it. Pings from a separate task would
+    /// not prove that the caller is alive.
+    pub(super) async fn ping_watchdog(&mut self) -> Infallible {
         loop {
             match &mut self.watchdog {
                 Some(interval) => interval.tick().await,
@@ -99,35 +102,35 @@ impl Notifier {
     }
 
     fn send(&self, message: &str) {
-        // Not over a connection, which would end when the manager is started again.
+        // The socket is unconnected, so that it survives a restart of the manager.
         if let Some((socket, address)) = &self.manager
-            && let Err(why) = socket.send_to_addr(message.as_bytes(), address)
+            && let Err(error) = socket.send_to_addr(message.as_bytes(), address)
         {
-            tracing::warn!("cannot notify the service manager: {why}");
+            tracing::warn!("cannot notify the service manager: {error}");
         }
     }
 }
 
-/// A line end would begin another assignment.
+/// Formats `STATUS=`. Newlines are escaped, because they would start another assignment.
 fn status_line(status: &str) -> String {
     format!("STATUS={}", crate::escape::line(status))
 }
 
-fn open(place: &str) -> io::Result<(UnixDatagram, SocketAddr)> {
-    let address = match place.strip_prefix('@') {
+fn open(socket_name: &str) -> io::Result<(UnixDatagram, SocketAddr)> {
+    let address = match socket_name.strip_prefix('@') {
         Some(name) => SocketAddr::from_abstract_name(name)?,
-        None if place.starts_with('/') => SocketAddr::from_pathname(place)?,
-        None => return Err(io::Error::other("neither a path nor an abstract name")),
+        None if socket_name.starts_with('/') => SocketAddr::from_pathname(socket_name)?,
+        None => return Err(io::Error::other("NOTIFY_SOCKET must start with '/' or '@'")),
     };
     let socket = UnixDatagram::unbound()?;
-    socket.set_write_timeout(Some(PATIENCE))?;
+    socket.set_write_timeout(Some(WRITE_TIMEOUT))?;
     Ok((socket, address))
 }
 
-/// How often to say that the agent works: twice in the time after which it counts as hung, as `sd_watchdog_enabled(3)`
-/// recommends. The variables may have been inherited from a service that is watched itself.
-fn watchdog_period(limit: Option<&str>, process: Option<&str>, own: u32) -> Option<Duration> {
-    if process.is_some_and(|process| process.parse() != Ok(own)) {
+/// Returns the ping period: half the watchdog timeout, as `sd_watchdog_enabled(3)` recommends.
+/// `None` if the variables are invalid or were inherited from another process.
+fn watchdog_period(limit: Option<&str>, process: Option<&str>, own_pid: u32) -> Option<Duration> {
+    if process.is_some_and(|process| process.parse() != Ok(own_pid)) {
         return None;
     }
     let limit = limit?.parse().ok().filter(|limit| *limit >= 2)?;
@@ -139,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_watchdog_is_heard_twice_in_its_time() {
+    fn watchdog_period_is_half_the_timeout() {
         let second = Some(Duration::from_secs(1));
         for (limit, process, period) in [
             (Some("2000000"), None, second),

@@ -1,7 +1,8 @@
-//! Data directories that HashiCorp's Consul has written, over which a server must not start as if they were empty.
+//! Detection of Raft state written by HashiCorp's Consul, which a server must not mistake for an
+//! empty data directory.
 //!
-//! What an agent keeps of itself has the original's form and is taken over as it is (`docs/agent-files.md`, `docs/gossip-files.md`).
-//! The replicated state of a server has a form of its own (`docs/log.md`), and a snapshot carries it from one program to the other.
+//! An agent's local state has the original's format and is read as it is. Raft state has a
+//! different format and is migrated with a snapshot. See `docs/data-directory.md`.
 
 use std::fs;
 use std::io;
@@ -9,8 +10,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 
-/// Where the original keeps a server's state, below `raft`: a file, or a folder with something in it.
-const THEIRS: [&str; 4] = [
+/// The files and directories below `raft` in which the original keeps its state. Empty directories
+/// do not count.
+const ORIGINAL_STATE: [&str; 4] = [
     "raft.db",
     // From 1.15 on.
     "wal",
@@ -19,42 +21,43 @@ const THEIRS: [&str; 4] = [
     "snapshots",
 ];
 
-/// With what the names of this program's files begin that hold a server's state.
-const OURS: [&str; 5] = ["identity", "vote", "manifest", "log-", "checkpoint-"];
+/// The name prefixes of this program's Raft state files.
+const OWN_STATE_PREFIXES: [&str; 5] = ["identity", "vote", "manifest", "log-", "checkpoint-"];
 
-/// Judges the directory of a server before anything is written to it. Returns a warning if the original's state lies beside this program's, which is the one that counts.
+/// Checks a server's data directory before anything is written to it. Returns a warning if it holds
+/// the state of both programs; the original's is then ignored.
 ///
 /// # Errors
-/// If only the original's state is there.
-pub(super) fn judge(data_dir: &Path) -> anyhow::Result<Option<String>> {
+/// If the directory cannot be read, or holds only the original's state.
+pub(super) fn check(data_dir: &Path) -> anyhow::Result<Option<String>> {
     let raft = data_dir.join("raft");
-    let found = find(&raft).with_context(|| format!("reading {}", raft.display()))?;
-    let Some(theirs) = found.theirs else {
+    let found = scan(&raft).with_context(|| format!("reading {}", raft.display()))?;
+    let Some(original) = found.original else {
         return Ok(None);
     };
-    let theirs = theirs.display();
-    if found.has_ours {
+    let original = original.display();
+    if found.has_own {
         return Ok(Some(format!(
-            "{theirs} holds state of HashiCorp's Consul, which is not used: this server has its own beside it"
+            "ignoring {original}, written by HashiCorp's Consul: this server uses its own Raft state in the same directory"
         )));
     }
     anyhow::bail!(
-        "{theirs} holds the state of a server of HashiCorp's Consul, which this program cannot read, and it does not \
-         start with an empty state in its place. To take the state over, start the program that wrote it once more and \
+        "{original} holds Raft state written by HashiCorp's Consul, which this program cannot read; refusing to \
+         start with an empty state. To migrate, start the program that wrote it and \
          run `consul snapshot save state.snap`; then start this server with an empty data directory and run \
          `consul snapshot restore state.snap`"
     )
 }
 
-/// Whose state lies in a folder.
+/// The kinds of state found in a `raft` directory.
 #[derive(Debug, Default)]
-struct Found {
-    theirs: Option<PathBuf>,
-    has_ours: bool,
+struct RaftState {
+    original: Option<PathBuf>,
+    has_own: bool,
 }
 
-fn find(raft: &Path) -> io::Result<Found> {
-    let mut found = Found::default();
+fn scan(raft: &Path) -> io::Result<RaftState> {
+    let mut found = RaftState::default();
     let entries = match fs::read_dir(raft) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(found),
@@ -63,9 +66,9 @@ fn find(raft: &Path) -> io::Result<Found> {
     for entry in entries {
         let name = entry?.file_name();
         let name = name.to_string_lossy();
-        found.has_ours |= OURS.iter().any(|ours| name.starts_with(ours));
+        found.has_own |= OWN_STATE_PREFIXES.iter().any(|own| name.starts_with(own));
     }
-    for name in THEIRS {
+    for name in ORIGINAL_STATE {
         let path = raft.join(name);
         let holds_state = match fs::read_dir(&path) {
             Ok(mut content) => content.next().is_some(),
@@ -74,7 +77,7 @@ fn find(raft: &Path) -> io::Result<Found> {
             Err(error) => return Err(error),
         };
         if holds_state {
-            found.theirs = Some(path);
+            found.original = Some(path);
             break;
         }
     }
@@ -85,11 +88,11 @@ fn find(raft: &Path) -> io::Result<Found> {
 mod tests {
     use super::*;
 
-    /// Judges a directory with these files; a name that ends with `/` is an empty folder.
-    fn judged(files: &[&str]) -> Result<Option<String>, String> {
-        let room = tempfile::tempdir().unwrap();
+    /// Checks a directory with these files. A name that ends with `/` is an empty directory.
+    fn check_files(files: &[&str]) -> Result<Option<String>, String> {
+        let dir = tempfile::tempdir().unwrap();
         for file in files {
-            let path = room.path().join(file);
+            let path = dir.path().join(file);
             if file.ends_with('/') {
                 fs::create_dir_all(path).unwrap();
             } else {
@@ -97,7 +100,7 @@ mod tests {
                 fs::write(path, "x").unwrap();
             }
         }
-        judge(room.path()).map_err(|why| why.to_string())
+        check(dir.path()).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -110,20 +113,20 @@ mod tests {
             (&["raft/raft.db", "raft/peers.json"], "raft/raft.db"),
             (&["raft/mdb/data.mdb", "raft/peers.json"], "raft/mdb"),
             (&["raft/wal/wal-meta.db"], "raft/wal"),
-            // A part of a backup.
+            // A partial backup.
             (&["raft/snapshots/2-8205-1478/state.bin"], "raft/snapshots"),
             (&["raft/snapshots/2-8205-1478/", "raft/peers.info"], "raft/snapshots"),
         ];
         for (files, named) in layouts {
-            let why = judged(files).unwrap_err();
+            let error = check_files(files).unwrap_err();
             for part in [named, "consul snapshot save", "consul snapshot restore"] {
-                assert!(why.contains(part), "{files:?}: {why}");
+                assert!(error.contains(part), "{files:?}: {error}");
             }
         }
     }
 
     #[test]
-    fn what_holds_no_state_is_no_reason() {
+    fn directories_without_original_state_are_accepted() {
         let layouts: [&[&str]; 5] = [
             &[],
             &[
@@ -138,15 +141,15 @@ mod tests {
             &["raft/identity", "raft/vote", "raft/log-0000000000000001", "raft/peers.json.done"],
         ];
         for files in layouts {
-            assert_eq!(judged(files), Ok(None), "{files:?}");
+            assert_eq!(check_files(files), Ok(None), "{files:?}");
         }
     }
 
     #[test]
-    fn beside_a_state_of_our_own_it_is_a_warning() {
-        // Without its identity, the log says what is missing.
-        for ours in ["raft/identity", "raft/log-0000000000000001"] {
-            let warning = judged(&["raft/raft.db", ours]).unwrap().unwrap();
+    fn original_state_beside_own_state_is_a_warning() {
+        // If the identity file is missing, opening the Raft log reports that later.
+        for own in ["raft/identity", "raft/log-0000000000000001"] {
+            let warning = check_files(&["raft/raft.db", own]).unwrap().unwrap();
             assert!(warning.contains("raft/raft.db"), "{warning}");
         }
     }

@@ -1,11 +1,11 @@
-//! A file that says which process the agent is.
+//! The agent's PID file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 
-/// A file with the process id, removed at the end.
+/// A file that holds the process ID and is removed on drop.
 pub(super) struct PidFile(PathBuf);
 
 impl PidFile {

@@ -1,98 +1,100 @@
-//! The watches of the configuration, while the agent runs.
+//! Runs the watches defined in the agent's configuration.
 //!
-//! They ask this agent over its own HTTP face, like anybody's: the values have the shape of the original's client, tokens and other
-//! datacenters are judged where all requests are, and whoever asks by hand sees what a watch sees.
+//! Watches query the agent's own HTTP API like any other client. Results therefore have the shape
+//! of the original's client, tokens and datacenters are handled as for every request, and a manual
+//! query sees what a watch sees.
 //!
-//! After a reload all watches begin anew. A program that an old one is running may finish, and only then its successor, the watch of
-//! the same definition, asks for the first time; the end of the agent kills it.
+//! A reload restarts all watches. A running handler may finish, and the new watch with the same
+//! definition waits for it before its first query. Shutdown kills running handlers.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use client::{Address, Change, Client, Hook, Tls, Watch};
+use client::{Address, Change, Client, Tls, Watch, Webhook};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 
 use self::program::Program;
-use super::node::spawn_until;
+use super::tasks::spawn_until;
 use crate::config::{Handler, Listener, Settings, WatchDefinition};
 
 mod program;
 
-/// The largest value that is held in memory for a watch; a larger one is an error that is tried again.
+/// The largest response that a watch holds in memory. A larger one is an error and is retried.
 const VALUE_SIZE_MAX: u64 = 512 << 20;
 
-/// How long this machine may take to connect to itself.
-const CONNECT_TIME: Duration = Duration::from_secs(10);
+/// The timeout for connecting to the agent's own listener.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Watches that could be started.
+/// Watches that are ready to start.
 #[derive(Default)]
-pub(super) struct Prepared(Vec<Ready>);
+pub(super) struct Prepared(Vec<PreparedWatch>);
 
-struct Ready {
+struct PreparedWatch {
     definition: WatchDefinition,
     watch: Watch<Client>,
-    told: Told,
+    invoker: Invoker,
 }
 
-/// Watches that run.
+/// The running watches.
 #[derive(Default)]
 pub(super) struct Watches {
-    /// Ends everything at once.
+    /// Cancels all watches immediately.
     stop: watch::Sender<bool>,
-    /// Ends those that run now after what they are telling.
+    /// Stops the current watches once their running handlers have finished.
     retire: watch::Sender<bool>,
-    turns: Vec<(WatchDefinition, Turn)>,
+    run_locks: Vec<(WatchDefinition, RunLock)>,
     tasks: Vec<JoinHandle<()>>,
 }
 
-/// Held by the watch of a definition while it runs, so that its successor waits for it.
-type Turn = Arc<Mutex<()>>;
+/// A lock that a watch holds while it runs, so that its successor after a reload waits for it.
+type RunLock = Arc<Mutex<()>>;
 
-/// What is told of changes.
-enum Told {
+/// Invokes a watch's handler.
+enum Invoker {
     Program(Program),
-    Page { hook: Hook, shown: String },
+    Http { webhook: Webhook, label: String },
 }
 
 impl Prepared {
-    /// Makes everything ready that these definitions need of an agent whose listeners are those of `running`.
+    /// Builds the client and the handlers for `definitions`, using the listeners of `running`.
     ///
     /// # Errors
-    /// When a part can't be made.
+    /// If HTTP and HTTPS are both disabled, or an HTTP client cannot be built.
     pub(super) fn new(
         definitions: &[WatchDefinition],
         running: &Settings,
-        files: &rpc::tls::Config,
+        tls_config: &rpc::tls::Config,
     ) -> anyhow::Result<Self> {
         if definitions.is_empty() {
             return Ok(Self::default());
         }
-        let (address, tls) = own_face(running, files)
-            .context("watches ask this agent over HTTP, which is switched off")?;
+        let (address, tls) = local_endpoint(running, tls_config)
+            .context("watches need this agent's HTTP API, which is disabled")?;
         let client = Client::new(client::Config {
             address,
             tls,
-            connect_timeout: CONNECT_TIME,
+            connect_timeout: CONNECT_TIMEOUT,
             answer_size_max: VALUE_SIZE_MAX,
             ..client::Config::default()
         })?;
         let shell = std::env::var("SHELL").ok().filter(|shell| !shell.is_empty());
         let shell = shell.unwrap_or_else(|| "/bin/sh".to_owned());
         let prepare = |definition: &WatchDefinition| {
-            let told = match &definition.handler {
-                Handler::Line(line) => Told::Program(Program::line(&shell, line)),
-                Handler::List(list) => Told::Program(Program::list(list)),
-                Handler::Page(page) => {
-                    Told::Page { hook: Hook::new((**page).clone())?, shown: page.to_string() }
-                }
+            let invoker = match &definition.handler {
+                Handler::Shell(line) => Invoker::Program(Program::shell(&shell, line)),
+                Handler::Args(args) => Invoker::Program(Program::args(args)),
+                Handler::Http(config) => Invoker::Http {
+                    webhook: Webhook::new((**config).clone())?,
+                    label: config.to_string(),
+                },
             };
-            anyhow::Ok(Ready {
+            anyhow::Ok(PreparedWatch {
                 definition: definition.clone(),
                 watch: Watch::new(client.clone(), definition.plan.clone()),
-                told,
+                invoker,
             })
         };
         let prepared: Result<_, _> = definitions.iter().map(prepare).collect();
@@ -101,23 +103,24 @@ impl Prepared {
 }
 
 impl Watches {
-    /// Starts these in the place of those that run; each tells first of what there is.
+    /// Replaces the running watches. Each new one first invokes its handler with the current value.
     pub(super) fn start(&mut self, prepared: Prepared) {
         self.retire.send_replace(true);
-        let mut before = std::mem::take(&mut self.turns);
+        let mut previous = std::mem::take(&mut self.run_locks);
         self.tasks.retain(|task| !task.is_finished());
         let (retire, retired) = watch::channel(false);
         self.retire = retire;
-        for Ready { definition, watch, told } in prepared.0 {
-            let predecessor = before.iter().position(|(old, _)| *old == definition);
-            let turn = predecessor.map_or_else(Turn::default, |at| before.swap_remove(at).1);
-            self.turns.push((definition, Arc::clone(&turn)));
-            let work = follow(watch, told, turn, retired.clone());
+        for PreparedWatch { definition, watch, invoker } in prepared.0 {
+            let predecessor = previous.iter().position(|(old, _)| *old == definition);
+            let run_lock =
+                predecessor.map_or_else(RunLock::default, |at| previous.swap_remove(at).1);
+            self.run_locks.push((definition, Arc::clone(&run_lock)));
+            let work = run_watch(watch, invoker, run_lock, retired.clone());
             self.tasks.push(spawn_until(&self.stop.subscribe(), work));
         }
     }
 
-    /// Ends them and kills the programs that they have started.
+    /// Stops all watches and kills their running handlers.
     pub(super) async fn stop(&mut self) {
         self.stop.send_replace(true);
         for task in self.tasks.drain(..) {
@@ -128,17 +131,17 @@ impl Watches {
     }
 }
 
-/// Tells of one change after the other: what happens while somebody is being told is one change.
-async fn follow(
+/// Invokes the handler for each change. Changes that occur while it runs are coalesced into one.
+async fn run_watch(
     mut watch: Watch<Client>,
-    told: Told,
-    turn: Turn,
+    invoker: Invoker,
+    run_lock: RunLock,
     mut retired: watch::Receiver<bool>,
 ) {
-    let _turn = tokio::select! {
+    let _guard = tokio::select! {
         biased;
         _ = retired.wait_for(|retired| *retired) => return,
-        turn = turn.lock() => turn,
+        run_lock = run_lock.lock() => run_lock,
     };
     loop {
         let next = tokio::select! {
@@ -147,77 +150,78 @@ async fn follow(
             next = watch.next() => next,
         };
         match next {
-            Ok(change) => told.tell(&change).await,
-            // The original's name for this part of it.
+            Ok(change) => invoker.invoke(&change).await,
+            // The original's log prefix for watches.
             Err(failure) => tracing::warn!(target: "consul.watch", "{failure}"),
         }
     }
 }
 
-impl Told {
-    async fn tell(&self, change: &Change) {
+impl Invoker {
+    async fn invoke(&self, change: &Change) {
         let mut json = match change.value.json() {
             Ok(json) => json,
-            Err(why) => return self.failed(&why),
+            Err(error) => return self.log_failure(&error),
         };
         json.push('\n');
         match self {
             Self::Program(program) => match program.run(change.index, json).await {
-                Ok(ended) => {
-                    self.answered(&String::from_utf8_lossy(&ended.output));
-                    if let Some(complaint) = ended.complaint {
-                        self.failed(&complaint);
+                Ok(outcome) => {
+                    self.log_output(&String::from_utf8_lossy(&outcome.output));
+                    if let Some(failure) = outcome.failure {
+                        self.log_failure(&failure);
                     }
                 }
-                Err(why) => self.failed(&why),
+                Err(error) => self.log_failure(&error),
             },
-            Self::Page { hook, .. } => match hook.tell(change.index, json).await {
-                Ok(answer) => self.answered(&answer),
-                Err(why) => self.failed(&why),
+            Self::Http { webhook, .. } => match webhook.send(change.index, json).await {
+                Ok(response) => self.log_output(&response),
+                Err(error) => self.log_failure(&error),
             },
         }
     }
 
-    fn shown(&self) -> &str {
+    fn label(&self) -> &str {
         match self {
-            Self::Program(program) => program.shown(),
-            Self::Page { shown, .. } => shown,
+            Self::Program(program) => program.label(),
+            Self::Http { label, .. } => label,
         }
     }
 
-    fn answered(&self, output: &str) {
-        let shown = self.shown();
-        tracing::debug!(target: "agent", "watch handler '{shown}' output: {output}");
+    fn log_output(&self, output: &str) {
+        let label = self.label();
+        tracing::debug!(target: "agent", "watch handler '{label}' output: {output}");
     }
 
-    fn failed(&self, why: &dyn std::fmt::Display) {
-        let shown = self.shown();
-        tracing::error!(target: "agent", "Failed to invoke watch handler '{shown}': {why}");
+    fn log_failure(&self, error: &dyn std::fmt::Display) {
+        let label = self.label();
+        tracing::error!(target: "agent", "Failed to invoke watch handler '{label}': {error}");
     }
 }
 
-/// Where this agent serves HTTP itself, or else HTTPS.
-fn own_face(settings: &Settings, files: &rpc::tls::Config) -> Option<(Address, Tls)> {
-    let place = |listener: &Listener| match listener {
-        Listener::Tcp(address) => Address::Http(here(*address).to_string()),
+/// Returns the agent's own HTTP address, or its HTTPS address if HTTP is disabled.
+fn local_endpoint(settings: &Settings, tls_config: &rpc::tls::Config) -> Option<(Address, Tls)> {
+    let address_of = |listener: &Listener| match listener {
+        Listener::Tcp(address) => Address::Http(connect_address(*address).to_string()),
         Listener::Unix(path) => Address::Unix(path.clone()),
     };
-    if let Some(listener) = settings.http.first() {
-        return Some((place(listener), Tls::default()));
+    if let Some(listener) = settings.network.http.first() {
+        return Some((address_of(listener), Tls::default()));
     }
-    let address = place(settings.https.first()?).with_tls();
+    let address = address_of(settings.network.https.first()?).with_tls();
     let tls = Tls {
-        cert_file: files.cert_file.clone(),
-        key_file: files.key_file.clone(),
-        // Nobody but this agent can be at its own address, and its certificate is for the names that others know it by.
+        cert_file: tls_config.cert_file.clone(),
+        key_file: tls_config.key_file.clone(),
+        // Only this agent can listen on its own address, and its certificate is issued for its
+        // external names.
         skip_verification: true,
         ..Tls::default()
     };
     Some((address, tls))
 }
 
-/// An address of this machine at which one that listens there is reached.
-fn here(address: SocketAddr) -> SocketAddr {
+/// Returns the address at which a local listener is reached: loopback for a wildcard address.
+fn connect_address(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
@@ -232,7 +236,7 @@ mod tests {
     use crate::config::{Host, decode, settings::validate};
 
     #[test]
-    fn asks_the_face_that_there_is() {
+    fn uses_the_enabled_listener() {
         let cases = [
             ("{}", Some(Address::Http("127.0.0.1:8500".to_owned()))),
             (
@@ -251,8 +255,8 @@ mod tests {
         for (text, expected) in cases {
             let host = Host { name: "host".to_owned(), ..Host::default() };
             let settings = validate(&decode(text.as_bytes()).unwrap(), true, &host).unwrap();
-            let face = own_face(&settings, &settings.tls);
-            assert_eq!(face.map(|(address, _)| address), expected, "{text}");
+            let endpoint = local_endpoint(&settings, &settings.tls);
+            assert_eq!(endpoint.map(|(address, _)| address), expected, "{text}");
         }
     }
 }

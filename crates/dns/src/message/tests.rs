@@ -1,5 +1,12 @@
 use super::*;
 
+#[test]
+fn every_type_keeps_its_number() {
+    for code in 0..=u16::MAX {
+        assert_eq!(RecordType::from_code(code).code(), code);
+    }
+}
+
 fn request(name: &str) -> Request {
     Request {
         id: 7,
@@ -8,62 +15,62 @@ fn request(name: &str) -> Request {
         authentic_data: false,
         question: Some(Question {
             name: Name::parse(name.as_bytes()).unwrap(),
-            kind: kind::SRV,
-            class: IN,
+            record_type: RecordType::Srv,
+            class: CLASS_IN,
         }),
-        extension: None,
+        edns: None,
     }
 }
 
-/// Many records whose names share ends in every way, some beyond what a reference reaches.
+/// An answer with many records whose names share suffixes in various ways, some at offsets beyond the reach of a pointer.
 fn message(records: usize) -> Message {
-    let mut message = Message::of(Outcome::Found);
+    let mut message = Message::new(ResponseCode::NoError);
     for n in 0..records {
         let name = |text: String| Name::parse(text.as_bytes()).unwrap();
         let target = name(format!("n{}.node.dc{}.consul", n % 700, n % 3));
         message.answers.push(Record {
             name: name("web.service.consul".to_owned()),
             ttl: 5,
-            data: Data::Port { port: 80, target: target.clone() },
+            data: RecordData::Srv { port: 80, target: target.clone() },
         });
         message.additional.push(Record {
             name: target,
             ttl: 5,
-            data: Data::Alias(name(format!("x{n}.WEB.service.consul"))),
+            data: RecordData::Cname(name(format!("x{n}.WEB.service.consul"))),
         });
     }
     message
 }
 
 #[test]
-fn another_reader_reads_what_is_written() {
+fn hickory_decodes_what_is_encoded() {
     let request = request("web.service.consul");
     for records in [0, 1, 2, 10, 100, 1000] {
         let mut sizes = Vec::new();
         for compression in [false, true] {
-            let style = Style { recursion_available: false, compression };
+            let options = EncodeOptions { recursion_available: false, compression };
             let message = message(records);
-            let bytes = write(&request, &message, style);
+            let bytes = encode_whole(&request, &message, options);
             sizes.push(bytes.len());
-            let plain: usize = [&message.answers, &message.additional]
+            let uncompressed: usize = [&message.answers, &message.additional]
                 .into_iter()
                 .flatten()
                 .map(Record::size)
                 .sum();
-            assert!(compression || bytes.len() == overhead(&request) + plain);
-            let read = Received::from_vec(&bytes).unwrap();
-            for (records, written) in
+            assert!(compression || bytes.len() == overhead(&request) + uncompressed);
+            let read = HickoryMessage::from_vec(&bytes).unwrap();
+            for (records, expected) in
                 [(&read.answers, &message.answers), (&read.additionals, &message.additional)]
             {
-                assert_eq!(records.len(), written.len());
-                for (read, written) in records.iter().zip(written) {
-                    assert_eq!(name(&read.name).unwrap(), written.name);
-                    match (&read.data, &written.data) {
-                        (RData::SRV(it), Data::Port { target, .. }) => {
-                            assert_eq!(name(&it.target).unwrap(), *target);
+                assert_eq!(records.len(), expected.len());
+                for (read, expected) in records.iter().zip(expected) {
+                    assert_eq!(convert_name(&read.name).unwrap(), expected.name);
+                    match (&read.data, &expected.data) {
+                        (RData::SRV(srv), RecordData::Srv { target, .. }) => {
+                            assert_eq!(convert_name(&srv.target).unwrap(), *target);
                         }
-                        (RData::CNAME(it), Data::Alias(target)) => {
-                            assert_eq!(name(&it.0).unwrap(), *target);
+                        (RData::CNAME(cname), RecordData::Cname(target)) => {
+                            assert_eq!(convert_name(&cname.0).unwrap(), *target);
                         }
                         other => panic!("{other:?}"),
                     }
@@ -75,13 +82,13 @@ fn another_reader_reads_what_is_written() {
 }
 
 #[test]
-fn what_is_too_long_is_cut() {
+fn long_answers_are_truncated() {
     let request = request("web.service.consul");
-    let style = Style { recursion_available: false, compression: true };
+    let options = EncodeOptions { recursion_available: false, compression: true };
     for limit in [512, 1232, MESSAGE_MAX] {
-        let bytes = encode(&request, message(3000), style, limit);
+        let bytes = encode(&request, message(3000), options, limit);
         assert!(bytes.len() <= limit);
-        let read = Received::from_vec(&bytes).unwrap();
+        let read = HickoryMessage::from_vec(&bytes).unwrap();
         assert!(read.metadata.truncation && !read.answers.is_empty());
     }
 }

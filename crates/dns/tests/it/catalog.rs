@@ -1,4 +1,4 @@
-//! A cluster that knows a few nodes and services by heart.
+//! A mock cluster with an in-memory catalog.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use model::{
-    Answer, Command, Error, Executed, Execution, FoundInstances, NodeLookup, Operated, Operation,
-    Pairs, Placement, Placements, Portion, PreparedQuery, QueryExecute, Question, Reply, Service,
-    ServiceLookup, Shown, Text, parse_address,
+    Command, CommandResponse, Endpoint, Error, ExecuteOptions, NodeLookup, Operation,
+    OperationResponse, PreparedQuery, QueryExecute, QueryInstances, QueryResult, ReadRequest,
+    ReadResponse, RecordType, ResultDetail, Service, ServiceEndpoints, ServiceLookup, Text,
+    TextMap, parse_address,
 };
 use rpc::{
-    Answered, Backend, ByteStream, Cluster, Meta, OperateOptions, ReadOptions, RestoreOptions,
-    Restored, Save, SaveOptions, WriteOptions,
+    Backend, ByteStream, Cluster, Meta, OperateOptions, ReadOptions, RestoreOptions,
+    RestoreSummary, SaveOptions, SnapshotStream, WithMeta, WriteOptions,
 };
 
 #[derive(Debug, Clone, Default)]
@@ -22,24 +23,24 @@ pub(crate) struct Catalog(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 pub(crate) struct State {
     pub(crate) nodes: Vec<Arc<model::Node>>,
-    pub(crate) instances: Vec<(Placement, &'static str)>,
+    pub(crate) instances: Vec<(Endpoint, &'static str)>,
     queries: Vec<Query>,
-    /// How old the answers of servers that don't lead are.
+    /// The staleness that followers report.
     pub(crate) last_contact: Duration,
-    /// Every question fails.
+    /// Whether all reads fail.
     pub(crate) is_down: bool,
-    /// Questions are answered only when they are asked for again.
+    /// Whether reads are pending when first polled.
     pub(crate) is_slow: bool,
-    pub(crate) asked: Vec<(Question, ReadOptions)>,
+    pub(crate) requests: Vec<(ReadRequest, ReadOptions)>,
 }
 
-/// A prepared query by its name: what it looks for, the TTL of the answers, and the datacenter that gives them if it isn't the one that was asked.
+/// A prepared query: its name, service and TTL, and the datacenter that it fails over to, if any.
 #[derive(Debug, Clone, Copy)]
 struct Query {
     name: &'static str,
     service: &'static str,
     ttl: &'static str,
-    elsewhere: &'static str,
+    failover_datacenter: &'static str,
 }
 
 impl Catalog {
@@ -48,9 +49,9 @@ impl Catalog {
         name: &'static str,
         service: &'static str,
         ttl: &'static str,
-        elsewhere: &'static str,
+        failover_datacenter: &'static str,
     ) -> &Self {
-        self.state().queries.push(Query { name, service, ttl, elsewhere });
+        self.state().queries.push(Query { name, service, ttl, failover_datacenter });
         self
     }
 
@@ -70,18 +71,18 @@ impl Catalog {
         self.state().nodes.push(Arc::new(model::Node {
             name: Text::from(name),
             address: Text::from(address),
-            tagged_addresses: wan.map(|wan| Pairs::from([("wan".into(), wan.into())])),
+            tagged_addresses: wan.map(|wan| TextMap::from([("wan".into(), wan.into())])),
             ..model::Node::default()
         }));
         self
     }
 
-    /// An instance on a node: its name, tags after commas, its own address or none, and its port.
+    /// Adds an instance to a node. Tags follow the name after commas, and the address may be empty.
     pub(crate) fn service(&self, node: &str, name: &str, address: &str, port: i64) -> &Self {
-        self.service_that_is("passing", node, name, address, port)
+        self.service_with_status("passing", node, name, address, port)
     }
 
-    pub(crate) fn service_that_is(
+    pub(crate) fn service_with_status(
         &self,
         status: &'static str,
         node: &str,
@@ -99,7 +100,7 @@ impl Catalog {
             port,
             ..Service::default()
         };
-        let placement = Placement { node: on.unwrap(), service: Arc::new(service) };
+        let placement = Endpoint { node: on.unwrap(), service: Arc::new(service) };
         state.instances.push((placement, status));
         drop(state);
         self
@@ -107,7 +108,7 @@ impl Catalog {
 }
 
 impl State {
-    fn answer(&self, question: &Question, options: &ReadOptions) -> Result<Answer, Error> {
+    fn answer(&self, question: &ReadRequest, options: &ReadOptions) -> Result<ReadResponse, Error> {
         if self.is_down {
             return Err(Error::NoLeader);
         }
@@ -117,95 +118,102 @@ impl State {
             return Err(Error::NoPath);
         }
         Ok(match question {
-            Question::NodeLookup(NodeLookup { node }) => {
+            ReadRequest::NodeLookup(NodeLookup { node }) => {
                 let mut nodes = self.nodes.iter();
-                Answer::NodeLookup(nodes.find(|it| it.name.lower() == *node).cloned())
+                ReadResponse::NodeLookup(nodes.find(|it| it.name.to_lowercase() == *node).cloned())
             }
-            Question::AddressLookup(question) => {
+            ReadRequest::AddressLookup(question) => {
                 let mut nodes = self.nodes.iter();
-                let is_it =
+                let has_address =
                     |it: &&Arc<model::Node>| parse_address(&it.address) == Some(question.address);
-                Answer::AddressLookup(nodes.find(is_it).cloned())
+                ReadResponse::AddressLookup(nodes.find(has_address).cloned())
             }
-            Question::ServiceLookup(question) => Answer::ServiceLookup(self.pick(question)),
-            Question::CatalogNodes(_) => Answer::CatalogNodes(self.nodes.clone()),
-            Question::QueryList(_) => {
+            ReadRequest::ServiceLookup(question) => {
+                ReadResponse::ServiceLookup(self.pick(question))
+            }
+            ReadRequest::CatalogNodes(_) => ReadResponse::CatalogNodes(self.nodes.clone()),
+            ReadRequest::QueryList(_) => {
                 let query = |it: &Query| {
                     Arc::new(PreparedQuery {
                         name: Text::from(it.name),
                         ..PreparedQuery::default()
                     })
                 };
-                Answer::QueryList(self.queries.iter().map(query).collect())
+                ReadResponse::QueryList(self.queries.iter().map(query).collect())
             }
-            Question::QueryExecute(question) => Answer::QueryExecute(self.execute(question)),
-            other => panic!("nobody should ask {other:?}"),
+            ReadRequest::QueryExecute(question) => {
+                ReadResponse::QueryExecute(self.execute(question))
+            }
+            other => panic!("unexpected request: {other:?}"),
         })
     }
 
-    /// Nothing is near or far here: the order is that of the catalog.
-    fn execute(&self, question: &QueryExecute) -> Result<Executed, Error> {
+    /// Executes a prepared query. Instances are in catalog order, not sorted by distance.
+    fn execute(&self, question: &QueryExecute) -> Result<QueryResult, Error> {
         let mut queries = self.queries.iter();
         let query = queries.find(|it| question.query == *it.name);
         let query = query.ok_or_else(|| Error::NotFound("Query not found".to_owned()))?;
         if query.service.is_empty() {
             return Err(Error::invalid("a template that can't be filled in"));
         }
-        let Execution { datacenter, source, limit, portion, seed } = &question.execution;
-        let Portion::Places { shown, translates_wan } = *portion else {
+        let ExecuteOptions { datacenter, source, limit, detail: portion, seed } = &question.options;
+        let ResultDetail::Endpoints { record_type: shown, translate_wan: translates_wan } =
+            *portion
+        else {
             panic!("names show places");
         };
-        let datacenter = match query.elsewhere {
+        let datacenter = match query.failover_datacenter {
             "" => datacenter.clone(),
-            elsewhere => Text::from(elsewhere),
+            failover_datacenter => Text::from(failover_datacenter),
         };
         let lookup = ServiceLookup {
-            service: Text::from(query.service).lower(),
+            service: Text::from(query.service).to_lowercase(),
             tag: None,
             only_passing: false,
-            shown,
+            record_type: shown,
             prefer_wan: translates_wan && datacenter != source.datacenter,
             limit: *limit,
             seed: *seed,
         };
-        Ok(Executed {
+        Ok(QueryResult {
             service: Text::from(query.service),
             dns_ttl: Text::from(query.ttl),
-            failovers: u64::from(!query.elsewhere.is_empty()),
-            found: FoundInstances::Places(self.pick(&lookup)),
+            failovers: u64::from(!query.failover_datacenter.is_empty()),
+            instances: QueryInstances::Endpoints(self.pick(&lookup)),
             datacenter,
         })
     }
 
-    fn pick(&self, question: &ServiceLookup) -> Placements {
+    fn pick(&self, question: &ServiceLookup) -> ServiceEndpoints {
         let mut seen = BTreeSet::new();
-        let mut answer = Placements::default();
+        let mut answer = ServiceEndpoints::default();
         for (placement, status) in &self.instances {
             let service = &placement.service;
-            let has_tag = |tag: &Text| service.tags.iter().flatten().any(|it| it.lower() == *tag);
-            if service.name.lower() != question.service
+            let has_tag =
+                |tag: &Text| service.tags.iter().flatten().any(|it| it.to_lowercase() == *tag);
+            if service.name.to_lowercase() != question.service
                 || *status == "critical"
                 || (question.only_passing && *status != "passing")
                 || !question.tag.as_ref().is_none_or(has_tag)
             {
                 continue;
             }
-            answer.is_any = true;
+            answer.has_healthy = true;
             let address = service.address_on(&placement.node, question.prefer_wan);
             let parsed = parse_address(address);
-            let fits = match question.shown {
-                Shown::Ports | Shown::Addresses => true,
-                Shown::Ipv4 => !matches!(parsed, Some(IpAddr::V6(_))),
-                Shown::Ipv6 => !matches!(parsed, Some(IpAddr::V4(_))),
-                Shown::Hosts => parsed.is_none(),
-                Shown::Nothing => false,
+            let fits = match question.record_type {
+                RecordType::Srv | RecordType::Any => true,
+                RecordType::A => !matches!(parsed, Some(IpAddr::V6(_))),
+                RecordType::Aaaa => !matches!(parsed, Some(IpAddr::V4(_))),
+                RecordType::Cname => parsed.is_none(),
+                RecordType::Other => false,
             };
-            let look = match question.shown {
-                Shown::Ports => format!("{} {address} {}", placement.node.name, service.port),
+            let look = match question.record_type {
+                RecordType::Srv => format!("{} {address} {}", placement.node.name, service.port),
                 _ => address.to_string(),
             };
-            if fits && answer.picked.len() < question.limit && seen.insert(look) {
-                answer.picked.push(placement.clone());
+            if fits && answer.endpoints.len() < question.limit && seen.insert(look) {
+                answer.endpoints.push(placement.clone());
             }
         }
         answer
@@ -215,9 +223,9 @@ impl State {
 impl Backend for Catalog {
     fn read(
         &self,
-        question: Question,
+        question: ReadRequest,
         options: ReadOptions,
-    ) -> BoxFuture<'static, Result<Answered<Answer>, Error>> {
+    ) -> BoxFuture<'static, Result<WithMeta<ReadResponse>, Error>> {
         let catalog = self.clone();
         Box::pin(async move {
             if catalog.state().is_slow {
@@ -231,16 +239,20 @@ impl Backend for Catalog {
                 last_contact: if is_stale { state.last_contact } else { Duration::ZERO },
                 known_leader: true,
             };
-            state.asked.push((question, options));
-            answer.map(|answer| Answered { answer, meta })
+            state.requests.push((question, options));
+            answer.map(|answer| WithMeta { response: answer, meta })
         })
     }
 
-    fn write(&self, _: Command, _: WriteOptions) -> BoxFuture<'static, Result<Reply, Error>> {
+    fn write(
+        &self,
+        _: Command,
+        _: WriteOptions,
+    ) -> BoxFuture<'static, Result<CommandResponse, Error>> {
         unreachable!("names are only read")
     }
 
-    fn save(&self, _: SaveOptions) -> BoxFuture<'static, Result<Save, Error>> {
+    fn save(&self, _: SaveOptions) -> BoxFuture<'static, Result<SnapshotStream, Error>> {
         unreachable!("names are only read")
     }
 
@@ -248,7 +260,7 @@ impl Backend for Catalog {
         &self,
         _: RestoreOptions,
         _: ByteStream,
-    ) -> BoxFuture<'static, Result<Restored, Error>> {
+    ) -> BoxFuture<'static, Result<RestoreSummary, Error>> {
         unreachable!("names are only read")
     }
 
@@ -256,7 +268,7 @@ impl Backend for Catalog {
         &self,
         _: Operation,
         _: OperateOptions,
-    ) -> BoxFuture<'static, Result<Operated, Error>> {
+    ) -> BoxFuture<'static, Result<OperationResponse, Error>> {
         unreachable!("names are only read")
     }
 }

@@ -1,4 +1,4 @@
-//! A face under test, and someone who asks it.
+//! The DNS server under test, and a client for it.
 
 use std::fmt::Write;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -15,39 +15,39 @@ use tokio::task::JoinHandle;
 
 use crate::catalog::Catalog;
 
-/// Nothing here takes as long; what does is lost.
+/// The timeout of each step of a test.
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// A face that is being served.
-pub(crate) struct Face {
+/// A running DNS server.
+pub(crate) struct TestServer {
     pub(crate) address: SocketAddr,
     stop: oneshot::Sender<()>,
-    served: JoinHandle<()>,
+    task: JoinHandle<()>,
 }
 
-impl Face {
+impl TestServer {
     pub(crate) fn new(catalog: &Catalog, config: Config) -> Self {
         let listener = Listener::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-        Self::of(listener, catalog, config)
+        Self::with_listener(listener, catalog, config)
     }
 
-    pub(crate) fn of(listener: Listener, catalog: &Catalog, config: Config) -> Self {
+    pub(crate) fn with_listener(listener: Listener, catalog: &Catalog, config: Config) -> Self {
         let address = listener.local_address().unwrap();
         let (stop, stopped) = oneshot::channel::<()>();
         let cluster = catalog.cluster();
-        let served = tokio::spawn(listener.serve(config, cluster, async {
+        let task = tokio::spawn(listener.serve(config, cluster, async {
             let _ = stopped.await;
         }));
-        Self { address, stop, served }
+        Self { address, stop, task }
     }
 
-    /// Ends it; what it panicked about is passed on.
+    /// Stops the server and propagates its panic, if any.
     pub(crate) async fn stop(self) {
         let _ = self.stop.send(());
-        tokio::time::timeout(DEADLINE, self.served).await.unwrap().unwrap();
+        tokio::time::timeout(DEADLINE, self.task).await.unwrap().unwrap();
     }
 
-    /// Asks `<name> <type>`, perhaps with `tcp`, `edns=<size>` or `do`, and shows the answer.
+    /// Sends the query `<name> <type>`, optionally with `tcp`, `edns=<size>` or `do`, and formats the answer.
     pub(crate) async fn ask(&self, question: &str) -> String {
         let (message, is_tcp) = query(question);
         let bytes = message.to_vec().unwrap();
@@ -56,16 +56,16 @@ impl Face {
         } else {
             over_udp(self.address, &bytes).await
         };
-        let shown = Message::from_vec(&answer).unwrap();
-        assert_eq!(shown.metadata.id, message.metadata.id);
-        assert_eq!(shown.queries, message.queries);
-        for (told, asked) in shown.queries.iter().zip(&message.queries) {
-            assert!(told.name().eq_case(asked.name()), "the spelling is told back");
+        let response = Message::from_vec(&answer).unwrap();
+        assert_eq!(response.metadata.id, message.metadata.id);
+        assert_eq!(response.queries, message.queries);
+        for (actual, sent) in response.queries.iter().zip(&message.queries) {
+            assert!(actual.name().eq_case(sent.name()), "the question keeps its case");
         }
-        show(&shown)
+        show(&response)
     }
 
-    /// The same as a message.
+    /// Like [`Self::ask`], but returns the decoded answer and its size in bytes.
     pub(crate) async fn answer(&self, question: &str) -> (Message, usize) {
         let (message, is_tcp) = query(question);
         let bytes = message.to_vec().unwrap();
@@ -82,10 +82,10 @@ fn query(question: &str) -> (Message, bool) {
     let mut words = question.split(' ');
     let mut name = Name::from_ascii(words.next().unwrap()).unwrap();
     name.set_fqdn(true);
-    let kind = RecordType::from_str(words.next().unwrap()).unwrap();
+    let record_type = RecordType::from_str(words.next().unwrap()).unwrap();
     let mut message = Message::new(4711, MessageType::Query, OpCode::Query);
     message.metadata.recursion_desired = true;
-    message.add_query(Query::query(name, kind));
+    message.add_query(Query::query(name, record_type));
     let mut is_tcp = false;
     for word in words {
         if word == "tcp" {
@@ -99,19 +99,19 @@ fn query(question: &str) -> (Message, bool) {
         } else if word == "do" {
             message.edns.as_mut().unwrap().set_dnssec_ok(true);
         } else {
-            panic!("no such word: {word}");
+            panic!("unknown option: {word}");
         }
     }
     (message, is_tcp)
 }
 
 pub(crate) async fn over_udp(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
-    let own: SocketAddr = if address.is_ipv4() {
+    let local: SocketAddr = if address.is_ipv4() {
         (Ipv4Addr::LOCALHOST, 0).into()
     } else {
         (Ipv6Addr::LOCALHOST, 0).into()
     };
-    let socket = UdpSocket::bind(own).await.unwrap();
+    let socket = UdpSocket::bind(local).await.unwrap();
     socket.connect(address).await.unwrap();
     socket.send(bytes).await.unwrap();
     let mut answer = vec![0; 65_535];
@@ -137,7 +137,7 @@ pub(crate) async fn read_framed(stream: &mut TcpStream) -> Vec<u8> {
     tokio::time::timeout(DEADLINE, read).await.unwrap()
 }
 
-/// An answer as lines: outcome and flags, then the records by section. The time in the zone's authority is left out.
+/// Formats an answer: response code and flags, then the records by section. The SOA serial, a timestamp, is masked.
 pub(crate) fn show(message: &Message) -> String {
     let meta = &message.metadata;
     let mut out = format!("{:?}", meta.response_code).to_lowercase();
@@ -176,14 +176,14 @@ fn line(record: &Record) -> String {
     words.retain(|word| *word != "IN");
     if words.contains(&"SOA") {
         let serial: u64 = words[5].parse().unwrap();
-        assert!(serial > 1_700_000_000, "the time since 1970");
+        assert!(serial > 1_700_000_000, "the serial is a Unix timestamp");
         words[5] = "<now>";
     }
     words.join(" ")
 }
 
-/// Compares transcripts: what is asked, and beneath it what is answered. Questions above one another have the same answer.
-pub(crate) async fn check(face: &Face, transcript: &str) {
+/// Checks a transcript of questions, each followed by its expected answer. Consecutive questions share one answer.
+pub(crate) async fn check(server: &TestServer, transcript: &str) {
     let mut failed = String::new();
     for exchange in transcript.split("\n\n") {
         let lines: Vec<&str> =
@@ -193,9 +193,9 @@ pub(crate) async fn check(face: &Face, transcript: &str) {
         let expected = &lines[questions.len()..];
         assert!(expected.is_empty() || !questions.is_empty(), "{exchange}");
         for question in questions {
-            let answer = face.ask(question).await;
-            let told: Vec<&str> = answer.lines().collect();
-            if told != expected {
+            let answer = server.ask(question).await;
+            let actual: Vec<&str> = answer.lines().collect();
+            if actual != expected {
                 writeln!(failed, "? {question}\n{answer}expected\n{}\n", expected.join("\n"))
                     .unwrap();
             }

@@ -1,4 +1,4 @@
-//! How much is told over UDP, and that a random part of it is.
+//! Limits on the size of answers, and the random selection of instances.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use dns::Config;
 use hickory_proto::rr::RecordType;
 
 use crate::catalog::Catalog;
-use crate::client::{Face, check};
+use crate::client::{TestServer, check};
 
-/// A service on so many nodes.
-fn many(count: usize) -> Catalog {
+/// A catalog with one service on `count` nodes.
+fn catalog_with_instances(count: usize) -> Catalog {
     let catalog = Catalog::default();
     for n in 0..count {
         let node = format!("a-node-with-a-name-{n:04}");
@@ -20,8 +20,8 @@ fn many(count: usize) -> Catalog {
 }
 
 #[tokio::test]
-async fn answers_over_udp_are_few_and_short() {
-    let catalog = many(60);
+async fn udp_answers_are_limited_in_count_and_size() {
+    let catalog = catalog_with_instances(60);
     catalog.query("longer", "web", "", "");
     for (answers, truncate, question, expected, is_truncated) in [
         (3, false, "web.service.consul A", 3, false),
@@ -41,11 +41,11 @@ async fn answers_over_udp_are_few_and_short() {
     ] {
         let config =
             Config { udp_answer_limit: answers, enable_truncate: truncate, ..Config::default() };
-        let face = Face::new(&catalog, config);
-        // A prepared query is shown by the same rules.
+        let server = TestServer::new(&catalog, config);
+        // The same limits apply to prepared queries.
         let executed = question.replace("web.service", "longer.query");
-        let (executed, _) = face.answer(&executed).await;
-        let (answer, length) = face.answer(question).await;
+        let (executed, _) = server.answer(&executed).await;
+        let (answer, length) = server.answer(question).await;
         assert_eq!(executed.answers.len(), expected, "{question}");
         assert_eq!(executed.metadata.truncation, is_truncated, "{question}");
         let case = format!("{question} {answers} {truncate}");
@@ -57,51 +57,51 @@ async fn answers_over_udp_are_few_and_short() {
         if !question.contains("tcp") {
             assert!(length <= usize::from(answer.max_payload().max(512)), "{case}");
         }
-        // Nothing is left, and no word of more: then it is said that there is nothing of the kind.
+        // An empty answer that is not truncated has the SOA record as its authority.
         assert_eq!(answer.authorities.len(), usize::from(expected == 0), "{case}");
-        face.stop().await;
+        server.stop().await;
     }
 }
 
 #[tokio::test]
-async fn exactly_as_many_are_not_cut() {
+async fn answer_at_the_limit_is_not_truncated() {
     let config = Config { enable_truncate: true, ..Config::default() };
-    let face = Face::new(&many(3), config);
-    let (answer, _) = face.answer("web.service.consul A").await;
+    let server = TestServer::new(&catalog_with_instances(3), config);
+    let (answer, _) = server.answer("web.service.consul A").await;
     assert_eq!(answer.answers.len(), 3);
     assert!(!answer.metadata.truncation);
-    face.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn compression_can_be_switched_off() {
-    let catalog = many(3);
+    let catalog = catalog_with_instances(3);
     let mut lengths = Vec::new();
     for disable_compression in [false, true] {
         let config = Config { disable_compression, ..Config::default() };
-        let face = Face::new(&catalog, config);
-        lengths.push(face.answer("web.service.consul A").await.1);
-        face.stop().await;
+        let server = TestServer::new(&catalog, config);
+        lengths.push(server.answer("web.service.consul A").await.1);
+        server.stop().await;
     }
-    // A reference of two bytes stands for each of three owners of 20.
+    // A two-byte pointer replaces each of three 20-byte owner names.
     assert_eq!(lengths, [12 + 24 + 3 * 16, 12 + 24 + 3 * 34]);
 }
 
 #[tokio::test]
-async fn thousands_over_tcp_are_cut_where_a_message_ends() {
-    let face = Face::new(&many(3000), Config::default());
-    let (answer, length) = face.answer("web.service.consul A tcp").await;
+async fn tcp_answers_are_truncated_at_the_maximum_message_size() {
+    let server = TestServer::new(&catalog_with_instances(3000), Config::default());
+    let (answer, length) = server.answer("web.service.consul A tcp").await;
     assert_eq!((answer.answers.len(), answer.metadata.truncation), (3000, false));
     assert!(length < 65_536);
-    let (answer, length) = face.answer("web.service.consul SRV tcp").await;
+    let (answer, length) = server.answer("web.service.consul SRV tcp").await;
     assert!(length < 65_536);
     assert!(answer.answers.len() > 500, "{}", answer.answers.len());
     assert!(answer.metadata.truncation);
-    face.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
-async fn what_looks_the_same_is_told_once() {
+async fn duplicate_answers_are_removed() {
     let catalog = Catalog::default();
     catalog.node("foo", "10.0.0.1").node("bar", "10.0.0.2");
     for port in [80, 81] {
@@ -109,7 +109,7 @@ async fn what_looks_the_same_is_told_once() {
         catalog.service("foo", "web", "", port);
     }
     catalog.service("bar", "web", "10.0.0.1", 80);
-    let face = Face::new(&catalog, Config::default());
+    let server = TestServer::new(&catalog, Config::default());
     let transcript = "
         ? web.service.consul A
         noerror qr aa rd
@@ -124,12 +124,12 @@ async fn what_looks_the_same_is_told_once() {
         additional foo.node.dc1.consul. 0 A 10.0.0.1
         additional 0a000001.addr.dc1.consul. 0 A 10.0.0.1
     ";
-    check(&face, transcript).await;
-    face.stop().await;
+    check(&server, transcript).await;
+    server.stop().await;
 }
 
 #[tokio::test]
-async fn an_address_is_told_for_every_port_while_that_fits() {
+async fn additional_records_repeat_per_port_while_they_fit() {
     let catalog = Catalog::default();
     catalog.node("foo", "10.0.0.1");
     for port in 1..=1300 {
@@ -139,45 +139,45 @@ async fn an_address_is_told_for_every_port_while_that_fits() {
         }
     }
     let config = Config { udp_answer_limit: 8, ..Config::default() };
-    let face = Face::new(&catalog, config);
+    let server = TestServer::new(&catalog, config);
     for (question, answers, additionals) in [
         ("web.service.consul SRV tcp", 8, 8),
         ("web.service.consul SRV edns=1232", 8, 8),
-        // 36 bytes are not records, 58 an answer, 34 an additional record
+        // Header and question take 36 bytes, an answer 58, an additional record 34.
         ("web.service.consul SRV", 7, 1),
         ("web.service.consul SRV edns=600", 8, 1),
-        // 65,535 bytes take 43 of an answer, but not another 16 for each
+        // 65,535 bytes fit 43 per answer, but not another 16 per additional record.
         ("many.service.consul SRV tcp", 1300, 1),
     ] {
-        let (answer, _) = face.answer(question).await;
-        let told = (answer.answers.len(), answer.additionals.len());
-        assert_eq!(told, (answers, additionals), "{question}");
+        let (answer, _) = server.answer(question).await;
+        let counts = (answer.answers.len(), answer.additionals.len());
+        assert_eq!(counts, (answers, additionals), "{question}");
         assert!(!answer.metadata.truncation, "{question}");
     }
-    face.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn every_question_has_a_seed_of_its_own() {
-    let catalog = many(10);
-    let face = Face::new(&catalog, Config::default());
+    let catalog = catalog_with_instances(10);
+    let server = TestServer::new(&catalog, Config::default());
     let mut seeds = BTreeMap::new();
     for _ in 0..20 {
-        face.ask("web.service.consul A").await;
+        server.ask("web.service.consul A").await;
     }
-    for (question, _) in std::mem::take(&mut catalog.state().asked) {
-        let model::Question::ServiceLookup(lookup) = question else {
-            panic!("nothing else was asked");
+    for (question, _) in std::mem::take(&mut catalog.state().requests) {
+        let model::ReadRequest::ServiceLookup(lookup) = question else {
+            panic!("expected only service lookups");
         };
         assert_eq!(lookup.limit, 3);
         seeds.insert(lookup.seed, ());
     }
     assert_eq!(seeds.len(), 20);
-    face.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
-async fn chains_count_as_answers() {
+async fn cname_records_count_towards_the_answer_limit() {
     let catalog = Catalog::default();
     catalog.node("foo", "10.0.0.1");
     for n in 0..4 {
@@ -189,9 +189,9 @@ async fn chains_count_as_answers() {
             80,
         );
     }
-    let face = Face::new(&catalog, Config::default());
-    let (answer, _) = face.answer("web.service.consul A").await;
+    let server = TestServer::new(&catalog, Config::default());
+    let (answer, _) = server.answer("web.service.consul A").await;
     let kinds: Vec<RecordType> = answer.answers.iter().map(|it| it.record_type()).collect();
     assert_eq!(kinds, [RecordType::CNAME, RecordType::CNAME, RecordType::A]);
-    face.stop().await;
+    server.stop().await;
 }

@@ -1,9 +1,9 @@
-//! The face over real sockets on loopback, asked by another library's messages and by the tools that people use.
+//! Tests of the DNS server over loopback sockets, with `hickory-proto`, `dig` and `kdig` as clients.
 #![allow(
     clippy::unwrap_used,
     clippy::cast_possible_truncation,
     clippy::print_stdout,
-    reason = "helpers of tests panic when the test is over anyway, their numbers are small, and what they skip they print"
+    reason = "test helpers fail by panicking, use small numbers, and print skipped cases"
 )]
 
 mod catalog;

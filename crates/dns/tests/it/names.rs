@@ -1,14 +1,14 @@
-//! Every form of names, and what is answered to each type.
+//! The answers for each form of name and each record type.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dns::{Config, Listener};
-use model::{QueryExecute, Question, Text};
+use model::{QueryExecute, ReadRequest, Text};
 use rpc::Consistency;
 
 use crate::catalog::Catalog;
-use crate::client::{Face, check};
+use crate::client::{TestServer, check};
 
 fn catalog() -> Catalog {
     let catalog = Catalog::default();
@@ -30,16 +30,18 @@ fn catalog() -> Catalog {
         .service("foo", "hosted", "www.example.com", 83)
         .service("named", "onnamed", "", 84)
         .service("inner", "oninner", "", 85)
-        .service_that_is("critical", "foo", "sick", "", 86)
-        .service_that_is("warning", "foo", "weak", "", 87)
+        .service_with_status("critical", "foo", "sick", "", 86)
+        .service_with_status("warning", "foo", "weak", "", 87)
         .service("s1", "consul", "", 8300);
     catalog
 }
 
 #[tokio::test]
 async fn nodes() {
-    let face =
-        Face::new(&catalog(), Config { node_ttl: Duration::from_secs(7), ..Config::default() });
+    let server = TestServer::new(
+        &catalog(),
+        Config { node_ttl: Duration::from_secs(7), ..Config::default() },
+    );
     let transcript = "
         ? foo.node.consul A
         noerror qr aa rd
@@ -104,19 +106,21 @@ async fn nodes() {
         noerror qr aa rd
         foo.node.consul. 7 A 10.0.0.1
     ";
-    check(&face, transcript).await;
-    // A circle ends.
-    let (answer, _) = face.answer("circle.node.consul A tcp").await;
+    check(&server, transcript).await;
+    // A CNAME loop terminates.
+    let (answer, _) = server.answer("circle.node.consul A tcp").await;
     assert!((2..=20).contains(&answer.answers.len()), "{answer}");
-    face.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn services() {
     let ttl = [("web", 5), ("*", 9), ("Weak", 11)];
     let ttl = ttl.map(|(name, seconds)| (name.to_owned(), Duration::from_secs(seconds)));
-    let face =
-        Face::new(&catalog(), Config { service_ttl: BTreeMap::from(ttl), ..Config::default() });
+    let server = TestServer::new(
+        &catalog(),
+        Config { service_ttl: BTreeMap::from(ttl), ..Config::default() },
+    );
     let transcript = "
         ? web.service.consul A
         noerror qr aa rd
@@ -182,13 +186,13 @@ async fn services() {
         ? web.service.dc9.consul A
         servfail qr aa rd
     ";
-    check(&face, transcript).await;
-    face.stop().await;
+    check(&server, transcript).await;
+    server.stop().await;
 }
 
 #[tokio::test]
-async fn ports() {
-    let face = Face::new(&catalog(), Config::default());
+async fn srv_records() {
+    let server = TestServer::new(&catalog(), Config::default());
     let transcript = "
         ? web.service.consul SRV
         noerror qr aa rd
@@ -233,14 +237,16 @@ async fn ports() {
         additional inner.node.dc1.consul. 0 CNAME foo.node.consul.
         additional foo.node.consul. 0 A 10.0.0.1
     ";
-    check(&face, transcript).await;
-    face.stop().await;
+    check(&server, transcript).await;
+    server.stop().await;
 }
 
 #[tokio::test]
-async fn addresses_and_the_rest() {
-    let face =
-        Face::new(&catalog(), Config { node_ttl: Duration::from_secs(3), ..Config::default() });
+async fn address_lookups_and_other_names() {
+    let server = TestServer::new(
+        &catalog(),
+        Config { node_ttl: Duration::from_secs(3), ..Config::default() },
+    );
     let transcript = "
         ? 0a000001.addr.consul A
         noerror qr aa rd
@@ -349,8 +355,8 @@ async fn addresses_and_the_rest() {
         ? foo.node.consul A edns=1232 version=1
         badsig qr rd edns=1232
     ";
-    check(&face, transcript).await;
-    face.stop().await;
+    check(&server, transcript).await;
+    server.stop().await;
 }
 
 #[tokio::test]
@@ -369,12 +375,12 @@ async fn prepared_queries() {
         .query("six", "web6", "", "");
     let ttl = [("web", 5), ("*", 9), ("Weak", 11)];
     let ttl = ttl.map(|(name, seconds)| (name.to_owned(), Duration::from_secs(seconds)));
-    let face = Face::new(
+    let server = TestServer::new(
         &catalog,
         Config {
             service_ttl: BTreeMap::from(ttl),
             translate_wan_addrs: true,
-            // Of no account here: a query says itself whether it minds warnings.
+            // This has no effect: a prepared query has its own `OnlyPassing`.
             only_passing: true,
             node: Text::from("foo"),
             ..Config::default()
@@ -450,28 +456,28 @@ async fn prepared_queries() {
         ? geo.web.query.dc9.consul A
         servfail qr aa rd
     ";
-    check(&face, transcript).await;
-    let asked = std::mem::take(&mut catalog.state().asked);
-    for (question, options) in asked {
+    check(&server, transcript).await;
+    let requests = std::mem::take(&mut catalog.state().requests);
+    for (question, options) in requests {
         let execution = match question {
-            Question::QueryExecute(QueryExecute { execution, .. }) => execution,
-            // Whether longer names end with one that no query has.
-            Question::QueryList(_) => continue,
-            _ => panic!("nothing else is asked than {question:?}"),
+            ReadRequest::QueryExecute(QueryExecute { options, .. }) => options,
+            // The resolver checks whether an unknown name is a suffix of a query's name.
+            ReadRequest::QueryList(_) => continue,
+            _ => panic!("unexpected request: {question:?}"),
         };
-        // What is near to this agent is near to its node; where that holds, the servers see from the datacenters.
+        // The source is the agent's node. The servers compare the datacenters to decide whether to sort by distance from it.
         assert_eq!(execution.source.node, "foo");
         assert_eq!(execution.source.datacenter, "dc1");
-        let datacenter = execution.datacenter.to_lossy();
+        let datacenter = execution.datacenter.to_str_lossy();
         assert!(options.datacenter.is_empty() || *options.datacenter == *datacenter.as_bytes());
         assert_eq!(options.consistency, Consistency::Stale);
     }
-    face.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
-async fn another_domain_and_the_wide_area() {
-    let face = Face::new(
+async fn custom_domain_and_wan_addresses() {
+    let server = TestServer::new(
         &catalog(),
         Config { domain: "my.test.".to_owned(), translate_wan_addrs: true, ..Config::default() },
     );
@@ -513,15 +519,15 @@ async fn another_domain_and_the_wide_area() {
         noerror qr aa rd
         9.0.0.10.in-addr.arpa. 0 PTR far.node.dc1.my.test.
     ";
-    check(&face, transcript).await;
-    face.stop().await;
+    check(&server, transcript).await;
+    server.stop().await;
 }
 
-/// A client takes an answer only from the address that it asked, as these sockets do.
+/// Clients, like these connected sockets, accept answers only from the address that they queried.
 #[tokio::test]
-async fn answers_come_from_where_the_question_went() {
+async fn answers_come_from_the_destination_address_of_the_request() {
     let catalog = catalog();
-    for (bound, asked) in [
+    for (bound, destinations) in [
         ("0.0.0.0:0", &["127.0.0.1", "127.0.0.2", "127.9.8.7"][..]),
         ("[::]:0", &["::1", "127.0.0.1", "127.0.0.2"]),
     ] {
@@ -529,23 +535,23 @@ async fn answers_come_from_where_the_question_went() {
             println!("skipped: {bound} can't be had here");
             continue;
         };
-        let mut face = Face::of(listener, &catalog, Config::default());
-        for ip in asked {
-            face.address.set_ip(ip.parse().unwrap());
+        let mut server = TestServer::with_listener(listener, &catalog, Config::default());
+        for ip in destinations {
+            server.address.set_ip(ip.parse().unwrap());
             for is_slow in [false, true] {
                 catalog.state().is_slow = is_slow;
-                let answer = face.ask("web.service.consul A").await;
+                let answer = server.ask("web.service.consul A").await;
                 assert!(answer.contains("10.0.0.1"), "{bound} {ip}");
             }
         }
-        face.stop().await;
+        server.stop().await;
     }
 }
 
 #[tokio::test]
-async fn what_cannot_be_a_domain_is_not_everybodys() {
+async fn invalid_domain_falls_back_to_the_default() {
     let config = Config { domain: "no..domain.".to_owned(), ..Config::default() };
-    let face = Face::new(&catalog(), config);
+    let server = TestServer::new(&catalog(), config);
     let transcript = "
         ? example.com A
         servfail qr rd
@@ -554,28 +560,28 @@ async fn what_cannot_be_a_domain_is_not_everybodys() {
         noerror qr aa rd
         foo.node.consul. 0 A 10.0.0.1
     ";
-    check(&face, transcript).await;
-    face.stop().await;
+    check(&server, transcript).await;
+    server.stop().await;
 }
 
 #[tokio::test]
-async fn only_what_passes() {
+async fn only_passing_omits_instances_with_warnings() {
     let config = Config { only_passing: true, token: Text::from("secret"), ..Config::default() };
     let catalog = catalog();
-    let face = Face::new(&catalog, config);
+    let server = TestServer::new(&catalog, config);
     let transcript = "
         ? weak.service.consul A
         nxdomain qr aa rd
         authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
     ";
-    check(&face, transcript).await;
-    let asked = std::mem::take(&mut catalog.state().asked);
-    assert!(asked.iter().all(|(_, options)| options.token == "secret"));
-    face.stop().await;
+    check(&server, transcript).await;
+    let requests = std::mem::take(&mut catalog.state().requests);
+    assert!(requests.iter().all(|(_, options)| options.token == "secret"));
+    server.stop().await;
 }
 
 #[tokio::test]
-async fn old_answers_are_asked_for_again() {
+async fn reads_beyond_max_stale_are_repeated_on_the_leader() {
     let max_stale = Duration::from_secs(60);
     let stale = [Consistency::Stale];
     let both = [Consistency::Stale, Consistency::Default];
@@ -584,20 +590,21 @@ async fn old_answers_are_asked_for_again() {
     {
         let catalog = catalog();
         catalog.state().last_contact = Duration::from_secs(last_contact);
-        let face = Face::new(&catalog, Config { allow_stale, max_stale, ..Config::default() });
-        assert!(face.ask("web.service.consul A").await.contains("10.0.0.1"));
-        let asked = std::mem::take(&mut catalog.state().asked);
-        let asked: Vec<Consistency> = asked.iter().map(|(_, it)| it.consistency).collect();
-        assert_eq!(asked, expected);
-        face.stop().await;
+        let server =
+            TestServer::new(&catalog, Config { allow_stale, max_stale, ..Config::default() });
+        assert!(server.ask("web.service.consul A").await.contains("10.0.0.1"));
+        let requests = std::mem::take(&mut catalog.state().requests);
+        let requests: Vec<Consistency> = requests.iter().map(|(_, it)| it.consistency).collect();
+        assert_eq!(requests, expected);
+        server.stop().await;
     }
 }
 
 #[tokio::test]
-async fn nobody_to_ask() {
+async fn unavailable_servers_cause_servfail() {
     let catalog = catalog();
     catalog.state().is_down = true;
-    let face = Face::new(&catalog, Config::default());
+    let server = TestServer::new(&catalog, Config::default());
     let transcript = "
         ? web.service.consul A
         ? web.service.consul SOA
@@ -611,18 +618,18 @@ async fn nobody_to_ask() {
         noerror qr aa rd
         0a000001.addr.consul. 0 A 10.0.0.1
     ";
-    check(&face, transcript).await;
-    face.stop().await;
+    check(&server, transcript).await;
+    server.stop().await;
 }
 
 #[tokio::test]
-async fn many_wait_at_a_time() {
+async fn concurrent_pending_requests_are_answered() {
     let catalog = catalog();
     catalog.state().is_slow = true;
-    let face = Face::new(&catalog, Config::default());
-    let questions = (0..64).map(|_| face.ask("web.service.consul A"));
+    let server = TestServer::new(&catalog, Config::default());
+    let questions = (0..64).map(|_| server.ask("web.service.consul A"));
     for answer in futures::future::join_all(questions).await {
         assert!(answer.contains("10.0.0.1"));
     }
-    face.stop().await;
+    server.stop().await;
 }

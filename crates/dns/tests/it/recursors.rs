@@ -1,4 +1,4 @@
-//! Stand-ins for recursors: slow, silent, wrong, refusing, truncating and huge ones.
+//! Forwarding to mock recursors that answer correctly, incorrectly or not at all.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -12,34 +12,34 @@ use tokio::net::{TcpListener, UdpSocket};
 use tokio::task::JoinHandle;
 
 use crate::catalog::Catalog;
-use crate::client::{Face, check};
+use crate::client::{TestServer, check};
 
-/// What a stand-in does with a question.
+/// How a mock recursor responds.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Manner {
-    /// Tells an address, and for `www.example.com` an alias and many addresses.
-    Proper,
-    /// Says nothing.
+enum Behavior {
+    /// Returns an address; for `www.example.com`, a CNAME and many addresses.
+    Correct,
+    /// Never responds.
     Silent,
-    /// Says that it won't.
+    /// Returns REFUSED.
     Refusing,
-    /// Says that it won't, without the question.
-    Curt,
-    /// Answers first under another id, then to another question, then with a question, and in the end properly.
-    Confused,
-    /// The same without the end.
-    Wrong,
-    /// Answers with three bytes and with noise.
-    Broken,
-    /// Tells that there is more than fits.
+    /// Returns REFUSED without the question section.
+    RefusingHeaderOnly,
+    /// Sends messages with a wrong id, a wrong question or no QR bit, then the correct answer.
+    MismatchedThenCorrect,
+    /// Sends only the mismatched messages.
+    Mismatched,
+    /// Sends three bytes, then garbage.
+    Malformed,
+    /// Returns an empty answer with the TC bit.
     Truncating,
-    /// Sends far more than was asked for.
-    Huge,
-    /// Spells the question in its own way.
-    Shouting,
+    /// Exceeds the requested payload size.
+    Oversized,
+    /// Returns the question in upper case.
+    Uppercasing,
 }
 
-/// A name server on a port of its own, over UDP and TCP.
+/// A mock name server for UDP and TCP.
 struct Recursor {
     address: SocketAddr,
     tasks: Vec<JoinHandle<()>>,
@@ -52,7 +52,7 @@ impl Drop for Recursor {
 }
 
 impl Recursor {
-    async fn new(manner: Manner) -> Self {
+    async fn new(behavior: Behavior) -> Self {
         let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = tcp.local_addr().unwrap();
         let udp = UdpSocket::bind(address).await.unwrap();
@@ -60,7 +60,7 @@ impl Recursor {
             let mut buffer = vec![0; 4096];
             loop {
                 let (length, peer) = udp.recv_from(&mut buffer).await.unwrap();
-                for answer in answers(manner, &buffer[..length], false) {
+                for answer in answers(behavior, &buffer[..length], false) {
                     udp.send_to(&answer, peer).await.unwrap();
                 }
             }
@@ -71,12 +71,12 @@ impl Recursor {
                 let length = stream.read_u16().await.unwrap();
                 let mut question = vec![0; usize::from(length)];
                 stream.read_exact(&mut question).await.unwrap();
-                for answer in answers(manner, &question, true) {
+                for answer in answers(behavior, &question, true) {
                     let length = u16::try_from(answer.len()).unwrap();
                     let _ = stream.write_u16(length).await;
                     let _ = stream.write_all(&answer).await;
                 }
-                if manner == Manner::Silent {
+                if behavior == Behavior::Silent {
                     std::future::pending::<()>().await;
                 }
             }
@@ -85,7 +85,7 @@ impl Recursor {
     }
 }
 
-fn answers(manner: Manner, question: &[u8], is_tcp: bool) -> Vec<Vec<u8>> {
+fn answers(behavior: Behavior, question: &[u8], is_tcp: bool) -> Vec<Vec<u8>> {
     let question = Message::from_vec(question).unwrap();
     assert!(question.metadata.recursion_desired);
     let mut answer = question.clone();
@@ -105,176 +105,179 @@ fn answers(manner: Manner, question: &[u8], is_tcp: bool) -> Vec<Vec<u8>> {
     } else {
         add(RData::A(A::new(192, 0, 2, 7)));
     }
-    let proper = answer.to_vec().unwrap();
-    let wrong = |change: &dyn Fn(&mut Message)| {
+    let correct = answer.to_vec().unwrap();
+    let modified = |change: &dyn Fn(&mut Message)| {
         let mut message = answer.clone();
         message.answers[0].data = RData::A(A::new(6, 6, 6, 6));
         change(&mut message);
         message.to_vec().unwrap()
     };
-    let mistakes = vec![
-        wrong(&|it| it.metadata.id ^= 1),
-        wrong(&|it| it.queries[0].name = alias.clone()),
-        wrong(&|it| it.queries[0].query_type = RecordType::MX),
-        wrong(&|it| it.queries.clear()),
-        wrong(&|it| it.metadata.message_type = MessageType::Query),
+    let mismatched = vec![
+        modified(&|it| it.metadata.id ^= 1),
+        modified(&|it| it.queries[0].name = alias.clone()),
+        modified(&|it| it.queries[0].query_type = RecordType::MX),
+        modified(&|it| it.queries.clear()),
+        modified(&|it| it.metadata.message_type = MessageType::Query),
     ];
-    match manner {
-        Manner::Proper => vec![proper],
-        Manner::Silent => Vec::new(),
-        Manner::Refusing => vec![wrong(&|it| {
+    match behavior {
+        Behavior::Correct => vec![correct],
+        Behavior::Silent => Vec::new(),
+        Behavior::Refusing => vec![modified(&|it| {
             it.answers.clear();
             it.metadata.response_code = ResponseCode::Refused;
         })],
-        Manner::Curt => {
-            let mut refusal = proper[..12].to_vec();
+        Behavior::RefusingHeaderOnly => {
+            let mut refusal = correct[..12].to_vec();
             refusal[3] = refusal[3] & 0xf0 | 5;
             refusal[4..].fill(0);
             let mut foreign = refusal.clone();
             foreign[0] ^= 1;
             vec![foreign, refusal]
         }
-        Manner::Confused => [mistakes, vec![proper]].concat(),
-        Manner::Wrong => mistakes,
-        Manner::Broken => vec![b"\x00\x00\x00".to_vec(), vec![0xff; 100]],
-        Manner::Truncating => vec![wrong(&|it| {
+        Behavior::MismatchedThenCorrect => [mismatched, vec![correct]].concat(),
+        Behavior::Mismatched => mismatched,
+        Behavior::Malformed => vec![b"\x00\x00\x00".to_vec(), vec![0xff; 100]],
+        Behavior::Truncating => vec![modified(&|it| {
             it.answers.clear();
             it.metadata.truncation = true;
         })],
-        Manner::Huge => {
-            // Over TCP as many as fit into a message that names its owner each time.
+        Behavior::Oversized => {
+            // Over TCP, as many records as fit into a message without compression.
             let count = if is_tcp { 2400 } else { 2000 };
-            vec![wrong(&|it| {
+            vec![modified(&|it| {
                 let data = |n: u16| RData::A(A::new(10, 0, (n >> 8) as u8, n as u8));
                 let record = |n| Record::from_rdata(it.queries[0].name().clone(), 60, data(n));
                 it.answers = (0..count).map(record).collect();
             })]
         }
-        Manner::Shouting => vec![wrong(&|it| {
-            let shouted = it.queries[0].name().to_ascii().to_uppercase();
-            it.queries[0].name = Name::from_ascii(shouted).unwrap();
+        Behavior::Uppercasing => vec![modified(&|it| {
+            let uppercase = it.queries[0].name().to_ascii().to_uppercase();
+            it.queries[0].name = Name::from_ascii(uppercase).unwrap();
         })],
     }
 }
 
-/// A face that asks these, and has little patience.
-async fn face(catalog: &Catalog, manners: &[Manner]) -> (Face, Vec<Recursor>) {
+/// Starts mock recursors and a server that forwards to them with a short timeout.
+async fn start_server(catalog: &Catalog, behaviors: &[Behavior]) -> (TestServer, Vec<Recursor>) {
     let mut recursors = Vec::new();
-    for manner in manners {
-        recursors.push(Recursor::new(*manner).await);
+    for behavior in behaviors {
+        recursors.push(Recursor::new(*behavior).await);
     }
     let config = Config {
         recursors: recursors.iter().map(|it| it.address).collect(),
         recursor_timeout: Duration::from_millis(300),
         ..Config::default()
     };
-    (Face::new(catalog, config), recursors)
+    (TestServer::new(catalog, config), recursors)
 }
 
 #[tokio::test]
 async fn the_first_answer_is_passed_on() {
-    use Manner::{Broken, Confused, Curt, Proper, Refusing, Shouting, Silent, Truncating, Wrong};
+    use Behavior::{
+        Correct, Malformed, Mismatched, MismatchedThenCorrect, Refusing, RefusingHeaderOnly,
+        Silent, Truncating, Uppercasing,
+    };
     let found = "noerror qr rd ra\nExample.com. 60 A 192.0.2.7\n";
-    for (manners, question, expected) in [
-        (&[Proper][..], "Example.com A", found),
-        (&[Proper], "Example.com A tcp", found),
-        (&[Proper], "Example.com AAAA", "noerror qr rd ra\nExample.com. 60 AAAA 2001:db8::9\n"),
-        (&[Silent, Proper], "Example.com A", found),
-        (&[Silent, Proper], "Example.com A tcp", found),
-        (&[Wrong, Proper], "Example.com A", found),
-        (&[Wrong, Proper], "Example.com A tcp", found),
-        (&[Broken, Proper], "Example.com A", found),
-        (&[Broken, Proper], "Example.com A tcp", found),
-        (&[Confused], "Example.com A", found),
-        (&[Silent, Wrong], "Example.com A", "servfail qr rd ra\n"),
-        (&[Silent, Wrong], "Example.com A tcp", "servfail qr rd ra\n"),
-        // whatever it says
-        (&[Refusing, Proper], "Example.com A", "refused qr rd ra\n"),
-        (&[Curt, Proper], "Example.com A", "refused qr rd ra\n"),
-        (&[Truncating, Proper], "Example.com A", "noerror qr tc rd ra\n"),
+    for (behaviors, question, expected) in [
+        (&[Correct][..], "Example.com A", found),
+        (&[Correct], "Example.com A tcp", found),
+        (&[Correct], "Example.com AAAA", "noerror qr rd ra\nExample.com. 60 AAAA 2001:db8::9\n"),
+        (&[Silent, Correct], "Example.com A", found),
+        (&[Silent, Correct], "Example.com A tcp", found),
+        (&[Mismatched, Correct], "Example.com A", found),
+        (&[Mismatched, Correct], "Example.com A tcp", found),
+        (&[Malformed, Correct], "Example.com A", found),
+        (&[Malformed, Correct], "Example.com A tcp", found),
+        (&[MismatchedThenCorrect], "Example.com A", found),
+        (&[Silent, Mismatched], "Example.com A", "servfail qr rd ra\n"),
+        (&[Silent, Mismatched], "Example.com A tcp", "servfail qr rd ra\n"),
+        // Errors and truncated answers are relayed, too.
+        (&[Refusing, Correct], "Example.com A", "refused qr rd ra\n"),
+        (&[RefusingHeaderOnly, Correct], "Example.com A", "refused qr rd ra\n"),
+        (&[Truncating, Correct], "Example.com A", "noerror qr tc rd ra\n"),
         (
-            &[Proper],
+            &[Correct],
             "9.9.9.9.in-addr.arpa A",
             "noerror qr rd ra\n9.9.9.9.in-addr.arpa. 60 A 192.0.2.7\n",
         ),
     ] {
-        let (face, _recursors) = face(&Catalog::default(), manners).await;
-        assert_eq!(face.ask(question).await, expected, "{manners:?} {question}");
-        face.stop().await;
+        let (server, _recursors) = start_server(&Catalog::default(), behaviors).await;
+        assert_eq!(server.ask(question).await, expected, "{behaviors:?} {question}");
+        server.stop().await;
     }
-    let (face, _recursors) = face(&Catalog::default(), &[Shouting]).await;
-    // The answer is spelled as it came, the question as it was asked.
-    assert!(face.ask("Example.com A").await.contains("6.6.6.6"));
-    face.stop().await;
+    let (server, _recursors) = start_server(&Catalog::default(), &[Uppercasing]).await;
+    // The records keep the recursor's case, and the question keeps the client's.
+    assert!(server.ask("Example.com A").await.contains("6.6.6.6"));
+    server.stop().await;
 }
 
 #[tokio::test]
-async fn too_much_for_a_datagram() {
-    let (face, _recursors) = face(&Catalog::default(), &[Manner::Huge]).await;
+async fn oversized_answers_are_truncated_over_udp() {
+    let (server, _recursors) = start_server(&Catalog::default(), &[Behavior::Oversized]).await;
     for (question, size) in [
         ("example.com A", 512),
         ("example.com A edns=1400", 1400),
-        // more than is taken from the recursor itself, so that its end is missing
+        // This exceeds the buffer for the recursor's answer, which is therefore incomplete.
         ("example.com A edns=65535", 4096),
     ] {
-        let (answer, length) = face.answer(question).await;
+        let (answer, length) = server.answer(question).await;
         assert!(answer.metadata.truncation && length <= size);
         assert!(answer.answers.is_empty());
     }
-    let (answer, _) = face.answer("example.com A tcp").await;
+    let (answer, _) = server.answer("example.com A tcp").await;
     assert_eq!(answer.answers.len(), 2400);
-    face.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
-async fn nobody_listens() {
+async fn unreachable_recursor_causes_servfail() {
     let address = {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         socket.local_addr().unwrap()
     };
     let config = Config { recursors: vec![address], ..Config::default() };
-    let face = Face::new(&Catalog::default(), config);
-    assert_eq!(face.ask("example.com A").await, "servfail qr rd ra\n");
-    assert_eq!(face.ask("example.com A tcp").await, "servfail qr rd ra\n");
-    assert_eq!(face.ask("9.9.9.9.in-addr.arpa PTR").await, "servfail qr rd ra\n");
-    face.stop().await;
+    let server = TestServer::new(&Catalog::default(), config);
+    assert_eq!(server.ask("example.com A").await, "servfail qr rd ra\n");
+    assert_eq!(server.ask("example.com A tcp").await, "servfail qr rd ra\n");
+    assert_eq!(server.ask("9.9.9.9.in-addr.arpa PTR").await, "servfail qr rd ra\n");
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn a_server_does_not_ask_itself() {
-    let proper = Recursor::new(Manner::Proper).await;
+    let correct = Recursor::new(Behavior::Correct).await;
     for bound in ["127.0.0.1:0", "0.0.0.0:0"] {
         let listener = Listener::bind(bound.parse().unwrap()).unwrap();
         let port = listener.local_address().unwrap().port();
         let own = ["127.0.0.1", "0.0.0.0"].map(|ip| (ip.parse::<IpAddr>().unwrap(), port).into());
         let config = Config {
-            recursors: [&own[..], &[proper.address]].concat(),
+            recursors: [&own[..], &[correct.address]].concat(),
             // Longer than a test may take.
             recursor_timeout: Duration::from_secs(60),
             ..Config::default()
         };
-        let mut face = Face::of(listener, &Catalog::default(), config);
-        face.address.set_ip("127.0.0.1".parse().unwrap());
-        assert!(face.ask("example.com A").await.contains("192.0.2.7"));
-        assert!(face.ask("example.com A tcp").await.contains("192.0.2.7"));
-        face.stop().await;
+        let mut server = TestServer::with_listener(listener, &Catalog::default(), config);
+        server.address.set_ip("127.0.0.1".parse().unwrap());
+        assert!(server.ask("example.com A").await.contains("192.0.2.7"));
+        assert!(server.ask("example.com A tcp").await.contains("192.0.2.7"));
+        server.stop().await;
     }
 }
 
 #[tokio::test]
-async fn addresses_backwards_are_found_elsewhere_while_no_server_answers() {
+async fn reverse_lookups_are_forwarded_while_the_servers_are_down() {
     let catalog = Catalog::default();
     catalog.state().is_down = true;
-    let (face, _recursors) = face(&catalog, &[Manner::Proper]).await;
+    let (server, _recursors) = start_server(&catalog, &[Behavior::Correct]).await;
     assert_eq!(
-        face.ask("9.9.9.9.in-addr.arpa A").await,
+        server.ask("9.9.9.9.in-addr.arpa A").await,
         "noerror qr rd ra\n9.9.9.9.in-addr.arpa. 60 A 192.0.2.7\n"
     );
-    face.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
-async fn names_of_hosts_are_followed() {
+async fn external_cname_targets_are_resolved() {
     let catalog = Catalog::default();
     catalog
         .node("far", "other.example.com")
@@ -282,7 +285,7 @@ async fn names_of_hosts_are_followed() {
         .node("here", "10.0.0.1")
         .service("here", "out", "other.example.com", 80)
         .service("far", "on", "", 81);
-    let (face, _recursors) = face(&catalog, &[Manner::Proper]).await;
+    let (server, _recursors) = start_server(&catalog, &[Behavior::Correct]).await;
     let transcript = "
         ? far.node.consul A
         noerror qr aa rd ra
@@ -336,19 +339,19 @@ async fn names_of_hosts_are_followed() {
         additional other.example.com. 60 A 192.0.2.7
         additional other.example.com. 60 AAAA 2001:db8::9
     ";
-    check(&face, transcript).await;
-    face.stop().await;
+    check(&server, transcript).await;
+    server.stop().await;
 }
 
 #[tokio::test]
-async fn a_silent_recursor_holds_up_nobody_else() {
+async fn silent_recursor_does_not_block_other_requests() {
     let catalog = Catalog::default();
     catalog.node("here", "10.0.0.1");
-    let (face, _recursors) = face(&catalog, &[Manner::Silent]).await;
-    let waiting = face.ask("example.com A");
+    let (server, _recursors) = start_server(&catalog, &[Behavior::Silent]).await;
+    let waiting = server.ask("example.com A");
     let here = async {
         for _ in 0..50 {
-            assert!(face.ask("here.node.consul A").await.contains("10.0.0.1"));
+            assert!(server.ask("here.node.consul A").await.contains("10.0.0.1"));
         }
     };
     let mut waiting = Box::pin(waiting);
@@ -358,5 +361,5 @@ async fn a_silent_recursor_holds_up_nobody_else() {
         () = here => {}
     }
     assert_eq!(waiting.await, "servfail qr rd ra\n");
-    face.stop().await;
+    server.stop().await;
 }

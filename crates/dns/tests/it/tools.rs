@@ -1,4 +1,4 @@
-//! What people ask with. Where a tool is missing the test says so and is content.
+//! Tests with `dig` and `kdig`. A tool that is not installed is skipped with a message.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -6,18 +6,18 @@ use std::process::Command;
 use dns::Config;
 
 use crate::catalog::Catalog;
-use crate::client::Face;
+use crate::client::TestServer;
 
-/// Runs a tool with these words; `None` if it isn't there.
-async fn run(tool: &str, address: SocketAddr, words: &str) -> Option<String> {
+/// Runs a tool with these arguments; `None` if it is not installed.
+async fn run(tool: &str, address: SocketAddr, arguments: &str) -> Option<String> {
     let mut command = Command::new(tool);
     command.arg(format!("@{}", address.ip()));
     command.args(["-p", &address.port().to_string()]);
-    command.args(words.split(' '));
-    let ran = tokio::task::spawn_blocking(move || command.output()).await.unwrap();
-    match ran {
+    command.args(arguments.split(' '));
+    let result = tokio::task::spawn_blocking(move || command.output()).await.unwrap();
+    match result {
         Ok(output) => {
-            assert!(output.status.success(), "{tool} {words}: {output:?}");
+            assert!(output.status.success(), "{tool} {arguments}: {output:?}");
             Some(String::from_utf8(output.stdout).unwrap())
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -29,7 +29,7 @@ async fn run(tool: &str, address: SocketAddr, words: &str) -> Option<String> {
 }
 
 #[tokio::test]
-async fn dig_and_kdig_understand() {
+async fn dig_and_kdig_accept_the_answers() {
     let catalog = Catalog::default();
     for n in 0..40 {
         let node = format!("node-{n}");
@@ -37,9 +37,9 @@ async fn dig_and_kdig_understand() {
     }
     catalog.node("six", "2001:db8::1").service("six", "web6,v1", "2001:db8::77", 443);
     catalog.node("named", "node-1.node.consul");
-    let face = Face::new(&catalog, Config::default());
+    let server = TestServer::new(&catalog, Config::default());
     for tool in ["dig", "kdig"] {
-        for (words, expected) in [
+        for (arguments, expected) in [
             ("node-7.node.consul A +short", "10.0.0.7\n"),
             ("node-7.node.consul A +short +tcp", "10.0.0.7\n"),
             ("six.node.consul AAAA +short", "2001:db8::1\n"),
@@ -51,35 +51,35 @@ async fn dig_and_kdig_understand() {
             ("-x 10.0.0.3 +short", "node-3.node.dc1.consul.\n"),
             ("consul NS +short", ""),
         ] {
-            let Some(told) = run(tool, face.address, words).await else {
+            let Some(output) = run(tool, server.address, arguments).await else {
                 break;
             };
-            assert_eq!(told, expected, "{tool} {words}");
+            assert_eq!(output, expected, "{tool} {arguments}");
         }
         let options = "+tcp +noall +answer +additional";
-        let Some(told) =
-            run(tool, face.address, &format!("web.service.consul SRV {options}")).await
+        let Some(output) =
+            run(tool, server.address, &format!("web.service.consul SRV {options}")).await
         else {
             continue;
         };
         for n in 0..40 {
             assert!(
-                told.contains(&format!("1 1 {} node-{n}.node.dc1.consul.", 8000 + n)),
-                "{told}"
+                output.contains(&format!("1 1 {} node-{n}.node.dc1.consul.", 8000 + n)),
+                "{output}"
             );
-            assert!(told.lines().any(|line| line.ends_with(&format!("10.0.0.{n}"))), "{told}");
+            assert!(output.lines().any(|line| line.ends_with(&format!("10.0.0.{n}"))), "{output}");
         }
         let plain = "+noedns";
-        for (words, expected) in [
+        for (arguments, expected) in [
             (format!("web.service.consul A {plain}"), "ANSWER: 3"),
             ("web.service.consul A +bufsize=4096".to_owned(), "ANSWER: 3"),
             (format!("nothing.consul A {plain}"), "NXDOMAIN"),
             (format!("example.com A {plain}"), "SERVFAIL"),
         ] {
-            let told = run(tool, face.address, &words).await.unwrap();
-            assert!(told.contains(expected), "{tool} {words}: {told}");
-            assert!(!told.to_lowercase().contains("warning: message"), "{told}");
+            let output = run(tool, server.address, &arguments).await.unwrap();
+            assert!(output.contains(expected), "{tool} {arguments}: {output}");
+            assert!(!output.to_lowercase().contains("warning: message"), "{output}");
         }
     }
-    face.stop().await;
+    server.stop().await;
 }

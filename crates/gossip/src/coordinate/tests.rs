@@ -6,15 +6,15 @@ use rand_chacha::ChaCha8Rng;
 
 use super::*;
 
-/// Members that measure each other at random, with the round trips of a table in seconds. Returns the mean and the
-/// largest relative error of all estimates.
+/// Simulates members that measure random round trips from a table in seconds. Returns the mean and the largest
+/// relative error of all estimates.
 fn converge(table: &[Vec<f64>], cycles: usize) -> (f64, f64) {
     let count = table.len();
-    let mut chance = ChaCha8Rng::seed_from_u64(7);
+    let mut rng = ChaCha8Rng::seed_from_u64(7);
     let mut clients: Vec<Client> = (0..count).map(|seed| Client::new(seed as u64)).collect();
     for _ in 0..cycles {
         for from in 0..count {
-            let to = (from + chance.random_range(1..count)) % count;
+            let to = (from + rng.random_range(1..count)) % count;
             let other = clients[to].coordinate().clone();
             let round_trip = Duration::from_secs_f64(table[from][to]);
             clients[from].update(&to.to_string(), &other, round_trip).unwrap();
@@ -36,14 +36,14 @@ fn table(count: usize, mut round_trip: impl FnMut(usize, usize) -> f64) -> Vec<V
 }
 
 #[test]
-fn a_line_is_found() {
+fn converges_on_a_line() {
     let line = table(10, |a, b| 0.010 * a.abs_diff(b) as f64);
     let (mean, largest) = converge(&line, 1000);
     assert!(mean < 0.005 && largest < 0.05, "{mean} {largest}");
 }
 
 #[test]
-fn a_grid_is_found() {
+fn converges_on_a_grid() {
     let grid = table(25, |a, b| {
         let across = (a % 5).abs_diff(b % 5) as f64;
         let down = (a / 5).abs_diff(b / 5) as f64;
@@ -61,16 +61,16 @@ fn two_clusters_are_told_apart() {
 }
 
 #[test]
-fn round_trips_of_chance_are_met_on_the_average() {
-    let mut chance = ChaCha8Rng::seed_from_u64(3);
-    let drawn = table(25, |_, _| 0.010 + 0.010 * chance.random::<f64>());
+fn random_round_trips_are_approximated_on_average() {
+    let mut rng = ChaCha8Rng::seed_from_u64(3);
+    let drawn = table(25, |_, _| 0.010 + 0.010 * rng.random::<f64>());
     let random = table(25, |a, b| drawn[a.min(b)][a.max(b)]);
     let (mean, largest) = converge(&random, 1000);
     assert!(mean < 0.2 && largest < 1.0, "{mean} {largest}");
 }
 
 #[test]
-fn the_same_seed_gives_the_same_place() {
+fn the_same_seed_gives_the_same_coordinate() {
     let walk = |seed| {
         let mut client = Client::new(seed);
         for step in 1..100 {
@@ -84,7 +84,7 @@ fn the_same_seed_gives_the_same_place() {
 }
 
 #[test]
-fn distances_add_height_and_corrections_that_keep_time_going() {
+fn distances_add_height_and_adjustments_and_stay_positive() {
     let at = |x: f64, height: f64, adjustment: f64| {
         let mut coordinate = Coordinate { height, adjustment, ..Coordinate::default() };
         coordinate.vec[2] = x;
@@ -103,12 +103,12 @@ fn distances_add_height_and_corrections_that_keep_time_going() {
 }
 
 #[test]
-fn one_step_is_what_the_rules_say() {
+fn one_update_follows_the_vivaldi_formula() {
     let mut client = Client::new(1);
     let mut other = Coordinate::default();
     other.vec[0] = 0.1;
     let after = client.update("peer", &other, Duration::from_millis(200)).unwrap().clone();
-    // Both are equally unsure, so a quarter of one half of the difference, away from the other.
+    // Both errors are equal, so the force is a quarter of half the difference, away from the peer.
     let distance = 0.1 + 2.0 * HEIGHT_MIN;
     let force = 0.125 * (0.2 - distance);
     assert!((after.vec[0] + force).abs() < 1e-6, "{after:?}");
@@ -122,7 +122,7 @@ fn one_step_is_what_the_rules_say() {
 }
 
 #[test]
-fn a_single_late_packet_moves_nobody() {
+fn a_single_latency_outlier_is_filtered() {
     let mut steady = Client::new(1);
     let mut surprised = Client::new(1);
     let other = Coordinate::default();
@@ -135,27 +135,27 @@ fn a_single_late_packet_moves_nobody() {
 }
 
 #[test]
-fn a_peer_that_is_forgotten_begins_anew() {
+fn forgetting_a_peer_clears_its_samples() {
     let mut client = Client::new(1);
     let other = Coordinate::default();
     for _ in 0..3 {
         client.update("peer", &other, Duration::from_millis(10)).unwrap();
     }
     client.forget("peer");
-    assert_eq!(client.typical("peer", 1.0), 1.0);
+    assert_eq!(client.median_latency("peer", 1.0), 1.0);
 }
 
 #[test]
-fn what_is_kept_of_peers_is_bounded() {
+fn per_peer_state_is_bounded() {
     let mut client = Client::new(1);
     for peer in 0..PEERS_MAX + 10 {
-        client.typical(&peer.to_string(), 0.1);
+        client.median_latency(&peer.to_string(), 0.1);
     }
     assert_eq!(client.latencies.len(), PEERS_MAX);
 }
 
 #[test]
-fn a_coordinate_that_cannot_be_is_refused_and_changes_nothing() {
+fn an_invalid_coordinate_is_rejected_and_changes_nothing() {
     let with = |change: fn(&mut Coordinate)| {
         let mut coordinate = Coordinate::default();
         change(&mut coordinate);
@@ -189,7 +189,7 @@ fn a_coordinate_that_cannot_be_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn a_place_from_before_a_restart_is_gone_on_from() {
+fn a_restored_coordinate_is_the_starting_point() {
     let mut before = Client::new(1);
     let mut other = Coordinate::default();
     other.vec[0] = 0.05;
@@ -207,9 +207,9 @@ fn number() -> impl Strategy<Value = f64> {
         Just(1e-6),
         Just(1.1e-6),
         Just(ERROR_MAX),
-        Just(REACH_MAX),
-        Just(-REACH_MAX),
-        -REACH_MAX..REACH_MAX,
+        Just(COMPONENT_MAX),
+        Just(-COMPONENT_MAX),
+        -COMPONENT_MAX..COMPONENT_MAX,
         -1e-3..1e-3,
         any::<f64>(),
     ]
@@ -220,13 +220,13 @@ fn hostile() -> impl Strategy<Value = Coordinate> {
         .prop_map(|(vec, error, adjustment, height)| Coordinate { vec, error, adjustment, height })
 }
 
-/// Mostly coordinates that are taken.
+/// Coordinates that are mostly valid.
 fn sly() -> impl Strategy<Value = Coordinate> {
     (
-        prop::collection::vec(-REACH_MAX..=REACH_MAX, DIMENSIONS),
+        prop::collection::vec(-COMPONENT_MAX..=COMPONENT_MAX, DIMENSIONS),
         0.0..=ERROR_MAX,
-        -REACH_MAX..=REACH_MAX,
-        0.0..=REACH_MAX,
+        -COMPONENT_MAX..=COMPONENT_MAX,
+        0.0..=COMPONENT_MAX,
         prop_oneof![Just(0.0), Just(1e-7), Just(1.0)],
     )
         .prop_map(|(vec, error, adjustment, height, scale)| Coordinate {
@@ -239,7 +239,7 @@ fn sly() -> impl Strategy<Value = Coordinate> {
 
 proptest! {
     #[test]
-    fn whatever_peers_say_we_stay_in_bounds(
+    fn the_coordinate_stays_in_bounds_for_any_input(
         steps in prop::collection::vec(
             (prop_oneof![hostile(), sly()], 0u64..20_000_000, 0u8..3),
             0..200,
@@ -260,10 +260,10 @@ proptest! {
 }
 
 #[test]
-fn a_member_that_was_led_astray_finds_back() {
+fn a_misled_coordinate_converges_again() {
     let mut client = Client::new(1);
     let mut far = Coordinate { error: 0.0, ..Coordinate::default() };
-    far.vec[0] = REACH_MAX;
+    far.vec[0] = COMPONENT_MAX;
     for _ in 0..100 {
         let _ = client.update("liar", &far, Duration::from_micros(1));
     }

@@ -11,7 +11,7 @@ const FIRST: &str = "AAECAwQFBgcICQoLDA0ODw==";
 const SECOND: &str = "EBESExQVFhcYGRobHB0eHw==";
 const THIRD: &str = "ICEiIyQlJicoKSorLC0uLzAxMjM0NTY3ODk6Ozw9Pj8=";
 
-fn chance() -> ChaCha8Rng {
+fn rng() -> ChaCha8Rng {
     ChaCha8Rng::seed_from_u64(1)
 }
 
@@ -23,7 +23,7 @@ fn ring(texts: &[&str]) -> Keyring {
     Keyring::in_memory(texts.iter().map(|text| key(text)).collect()).unwrap()
 }
 
-fn said(result: Result<(), KeyringError>) -> String {
+fn error_text(result: Result<(), KeyringError>) -> String {
     result.unwrap_err().to_string()
 }
 
@@ -85,22 +85,22 @@ fn keys_have_one_of_three_sizes() {
             assert_eq!(error, "key size must be 16, 24 or 32 bytes");
         }
     }
-    let made = generate_key(&mut chance());
+    let made = generate_key(&mut rng());
     assert_eq!(parse_key(&encode_key(&made)).unwrap(), made);
     assert_ne!(generate_key(&mut ChaCha8Rng::seed_from_u64(2)), made);
 }
 
 #[test]
-fn what_is_sealed_opens_with_every_key_of_the_ring() {
+fn every_installed_key_can_decrypt() {
     for size in [16, 24, 32] {
         let old = vec![1; size];
         let new = vec![2; size];
         let sender = Keyring::in_memory(vec![old.clone()]).unwrap();
         let receiver = Keyring::in_memory(vec![new.clone(), vec![3; 16], old]).unwrap();
-        let packet = sender.seal(&mut chance(), b"pool", b"who is there");
+        let packet = sender.seal(&mut rng(), b"pool", b"who is there");
         assert_eq!(packet.len(), 12 + SEAL_BYTES);
         assert_eq!(receiver.open(b"pool", &packet).unwrap(), b"who is there");
-        let answer = receiver.seal(&mut chance(), b"pool", b"me");
+        let answer = receiver.seal(&mut rng(), b"pool", b"me");
         assert_eq!(sender.open(b"pool", &answer), None);
         sender.install(&new).unwrap();
         assert_eq!(sender.open(b"pool", &answer).unwrap(), b"me");
@@ -110,7 +110,7 @@ fn what_is_sealed_opens_with_every_key_of_the_ring() {
 #[test]
 fn a_packet_that_was_changed_does_not_open() {
     let ring = ring(&[FIRST, SECOND]);
-    let packet = ring.seal(&mut chance(), b"lan", b"hello");
+    let packet = ring.seal(&mut rng(), b"lan", b"hello");
     assert_eq!(ring.open(b"wan", &packet), None);
     for byte in 0..packet.len() {
         for bit in 0..8 {
@@ -120,13 +120,13 @@ fn a_packet_that_was_changed_does_not_open() {
         }
         assert_eq!(ring.open(b"lan", &packet[..byte]), None);
     }
-    let empty = ring.seal(&mut chance(), b"", b"");
+    let empty = ring.seal(&mut rng(), b"", b"");
     assert_eq!(ring.open(b"", &empty).unwrap(), b"");
 }
 
 #[test]
 fn sealing_is_aes_gcm() {
-    // Test case 4 of the specification of GCM, with our nonce in front; the generator gives its nonce.
+    // Test case 4 of the GCM specification. The generator returns its nonce, which precedes the ciphertext.
     struct Fixed([u8; 12]);
     impl rand::TryRng for Fixed {
         type Error = std::convert::Infallible;
@@ -182,15 +182,15 @@ fn keys_are_changed_in_three_steps() {
     ring.remove(&key(FIRST)).unwrap();
     assert_eq!(other_handle.list(), [THIRD, SECOND]);
 
-    assert_eq!(said(ring.remove(&key(THIRD))), "Removing the primary key is not allowed");
-    assert_eq!(said(ring.use_key(&key(FIRST))), "Requested key is not in the keyring");
-    assert_eq!(said(ring.use_key(b"short")), "Requested key is not in the keyring");
-    assert_eq!(said(ring.install(b"short")), "key size must be 16, 24 or 32 bytes");
+    assert_eq!(error_text(ring.remove(&key(THIRD))), "Removing the primary key is not allowed");
+    assert_eq!(error_text(ring.use_key(&key(FIRST))), "Requested key is not in the keyring");
+    assert_eq!(error_text(ring.use_key(b"short")), "Requested key is not in the keyring");
+    assert_eq!(error_text(ring.install(b"short")), "key size must be 16, 24 or 32 bytes");
     assert_eq!(other_handle.list(), [THIRD, SECOND]);
 }
 
 #[test]
-fn a_ring_has_keys_and_not_too_many() {
+fn the_number_of_keys_is_bounded() {
     let empty = Keyring::in_memory(Vec::new()).unwrap_err();
     assert!(matches!(empty, KeyringError::Empty));
     let twice = Keyring::in_memory(vec![vec![1; 16], vec![2; 16], vec![1; 16]]).unwrap();
@@ -223,7 +223,7 @@ fn no_key_is_ever_shown() {
 }
 
 #[test]
-fn the_file_is_made_from_the_key_that_was_given_and_wins_afterwards() {
+fn the_file_is_created_from_the_initial_key_and_then_overrides_it() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("serf").join("local.keyring");
     assert!(Keyring::load_or_create(&path, None).unwrap().is_none());
@@ -235,7 +235,7 @@ fn the_file_is_made_from_the_key_that_was_given_and_wins_afterwards() {
     assert!(!path.exists());
 
     let made = Keyring::load_or_create(&path, Some(FIRST)).unwrap().unwrap();
-    assert!(!made.ignored_given);
+    assert!(!made.ignored_key);
     assert_eq!(fs::read_to_string(&path).unwrap(), format!("[\"{FIRST}\"]"));
     let mode = |path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode(&path), 0o600);
@@ -249,21 +249,20 @@ fn the_file_is_made_from_the_key_that_was_given_and_wins_afterwards() {
 
     for (given, ignored_given) in [(None, false), (Some(FIRST), true), (Some("no key"), true)] {
         let found = Keyring::load_or_create(&path, given).unwrap().unwrap();
-        assert_eq!(found.ignored_given, ignored_given);
+        assert_eq!(found.ignored_key, ignored_given);
         assert_eq!(found.keyring.list(), [SECOND, FIRST]);
     }
 }
 
 #[test]
-fn the_page_shows_what_is_read() {
-    let page = include_str!("../../../../docs/gossip-files.md");
-    let (_, example) = page.split_once("```json\n").unwrap();
-    let (example, _) = example.split_once("\n```").unwrap();
+fn the_documented_example_is_parsed() {
+    let page = include_str!("../../../../docs/data-directory.md");
+    let example = manual::example(page, "json keyring");
     assert_eq!(decode_keys(example.as_bytes()).unwrap(), [key(SECOND), key(FIRST)]);
 }
 
 #[test]
-fn a_file_that_is_no_keyring_is_an_error_that_names_it() {
+fn an_invalid_file_is_reported_with_its_path() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("local.keyring");
     let large = format!("[{}]", " ".repeat(70_000));
@@ -272,7 +271,7 @@ fn a_file_that_is_no_keyring_is_an_error_that_names_it() {
         ("[]", "a keyring needs at least one key"),
         ("[\"AAAA\"]", "key size must be 16, 24 or 32 bytes"),
         ("[\"!\"]", "illegal base64 data at input byte 0"),
-        (large.as_str(), "it has more than 65536 bytes"),
+        (large.as_str(), "the file is larger than 65536 bytes"),
     ];
     for (content, expected) in cases {
         fs::write(&path, content).unwrap();
@@ -280,7 +279,7 @@ fn a_file_that_is_no_keyring_is_an_error_that_names_it() {
         let text = error.to_string();
         assert!(text.ends_with(expected), "{text}");
         assert!(text.contains("local.keyring"), "{text}");
-        // It stays for whoever wants to mend it.
+        // The file is unchanged, so that it can be repaired.
         assert_eq!(fs::read_to_string(&path).unwrap(), content);
     }
 }
@@ -290,7 +289,7 @@ fn a_change_that_cannot_be_written_changes_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("local.keyring");
     let ring = Keyring::load_or_create(&path, Some(FIRST)).unwrap().unwrap().keyring;
-    // A folder where the new file would be written.
+    // A directory in place of the temporary file.
     fs::create_dir(folder.path().join("local.keyring.tmp")).unwrap();
     let error = ring.install(&key(SECOND)).unwrap_err();
     assert!(matches!(error, KeyringError::Io { verb: "write", .. }));
@@ -302,7 +301,7 @@ fn a_change_that_cannot_be_written_changes_nothing() {
 }
 
 #[test]
-fn what_a_crash_left_behind_does_not_stand_in_the_way() {
+fn a_leftover_temporary_file_is_harmless() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("local.keyring");
     let beside = folder.path().join("local.keyring.tmp");
@@ -315,7 +314,7 @@ fn what_a_crash_left_behind_does_not_stand_in_the_way() {
 }
 
 #[test]
-fn changes_from_many_sides_are_all_kept() {
+fn concurrent_changes_are_all_kept() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("local.keyring");
     let ring = Keyring::load_or_create(&path, Some(FIRST)).unwrap().unwrap().keyring;
@@ -332,14 +331,14 @@ fn changes_from_many_sides_are_all_kept() {
 
 proptest! {
     #[test]
-    fn base64_out_and_in(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
+    fn base64_round_trips(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
         prop_assert_eq!(decode_base64(&encode_key(&bytes)).unwrap(), bytes);
     }
 
     #[test]
     fn any_text_is_read(text in "[A-Da=/+!\n]{0,12}|\\PC{0,12}") {
         match decode_base64(&text) {
-            // What the strict reader takes is taken alike.
+            // Both decoders agree on what the strict one accepts.
             Ok(bytes) => if let Ok(strict) = base64_simd::STANDARD.decode_to_vec(text.as_bytes()) {
                 prop_assert_eq!(bytes, strict);
             },
@@ -348,7 +347,7 @@ proptest! {
     }
 
     #[test]
-    fn any_packet_is_looked_at(packet in prop::collection::vec(any::<u8>(), 0..100)) {
+    fn arbitrary_packets_never_panic(packet in prop::collection::vec(any::<u8>(), 0..100)) {
         prop_assert_eq!(ring(&[FIRST, SECOND, THIRD]).open(b"", &packet), None);
     }
 

@@ -10,14 +10,15 @@ use super::*;
 use crate::coordinate::Coordinate;
 use crate::event::UserEvent;
 use crate::exchange::{
-    Clocks, Compare, Compared, EventKey, Given, KeyAnswer, Known, Standing, Summary, Version,
+    Clocks, EventKey, KeyResponse, KnownMember, StateDelta, StateVersion, Summary, SwimState,
+    SyncRequest, SyncResponse,
 };
 use crate::handle::KeyOperation;
 use crate::identity::Id;
 use crate::item::{Alive, Down, Leave, Record, Suspect};
 use crate::member::Versions;
 
-/// The identity of a member of this name.
+/// Returns the identity of a member with this name.
 fn identity(name: &str) -> Identity {
     Identity { id: Id::of(name), generation: 2, address: SocketAddr::from(([10, 0, 0, 1], 8301)) }
 }
@@ -57,7 +58,7 @@ fn items() -> Vec<Item> {
         Item::Leave(Leave { id: Id(6), generation: 1, revision: 2, time: 3 }),
         Item::User(event()),
         Item::Nack { number: 4, target: Id(5) },
-        Item::Who,
+        Item::WhoAreYou,
         Item::Coordinate(Coordinate::default()),
     ]
 }
@@ -89,13 +90,13 @@ fn headers() -> Vec<Header<Identity>> {
         .collect()
 }
 
-fn given() -> Given {
-    Given {
-        members: vec![Known {
+fn given() -> StateDelta {
+    StateDelta {
+        members: vec![KnownMember {
             alive: alive("web3"),
             record_generation: 1,
-            standing: Standing::Down,
-            is_forced: true,
+            state: SwimState::Down,
+            is_force_left: true,
             age: 60,
         }],
         events: vec![event()],
@@ -103,17 +104,17 @@ fn given() -> Given {
 }
 
 fn requests() -> Vec<Request> {
-    let version = Version::new(2, 7, Standing::Suspect, (2, 3, false));
+    let version = StateVersion::new(2, 7, SwimState::Suspect, (2, 3, false));
     vec![
         Request::Ping,
-        Request::Compare(Box::new(Compare {
+        Request::Sync(Box::new(SyncRequest {
             is_join: true,
             own: alive("web1"),
             clocks: Clocks { member: 1, event: 2, query: 3 },
             members: vec![Summary { id: Id(1), version }],
             events: vec![EventKey { ltime: 1, hash: 2 }],
         })),
-        Request::Give(given()),
+        Request::Push(given()),
         Request::Keys(KeyOperation::List),
         Request::Keys(KeyOperation::Install(String::from("key"))),
         Request::Keys(KeyOperation::Use(String::from("key"))),
@@ -121,19 +122,19 @@ fn requests() -> Vec<Request> {
     ]
 }
 
-fn answers() -> Vec<Answer> {
+fn responses() -> Vec<Response> {
     vec![
-        Answer::Pong(identity("web1")),
-        Answer::Compared(Box::new(Compared {
+        Response::Pong(identity("web1")),
+        Response::Sync(Box::new(SyncResponse {
             own: alive("web1"),
             clocks: Clocks::default(),
             wanted: vec![Id(4)],
             wanted_events: vec![EventKey { ltime: 1, hash: 2 }],
-            given: given(),
+            delta: given(),
         })),
-        Answer::Taken,
-        Answer::Keys(KeyAnswer { error: String::from("no"), keys: vec![String::from("key")] }),
-        Answer::Refused(String::from("no")),
+        Response::Accepted,
+        Response::Keys(KeyResponse { error: String::from("no"), keys: vec![String::from("key")] }),
+        Response::Refused(String::from("no")),
     ]
 }
 
@@ -149,7 +150,7 @@ fn packet() -> Vec<u8> {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn encoding_round_trips() {
     for item in items() {
         let bytes = item.encode();
         let content = &bytes[3..];
@@ -169,31 +170,31 @@ fn what_is_written_is_read() {
             assert!(Request::decode(&bytes[..cut]).is_err());
         }
     }
-    for answer in answers() {
+    for answer in responses() {
         let bytes = answer.encode();
-        assert_eq!(Answer::decode(&bytes), Ok(answer));
+        assert_eq!(Response::decode(&bytes), Ok(answer));
         for cut in 0..bytes.len() {
-            assert!(Answer::decode(&bytes[..cut]).is_err());
+            assert!(Response::decode(&bytes[..cut]).is_err());
         }
     }
 }
 
 #[test]
-fn later_kinds_are_skipped_and_false_names_are_not_believed() {
+fn unknown_kinds_are_skipped_and_invalid_names_rejected() {
     assert_eq!(Item::decode(200, b"whatever"), Ok(None));
     let mut other = alive("web1");
     other.identity.id = Id::of("web2");
     let bytes = Item::Alive(other).encode();
-    assert_eq!(Item::decode(bytes[0], &bytes[3..]), Err(Malformed::Value));
+    assert_eq!(Item::decode(bytes[0], &bytes[3..]), Err(DecodeError::Value));
 }
 
 #[test]
 fn every_flipped_bit_of_a_frame_is_noticed() {
-    let mut chance = ChaCha8Rng::seed_from_u64(1);
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
     let key = Keyring::in_memory(vec![vec![1; 16]]).unwrap();
     for keyring in [None, Some(key)] {
         let envelope = Envelope::new(String::from("lan:dc1"), keyring);
-        let bytes = envelope.wrap(&packet(), &mut chance);
+        let bytes = envelope.wrap(&packet(), &mut rng);
         assert_eq!(envelope.unwrap(&bytes).unwrap(), packet());
         for at in 0..bytes.len() {
             for bit in 0..8 {
@@ -208,45 +209,32 @@ fn every_flipped_bit_of_a_frame_is_noticed() {
 
 #[test]
 fn a_full_packet_fits_into_a_datagram() {
-    let mut chance = ChaCha8Rng::seed_from_u64(1);
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
     let key = Keyring::in_memory(vec![vec![1; 16]]).unwrap();
     for keyring in [None, Some(key)] {
         for label in [String::new(), "l".repeat(255)] {
             let envelope = Envelope::new(label, keyring.clone());
-            let content = vec![0; envelope.room()];
-            let bytes = envelope.wrap(&content, &mut chance);
+            let content = vec![0; envelope.payload_max()];
+            let bytes = envelope.wrap(&content, &mut rng);
             assert_eq!(bytes.len(), DATAGRAM_SIZE_MAX);
         }
     }
-    // The longest name, all tags and an IPv6 address fit into the smallest room, along with a core message.
+    // The longest name, the largest tags and an IPv6 address fit into the smallest datagram, along with a core
+    // message.
     let mut longest = alive(&"n".repeat(255));
     longest.identity.address = SocketAddr::from(([0xfd00, 0, 0, 0, 0, 0, 0, 1], 8301));
     let record = Arc::make_mut(&mut longest.record);
     record.tags = BTreeMap::from([(String::from("k"), "v".repeat(507))]);
     let key = Keyring::in_memory(vec![vec![1; 16]]).unwrap();
     let envelope = Envelope::new("l".repeat(255), Some(key));
-    assert!(Item::Alive(longest).encode().len() + 100 < envelope.room());
-}
-
-/// The bytes of the blocks of hex in `docs/gossip.md`, without the remarks.
-fn examples() -> Vec<Vec<u8>> {
-    let page = include_str!("../../../../docs/gossip.md");
-    let blocks = page.split("```hex\n").skip(1).map(|rest| rest.split("```").next().unwrap());
-    blocks
-        .map(|block| {
-            let lines = block.lines().map(|line| line.split('#').next().unwrap());
-            let digits: Vec<_> =
-                lines.flat_map(str::chars).filter_map(|digit| digit.to_digit(16)).collect();
-            digits.chunks(2).map(|pair| u8::try_from(pair[0] << 4 | pair[1]).unwrap()).collect()
-        })
-        .collect()
+    assert!(Item::Alive(longest).encode().len() + 100 < envelope.payload_max());
 }
 
 #[test]
-fn the_page_about_it_is_right() {
-    let [datagram, request] = &examples()[..] else {
-        panic!("not two examples");
-    };
+fn the_documented_example_is_correct() {
+    let page = include_str!("../../../../docs/gossip.md");
+    let (datagram, request) =
+        (&manual::hex(page, "hex datagram"), &manual::hex(page, "hex request"));
     let ping = Header {
         src: identity("web1"),
         src_incarnation: 3,
@@ -257,11 +245,11 @@ fn the_page_about_it_is_right() {
     put_core(&identity::encode_header(&ping), &mut content);
     content.put(&Item::Alive(alive("web1")).encode());
     let envelope = Envelope::new(String::from("lan:dc1"), None);
-    let mut chance = ChaCha8Rng::seed_from_u64(1);
-    let bytes = envelope.wrap(&content, &mut chance);
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
+    let bytes = envelope.wrap(&content, &mut rng);
     assert_eq!(hex(datagram), hex(&bytes));
     assert_eq!(decode_packet("lan:dc1", datagram), Ok(2));
-    assert_eq!(decode_packet("wan", datagram), Err(Malformed::Label));
+    assert_eq!(decode_packet("wan", datagram), Err(DecodeError::Label));
 
     let [_, compare, ..] = &requests()[..] else {
         panic!("no comparison");
@@ -274,36 +262,37 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The seeds of the fuzz targets are read as what they are.
+/// The seeds of the fuzz targets are valid messages.
 #[test]
-fn seeds_of_the_fuzzers_are_ours() {
+fn fuzz_seeds_are_valid() {
     let packet = include_bytes!("../../../../fuzz/corpus/gossip_packet/all-sections");
     assert_eq!(hex(packet), hex(&self::packet()));
     let compare = include_bytes!("../../../../fuzz/corpus/gossip_stream/compare");
     assert_eq!(hex(compare), hex(&requests()[1].encode()));
     let compared = include_bytes!("../../../../fuzz/corpus/gossip_stream/compared");
-    assert_eq!(hex(compared), hex(&answers()[1].encode()));
+    assert_eq!(hex(compared), hex(&responses()[1].encode()));
 }
 
 #[test]
-fn names_that_would_write_to_a_terminal_are_refused() {
+fn names_with_control_characters_are_rejected() {
     let bytes = Item::Alive(alive("web\u{1b}[2J")).encode();
-    assert_eq!(Item::decode(bytes[0], &bytes[3..]), Err(Malformed::Value));
+    assert_eq!(Item::decode(bytes[0], &bytes[3..]), Err(DecodeError::Value));
     let named = UserEvent { name: String::from("deploy\r"), ..event() };
     let bytes = Item::User(named).encode();
-    assert_eq!(Item::decode(bytes[0], &bytes[3..]), Err(Malformed::Value));
+    assert_eq!(Item::decode(bytes[0], &bytes[3..]), Err(DecodeError::Value));
 }
 
 #[test]
-fn lists_that_are_never_so_long_are_refused() {
+fn oversized_lists_are_rejected() {
     let keys = |count| {
-        Answer::Keys(KeyAnswer { error: String::new(), keys: vec![String::new(); count] }).encode()
+        Response::Keys(KeyResponse { error: String::new(), keys: vec![String::new(); count] })
+            .encode()
     };
-    assert!(Answer::decode(&keys(64)).is_ok());
-    assert_eq!(Answer::decode(&keys(65)), Err(Malformed::Value));
+    assert!(Response::decode(&keys(64)).is_ok());
+    assert_eq!(Response::decode(&keys(65)), Err(DecodeError::Value));
     let compare = |count| {
         let events = vec![EventKey { ltime: 1, hash: 2 }; count];
-        Request::Compare(Box::new(Compare {
+        Request::Sync(Box::new(SyncRequest {
             is_join: true,
             own: alive("web1"),
             clocks: Clocks::default(),
@@ -313,17 +302,17 @@ fn lists_that_are_never_so_long_are_refused() {
         .encode()
     };
     assert!(Request::decode(&compare(512)).is_ok());
-    assert_eq!(Request::decode(&compare(513)), Err(Malformed::Value));
+    assert_eq!(Request::decode(&compare(513)), Err(DecodeError::Value));
 }
 
-/// Datagrams and what goes over connections, in a frame and without.
+/// Datagrams, requests and responses have the same bytes as in the first release.
 #[test]
-fn members_of_the_first_release_are_understood() {
+fn messages_match_the_first_release() {
     let items = each_variant!(Item {
-        Alive, Suspect, Down, Leave, User, Nack, Who, Coordinate,
+        Alive, Suspect, Down, Leave, User, Nack, WhoAreYou, Coordinate,
     } of items());
-    let requests = each_variant!(Request { Ping, Compare, Give, Keys } of requests());
-    let answers = each_variant!(Answer { Pong, Compared, Taken, Keys, Refused } of answers());
+    let requests = each_variant!(Request { Ping, Sync, Push, Keys } of requests());
+    let answers = each_variant!(Response { Pong, Sync, Accepted, Keys, Refused } of responses());
     let messages: Vec<_> = headers().into_iter().map(|header| header.message).collect();
     let names = each_variant!(Message {
         Ping, Ack, PingReq, IndirectPing, IndirectAck, ForwardedAck, Announce, Feed, Gossip,
@@ -335,11 +324,11 @@ fn members_of_the_first_release_are_understood() {
     recorded.extend((items.iter()).map(|(name, item)| (name.clone(), item.encode().to_vec())));
     recorded.extend((requests.iter()).map(|(name, request)| (name.clone(), request.encode())));
     recorded.extend((answers.iter()).map(|(name, answer)| (name.clone(), answer.encode())));
-    let mut chance = ChaCha8Rng::seed_from_u64(1);
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
     let key = Keyring::in_memory(vec![vec![1; 16]]).unwrap();
     for (name, keyring) in [("Frame.plain", None), ("Frame.sealed", Some(key))] {
         let envelope = Envelope::new(String::from("lan:dc1"), keyring);
-        let bytes = envelope.wrap(&Item::Who.encode(), &mut chance);
+        let bytes = envelope.wrap(&Item::WhoAreYou.encode(), &mut rng);
         recorded.push((name.to_owned(), bytes.to_vec()));
     }
     assert_recorded(include_str!("recorded.txt"), &recorded);

@@ -1,19 +1,19 @@
-//! The state of a pool as one member sees it: a machine that is told what happens and says what to do.
+//! The state of a pool as one member sees it: a state machine that turns inputs into outputs.
 //!
-//! Nothing here waits, sends or looks at a clock. The driver calls in with the time and takes [`Output`]s away.
+//! Nothing here waits, sends or reads a clock. The driver passes in the time and carries out the [`Output`]s.
 //!
-//! What is heard is judged in `news.rs`; `probe.rs` talks with the SWIM core; `compare.rs` is the comparison of all
-//! that two members know; here are the timers, the broadcasts, and what callers want.
+//! `updates.rs` handles updates about members, `probe.rs` drives the SWIM core, and `sync.rs` is the full state
+//! sync. This file has the timers, the broadcasts, and the requests of callers.
 
-mod compare;
-mod news;
-mod pace;
 mod probe;
 mod queue;
+mod rate_limit;
 mod suspicion;
+mod sync;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -29,259 +29,261 @@ use tokio::time::Instant;
 use crate::config::{Admit, Config, Timing};
 use crate::coordinate::{Client, Coordinate};
 use crate::event::{Event, UserEvent};
-use crate::exchange::{Clocks, EventKey, KeyAnswer, Request};
-use crate::fields::Malformed;
-use crate::figures;
-use crate::handle::{KeyOperation, Shown, Stats};
+use crate::exchange::{Clocks, EventKey, KeyResponse, Request};
+use crate::fields::DecodeError;
+use crate::handle::{KeyOperation, PublishedMember, Stats};
 use crate::identity::{Id, Identity};
 use crate::item::{Alive, Down, Item, Leave, Record};
-use crate::keyring::Change;
+use crate::keyring::KeyChange;
 use crate::member::Status;
-use crate::network::Screen;
+use crate::metrics;
+use crate::network::RequestFilter;
 use crate::packet::{self, Envelope, Section};
 
-use self::pace::{Pace, RateLimit};
-use self::probe::{Core, Probe, Relay, Wishes};
-use self::queue::{Queue, Subject};
+use self::probe::{Core, CoreOutput, IndirectProbe, Probe};
+use self::queue::{BroadcastQueue, Subject};
+use self::rate_limit::{LogThrottle, RateLimit};
 use self::suspicion::Suspicion;
 use self::timers::{TimerKey, Timers};
 
-pub(crate) use self::compare::{Asked, Outcome};
+pub(crate) use self::sync::{RequestAction, ResponseOutcome};
 
-/// How often the long gone are looked for.
+/// Interval at which members past their timeout are reaped.
 const REAP_INTERVAL: Duration = Duration::from_secs(15);
 
-/// How often a failed member may be tried.
+/// Interval of attempts to reconnect to a failed member.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// After what time this member claims its name again if somebody else seems to have it. It doubles with each claim,
-/// since each is a new life that the whole pool hears of.
+/// Delay before this member claims its name again after a name conflict. It doubles with each claim, since each
+/// claim is a new generation that is broadcast to the whole pool.
 const CLAIM_INTERVAL: Duration = Duration::from_secs(5);
 
-/// At most so often does it double.
+/// Maximum number of times that the delay doubles.
 const CLAIM_DOUBLINGS: u32 = 4;
 
-/// After what time without a rival the claims begin anew.
-const CLAIM_REST: Duration = Duration::from_secs(600);
+/// Time without a name conflict after which the delay starts from the beginning.
+const CLAIM_RESET: Duration = Duration::from_secs(600);
 
-/// How often something is logged that lasts.
-const SAY_INTERVAL: Duration = Duration::from_secs(60);
+/// Interval of log lines about a persistent condition.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How often this member tells strangers of itself or of others: their addresses may be false, and such an answer is
-/// many times as long as the question.
-const STRANGERS_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval of replies to unknown members. Source addresses may be forged, and such a reply is many times as
+/// long as the request.
+const UNKNOWN_REPLY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How many strangers may ask at once after a time of rest.
-const STRANGERS_BURST: u32 = 100;
+/// Maximum burst of replies to unknown members.
+const UNKNOWN_REPLY_BURST: u32 = 100;
 
-/// How long a step of a good-bye may take.
+/// Timeout of each phase of a graceful leave.
 const LEAVE_TIMEOUT: Duration = crate::handle::BROADCAST_TIMEOUT;
 
-/// How many recent user events are remembered, to tell them once only and to hand them on.
+/// Number of recent user events that are kept, to detect duplicates and to pass them on in syncs.
 const EVENTS_REMEMBERED: usize = crate::exchange::EVENT_KEYS_MAX;
 
-/// The most members that are known. More are not let in: somebody is making them up.
+/// Maximum number of known members. A pool that seems larger is most likely forged, so no more are added.
 const MEMBERS_MAX: usize = 65_536;
 
-/// No clock goes beyond this.
+/// Upper bound of the Lamport clocks.
 const LTIME_MAX: u64 = 1 << 62;
 
-/// A clock that somebody tells is believed so far ahead of ours, so that no packet can wind ours to its end. The pool
-/// that this member wants to join is believed whatever it says.
+/// How far a received Lamport time may be ahead of the local clock, so that no packet can exhaust the clock.
+/// The pool that this member asks to join is exempt.
 const LTIME_STEP_MAX: u64 = 1 << 32;
 
-/// How far a generation or the number of a record may be ahead of the one that is known, so that no packet can use up
-/// the numbers of a name. Somebody who began a life each minute would need two years for so many.
-const STEP_MAX: u32 = 1 << 20;
+/// How far a received generation or revision may be ahead of the known one, so that no packet can exhaust the
+/// numbers of a name. A member that restarted every minute would need two years for as many.
+const VERSION_STEP_MAX: u32 = 1 << 20;
 
-/// Whether a number that is told of a member may be true, if that one is known.
-const fn is_near(told: u32, known: u32) -> bool {
-    told <= known.saturating_add(STEP_MAX)
+/// Whether a received generation or revision is plausible, given the known one.
+const fn is_plausible(received: u32, known: u32) -> bool {
+    received <= known.saturating_add(VERSION_STEP_MAX)
 }
 
-/// Something to do, in this order.
+/// An output of the pool. Outputs are carried out in order.
 #[derive(Debug)]
 pub(crate) enum Output {
-    /// A datagram to send.
+    /// Send a datagram.
     Send { to: SocketAddr, bytes: Bytes },
-    /// A request to make. Its outcome goes to [`Pool::answered`].
+    /// Send a request. Its result goes to [`Pool::handle_response`].
     Exchange { to: SocketAddr, request: Bytes, purpose: Purpose },
-    /// Something to tell the subscribers.
-    Tell(Event),
-    /// A member to show, or to show anew.
-    Show(Id, Shown),
-    /// A member that isn't shown any more.
-    Hide(Id),
-    /// Where a member is.
-    Place(Id, Coordinate),
-    /// A good-bye has spread, or had its time.
+    /// Publish an event to the subscribers.
+    Emit(Event),
+    /// Add or update a published member.
+    PublishMember(Id, PublishedMember),
+    /// Remove a published member.
+    RemoveMember(Id),
+    /// Update a member's published coordinate.
+    PublishCoordinate(Id, Coordinate),
+    /// The graceful leave has spread or timed out.
     Left,
 }
 
-/// Why a request is made.
+/// The purpose of an outgoing request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Probing over a connection.
+    /// A probe over TCP.
     Ping { target: Identity, number: u8 },
-    /// Comparing, as is done from time to time.
-    Compare,
-    /// Comparing because a caller, identified by a number, wants to join.
+    /// A periodic state sync.
+    Sync,
+    /// A state sync to join, for a caller with this id.
     Join { caller: u64, replay_events: bool },
-    /// Giving what the other side wanted.
-    Give,
-    /// Asking for an operation on keys, for a caller.
+    /// State that the other member wanted.
+    Push,
+    /// A key operation, for a caller with this id.
     Keys { caller: u64, name: String },
 }
 
-/// Something that is due.
+/// The event of a timer.
 #[derive(Debug)]
-enum Due {
+enum TimerEvent {
     /// A timer of the SWIM core.
     Core(foca::Timer<Identity>),
-    /// A suspicion may be over.
+    /// The timeout of a suspicion.
     Suspicion(Id),
-    /// A member that was declared down had time to object.
-    Grace(Identity),
-    /// A member that was probed for somebody else hasn't answered.
+    /// The end of the time in which a member that was declared down can refute that.
+    RefutationTimeout(Identity),
+    /// The timeout of an indirect probe that this member makes for another.
     Nack(u64),
-    /// A member that others suspect hasn't answered us either, unless it has.
-    Look(Identity, u8),
+    /// The timeout of this member's own probe of a member that others suspect.
+    SuspectProbe(Identity, u8),
     Gossip,
-    Compare,
-    CompareSoon,
+    Sync,
+    EarlySync,
     Reap,
     Reconnect,
-    Claim,
+    ReclaimName,
     Leave,
 }
 
-/// See the module's page.
+/// The state of a pool; see the module documentation.
 pub(crate) struct Pool {
     timing: Timing,
     reconnect_timeout: Duration,
     tombstone_timeout: Duration,
     admit: Admit,
     envelope: Envelope,
-    chance: ChaCha8Rng,
+    rng: ChaCha8Rng,
     core: Core,
-    wishes: Wishes,
+    core_output: CoreOutput,
     local: Local,
-    /// The others.
+    /// The other members.
     entries: BTreeMap<Id, Entry>,
-    /// Those that are not down, to choose from.
+    /// Ids of members that are not down, for random selection.
     active: Vec<Id>,
-    /// Those that are.
-    gone: Vec<Id>,
-    /// Until when somebody is among them who is still told.
-    gone_told_until: Instant,
-    queue: Queue,
-    timers: Timers<Due>,
+    /// Ids of members that are down, for random selection.
+    down: Vec<Id>,
+    /// Until when some of them must still be notified that they were declared down.
+    notify_down_until: Instant,
+    queue: BroadcastQueue,
+    timers: Timers<TimerEvent>,
     probe: Option<Probe>,
-    relays: BTreeMap<u64, Relay>,
-    relays_begun: u64,
-    /// Members that others suspect and that we have asked ourselves, and under which number.
-    looked_at: BTreeMap<Id, (Identity, u8)>,
-    looks: u8,
-    /// The local health score: how much slower than the pace this member had better judge others.
+    indirect_probes: BTreeMap<u64, IndirectProbe>,
+    indirect_probe_count: u64,
+    /// This member's own probes of members that others suspect: identity and probe number.
+    suspect_probes: BTreeMap<Id, (Identity, u8)>,
+    last_suspect_probe: u8,
+    /// Local health score. Probe timeouts are multiplied by this plus 1.
     health: u32,
     clocks: Clocks,
     events: BTreeMap<EventKey, UserEvent>,
-    /// User events from before this time are not told.
+    /// User events with an earlier Lamport time are ignored.
     events_from: u64,
     coordinates: Option<Client>,
-    /// Members that joined since the last comparison, which tells whether the pool is forming.
-    newcomers: usize,
-    compares_soon: bool,
-    /// Members that were refused once, so that it is said once.
-    refused: BTreeSet<Id>,
-    /// The timers of suspicions, one for each member that is or was suspected.
+    /// Number of members that joined since the last sync. Many of them mean that the pool is forming.
+    recent_joins: usize,
+    early_sync_scheduled: bool,
+    /// Refused members that were logged, so that each is logged once.
+    logged_refusals: BTreeSet<Id>,
+    /// Timers of suspicions, one for each member that is or was suspected.
     suspicion_timers: BTreeMap<Id, TimerKey>,
-    strangers: Pace,
-    unreadable_said: RateLimit,
-    rival_said: RateLimit,
+    unknown_replies: RateLimit,
+    key_mismatch_log: LogThrottle,
+    name_conflict_log: LogThrottle,
     stats: Stats,
     outputs: Vec<Output>,
 }
 
-/// This member itself.
+/// The state of this member itself.
 #[derive(Debug)]
 struct Local {
     identity: Identity,
     incarnation: u16,
     record: Arc<Record>,
-    farewell: Farewell,
+    leave_phase: LeavePhase,
     since: Instant,
-    /// Whether somebody else has this name.
-    has_rival: bool,
-    /// How often it was claimed, and when last.
+    /// Whether another member uses this member's name.
+    has_name_conflict: bool,
+    /// Number of claims of the name, and the time of the last one.
     claims: (u32, Instant),
 }
 
-/// How far a good-bye has come.
+/// Phase of a graceful leave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Farewell {
-    Staying,
-    /// The others are told that it will go.
-    Announcing,
-    /// The others are told that it is gone.
-    Going,
-    Gone,
+enum LeavePhase {
+    NotLeaving,
+    /// The intent to leave is being broadcast.
+    SpreadingIntent,
+    /// The left state is being broadcast.
+    SpreadingLeft,
+    Finished,
 }
 
-/// Another member.
+/// The state of another member.
 #[derive(Debug)]
 struct Entry {
     identity: Identity,
     incarnation: u16,
     record: Arc<Record>,
-    /// The generation that its record is from: its own, or an earlier one as long as it hasn't introduced itself.
+    /// The generation in which the record was made. It is behind the identity's until the member introduces
+    /// itself again.
     record_generation: u32,
-    /// Up to which record somebody has said good-bye for it.
-    forced: Option<(u32, u32)>,
-    standing: Swim,
-    /// What is shown.
+    /// Generation and revision of the newest record that a forced leave applies to.
+    force_left: Option<(u32, u32)>,
+    liveness: Liveness,
+    /// The published status.
     status: Status,
     since: Instant,
-    /// Its place in the list of the active, or of the gone.
-    place: usize,
+    /// Its index in `active` or `down`.
+    list_index: usize,
     coordinate: Option<Coordinate>,
 }
 
-/// How a member stands, as SWIM says it.
+/// SWIM state of a member.
 #[derive(Debug)]
-enum Swim {
+enum Liveness {
     Alive,
     Suspect(Suspicion),
     Down {
         since: Instant,
-        /// With a good-bye.
+        /// Whether the member left gracefully or was forced to leave.
         left: bool,
     },
 }
 
-impl Swim {
+impl Liveness {
     const fn is_down(&self) -> bool {
         matches!(self, Self::Down { .. })
     }
 }
 
 impl Entry {
-    /// Whether it is down and had its time to object, so that somebody else may have the name.
-    const fn is_gone(&self) -> bool {
-        self.standing.is_down() && matches!(self.status, Status::Failed | Status::Left)
+    /// Whether the member is down and can't refute that any more, so that another member may use its name.
+    const fn has_released_name(&self) -> bool {
+        self.liveness.is_down() && matches!(self.status, Status::Failed | Status::Left)
     }
 
     const fn is_suspect(&self) -> bool {
-        matches!(self.standing, Swim::Suspect(_))
+        matches!(self.liveness, Liveness::Suspect(_))
     }
 
-    /// Whether a good-bye was said, by itself or for it.
+    /// Whether the member announced its leave or was forced to leave.
     fn is_leaving(&self) -> bool {
-        self.record.leaving || self.is_forced()
+        self.record.leaving || self.is_force_left()
     }
 
-    fn is_forced(&self) -> bool {
-        self.forced.is_some_and(|forced| forced >= (self.record_generation, self.record.revision))
+    fn is_force_left(&self) -> bool {
+        self.force_left
+            .is_some_and(|forced| forced >= (self.record_generation, self.record.revision))
     }
 
     fn alive(&self) -> Alive {
@@ -292,8 +294,8 @@ impl Entry {
         }
     }
 
-    fn shown(&self) -> Shown {
-        Shown {
+    fn published(&self) -> PublishedMember {
+        PublishedMember {
             record: Arc::clone(&self.record),
             address: self.identity.address,
             status: self.status,
@@ -309,9 +311,9 @@ impl std::fmt::Debug for Pool {
 }
 
 impl Pool {
-    /// A pool of one. The configuration was checked.
+    /// Creates a pool with this member only. The configuration must be valid.
     pub(crate) fn new(config: Config, address: SocketAddr, now: Instant) -> Self {
-        let mut chance = ChaCha8Rng::seed_from_u64(config.seed);
+        let mut rng = ChaCha8Rng::seed_from_u64(config.seed);
         let id = Id::of(&config.name);
         let identity = Identity { id, generation: 1, address };
         let record = Record {
@@ -324,75 +326,75 @@ impl Pool {
             delegate: config.delegate,
         };
         let timing = config.timing;
-        let core_chance = ChaCha8Rng::from_rng(&mut chance);
-        let coordinates = config.coordinates.then(|| Client::new(chance.random()));
+        let core_rng = ChaCha8Rng::from_rng(&mut rng);
+        let coordinates = config.coordinates.then(|| Client::new(rng.random()));
         let mut pool = Self {
             timing,
             reconnect_timeout: config.reconnect_timeout,
             tombstone_timeout: config.tombstone_timeout,
             admit: config.admit,
             envelope: Envelope::new(config.label, config.keyring),
-            core: probe::core(identity, &timing, core_chance),
-            chance,
-            wishes: Wishes::default(),
+            core: probe::core(identity, &timing, core_rng),
+            rng,
+            core_output: CoreOutput::default(),
             local: Local {
                 identity,
                 incarnation: 0,
                 record: Arc::new(record),
-                farewell: Farewell::Staying,
+                leave_phase: LeavePhase::NotLeaving,
                 since: now,
-                has_rival: false,
+                has_name_conflict: false,
                 claims: (0, now),
             },
             entries: BTreeMap::new(),
             active: Vec::new(),
-            gone: Vec::new(),
-            gone_told_until: now,
-            queue: Queue::default(),
+            down: Vec::new(),
+            notify_down_until: now,
+            queue: BroadcastQueue::default(),
             timers: Timers::new(now, timing.probe_timeout / 5),
             probe: None,
-            relays: BTreeMap::new(),
-            relays_begun: 0,
-            looked_at: BTreeMap::new(),
-            looks: 0,
+            indirect_probes: BTreeMap::new(),
+            indirect_probe_count: 0,
+            suspect_probes: BTreeMap::new(),
+            last_suspect_probe: 0,
             health: 0,
             clocks: Clocks { member: 1, event: 1, query: 1 },
             events: BTreeMap::new(),
             events_from: 0,
             coordinates,
-            newcomers: 0,
-            compares_soon: false,
-            refused: BTreeSet::new(),
+            recent_joins: 0,
+            early_sync_scheduled: false,
+            logged_refusals: BTreeSet::new(),
             suspicion_timers: BTreeMap::new(),
-            strangers: Pace::new(STRANGERS_INTERVAL, STRANGERS_BURST, now),
-            unreadable_said: RateLimit::new(SAY_INTERVAL),
-            rival_said: RateLimit::new(CLAIM_REST),
+            unknown_replies: RateLimit::new(UNKNOWN_REPLY_INTERVAL, UNKNOWN_REPLY_BURST, now),
+            key_mismatch_log: LogThrottle::new(LOG_INTERVAL),
+            name_conflict_log: LogThrottle::new(CLAIM_RESET),
             stats: Stats::default(),
             outputs: Vec::new(),
         };
-        // Not all members of a pool that starts at once shall do these at the same moment.
+        // Random start times spread the work of members that start together.
         for (interval, due) in [
-            (timing.gossip_interval, Due::Gossip),
-            (timing.sync_interval, Due::Compare),
-            (REAP_INTERVAL, Due::Reap),
-            (RECONNECT_INTERVAL, Due::Reconnect),
+            (timing.gossip_interval, TimerEvent::Gossip),
+            (timing.sync_interval, TimerEvent::Sync),
+            (REAP_INTERVAL, TimerEvent::Reap),
+            (RECONNECT_INTERVAL, TimerEvent::Reconnect),
         ] {
-            let begin = interval.mul_f64(pool.chance.random_range(0.0..1.0));
-            pool.timers.on_wall(now + begin, due);
+            let begin = interval.mul_f64(pool.rng.random_range(0.0..1.0));
+            pool.timers.schedule_wall(now + begin, due);
         }
-        pool.show_local();
-        pool.place_local();
+        pool.publish_local();
+        pool.publish_local_coordinate();
         pool
     }
 
-    /// Goes on with clocks and place that were known before a restart.
-    pub(crate) fn remember(&mut self, clocks: Clocks, coordinate: Option<Coordinate>) {
+    /// Restores the clocks and the coordinate from before a restart.
+    pub(crate) fn restore(&mut self, clocks: Clocks, coordinate: Option<Coordinate>) {
         for (own, before) in [
             (&mut self.clocks.member, clocks.member),
             (&mut self.clocks.event, clocks.event),
             (&mut self.clocks.query, clocks.query),
         ] {
-            // Beyond that it is damage.
+            // Larger values come from a damaged file.
             if before < LTIME_MAX {
                 *own = (*own).max(before);
             }
@@ -403,12 +405,12 @@ impl Pool {
         if let (Some(client), Some(coordinate)) = (&mut self.coordinates, coordinate)
             && client.restore(coordinate).is_ok()
         {
-            self.place_local();
+            self.publish_local_coordinate();
         }
     }
 
-    pub(crate) fn screen(&self) -> Screen {
-        self.envelope.screen()
+    pub(crate) fn request_filter(&self) -> RequestFilter {
+        self.envelope.request_filter()
     }
 
     pub(crate) const fn local_id(&self) -> Id {
@@ -419,76 +421,79 @@ impl Pool {
         self.clocks
     }
 
-    /// What is to be done since the last call.
+    /// Takes the outputs since the last call.
     pub(crate) fn outputs(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.outputs)
     }
 
-    /// When [`tick`](Self::tick) is to be called at the latest.
-    pub(crate) fn next(&self) -> Option<Instant> {
-        self.timers.next()
+    /// Returns the latest time for the next call of [`tick`](Self::tick).
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.timers.next_deadline()
     }
 
-    /// To be called whenever the driver gets to run, before it tells anything else.
-    pub(crate) fn notice(&mut self, now: Instant) {
-        if let Some(held) = self.timers.notice(now) {
-            tracing::debug!(?held, "this process was held up; its suspicions wait as long");
+    /// Detects stalls of the process. The driver calls it first after each wakeup.
+    pub(crate) fn on_wake(&mut self, now: Instant) {
+        if let Some(held) = self.timers.detect_stall(now) {
+            tracing::debug!(?held, "process was stalled; suspicions are extended by that time");
         }
     }
 
-    /// Does what is due.
+    /// Handles the timers that are due.
     pub(crate) fn tick(&mut self, now: Instant) {
-        while let Some(due) = self.timers.take(now) {
+        while let Some(due) = self.timers.pop_due(now) {
             match due {
-                Due::Core(timer) => self.core_timer(now, timer),
-                Due::Suspicion(id) => {
+                TimerEvent::Core(timer) => self.core_timer(now, timer),
+                TimerEvent::Suspicion(id) => {
                     self.suspicion_timers.remove(&id);
                     self.suspicion_due(now, id);
                 }
-                Due::Grace(identity) => self.grace_due(now, identity),
-                Due::Nack(relay) => self.nack_due(relay),
-                Due::Look(suspect, number) => self.look_due(now, suspect, number),
-                Due::Gossip => {
+                TimerEvent::RefutationTimeout(identity) => self.refutation_timeout(now, identity),
+                TimerEvent::Nack(relay) => self.nack_due(relay),
+                TimerEvent::SuspectProbe(suspect, number) => {
+                    self.suspect_probe_timeout(now, suspect, number)
+                }
+                TimerEvent::Gossip => {
                     self.gossip(now);
-                    self.timers.on_wall(now + self.timing.gossip_interval, Due::Gossip);
+                    self.timers
+                        .schedule_wall(now + self.timing.gossip_interval, TimerEvent::Gossip);
                 }
-                Due::Compare => self.compare_due(now),
-                Due::CompareSoon => self.compare_soon_due(now),
-                Due::Reap => {
+                TimerEvent::Sync => self.periodic_sync(now),
+                TimerEvent::EarlySync => self.early_sync(now),
+                TimerEvent::Reap => {
                     self.reap(now);
-                    self.timers.on_wall(now + REAP_INTERVAL, Due::Reap);
+                    self.timers.schedule_wall(now + REAP_INTERVAL, TimerEvent::Reap);
                 }
-                Due::Reconnect => {
+                TimerEvent::Reconnect => {
                     self.reconnect();
-                    self.timers.on_wall(now + RECONNECT_INTERVAL, Due::Reconnect);
+                    self.timers.schedule_wall(now + RECONNECT_INTERVAL, TimerEvent::Reconnect);
                 }
-                Due::Claim => self.claim(now),
-                Due::Leave => self.leave_on(now),
+                TimerEvent::ReclaimName => self.reclaim_name(now),
+                TimerEvent::Leave => self.advance_leave(now),
             }
         }
-        if self.local.farewell != Farewell::Staying && self.farewell_has_spread() {
-            self.leave_on(now);
+        if self.local.leave_phase != LeavePhase::NotLeaving && self.leave_has_spread() {
+            self.advance_leave(now);
         }
     }
 
-    /// A datagram has arrived.
-    pub(crate) fn datagram(&mut self, now: Instant, from: SocketAddr, bytes: &Bytes) {
+    /// Handles a received datagram.
+    pub(crate) fn handle_datagram(&mut self, now: Instant, from: SocketAddr, bytes: &Bytes) {
         let content = match self.envelope.unwrap(bytes) {
             Ok(content) => content,
-            Err(error) => return self.unreadable(now, from, error),
+            Err(error) => return self.reject_packet(now, from, error),
         };
         let sections = match packet::sections(&content) {
             Ok(sections) => sections,
-            Err(error) => return self.unreadable(now, from, error),
+            Err(error) => return self.reject_packet(now, from, error),
         };
-        // Where the sender is belongs to the answer that it came with, whichever stands first.
+        // The sender's coordinate belongs to the ack in the same datagram, whichever comes first.
         let mut coordinate = None;
         for section in &sections {
             if let Section::Item { kind, content } = section {
-                match self.item(now, from, *kind, content) {
-                    Ok(Some(place)) => coordinate = Some(place),
+                match self.handle_item(now, from, *kind, content) {
+                    Ok(Some(list_index)) => coordinate = Some(list_index),
                     Ok(None) => {}
-                    Err(error) => return self.unreadable(now, from, error),
+                    Err(error) => return self.reject_packet(now, from, error),
                 }
             }
         }
@@ -499,66 +504,66 @@ impl Pool {
         }
     }
 
-    fn unreadable(&mut self, now: Instant, from: SocketAddr, error: Malformed) {
-        if error == Malformed::Label {
+    fn reject_packet(&mut self, now: Instant, from: SocketAddr, error: DecodeError) {
+        if error == DecodeError::Label {
             self.stats.foreign_packets += 1;
         } else {
             self.stats.unreadable_packets += 1;
         }
-        tracing::debug!(%from, %error, "a gossip packet was rejected");
-        if error == Malformed::Key
-            && let Some(packets) = self.unreadable_said.note(now)
+        tracing::debug!(%from, %error, "rejected a gossip packet");
+        if error == DecodeError::Key
+            && let Some(packets) = self.key_mismatch_log.record(now)
         {
             tracing::warn!(
                 %from,
                 packets,
-                "gossip was rejected that is encrypted with another key than this member's, or not at all"
+                "rejected gossip packets: the sender and this member share no encryption key"
             );
         }
     }
 
-    /// One piece of a datagram; returns the sender's place if it is one.
-    fn item(
+    /// Handles a section of a datagram. Returns the sender's coordinate if the section has it.
+    fn handle_item(
         &mut self,
         now: Instant,
         from: SocketAddr,
         kind: u8,
         content: &[u8],
-    ) -> Result<Option<Coordinate>, Malformed> {
-        // Most of what is heard is known already, and most of it is the long introductions.
-        if self.knows_already(kind, content) {
+    ) -> Result<Option<Coordinate>, DecodeError> {
+        // Most sections are long introductions of members that are known already.
+        if self.is_outdated(kind, content) {
             return Ok(None);
         }
         let item = Item::decode(kind, content)?;
         if let Some(item) = &item {
-            figures::heard(item);
+            metrics::count_message(item);
             if matches!(item, Item::Leave(_) | Item::User(_)) {
-                figures::received(content.len());
+                metrics::record_received(content.len());
             }
         }
         match item {
             Some(Item::Alive(alive)) => {
                 let generation = alive.identity.generation;
-                self.hear_alive(now, &alive, generation);
+                self.handle_alive(now, &alive, generation);
             }
-            Some(Item::Suspect(suspect)) => self.hear_suspect(now, suspect),
-            Some(Item::Down(down)) => self.hear_down(now, down),
-            Some(Item::Leave(leave)) => self.hear_leave(now, leave),
-            Some(Item::User(event)) => self.hear_event(event),
-            Some(Item::Nack { number, target }) => self.hear_nack(number, target),
-            Some(Item::Who) => self.introduce_to_stranger(now, from),
+            Some(Item::Suspect(suspect)) => self.handle_suspect(now, suspect),
+            Some(Item::Down(down)) => self.handle_down(now, down),
+            Some(Item::Leave(leave)) => self.handle_leave(now, leave),
+            Some(Item::User(event)) => self.handle_user_event(event),
+            Some(Item::Nack { number, target }) => self.handle_nack(number, target),
+            Some(Item::WhoAreYou) => self.introduce_self(now, from),
             Some(Item::Coordinate(coordinate)) => return Ok(Some(coordinate)),
             None => {}
         }
         Ok(None)
     }
 
-    /// How many are in the pool, this one included, and not down.
+    /// Returns the number of members that are not down, this one included.
     fn size(&self) -> usize {
         self.active.len() + 1
     }
 
-    /// How many are in the pool as far as anybody knows, those down but not reported yet included.
+    /// Returns statistics for operators.
     pub(crate) fn stats(&self) -> Stats {
         Stats {
             encrypted: self.envelope.keyring.is_some(),
@@ -573,58 +578,58 @@ impl Pool {
         }
     }
 
-    // What callers want.
+    // Requests of callers.
 
-    /// Sends a user event, and returns its time.
+    /// Broadcasts a user event and returns its Lamport time.
     pub(crate) fn user_event(&mut self, name: String, payload: Bytes, coalesce: bool) -> u64 {
         let event = UserEvent { ltime: self.clocks.event, name, payload, coalesce };
         let ltime = event.ltime;
         self.events_from = self.events_from.min(ltime);
-        self.hear_event(event);
+        self.handle_user_event(event);
         ltime
     }
 
-    /// Tells something else of this member. The tags were checked.
+    /// Replaces this member's tags, which must be valid.
     pub(crate) fn set_tags(&mut self, tags: BTreeMap<String, String>) {
         if self.local.record.tags == tags {
             return;
         }
         self.change_record(|record| record.tags = tags);
         if let Some(member) = self.shown(self.local.identity.id) {
-            self.tell(Event::Updated(member.member()));
+            self.emit(Event::Updated(member.member()));
         }
     }
 
-    /// Says good-bye. [`Output::Left`] comes when that is done.
+    /// Begins a graceful leave. [`Output::Left`] follows when it is done.
     pub(crate) fn leave(&mut self, now: Instant) {
-        if self.local.farewell != Farewell::Staying {
+        if self.local.leave_phase != LeavePhase::NotLeaving {
             return;
         }
-        self.local.farewell = Farewell::Announcing;
+        self.local.leave_phase = LeavePhase::SpreadingIntent;
         self.change_record(|record| record.leaving = true);
-        self.timers.on_wall(now + LEAVE_TIMEOUT, Due::Leave);
+        self.timers.schedule_wall(now + LEAVE_TIMEOUT, TimerEvent::Leave);
     }
 
-    /// Whether a good-bye is being said.
+    /// Whether a graceful leave is in progress.
     pub(crate) fn is_leaving(&self) -> bool {
-        matches!(self.local.farewell, Farewell::Announcing | Farewell::Going)
+        matches!(self.local.leave_phase, LeavePhase::SpreadingIntent | LeavePhase::SpreadingLeft)
     }
 
-    /// Whether no other member is there.
+    /// Whether all other members are down or unknown.
     pub(crate) fn is_alone(&self) -> bool {
         self.active.is_empty()
     }
 
-    /// Whether a member is known, be it gone.
+    /// Whether a member is known, in whatever state.
     pub(crate) fn knows(&self, name: &str) -> bool {
         self.entries.contains_key(&Id::of(name))
     }
 
     pub(crate) fn has_left(&self) -> bool {
-        self.local.farewell == Farewell::Gone
+        self.local.leave_phase == LeavePhase::Finished
     }
 
-    /// Says good-bye for another member.
+    /// Forces another member to leave.
     pub(crate) fn force_leave(&mut self, now: Instant, name: &str) {
         let id = Id::of(name);
         let Some(entry) = self.entries.get(&id) else {
@@ -637,32 +642,36 @@ impl Pool {
             revision: entry.record.revision,
             time,
         };
-        self.hear_leave(now, leave);
+        self.handle_leave(now, leave);
     }
 
-    /// Does something with this member's own keys, or says which change is to be made first.
-    pub(crate) fn keys(&self, operation: &KeyOperation) -> Result<KeyAnswer, Change> {
-        let refused = |why: &str| KeyAnswer { error: String::from(why), ..KeyAnswer::default() };
+    /// Runs a key operation on this member. Returns a [`KeyChange`] if the keyring file must be written first.
+    pub(crate) fn handle_key_operation(
+        &self,
+        operation: &KeyOperation,
+    ) -> Result<KeyResponse, KeyChange> {
+        let refused =
+            |why: &str| KeyResponse { error: String::from(why), ..KeyResponse::default() };
         match (&self.envelope.keyring, operation) {
             (None, KeyOperation::List) => Ok(refused("Keyring is empty (encryption not enabled)")),
             (None, _) => Ok(refused("No keyring to modify (encryption not enabled)")),
             (Some(keyring), KeyOperation::List) => {
-                Ok(KeyAnswer { keys: keyring.list(), ..KeyAnswer::default() })
+                Ok(KeyResponse { keys: keyring.list(), ..KeyResponse::default() })
             }
             (Some(keyring), operation) => {
-                Err(Change { keyring: keyring.clone(), operation: operation.clone() })
+                Err(KeyChange { keyring: keyring.clone(), operation: operation.clone() })
             }
         }
     }
 
-    /// What somebody is told who asked for an operation on keys.
-    pub(crate) fn keys_answer(&mut self, answer: KeyAnswer) -> Bytes {
-        let answer = crate::exchange::Answer::Keys(answer).encode();
-        self.envelope.wrap(&answer, &mut self.chance)
+    /// Encodes the response to another member's key operation.
+    pub(crate) fn key_response(&mut self, answer: KeyResponse) -> Bytes {
+        let answer = crate::exchange::Response::Keys(answer).encode();
+        self.envelope.wrap(&answer, &mut self.rng)
     }
 
-    /// Asks all others that are alive to do something with their keys, and returns how many.
-    pub(crate) fn ask_keys(&mut self, operation: &KeyOperation, caller: u64) -> usize {
+    /// Requests a key operation from all other alive members, and returns their number.
+    pub(crate) fn request_key_operation(&mut self, operation: &KeyOperation, caller: u64) -> usize {
         self.clocks.query += 1;
         let request = Request::Keys(operation.clone()).encode();
         for id in self.active.clone() {
@@ -679,24 +688,26 @@ impl Pool {
     // Sending.
 
     fn request(&mut self, to: SocketAddr, request: &[u8], purpose: Purpose) {
-        let request = self.envelope.wrap(request, &mut self.chance);
+        let request = self.envelope.wrap(request, &mut self.rng);
         self.outputs.push(Output::Exchange { to, request, purpose });
     }
 
-    /// Sends sections, and with them as much news as fits.
+    /// Sends sections, and piggybacks as many queued broadcasts as fit.
     ///
-    /// Only for members where they are known to be: what goes to anybody else would count as passed on as well.
-    fn post(&mut self, to: SocketAddr, mut sections: Vec<u8>) {
-        let limit = self.timing.retransmit_factor * suspicion::logarithm(self.size());
-        let room = self.envelope.room();
+    /// The receiver must be a known member at its known address, because each datagram counts as a transmission
+    /// of the broadcasts in it.
+    fn send_with_updates(&mut self, to: SocketAddr, mut sections: Vec<u8>) {
+        let limit = self.timing.retransmit_factor * suspicion::log10_ceil(self.size());
+        let room = self.envelope.payload_max();
         self.queue.fill(&mut sections, room, limit);
-        self.post_alone(to, &sections);
+        self.send_sections(to, &sections);
     }
 
-    /// Sends sections and nothing else: news that go to somebody who is likely dead would count as passed on.
-    fn post_alone(&mut self, to: SocketAddr, sections: &[u8]) {
+    /// Sends sections without piggybacked broadcasts. It is for receivers that are unknown or probably down,
+    /// for whom a transmission must not count.
+    fn send_sections(&mut self, to: SocketAddr, sections: &[u8]) {
         if !sections.is_empty() {
-            let bytes = self.envelope.wrap(sections, &mut self.chance);
+            let bytes = self.envelope.wrap(sections, &mut self.rng);
             self.outputs.push(Output::Send { to, bytes });
         }
     }
@@ -704,50 +715,50 @@ impl Pool {
     fn broadcast(&mut self, subject: Subject, item: &Item) {
         let section = item.encode();
         if matches!(subject, Subject::Leave(_) | Subject::User(..)) {
-            figures::passed_on(section.len());
+            metrics::record_sent(section.len());
         }
         self.queue.push(subject, section);
     }
 
-    /// Passes news on to some members.
+    /// Sends queued broadcasts to random members.
     fn gossip(&mut self, now: Instant) {
-        if now < self.gone_told_until {
-            self.tell_gone(now);
+        if now < self.notify_down_until {
+            self.notify_down_member(now);
         }
         if self.queue.is_empty() {
             return;
         }
-        // Who is suspected hears of that in other ways.
-        for id in self.choose(self.timing.gossip_fan_out, |entry| !entry.is_suspect()) {
+        // Suspected members are notified separately.
+        for id in self.random_members(self.timing.gossip_fan_out, |entry| !entry.is_suspect()) {
             if let Some(entry) = self.entries.get(&id) {
-                self.post(entry.identity.address, Vec::new());
+                self.send_with_updates(entry.identity.address, Vec::new());
             }
         }
     }
 
-    /// Now and then tells a member that was declared down not long ago, so that it comes back if it lives.
-    fn tell_gone(&mut self, now: Instant) {
-        // All members together send about as many as the fan-out.
+    /// Notifies a random member that was declared down recently, so that it can rejoin if it is alive.
+    fn notify_down_member(&mut self, now: Instant) {
+        // All members together send about as many notifications as the fan-out.
         let others = u32::try_from(self.active.len()).unwrap_or(u32::MAX).max(1);
         let fan_out = u32::try_from(self.timing.gossip_fan_out).unwrap_or(u32::MAX);
-        if !self.chance.random_ratio(fan_out.min(others), others) || self.gone.is_empty() {
+        if !self.rng.random_ratio(fan_out.min(others), others) || self.down.is_empty() {
             return;
         }
-        let chosen = self.chance.random_range(0..self.gone.len());
-        let Some(entry) = self.entries.get(&self.gone[chosen]) else {
+        let chosen = self.rng.random_range(0..self.down.len());
+        let Some(entry) = self.entries.get(&self.down[chosen]) else {
             return;
         };
-        if let Swim::Down { since, left: false } = entry.standing
+        if let Liveness::Down { since, left: false } = entry.liveness
             && now < since + self.timing.gossip_to_dead
         {
-            let (to, item) = (entry.identity.address, self.about(entry));
-            self.post_alone(to, &item.encode());
+            let (to, item) = (entry.identity.address, self.state_item(entry));
+            self.send_sections(to, &item.encode());
         }
     }
 
-    /// The news that a member is as this one knows it.
-    fn about(&self, entry: &Entry) -> Item {
-        if let Swim::Down { left, .. } = entry.standing {
+    /// Encodes this member's view of another member as an update.
+    fn state_item(&self, entry: &Entry) -> Item {
+        if let Liveness::Down { left, .. } = entry.liveness {
             return Item::Down(Down {
                 identity: entry.identity,
                 incarnation: entry.incarnation,
@@ -757,23 +768,23 @@ impl Pool {
         Item::Alive(entry.alive())
     }
 
-    /// Some active members at random, each once.
-    fn choose(&mut self, wanted: usize, fits: impl Fn(&Entry) -> bool) -> Vec<Id> {
-        // Of a small pool the whole is shuffled, or some would be missed again and again.
+    /// Selects up to `wanted` distinct active members at random.
+    fn random_members(&mut self, wanted: usize, fits: impl Fn(&Entry) -> bool) -> Vec<Id> {
+        // A small pool is shuffled as a whole, since random draws would miss some members repeatedly.
         if self.active.len() <= 4 * wanted {
             let mut all = self.active.clone();
             all.retain(|id| self.entries.get(id).is_some_and(&fits));
-            all.shuffle(&mut self.chance);
+            all.shuffle(&mut self.rng);
             all.truncate(wanted);
             return all;
         }
         let mut chosen = Vec::with_capacity(wanted);
-        // Where few fit, some draws are in vain.
+        // Draws that don't match `fits` are lost, so there are more draws than wanted members.
         for _ in 0..wanted * 4 {
             if chosen.len() == wanted {
                 break;
             }
-            let id = self.active[self.chance.random_range(0..self.active.len())];
+            let id = self.active[self.rng.random_range(0..self.active.len())];
             if !chosen.contains(&id) && self.entries.get(&id).is_some_and(&fits) {
                 chosen.push(id);
             }
@@ -781,14 +792,14 @@ impl Pool {
         chosen
     }
 
-    /// Says who this member is to whoever seems to be there.
-    fn introduce_to_stranger(&mut self, now: Instant, to: SocketAddr) {
-        if self.strangers.allows(now) {
-            self.post_alone(to, &Item::Alive(self.own()).encode());
+    /// Sends this member's state to an address that may be forged, at a limited rate.
+    fn introduce_self(&mut self, now: Instant, to: SocketAddr) {
+        if self.unknown_replies.allows(now) {
+            self.send_sections(to, &Item::Alive(self.local_alive()).encode());
         }
     }
 
-    fn own(&self) -> Alive {
+    fn local_alive(&self) -> Alive {
         Alive {
             identity: self.local.identity,
             incarnation: self.local.incarnation,
@@ -796,14 +807,14 @@ impl Pool {
         }
     }
 
-    /// Tells everybody that this member is there, as it is now.
+    /// Broadcasts this member's current state.
     fn announce(&mut self) {
-        // Otherwise this would take the place of its good-bye.
-        if self.local.farewell <= Farewell::Announcing {
-            let item = Item::Alive(self.own());
+        // Later it would replace the broadcast of the left state.
+        if self.local.leave_phase <= LeavePhase::SpreadingIntent {
+            let item = Item::Alive(self.local_alive());
             self.broadcast(Subject::Member(self.local.identity.id), &item);
         }
-        self.show_local();
+        self.publish_local();
     }
 
     fn change_record(&mut self, change: impl FnOnce(&mut Record)) {
@@ -816,52 +827,53 @@ impl Pool {
         self.announce();
     }
 
-    // Showing.
+    // Publishing.
 
-    fn tell(&mut self, event: Event) {
-        self.outputs.push(Output::Tell(event));
+    fn emit(&mut self, event: Event) {
+        self.outputs.push(Output::Emit(event));
     }
 
-    fn shown(&self, id: Id) -> Option<Shown> {
+    fn shown(&self, id: Id) -> Option<PublishedMember> {
         if id == self.local.identity.id {
-            return Some(Shown {
+            return Some(PublishedMember {
                 record: Arc::clone(&self.local.record),
                 address: self.local.identity.address,
-                status: match self.local.farewell {
-                    Farewell::Staying => Status::Alive,
-                    Farewell::Announcing => Status::Leaving,
-                    Farewell::Going | Farewell::Gone => Status::Left,
+                status: match self.local.leave_phase {
+                    LeavePhase::NotLeaving => Status::Alive,
+                    LeavePhase::SpreadingIntent => Status::Leaving,
+                    LeavePhase::SpreadingLeft | LeavePhase::Finished => Status::Left,
                 },
                 since: self.local.since,
             });
         }
-        self.entries.get(&id).map(Entry::shown)
+        self.entries.get(&id).map(Entry::published)
     }
 
-    fn show_local(&mut self) {
+    fn publish_local(&mut self) {
         let id = self.local.identity.id;
         if let Some(shown) = self.shown(id) {
-            self.outputs.push(Output::Show(id, shown));
+            self.outputs.push(Output::PublishMember(id, shown));
         }
     }
 
-    fn place_local(&mut self) {
+    fn publish_local_coordinate(&mut self) {
         if let Some(client) = &self.coordinates {
-            let place = Output::Place(self.local.identity.id, client.coordinate().clone());
-            self.outputs.push(place);
+            let list_index =
+                Output::PublishCoordinate(self.local.identity.id, client.coordinate().clone());
+            self.outputs.push(list_index);
         }
     }
 
-    // What is due from time to time.
+    // Periodic work.
 
-    /// Forgets who has been gone for long.
+    /// Removes members that have been down for longer than their timeout.
     fn reap(&mut self, now: Instant) {
         let mut reaped = Vec::new();
-        for id in &self.gone {
+        for id in &self.down {
             let Some(entry) = self.entries.get(id) else {
                 continue;
             };
-            if let Swim::Down { since, left } = entry.standing {
+            if let Liveness::Down { since, left } = entry.liveness {
                 let kept = if left { self.tombstone_timeout } else { self.reconnect_timeout };
                 if now.saturating_duration_since(since) > kept {
                     reaped.push(*id);
@@ -869,16 +881,16 @@ impl Pool {
             }
         }
         for id in reaped {
-            self.forget(id);
+            self.remove_member(id);
         }
     }
 
-    fn forget(&mut self, id: Id) {
+    fn remove_member(&mut self, id: Id) {
         let Some(entry) = self.entries.remove(&id) else {
             return;
         };
-        self.unlist(entry.place, entry.standing.is_down());
-        self.count(entry.status, -1);
+        self.remove_from_list(entry.list_index, entry.liveness.is_down());
+        self.adjust_count(entry.status, -1);
         if let Some(timer) = self.suspicion_timers.remove(&id) {
             self.timers.cancel(timer);
         }
@@ -886,46 +898,46 @@ impl Pool {
         if let Some(client) = &mut self.coordinates {
             client.forget(&entry.record.name);
         }
-        self.outputs.push(Output::Hide(id));
-        self.tell(Event::Reaped(entry.shown().member()));
+        self.outputs.push(Output::RemoveMember(id));
+        self.emit(Event::Reaped(entry.published().member()));
     }
 
-    /// Tries a failed member, the likelier the more there are of them.
+    /// Tries to reconnect to a random failed member, with a probability that grows with their number.
     fn reconnect(&mut self) {
         let failed: Vec<_> = self
-            .gone
+            .down
             .iter()
             .filter_map(|id| self.entries.get(id))
-            .filter(|entry| matches!(entry.standing, Swim::Down { left: false, .. }))
+            .filter(|entry| matches!(entry.liveness, Liveness::Down { left: false, .. }))
             .map(|entry| entry.identity.address)
             .collect();
-        if failed.is_empty() || self.local.farewell != Farewell::Staying {
+        if failed.is_empty() || self.local.leave_phase != LeavePhase::NotLeaving {
             return;
         }
-        if self.chance.random_range(0..self.size()) < failed.len() {
-            let to = failed[self.chance.random_range(0..failed.len())];
-            self.compare_with(to, Purpose::Compare);
+        if self.rng.random_range(0..self.size()) < failed.len() {
+            let to = failed[self.rng.random_range(0..failed.len())];
+            self.sync_with(to, Purpose::Sync);
         }
     }
 
-    /// Claims this member's name again: whoever had it may be gone by now.
-    fn claim(&mut self, now: Instant) {
-        if !std::mem::take(&mut self.local.has_rival) {
+    /// Claims this member's name again, since the other member may be down by now.
+    fn reclaim_name(&mut self, now: Instant) {
+        if !std::mem::take(&mut self.local.has_name_conflict) {
             return;
         }
-        self.renew_above(now, self.local.identity.generation);
-        if let Some(id) = self.choose(1, |_| true).pop()
+        self.renew_identity(now, self.local.identity.generation);
+        if let Some(id) = self.random_members(1, |_| true).pop()
             && let Some(entry) = self.entries.get(&id)
         {
-            self.compare_with(entry.identity.address, Purpose::Compare);
+            self.sync_with(entry.identity.address, Purpose::Sync);
         }
     }
 
-    /// The next step of a good-bye.
-    fn leave_on(&mut self, now: Instant) {
-        match self.local.farewell {
-            Farewell::Announcing => {
-                self.local.farewell = Farewell::Going;
+    /// Begins the next phase of a graceful leave.
+    fn advance_leave(&mut self, now: Instant) {
+        match self.local.leave_phase {
+            LeavePhase::SpreadingIntent => {
+                self.local.leave_phase = LeavePhase::SpreadingLeft;
                 self.local.since = now;
                 self.core_leave(now);
                 let item = Item::Down(Down {
@@ -934,40 +946,40 @@ impl Pool {
                     left: true,
                 });
                 self.broadcast(Subject::Member(self.local.identity.id), &item);
-                self.show_local();
-                self.timers.on_wall(now + LEAVE_TIMEOUT, Due::Leave);
+                self.publish_local();
+                self.timers.schedule_wall(now + LEAVE_TIMEOUT, TimerEvent::Leave);
             }
-            Farewell::Going => {
-                self.local.farewell = Farewell::Gone;
+            LeavePhase::SpreadingLeft => {
+                self.local.leave_phase = LeavePhase::Finished;
                 self.outputs.push(Output::Left);
             }
-            Farewell::Staying | Farewell::Gone => {}
+            LeavePhase::NotLeaving | LeavePhase::Finished => {}
         }
     }
 
-    fn farewell_has_spread(&self) -> bool {
+    fn leave_has_spread(&self) -> bool {
         self.active.is_empty() || !self.queue.contains(Subject::Member(self.local.identity.id))
     }
 
-    // The lists to choose from.
+    // The lists for random selection.
 
-    fn enlist(&mut self, id: Id, is_down: bool) -> usize {
-        let list = if is_down { &mut self.gone } else { &mut self.active };
+    fn add_to_list(&mut self, id: Id, is_down: bool) -> usize {
+        let list = if is_down { &mut self.down } else { &mut self.active };
         list.push(id);
         list.len() - 1
     }
 
-    fn unlist(&mut self, place: usize, is_down: bool) {
-        let list = if is_down { &mut self.gone } else { &mut self.active };
-        list.swap_remove(place);
-        if let Some(moved) = list.get(place)
+    fn remove_from_list(&mut self, list_index: usize, is_down: bool) {
+        let list = if is_down { &mut self.down } else { &mut self.active };
+        list.swap_remove(list_index);
+        if let Some(moved) = list.get(list_index)
             && let Some(entry) = self.entries.get_mut(moved)
         {
-            entry.place = place;
+            entry.list_index = list_index;
         }
     }
 
-    fn count(&mut self, status: Status, change: isize) {
+    fn adjust_count(&mut self, status: Status, change: isize) {
         let counted = match status {
             Status::Failed => &mut self.stats.failed,
             Status::Left => &mut self.stats.left,

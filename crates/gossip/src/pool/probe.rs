@@ -1,8 +1,9 @@
-//! The SWIM core: handing it what was heard, doing what it says, and watching its probes.
+//! Integration of the SWIM core: its inputs and outputs, and the tracking of its probes.
 //!
-//! The core decides whom to probe and asks others for help. From its messages, which all pass here, come round-trip
-//! times and this member's own health; its timers are ours, so we stretch them while this member is not well and
-//! stop them while it doesn't get to run. A suspicion it raises becomes one among those of all members.
+//! The core selects the members to probe and requests indirect probes. All its messages pass through here,
+//! which yields round-trip times and the local health score. Its timers run on this crate's clocks: they are
+//! stretched while the health score is above 0, and stop while the process is stalled. A suspicion by the core
+//! is handled like one by any other member.
 
 use std::net::SocketAddr;
 use std::num::{NonZeroU8, NonZeroUsize};
@@ -13,53 +14,53 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tokio::time::Instant;
 
-use super::suspicion::pace;
-use super::{Due, Output, Pool, Purpose, is_near};
+use super::suspicion::probe_rate;
+use super::{Output, Pool, Purpose, TimerEvent, is_plausible};
 use crate::config::Timing;
 use crate::coordinate::Coordinate;
 use crate::exchange::Request;
 use crate::fields::Reader;
-use crate::figures;
 use crate::identity::{Codec, Id, Identity, decode_header, encode_header};
 use crate::item::{Item, Suspect};
+use crate::metrics;
 use crate::network::DATAGRAM_SIZE_MAX;
 use crate::packet;
 
 pub(super) type Core = Foca<Identity, Codec, ChaCha8Rng, NoCustomBroadcast>;
 
-/// How many members may be probed for others at a time; who asks for more gets no word of failure.
-const RELAYS_MAX: usize = 1024;
+/// Maximum number of indirect probes in progress for other members. Further ones get no NACK.
+const INDIRECT_PROBES_MAX: usize = 1024;
 
-/// What the core wants done.
+/// Collected outputs of the core.
 #[derive(Debug, Default)]
-pub(super) struct Wishes {
+pub(super) struct CoreOutput {
     messages: Vec<Header<Identity>>,
     timers: Vec<(Timer<Identity>, Duration)>,
     renewed: Option<Identity>,
 }
 
-/// The probe that is under way.
+/// The probe in progress.
 #[derive(Debug)]
 pub(super) struct Probe {
     target: Identity,
     number: u8,
     sent: Instant,
     is_answered: bool,
-    /// How many others were asked for help.
+    /// Number of members that were asked for an indirect probe.
     asked: u32,
-    /// How many of them said that they got no answer either.
+    /// Number of them that sent a NACK.
     nacks: u32,
 }
 
-/// A probe made for another member.
+/// An indirect probe made for another member.
 #[derive(Debug)]
-pub(super) struct Relay {
-    for_whom: SocketAddr,
+pub(super) struct IndirectProbe {
+    requester: SocketAddr,
     target: Id,
     number: u8,
 }
 
-impl Runtime<Identity> for &mut Wishes {
+impl Runtime<Identity> for &mut CoreOutput {
     fn notify(&mut self, notification: Notification<'_, Identity>) {
         if let Notification::Rejoin(identity) = notification {
             self.renewed = Some(*identity);
@@ -67,7 +68,7 @@ impl Runtime<Identity> for &mut Wishes {
     }
 
     fn send_to(&mut self, _: Identity, data: &[u8]) {
-        // Only the header: news travel in sections of their own.
+        // Only the header is sent, since updates travel in sections of their own.
         if let Ok(header) = decode_header(&mut Reader::new(data)) {
             self.messages.push(header);
         }
@@ -78,12 +79,12 @@ impl Runtime<Identity> for &mut Wishes {
     }
 }
 
-pub(super) fn core(identity: Identity, timing: &Timing, chance: ChaCha8Rng) -> Core {
+pub(super) fn core(identity: Identity, timing: &Timing, rng: ChaCha8Rng) -> Core {
     let config = foca::Config {
         probe_period: timing.probe_interval,
         probe_rtt: timing.probe_timeout,
         num_indirect_probes: NonZeroUsize::new(timing.indirect_probes).unwrap_or(NonZeroUsize::MIN),
-        // What the core would spread is spread by our own queue, and the timer of a suspicion is ours.
+        // Updates are spread by this crate's broadcast queue, and suspicions have timers of their own.
         max_transmissions: NonZeroU8::MIN,
         suspect_to_down_after: timing.probe_interval,
         remove_down_after: None,
@@ -93,12 +94,12 @@ pub(super) fn core(identity: Identity, timing: &Timing, chance: ChaCha8Rng) -> C
         periodic_announce_to_down_members: None,
         periodic_gossip: None,
     };
-    Foca::new(identity, config, chance, Codec)
+    Foca::new(identity, config, rng, Codec)
 }
 
 impl Pool {
-    /// Tells the core what is news about a member, this one included.
-    pub(super) fn core_apply(
+    /// Passes a new state of a member to the core, this member included.
+    pub(super) fn core_update(
         &mut self,
         now: Instant,
         identity: Identity,
@@ -106,46 +107,46 @@ impl Pool {
         state: State,
     ) {
         let news = foca::Member::new(identity, incarnation, state);
-        let done = self.core.apply_many(std::iter::once(news), false, &mut self.wishes);
-        self.core_done(now, done);
+        let done = self.core.apply_many(std::iter::once(news), false, &mut self.core_output);
+        self.apply_core_output(now, done);
     }
 
     pub(super) fn core_timer(&mut self, now: Instant, timer: Timer<Identity>) {
         match &timer {
-            Timer::ProbeRandomMember(_) => self.probe_over(now),
-            Timer::SendIndirectProbe { probed_id, .. } => self.probe_by_connection(*probed_id),
+            Timer::ProbeRandomMember(_) => self.finish_probe(now),
+            Timer::SendIndirectProbe { probed_id, .. } => self.probe_over_tcp(*probed_id),
             _ => {}
         }
-        let done = self.core.handle_timer(timer, &mut self.wishes);
-        self.core_done(now, done);
+        let done = self.core.handle_timer(timer, &mut self.core_output);
+        self.apply_core_output(now, done);
     }
 
     pub(super) fn core_leave(&mut self, now: Instant) {
-        let done = self.core.leave_cluster(&mut self.wishes);
-        self.core_done(now, done);
+        let done = self.core.leave_cluster(&mut self.core_output);
+        self.apply_core_output(now, done);
     }
 
     pub(super) fn core_forget(&mut self, identity: Identity) {
         let timer = Timer::RemoveDown(identity);
-        if let Err(error) = self.core.handle_timer(timer, &mut self.wishes) {
-            tracing::debug!(?error, "a member was not forgotten");
+        if let Err(error) = self.core.handle_timer(timer, &mut self.core_output) {
+            tracing::debug!(?error, "the SWIM core failed to remove a member");
         }
     }
 
-    /// Begins a new life after the given one and tells everybody.
-    pub(super) fn renew_above(&mut self, now: Instant, generation: u32) {
+    /// Renews this member's identity with a generation above the given one, and broadcasts it.
+    pub(super) fn renew_identity(&mut self, now: Instant, generation: u32) {
         let own = self.local.identity.generation;
-        if !is_near(generation, own) {
+        if !is_plausible(generation, own) {
             return;
         }
         let Some(generation) = generation.max(own).checked_add(1) else {
-            tracing::debug!("this member's name has no lives left");
+            tracing::debug!("no generation is left for this member's name");
             return;
         };
         let identity = Identity { generation, ..self.local.identity };
-        let done = self.core.change_identity(identity, &mut self.wishes);
+        let done = self.core.change_identity(identity, &mut self.core_output);
         self.renewed(identity);
-        self.core_done(now, done);
+        self.apply_core_output(now, done);
     }
 
     fn renewed(&mut self, identity: Identity) {
@@ -154,38 +155,38 @@ impl Pool {
         self.change_record(|_| {});
     }
 
-    /// Does what the core wants.
-    fn core_done(&mut self, now: Instant, done: Result<(), foca::Error>) {
+    /// Carries out the core's outputs.
+    fn apply_core_output(&mut self, now: Instant, done: Result<(), foca::Error>) {
         if let Err(error) = done {
-            tracing::debug!(?error, "the failure detector refused something");
+            tracing::debug!(?error, "the SWIM core returned an error");
         }
-        if let Some(identity) = self.wishes.renewed.take()
+        if let Some(identity) = self.core_output.renewed.take()
             && identity != self.local.identity
         {
             self.renewed(identity);
         }
-        for header in std::mem::take(&mut self.wishes.messages) {
-            self.watch_sent(now, &header);
-            self.post_core(&header, None);
+        for header in std::mem::take(&mut self.core_output.messages) {
+            self.track_sent(now, &header);
+            self.send_core_message(&header, None);
         }
-        for (timer, after) in std::mem::take(&mut self.wishes.timers) {
+        for (timer, after) in std::mem::take(&mut self.core_output.timers) {
             self.core_timer_wanted(now, timer, after);
         }
     }
 
     fn core_timer_wanted(&mut self, now: Instant, timer: Timer<Identity>, after: Duration) {
         match timer {
-            // The core's word for: I got no answer myself.
+            // The core submits this timer when its probe of a member failed.
             Timer::ChangeSuspectToDown { member_id, incarnation, .. } => {
                 let suspect =
                     Suspect { identity: member_id, incarnation, from: self.local.identity.id };
-                self.hear_suspect(now, suspect);
+                self.handle_suspect(now, suspect);
             }
             Timer::ProbeRandomMember(_) | Timer::SendIndirectProbe { .. } => {
-                let at = self.timers.attention(now) + self.paced(after);
-                self.timers.on_attention(at, Due::Core(timer));
+                let at = self.timers.run_time(now) + self.scale_interval(after);
+                self.timers.schedule_run(at, TimerEvent::Core(timer));
             }
-            // Nobody is forgotten by the core's own clock, and periodic messages are switched off.
+            // Members are reaped by this crate's timers, and the core's periodic messages are disabled.
             Timer::RemoveDown(_)
             | Timer::PeriodicAnnounce(_)
             | Timer::PeriodicAnnounceDown(_)
@@ -193,12 +194,12 @@ impl Pool {
         }
     }
 
-    /// A time of the failure detector, at the pool's pace, and longer while this member is not well.
-    fn paced(&self, time: Duration) -> Duration {
-        time * (self.health + 1) / pace(&self.timing, self.size())
+    /// Scales an interval of the failure detector by the pool's size and the local health score.
+    fn scale_interval(&self, time: Duration) -> Duration {
+        time * (self.health + 1) / probe_rate(&self.timing, self.size())
     }
 
-    fn post_core(&mut self, header: &Header<Identity>, coordinate: Option<&Coordinate>) {
+    fn send_core_message(&mut self, header: &Header<Identity>, coordinate: Option<&Coordinate>) {
         let mut sections = Vec::with_capacity(DATAGRAM_SIZE_MAX);
         packet::put_core(&encode_header(header), &mut sections);
         let own = match (&header.message, &self.coordinates) {
@@ -208,7 +209,7 @@ impl Pool {
         if let Some(coordinate) = coordinate.or(own) {
             sections.extend_from_slice(&Item::Coordinate(coordinate.clone()).encode());
         }
-        // A member that is suspected learns it along with the probe.
+        // A suspected member learns of the suspicion along with the probe.
         if let Some(entry) = self.entries.get(&header.dst.id)
             && entry.is_suspect()
         {
@@ -218,21 +219,21 @@ impl Pool {
                 from: self.local.identity.id,
             };
             sections.extend_from_slice(&Item::Suspect(suspect).encode());
-            return self.post_alone(header.dst.address, &sections);
+            return self.send_sections(header.dst.address, &sections);
         }
-        // News are for members where they are known to be.
+        // Broadcasts are piggybacked only to known members at their known addresses.
         let is_known = self
             .entries
             .get(&header.dst.id)
             .is_some_and(|entry| entry.identity.address == header.dst.address);
         if is_known {
-            self.post(header.dst.address, sections);
+            self.send_with_updates(header.dst.address, sections);
         } else {
-            self.post_alone(header.dst.address, &sections);
+            self.send_sections(header.dst.address, &sections);
         }
     }
 
-    /// A message of another member's core has arrived.
+    /// Handles a message of another member's core.
     pub(super) fn core_message(
         &mut self,
         now: Instant,
@@ -245,37 +246,38 @@ impl Pool {
             return;
         }
         let Some(entry) = self.entries.get(&sender.id) else {
-            // Nobody we know. It is answered, so that nobody suspects us, and asked who it is.
+            // An unknown member gets an ack, so that it doesn't suspect this one, and is asked to introduce
+            // itself.
             if let Message::Ping(number) = header.message
                 && header.dst == self.local.identity
             {
-                self.acknowledge(&header, from, number);
+                self.send_ack(&header, from, number);
             }
-            self.post_alone(from, &Item::Who.encode());
+            self.send_sections(from, &Item::WhoAreYou.encode());
             return;
         };
         if sender != entry.identity {
             let is_successor = sender.is_newer_than(&entry.identity)
-                && is_near(sender.generation, entry.identity.generation)
-                && (sender.address == entry.identity.address || entry.is_gone());
+                && is_plausible(sender.generation, entry.identity.generation)
+                && (sender.address == entry.identity.address || entry.has_released_name());
             if !is_successor {
-                // Somebody of the past, or of the same name.
-                return self.tell_about(now, sender.id, from);
+                // An outdated identity, or another member with the same name.
+                return self.send_state(now, sender.id, from);
             }
-            self.revive(now, sender, header.src_incarnation);
-            self.post_alone(from, &Item::Who.encode());
-        } else if entry.standing.is_down() {
-            // It lives, but in this life nobody believes it: it has to begin a new one.
-            return self.tell_about(now, sender.id, from);
+            self.mark_alive(now, sender, header.src_incarnation);
+            self.send_sections(from, &Item::WhoAreYou.encode());
+        } else if entry.liveness.is_down() {
+            // The member is alive but was declared down in this generation, so it must begin a new one.
+            return self.send_state(now, sender.id, from);
         } else {
-            self.revive(now, sender, header.src_incarnation);
+            self.mark_alive(now, sender, header.src_incarnation);
         }
         if header.dst != self.local.identity {
-            // It thinks that we are in an earlier life.
-            return self.introduce_to_stranger(now, from);
+            // The sender knows only an earlier generation of this member.
+            return self.introduce_self(now, from);
         }
-        self.watch_received(now, &header, coordinate);
-        // A third one is sent something only where it is known to be, and not wherever a packet says.
+        self.track_received(now, &header, coordinate);
+        // Messages for a third member go only to its known address, not to any address in a packet.
         if let Message::PingReq { target, .. } | Message::IndirectAck { target, .. } =
             &header.message
             && self
@@ -288,34 +290,34 @@ impl Pool {
         self.core_receive(now, &header);
     }
 
-    /// Somebody else got no answer from a member: see for ourselves, at once.
+    /// Probes a member that another one suspects, at once.
     ///
-    /// The core probes one member after another, so it would get to this one too late to count as a witness.
-    pub(super) fn look_closer(&mut self, now: Instant, suspect: Identity) {
+    /// The core probes members one after another, so it would reach this one too late to confirm the suspicion.
+    pub(super) fn probe_suspect(&mut self, now: Instant, suspect: Identity) {
         let wanted = 2 * self.timing.suspicion_factor;
         let others = u32::try_from(self.size()).unwrap_or(u32::MAX);
-        if !self.chance.random_ratio(wanted.min(others), others) {
+        if !self.rng.random_ratio(wanted.min(others), others) {
             return;
         }
-        self.looks = self.looks.wrapping_add(1);
-        let number = self.looks;
-        self.looked_at.insert(suspect.id, (suspect, number));
+        self.last_suspect_probe = self.last_suspect_probe.wrapping_add(1);
+        let number = self.last_suspect_probe;
+        self.suspect_probes.insert(suspect.id, (suspect, number));
         let ping = Header {
             src: self.local.identity,
             src_incarnation: self.local.incarnation,
             dst: suspect,
             message: Message::Ping(number),
         };
-        self.post_core(&ping, None);
-        let due = self.timers.attention(now) + self.paced(self.timing.probe_interval);
-        self.timers.on_attention(due, Due::Look(suspect, number));
+        self.send_core_message(&ping, None);
+        let due = self.timers.run_time(now) + self.scale_interval(self.timing.probe_interval);
+        self.timers.schedule_run(due, TimerEvent::SuspectProbe(suspect, number));
     }
 
-    pub(super) fn look_due(&mut self, now: Instant, suspect: Identity, number: u8) {
-        if self.looked_at.get(&suspect.id) != Some(&(suspect, number)) {
+    pub(super) fn suspect_probe_timeout(&mut self, now: Instant, suspect: Identity, number: u8) {
+        if self.suspect_probes.get(&suspect.id) != Some(&(suspect, number)) {
             return;
         }
-        self.looked_at.remove(&suspect.id);
+        self.suspect_probes.remove(&suspect.id);
         if let Some(entry) = self.entries.get(&suspect.id)
             && entry.identity == suspect
             && entry.is_suspect()
@@ -325,17 +327,17 @@ impl Pool {
                 incarnation: entry.incarnation,
                 from: self.local.identity.id,
             };
-            self.hear_suspect(now, suspect);
+            self.handle_suspect(now, suspect);
         }
     }
 
     fn core_receive(&mut self, now: Instant, header: &Header<Identity>) {
-        let done = self.core.handle_data(&encode_header(header), &mut self.wishes);
-        self.core_done(now, done);
+        let done = self.core.handle_data(&encode_header(header), &mut self.core_output);
+        self.apply_core_output(now, done);
     }
 
-    /// Answers a stranger where its question came from, with no more than it said itself.
-    fn acknowledge(&mut self, ping: &Header<Identity>, to: SocketAddr, number: u8) {
+    /// Sends an ack to an unknown member, to the source address and with no more bytes than the ping had.
+    fn send_ack(&mut self, ping: &Header<Identity>, to: SocketAddr, number: u8) {
         let ack = Header {
             src: self.local.identity,
             src_incarnation: self.local.incarnation,
@@ -344,15 +346,15 @@ impl Pool {
         };
         let mut sections = Vec::with_capacity(64);
         packet::put_core(&encode_header(&ack), &mut sections);
-        self.post_alone(to, &sections);
+        self.send_sections(to, &sections);
     }
 
-    /// The core sends a message.
-    fn watch_sent(&mut self, now: Instant, header: &Header<Identity>) {
+    /// Tracks a message that the core sends.
+    fn track_sent(&mut self, now: Instant, header: &Header<Identity>) {
         match &header.message {
             Message::Ping(number) => {
                 if self.health > 0 {
-                    figures::DEGRADED_PROBE.increment(1);
+                    metrics::DEGRADED_PROBE.increment(1);
                 }
                 self.probe = Some(Probe {
                     target: header.dst,
@@ -369,16 +371,16 @@ impl Pool {
                 }
             }
             Message::ForwardedAck { origin, probe_number } => {
-                // The member that was probed for another has answered.
-                self.relays
+                // The target of an indirect probe has responded.
+                self.indirect_probes
                     .retain(|_, relay| (relay.target, relay.number) != (origin.id, *probe_number));
             }
             _ => {}
         }
     }
 
-    /// The core gets a message.
-    fn watch_received(
+    /// Tracks a message that the core receives.
+    fn track_received(
         &mut self,
         now: Instant,
         header: &Header<Identity>,
@@ -386,8 +388,8 @@ impl Pool {
     ) {
         match &header.message {
             Message::Ack(number) => {
-                if self.looked_at.get(&header.src.id) == Some(&(header.src, *number)) {
-                    self.looked_at.remove(&header.src.id);
+                if self.suspect_probes.get(&header.src.id) == Some(&(header.src, *number)) {
+                    self.suspect_probes.remove(&header.src.id);
                 }
                 let Some(probe) = &mut self.probe else {
                     return;
@@ -397,28 +399,28 @@ impl Pool {
                 }
                 probe.is_answered = true;
                 let round_trip = now.saturating_duration_since(probe.sent);
-                figures::probed(round_trip);
+                metrics::record_probe(round_trip);
                 if let Some(coordinate) = coordinate {
-                    self.measured(header.src.id, coordinate, round_trip);
+                    self.update_coordinate(header.src.id, coordinate, round_trip);
                 }
             }
             Message::ForwardedAck { origin, probe_number } => {
                 self.mark_answered(now, *origin, *probe_number)
             }
             Message::PingReq { target, probe_number } => {
-                if self.relays.len() >= RELAYS_MAX {
+                if self.indirect_probes.len() >= INDIRECT_PROBES_MAX {
                     return;
                 }
-                self.relays_begun += 1;
-                let relay = Relay {
-                    for_whom: header.src.address,
+                self.indirect_probe_count += 1;
+                let relay = IndirectProbe {
+                    requester: header.src.address,
                     target: target.id,
                     number: *probe_number,
                 };
-                self.relays.insert(self.relays_begun, relay);
-                let patience = self.paced(self.timing.probe_timeout) * 4 / 5;
-                let due = self.timers.attention(now) + patience;
-                self.timers.on_attention(due, Due::Nack(self.relays_begun));
+                self.indirect_probes.insert(self.indirect_probe_count, relay);
+                let delay = self.scale_interval(self.timing.probe_timeout) * 4 / 5;
+                let due = self.timers.run_time(now) + delay;
+                self.timers.schedule_run(due, TimerEvent::Nack(self.indirect_probe_count));
             }
             _ => {}
         }
@@ -430,20 +432,20 @@ impl Pool {
             && probe.number == number
             && !probe.is_answered
         {
-            figures::probed(now.saturating_duration_since(probe.sent));
+            metrics::record_probe(now.saturating_duration_since(probe.sent));
             probe.is_answered = true;
         }
     }
 
-    /// A member that was probed for another hasn't answered: the other shall know that at least we are well.
+    /// Handles the timeout of an indirect probe. The NACK tells the requester that this member is healthy.
     pub(super) fn nack_due(&mut self, relay: u64) {
-        if let Some(relay) = self.relays.remove(&relay) {
+        if let Some(relay) = self.indirect_probes.remove(&relay) {
             let nack = Item::Nack { number: relay.number, target: relay.target };
-            self.post(relay.for_whom, nack.encode().to_vec());
+            self.send_with_updates(relay.requester, nack.encode().to_vec());
         }
     }
 
-    pub(super) fn hear_nack(&mut self, number: u8, target: Id) {
+    pub(super) fn handle_nack(&mut self, number: u8, target: Id) {
         if let Some(probe) = &mut self.probe
             && (probe.target.id, probe.number) == (target, number)
         {
@@ -451,8 +453,8 @@ impl Pool {
         }
     }
 
-    /// A probe is over, and tells how well this member itself is.
-    fn probe_over(&mut self, now: Instant) {
+    /// Ends a probe and updates the local health score.
+    fn finish_probe(&mut self, now: Instant) {
         let Some(probe) = self.probe.take() else {
             return;
         };
@@ -460,22 +462,23 @@ impl Pool {
             self.health = self.health.saturating_sub(1);
             return;
         }
-        figures::probed(now.saturating_duration_since(probe.sent));
-        // Who was asked for help and is well says so in any case. Silence of all is likely our own.
+        metrics::record_probe(now.saturating_duration_since(probe.sent));
+        // Healthy members respond to an indirect probe in any case. If none does, the fault is probably this
+        // member's own.
         if probe.asked == 0 {
-            self.worsen(1);
+            self.degrade_health(1);
         } else {
-            self.worsen(2 * (probe.asked - probe.nacks));
+            self.degrade_health(2 * (probe.asked - probe.nacks));
         }
     }
 
-    pub(super) fn worsen(&mut self, by: u32) {
+    pub(super) fn degrade_health(&mut self, by: u32) {
         let worst = self.timing.awareness_max.saturating_sub(1);
         self.health = self.health.saturating_add(by).min(worst);
     }
 
-    /// A probe has had no answer for a while: it may be that only datagrams get lost.
-    fn probe_by_connection(&mut self, target: Identity) {
+    /// Repeats an unanswered probe over TCP, since only datagrams may get lost.
+    fn probe_over_tcp(&mut self, target: Identity) {
         let number = match &self.probe {
             Some(probe) if probe.target == target && !probe.is_answered => probe.number,
             _ => return,
@@ -484,20 +487,20 @@ impl Pool {
         self.request(target.address, &Request::Ping.encode(), purpose);
     }
 
-    /// A probe over a connection was answered. The core knows nothing of connections, so it gets an answer as usual.
-    pub(super) fn connection_answered(&mut self, now: Instant, target: Identity, number: u8) {
+    /// Handles the response to a probe over TCP. The core doesn't know connections, so it gets an ordinary ack.
+    pub(super) fn tcp_probe_answered(&mut self, now: Instant, target: Identity, number: u8) {
         let Some(entry) = self.entries.get(&target.id) else {
             return;
         };
         let is_pending = self.probe.as_ref().is_some_and(|probe| {
             probe.target == target && probe.number == number && !probe.is_answered
         });
-        if !is_pending || entry.identity != target || entry.standing.is_down() {
+        if !is_pending || entry.identity != target || entry.liveness.is_down() {
             return;
         }
         tracing::debug!(
             name = entry.record.name,
-            "a member answers over a connection, but not to datagrams"
+            "a member responds over TCP but not over UDP; check that its firewall allows both"
         );
         let header = Header {
             src: target,
@@ -509,16 +512,16 @@ impl Pool {
         self.core_receive(now, &header);
     }
 
-    fn measured(&mut self, id: Id, coordinate: Coordinate, round_trip: Duration) {
+    fn update_coordinate(&mut self, id: Id, coordinate: Coordinate, round_trip: Duration) {
         let (Some(client), Some(entry)) = (&mut self.coordinates, self.entries.get_mut(&id)) else {
             return;
         };
         match client.update(&entry.record.name, &coordinate, round_trip) {
             Ok(_) => {}
-            Err(error) => tracing::debug!(%error, "a round trip was not taken into account"),
+            Err(error) => tracing::debug!(%error, "ignored a round-trip time"),
         }
         entry.coordinate = Some(coordinate.clone());
-        self.outputs.push(Output::Place(id, coordinate));
-        self.place_local();
+        self.outputs.push(Output::PublishCoordinate(id, coordinate));
+        self.publish_local_coordinate();
     }
 }

@@ -1,4 +1,4 @@
-//! What is being passed on: each piece so many times, the least often sent first.
+//! The queue of broadcasts. Each is transmitted a limited number of times, the least transmitted first.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -7,111 +7,111 @@ use bytes::Bytes;
 
 use crate::identity::Id;
 
-/// The most pieces of news that wait; beyond that the one that was sent most often gives way.
-const PIECES_MAX: usize = 4096;
+/// Maximum number of queued broadcasts. Beyond it the most transmitted one is dropped.
+const BROADCASTS_MAX: usize = 4096;
 
-/// Room for less than this is not worth a look: no piece is smaller.
-const ROOM_MIN: usize = 20;
+/// The minimum size of a broadcast. Less free space ends the search.
+const BROADCAST_SIZE_MIN: usize = 20;
 
-/// How many pieces that don't fit are passed over before a packet is sent as it is.
-const MISFITS_MAX: usize = 8;
+/// Number of broadcasts that are skipped for lack of space before a packet is sent as it is.
+const SKIPPED_MAX: usize = 8;
 
-/// What a piece is about. A newer piece about the same takes the older one's place.
+/// The subject of a broadcast. A new broadcast replaces the queued one about the same subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
-    /// The life of a member.
+    /// The state of a member.
     Member(Id),
-    /// That one member suspects another.
+    /// A member's suspicion of another.
     Suspicion(Id, Id),
-    /// That somebody said good-bye for a member.
+    /// The forced leave of a member.
     Leave(Id),
-    /// A user event, by its time and hash.
+    /// A user event, by its Lamport time and hash.
     User(u64, u64),
 }
 
-/// The order in which pieces are sent: the least often sent first, among these the newest.
-type Turn = (u32, Reverse<u64>);
+/// Transmission order: number of transmissions, then newest first.
+type Priority = (u32, Reverse<u64>);
 
 #[derive(Debug, Default)]
-pub(super) struct Queue {
-    turns: BTreeMap<Turn, (Subject, Bytes)>,
-    subjects: BTreeMap<Subject, Turn>,
+pub(super) struct BroadcastQueue {
+    by_priority: BTreeMap<Priority, (Subject, Bytes)>,
+    subjects: BTreeMap<Subject, Priority>,
     sequence: u64,
     events: usize,
 }
 
-impl Queue {
+impl BroadcastQueue {
     pub(super) fn is_empty(&self) -> bool {
-        self.turns.is_empty()
+        self.by_priority.is_empty()
     }
 
     pub(super) fn contains(&self, subject: Subject) -> bool {
         self.subjects.contains_key(&subject)
     }
 
-    /// How many are user events.
+    /// Returns the number of queued user events.
     pub(super) const fn events(&self) -> usize {
         self.events
     }
 
-    /// How many are about members.
+    /// Returns the number of queued member updates.
     pub(super) fn intents(&self) -> usize {
-        self.turns.len() - self.events
+        self.by_priority.len() - self.events
     }
 
-    /// How often each piece was sent.
+    /// Returns the number of transmissions of each broadcast.
     #[cfg(test)]
-    pub(super) fn turns_left(&self) -> Vec<u32> {
-        self.turns.keys().map(|(sent, _)| *sent).collect()
+    pub(super) fn transmit_counts(&self) -> Vec<u32> {
+        self.by_priority.keys().map(|(sent, _)| *sent).collect()
     }
 
     pub(super) fn push(&mut self, subject: Subject, section: Bytes) {
         self.remove(subject);
-        if self.turns.len() >= PIECES_MAX
-            && let Some((_, (subject, _))) = self.turns.pop_last()
+        if self.by_priority.len() >= BROADCASTS_MAX
+            && let Some((_, (subject, _))) = self.by_priority.pop_last()
         {
             self.subjects.remove(&subject);
             self.events -= usize::from(matches!(subject, Subject::User(..)));
         }
         self.sequence += 1;
-        let turn = (0, Reverse(self.sequence));
-        self.turns.insert(turn, (subject, section));
-        self.subjects.insert(subject, turn);
+        let priority = (0, Reverse(self.sequence));
+        self.by_priority.insert(priority, (subject, section));
+        self.subjects.insert(subject, priority);
         self.events += usize::from(matches!(subject, Subject::User(..)));
     }
 
     pub(super) fn remove(&mut self, subject: Subject) {
-        if let Some(turn) = self.subjects.remove(&subject) {
-            self.turns.remove(&turn);
+        if let Some(priority) = self.subjects.remove(&subject) {
+            self.by_priority.remove(&priority);
             self.events -= usize::from(matches!(subject, Subject::User(..)));
         }
     }
 
-    /// Adds what fits to a packet, and forgets what has been sent often enough.
+    /// Appends broadcasts to a packet while they fit, and removes those that reached the transmission limit.
     pub(super) fn fill(&mut self, packet: &mut Vec<u8>, room: usize, limit: u32) {
         let mut taken = Vec::new();
-        let mut misfits = 0;
-        for (turn, (_, section)) in &self.turns {
+        let mut skipped = 0;
+        for (priority, (_, section)) in &self.by_priority {
             let left = room.saturating_sub(packet.len());
-            if left < ROOM_MIN || misfits == MISFITS_MAX {
+            if left < BROADCAST_SIZE_MIN || skipped == SKIPPED_MAX {
                 break;
             }
             if section.len() <= left {
                 packet.extend_from_slice(section);
-                taken.push(*turn);
+                taken.push(*priority);
             } else {
-                misfits += 1;
+                skipped += 1;
             }
         }
-        for turn in taken {
-            let Some((subject, section)) = self.turns.remove(&turn) else {
+        for priority in taken {
+            let Some((subject, section)) = self.by_priority.remove(&priority) else {
                 continue;
             };
-            let sent = turn.0 + 1;
+            let sent = priority.0 + 1;
             if sent < limit {
-                let turn = (sent, turn.1);
-                self.subjects.insert(subject, turn);
-                self.turns.insert(turn, (subject, section));
+                let priority = (sent, priority.1);
+                self.subjects.insert(subject, priority);
+                self.by_priority.insert(priority, (subject, section));
             } else {
                 self.subjects.remove(&subject);
                 self.events -= usize::from(matches!(subject, Subject::User(..)));

@@ -1,4 +1,4 @@
-//! How long a suspicion lasts: shorter with every further member that doesn't get an answer either.
+//! Suspicion timeouts, which shrink with each confirmation by another member (Lifeguard).
 
 use std::time::Duration;
 
@@ -7,86 +7,89 @@ use tokio::time::Instant;
 use crate::config::Timing;
 use crate::identity::Id;
 
-/// How many times as often a pool probes that is smaller than [`Timing::small_pool`].
-const SMALL_POOL_PACE: u32 = 2;
+/// Factor of the probe rate in a pool smaller than [`Timing::small_pool`].
+const SMALL_POOL_PROBE_RATE: u32 = 2;
 
-/// One member's suspicion of another.
+/// The suspicion of a member.
 #[derive(Debug, Clone)]
 pub(super) struct Suspicion {
-    /// On the clock of attention.
-    begun: Instant,
-    shortest: Duration,
-    longest: Duration,
-    /// How many confirmations bring it down to the shortest.
-    wanted: usize,
-    /// Who suspects. The first one confirms nothing.
-    witnesses: Vec<Id>,
+    /// Start time on the run clock.
+    started: Instant,
+    timeout_min: Duration,
+    timeout_max: Duration,
+    /// Number of confirmations that reduce the timeout to the minimum.
+    confirmations_expected: usize,
+    /// Members that suspect it. The first one doesn't count as a confirmation.
+    suspected_by: Vec<Id>,
 }
 
 impl Suspicion {
-    /// `size` counts the pool with everybody in it who is not known to be down; `stretch` is at least 1.
+    /// Begins a suspicion. `size` is the number of members that are not down. The minimum timeout is multiplied
+    /// by `stretch`, which is at least 1.
     pub(super) fn new(
         timing: &Timing,
         size: usize,
         stretch: u32,
         first: Id,
-        attention: Instant,
+        run_time: Instant,
     ) -> Self {
         let expected = timing.suspicion_factor.saturating_sub(2) as usize;
         let wanted = if size < expected + 2 { 0 } else { expected };
-        let shortest = probe_interval(timing, size) * timing.suspicion_factor * logarithm(size);
+        let shortest = probe_interval(timing, size) * timing.suspicion_factor * log10_ceil(size);
         let longest = shortest * timing.suspicion_factor_max;
         Self {
-            begun: attention,
-            shortest: (shortest * stretch).min(longest),
-            longest,
-            wanted,
-            witnesses: vec![first],
+            started: run_time,
+            timeout_min: (shortest * stretch).min(longest),
+            timeout_max: longest,
+            confirmations_expected: wanted,
+            suspected_by: vec![first],
         }
     }
 
-    /// Whether that is news worth passing on.
+    /// Adds a confirmation. Returns whether it is new and should be broadcast.
     pub(super) fn confirm(&mut self, witness: Id) -> bool {
-        let is_news = self.witnesses.len() <= self.wanted && !self.witnesses.contains(&witness);
+        let is_news = self.suspected_by.len() <= self.confirmations_expected
+            && !self.suspected_by.contains(&witness);
         if is_news {
-            self.witnesses.push(witness);
+            self.suspected_by.push(witness);
         }
         is_news
     }
 
-    /// Whether fewer suspect than were hoped for, as where this member is the one that hears nothing.
-    pub(super) fn lacks_witnesses(&self) -> bool {
-        self.witnesses.len() <= self.wanted
+    /// Whether there are fewer confirmations than expected. The fault may then be this member's own.
+    pub(super) fn lacks_confirmations(&self) -> bool {
+        self.suspected_by.len() <= self.confirmations_expected
     }
 
-    /// When it ends, on the clock of attention.
+    /// Returns the end of the timeout on the run clock.
     #[expect(
         clippy::cast_precision_loss,
-        reason = "a handful of witnesses, and seconds with a fraction"
+        reason = "the number of confirmations is small, and seconds are fractional"
     )]
-    pub(super) fn ends(&self) -> Instant {
-        let confirmations = self.witnesses.len() - 1;
-        if confirmations >= self.wanted {
-            return self.begun + self.shortest;
+    pub(super) fn deadline(&self) -> Instant {
+        let confirmations = self.suspected_by.len() - 1;
+        if confirmations >= self.confirmations_expected {
+            return self.started + self.timeout_min;
         }
-        let part = ((confirmations + 1) as f64).ln() / ((self.wanted + 1) as f64).ln();
-        self.begun + self.longest - (self.longest - self.shortest).mul_f64(part)
+        let part =
+            ((confirmations + 1) as f64).ln() / ((self.confirmations_expected + 1) as f64).ln();
+        self.started + self.timeout_max - (self.timeout_max - self.timeout_min).mul_f64(part)
     }
 }
 
-/// How often a member of a pool of this size probes.
+/// Returns the probe interval in a pool of this size.
 pub(super) fn probe_interval(timing: &Timing, size: usize) -> Duration {
-    timing.probe_interval / pace(timing, size)
+    timing.probe_interval / probe_rate(timing, size)
 }
 
-/// In a small pool the failure detector runs at double speed: it costs next to nothing there, and few witnesses need
-/// longer to meet by chance.
-pub(super) const fn pace(timing: &Timing, size: usize) -> u32 {
-    if size < timing.small_pool { SMALL_POOL_PACE } else { 1 }
+/// Returns the factor of the probe rate. In a small pool the failure detector runs at double speed: that costs
+/// next to nothing there, and few members take longer to confirm a suspicion.
+pub(super) const fn probe_rate(timing: &Timing, size: usize) -> u32 {
+    if size < timing.small_pool { SMALL_POOL_PROBE_RATE } else { 1 }
 }
 
-/// The decimal logarithm of the pool's size and one, rounded up: 1 below ten members, 2 below a hundred.
-pub(super) fn logarithm(size: usize) -> u32 {
+/// Returns the decimal logarithm of `size + 1`, rounded up: 1 below ten members, 2 below a hundred.
+pub(super) fn log10_ceil(size: usize) -> u32 {
     let above = size + 1;
     let down = above.ilog10();
     down + u32::from(above > 10usize.pow(down))
@@ -97,9 +100,9 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn each_witness_shortens_it() {
+    async fn each_confirmation_shortens_the_timeout() {
         let cases = [
-            // size, witnesses, milliseconds
+            // size, suspecting members, milliseconds
             (3, 1, 2500),
             (4, 1, 2500),
             (5, 1, 15_000),
@@ -117,9 +120,9 @@ mod tests {
             let mut suspicion = Suspicion::new(&Timing::lan(), size, 1, Id(0), now);
             for witness in 1..witnesses {
                 suspicion.confirm(Id(witness));
-                assert!(!suspicion.confirm(Id(witness)), "nobody counts twice");
+                assert!(!suspicion.confirm(Id(witness)), "a member counts once");
             }
-            let lasts = suspicion.ends() - now;
+            let lasts = suspicion.deadline() - now;
             assert_eq!(lasts.as_millis(), expected, "{size} members, {witnesses} witnesses");
         }
     }
@@ -128,7 +131,7 @@ mod tests {
     fn logarithms() {
         let cases = [(1, 1), (8, 1), (9, 1), (10, 2), (99, 2), (100, 3), (999, 3), (1000, 4)];
         for (size, expected) in cases {
-            assert_eq!(logarithm(size), expected, "{size}");
+            assert_eq!(log10_ceil(size), expected, "{size}");
         }
     }
 }

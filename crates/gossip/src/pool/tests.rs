@@ -1,4 +1,4 @@
-//! The machine by hand: what is heard in which order, and what hostile packets do to it.
+//! The state machine alone: updates in every order, and invalid packets.
 
 mod forged;
 
@@ -42,30 +42,30 @@ fn alive(generation: u32, incarnation: u16, revision: u32) -> Alive {
     }
 }
 
-/// News about b, in the words of the table below.
-fn tell(pool: &mut Pool, now: Instant, word: &str) {
+/// Passes an update about member b to the pool, in the notation of the tables below.
+fn receive_update(pool: &mut Pool, now: Instant, update: &str) {
     let numbers: Vec<u32> =
-        word.split_whitespace().skip(1).map(|number| number.parse().unwrap()).collect();
+        update.split_whitespace().skip(1).map(|number| number.parse().unwrap()).collect();
     let incarnation = |at: usize| u16::try_from(numbers[at]).unwrap();
     let identity = |generation| Identity { generation, ..alive(1, 0, 1).identity };
-    match word.split_whitespace().next().unwrap() {
+    match update.split_whitespace().next().unwrap() {
         "alive" => {
             let heard = alive(numbers[0], incarnation(1), numbers[2]);
-            pool.hear_alive(now, &heard, numbers[0]);
+            pool.handle_alive(now, &heard, numbers[0]);
         }
-        "suspect" => pool.hear_suspect(
+        "suspect" => pool.handle_suspect(
             now,
             Suspect { identity: identity(numbers[0]), incarnation: incarnation(1), from: Id(9) },
         ),
-        "down" | "left" => pool.hear_down(
+        "down" | "left" => pool.handle_down(
             now,
             Down {
                 identity: identity(numbers[0]),
                 incarnation: incarnation(1),
-                left: word.starts_with("left"),
+                left: update.starts_with("left"),
             },
         ),
-        "leave" => pool.hear_leave(
+        "leave" => pool.handle_leave(
             now,
             Leave { id: Id::of("b"), generation: numbers[0], revision: numbers[1], time: 1 },
         ),
@@ -77,22 +77,22 @@ fn seen(pool: &Pool) -> String {
     let Some(entry) = pool.entries.get(&Id::of("b")) else {
         return String::from("unknown");
     };
-    let standing = match entry.standing {
-        Swim::Alive => "alive",
-        Swim::Suspect(_) => "suspect",
-        Swim::Down { left: false, .. } => "down",
-        Swim::Down { left: true, .. } => "left",
+    let liveness = match entry.liveness {
+        Liveness::Alive => "alive",
+        Liveness::Suspect(_) => "suspect",
+        Liveness::Down { left: false, .. } => "down",
+        Liveness::Down { left: true, .. } => "left",
     };
     format!(
-        "{standing} {} {} {}, shown {}",
+        "{liveness} {} {} {}, shown {}",
         entry.identity.generation, entry.incarnation, entry.record.revision, entry.status
     )
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_later_news_are_true_in_whatever_order_they_come() {
+async fn newer_updates_win_in_any_order() {
     let now = Instant::now();
-    // What is heard one after another, and what is seen then: generation, incarnation, record.
+    // The updates in order, and the resulting state: generation, incarnation, record.
     let table: &[(&[&str], &str)] = &[
         (&["suspect 1 0"], "unknown"),
         (&["down 1 0"], "unknown"),
@@ -120,18 +120,18 @@ async fn the_later_news_are_true_in_whatever_order_they_come() {
     ];
     for (heard, expected) in table {
         let mut pool = pool("a", 1, now);
-        for word in *heard {
-            tell(&mut pool, now, word);
+        for update in *heard {
+            receive_update(&mut pool, now, update);
         }
         assert_eq!(seen(&pool), *expected, "{heard:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refutation_is_a_later_incarnation_and_a_death_a_later_life() {
+async fn suspicion_bumps_the_incarnation_and_death_the_generation() {
     let now = Instant::now();
     let mut pool = pool("b", 2, now);
-    for (word, expected) in [
+    for (update, expected) in [
         ("suspect 1 0", (1, 1)),
         ("suspect 1 0", (1, 1)),
         ("suspect 1 4", (1, 5)),
@@ -140,43 +140,44 @@ async fn a_refutation_is_a_later_incarnation_and_a_death_a_later_life() {
         ("suspect 1 5", (2, 0)),
         ("down 7 0", (8, 0)),
     ] {
-        tell(&mut pool, now, word);
+        receive_update(&mut pool, now, update);
         let local = &pool.local;
-        assert_eq!((local.identity.generation, local.incarnation), expected, "after {word}");
+        assert_eq!((local.identity.generation, local.incarnation), expected, "after {update}");
         assert_eq!(*pool.core.identity(), local.identity);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_was_held_up_accuses_nobody() {
+async fn a_stalled_process_accuses_no_member() {
     let mut now = Instant::now();
     let mut pool = pool("a", 1, now);
-    tell(&mut pool, now, "alive 1 0 1");
-    tell(&mut pool, now, "suspect 1 0");
-    // Held up for a minute, again and again, with a moment in between: too short to hear a refutation.
+    receive_update(&mut pool, now, "alive 1 0 1");
+    receive_update(&mut pool, now, "suspect 1 0");
+    // The process is stalled for a minute again and again, and runs for a moment in between: too short to
+    // receive a refutation.
     for _ in 0..100 {
         now += Duration::from_secs(60);
-        pool.notice(now);
+        pool.on_wake(now);
         pool.tick(now);
         assert!(seen(&pool).starts_with("suspect"), "{}", seen(&pool));
         now += Duration::from_millis(1);
-        pool.notice(now);
+        pool.on_wake(now);
         pool.tick(now);
     }
-    // And with time to look, it is over soon.
+    // Once the process runs, the suspicion times out.
     for _ in 0..600 {
         now += Duration::from_millis(10);
-        pool.notice(now);
+        pool.on_wake(now);
         pool.tick(now);
     }
     assert!(seen(&pool).starts_with("down"), "{}", seen(&pool));
 }
 
-/// Whatever arrives in a frame that is right, nothing panics and nothing grows without bound.
+/// No content of a valid frame causes a panic or unbounded growth.
 #[tokio::test(start_paused = true)]
 async fn hostile_packets_are_survived() {
     let mut now = Instant::now();
-    let mut chance = ChaCha8Rng::seed_from_u64(7);
+    let mut rng = ChaCha8Rng::seed_from_u64(7);
     let mut pools = [pool("a", 1, now), pool("b", 2, now), pool("c", 3, now)];
     let mut heard: Vec<Vec<u8>> = Vec::new();
     let mut asked: Vec<Vec<u8>> = Vec::new();
@@ -186,7 +187,7 @@ async fn hostile_packets_are_survived() {
     for round in 0..20_000 {
         now += Duration::from_millis(20);
         for at in 0..pools.len() {
-            pools[at].notice(now);
+            pools[at].on_wake(now);
             pools[at].tick(now);
             for output in pools[at].outputs() {
                 match output {
@@ -195,7 +196,7 @@ async fn hostile_packets_are_survived() {
                         heard.push(content.to_vec());
                         if let Some(other) = (1..4).find(|last| address(*last) == to) {
                             let from = address(u8::try_from(at).unwrap() + 1);
-                            pools[usize::from(other) - 1].datagram(now, from, &bytes);
+                            pools[usize::from(other) - 1].handle_datagram(now, from, &bytes);
                         }
                     }
                     Output::Exchange { to, request, purpose } => {
@@ -204,14 +205,15 @@ async fn hostile_packets_are_survived() {
                         let Some(other) = (1..4).find(|last| address(*last) == to) else {
                             continue;
                         };
-                        let answer = pools[usize::from(other) - 1].asked(now, to, &request);
+                        let answer =
+                            pools[usize::from(other) - 1].handle_request(now, to, &request);
                         let answer = match answer {
-                            Asked::Answered(bytes) => Ok(bytes),
-                            Asked::Ignored | Asked::Change(_) => {
+                            RequestAction::Respond(bytes) => Ok(bytes),
+                            RequestAction::Ignore | RequestAction::ChangeKeys(_) => {
                                 Err(std::io::Error::other("refused"))
                             }
                         };
-                        pools[at].answered(now, to, purpose, answer);
+                        pools[at].handle_response(now, to, purpose, answer);
                     }
                     _ => {}
                 }
@@ -219,30 +221,30 @@ async fn hostile_packets_are_survived() {
         }
         heard.drain(..heard.len().saturating_sub(200));
         asked.drain(..asked.len().saturating_sub(50));
-        // Something that was said once, with some bytes changed and pieces swapped, in a frame that is right.
+        // An earlier message with some bytes changed, in a valid frame.
         let victim = round % 2;
-        for (said, is_request) in [(&heard, false), (&asked, true)] {
-            if said.is_empty() {
+        for (samples, is_request) in [(&heard, false), (&asked, true)] {
+            if samples.is_empty() {
                 continue;
             }
-            let mut content = said[chance.random_range(0..said.len())].clone();
-            for _ in 0..chance.random_range(0..4) {
-                let at = chance.random_range(0..content.len());
-                content[at] = chance.random();
+            let mut content = samples[rng.random_range(0..samples.len())].clone();
+            for _ in 0..rng.random_range(0..4) {
+                let at = rng.random_range(0..content.len());
+                content[at] = rng.random();
             }
-            let bytes = pools[victim].envelope.wrap(&content, &mut chance);
+            let bytes = pools[victim].envelope.wrap(&content, &mut rng);
             if is_request {
-                let _ = pools[victim].asked(now, address(9), &bytes);
-                let purpose = Purpose::Compare;
-                let _ = pools[victim].answered(now, address(9), purpose, Ok(bytes));
+                let _ = pools[victim].handle_request(now, address(9), &bytes);
+                let purpose = Purpose::Sync;
+                let _ = pools[victim].handle_response(now, address(9), purpose, Ok(bytes));
             } else {
-                pools[victim].datagram(now, address(9), &bytes);
+                pools[victim].handle_datagram(now, address(9), &bytes);
             }
         }
     }
     for pool in &pools {
         assert!(pool.queue.intents() <= 4096);
-        assert!(pool.relays.len() <= 1024);
+        assert!(pool.indirect_probes.len() <= 1024);
         assert_eq!(*pool.core.identity(), pool.local.identity);
     }
     // They still work.
@@ -250,7 +252,7 @@ async fn hostile_packets_are_survived() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stranger_s_ping_is_answered_and_it_is_asked_who_it_is() {
+async fn an_unknown_sender_gets_an_ack_and_an_identity_request() {
     let now = Instant::now();
     let mut pool = pool("a", 1, now);
     pool.outputs();
@@ -264,7 +266,7 @@ async fn a_stranger_s_ping_is_answered_and_it_is_asked_who_it_is() {
     let mut content = Vec::new();
     packet::put_core(&encode_header(&ping), &mut content);
     let bytes = pool.envelope.wrap(&content, &mut ChaCha8Rng::seed_from_u64(1));
-    pool.datagram(now, stranger.address, &bytes);
+    pool.handle_datagram(now, stranger.address, &bytes);
     let mut kinds = Vec::new();
     for output in pool.outputs() {
         if let Output::Send { to, bytes } = output {

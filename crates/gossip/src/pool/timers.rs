@@ -1,27 +1,27 @@
-//! What is due when, on two clocks: the wall's, and one that stands still while this process doesn't get to run.
+//! Timers on two clocks: the wall clock, and a run clock that stops while the process is stalled.
 //!
-//! A process that starves finds all its deadlines overdue when it wakes, and the answers that came meanwhile unread.
-//! If it fired those timers it would accuse members that answered in time. So whatever may end in an accusation is
-//! timed by attention: as long as nobody was looking, no time has passed.
+//! A process that was starved of CPU time finds all its deadlines overdue when it wakes up, with the responses
+//! still unread. If it fired those timers, it would suspect members that responded in time. So every timer that
+//! may end in a suspicion uses the run clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Which timer of the clock of attention it is.
+/// Identifies a timer on the run clock.
 pub(super) type TimerKey = (Instant, u64);
 
 #[derive(Debug)]
 pub(super) struct Timers<T> {
     wall: BTreeMap<(Instant, u64), T>,
-    /// Keyed by the time it would be had the process never been held up.
-    attentive: BTreeMap<TimerKey, T>,
-    /// For how long the process has been held up in all.
-    held: Duration,
-    /// When it was last seen running.
-    seen: Instant,
-    /// Being late by so much is ordinary.
+    /// Keyed by time on the run clock.
+    running: BTreeMap<TimerKey, T>,
+    /// Total time that the process was stalled.
+    stalled: Duration,
+    /// Time of the last wakeup.
+    last_seen: Instant,
+    /// Lateness up to this is normal.
     tolerance: Duration,
     sequence: u64,
 }
@@ -30,69 +30,70 @@ impl<T> Timers<T> {
     pub(super) const fn new(now: Instant, tolerance: Duration) -> Self {
         Self {
             wall: BTreeMap::new(),
-            attentive: BTreeMap::new(),
-            held: Duration::ZERO,
-            seen: now,
+            running: BTreeMap::new(),
+            stalled: Duration::ZERO,
+            last_seen: now,
             tolerance,
             sequence: 0,
         }
     }
 
-    /// Takes note that the process runs. Returns for how long it has just been held up, if it was.
-    pub(super) fn notice(&mut self, now: Instant) -> Option<Duration> {
-        let expected = self.next().map_or(now, |next| next.max(self.seen));
-        let seen = std::mem::replace(&mut self.seen, now);
+    /// Records a wakeup. If the process was stalled, returns how late it is.
+    pub(super) fn detect_stall(&mut self, now: Instant) -> Option<Duration> {
+        let expected = self.next_deadline().map_or(now, |next| next.max(self.last_seen));
+        let seen = std::mem::replace(&mut self.last_seen, now);
         let late = now.saturating_duration_since(expected);
         if late <= self.tolerance {
             return None;
         }
-        // A part of that was ordinary sleep. Had it counted, somebody who wakes for moments only would still accuse.
-        self.held += now.saturating_duration_since(seen);
+        // The whole time since the last wakeup counts, ordinary sleep included. Otherwise a process that runs
+        // only for moments would still raise suspicions.
+        self.stalled += now.saturating_duration_since(seen);
         Some(late)
     }
 
-    /// The time on the clock of attention.
-    pub(super) fn attention(&self, now: Instant) -> Instant {
-        now.checked_sub(self.held).unwrap_or(now)
+    /// Returns the time on the run clock.
+    pub(super) fn run_time(&self, now: Instant) -> Instant {
+        now.checked_sub(self.stalled).unwrap_or(now)
     }
 
-    pub(super) fn on_wall(&mut self, at: Instant, due: T) {
+    pub(super) fn schedule_wall(&mut self, at: Instant, due: T) {
         self.sequence += 1;
         self.wall.insert((at, self.sequence), due);
     }
 
-    /// At a time on the clock of attention.
-    pub(super) fn on_attention(&mut self, at: Instant, due: T) -> TimerKey {
+    /// Schedules a timer on the run clock.
+    pub(super) fn schedule_run(&mut self, at: Instant, due: T) -> TimerKey {
         self.sequence += 1;
         let key = (at, self.sequence);
-        self.attentive.insert(key, due);
+        self.running.insert(key, due);
         key
     }
 
-    /// Gives up a timer of the clock of attention.
+    /// Cancels a timer on the run clock.
     pub(super) fn cancel(&mut self, key: TimerKey) {
-        self.attentive.remove(&key);
+        self.running.remove(&key);
     }
 
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
-        self.wall.len() + self.attentive.len()
+        self.wall.len() + self.running.len()
     }
 
-    /// When something is due.
-    pub(super) fn next(&self) -> Option<Instant> {
+    /// Returns the time of the next timer.
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
         let wall = self.wall.keys().next().map(|(at, _)| *at);
-        let attentive = self.attentive.keys().next().map(|(at, _)| *at + self.held);
-        match (wall, attentive) {
-            (Some(wall), Some(attentive)) => Some(wall.min(attentive)),
+        let running = self.running.keys().next().map(|(at, _)| *at + self.stalled);
+        match (wall, running) {
+            (Some(wall), Some(running)) => Some(wall.min(running)),
             (one, other) => one.or(other),
         }
     }
 
-    /// Something that is due.
-    pub(super) fn take(&mut self, now: Instant) -> Option<T> {
-        let attention = self.attention(now);
-        let queues = [(&mut self.attentive, attention), (&mut self.wall, now)];
+    /// Removes and returns a timer that is due.
+    pub(super) fn pop_due(&mut self, now: Instant) -> Option<T> {
+        let run_time = self.run_time(now);
+        let queues = [(&mut self.running, run_time), (&mut self.wall, now)];
         for (queue, now) in queues {
             if let Some(first) = queue.first_entry()
                 && first.key().0 <= now

@@ -1,16 +1,16 @@
-//! How soon a death is noticed, and whether anybody is buried alive.
+//! Time to detect a failure, and false positives.
 
 use std::time::Duration;
 
 use gossip::Status;
-use gossip::sim::Weather;
+use gossip::sim::LinkConditions;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::{Instant, sleep};
 
 use crate::pool::{Pool, address, simulate};
 
-/// What the original takes: 6.1 to 6.8 seconds.
+/// The original takes 6.1 to 6.8 seconds.
 const NOTICED_WITHIN: Duration = Duration::from_secs(6);
 
 #[test]
@@ -38,7 +38,7 @@ fn all_of_five_notice_a_death_within_six_seconds() {
 }
 
 #[test]
-fn nobody_is_accused_in_a_calm_pool() {
+fn a_healthy_pool_has_no_false_positives() {
     for seed in 0..5 {
         simulate(async {
             let mut pool = Pool::of(seed, 10).await;
@@ -52,13 +52,13 @@ fn nobody_is_accused_in_a_calm_pool() {
 }
 
 #[test]
-fn loss_of_some_packets_buries_nobody() {
+fn packet_loss_causes_no_false_failures() {
     for seed in 0..10 {
         simulate(async {
             let mut pool = Pool::of(seed, 10).await;
-            pool.net.weather(Weather {
+            pool.net.set_conditions(LinkConditions {
                 loss: 0.1,
-                repetition: 0.05,
+                duplication: 0.05,
                 delay_min: Duration::from_millis(1),
                 delay_max: Duration::from_millis(80),
             });
@@ -69,34 +69,34 @@ fn loss_of_some_packets_buries_nobody() {
     }
 }
 
-/// How the processor is withheld: pauses in milliseconds, and how long it runs between them.
+/// How a process is stalled: ranges of its pauses and of its run time between them, in milliseconds.
 #[derive(Debug, Clone, Copy)]
-struct Starvation {
+struct StallPattern {
     pause: (u64, u64),
     run: (u64, u64),
     loss: f64,
 }
 
-/// Of a hundred members five get no time to run, again and again. Returns which healthy ones were reported as failed,
-/// and how many reports there were of starved ones.
+/// Stalls some members repeatedly. Returns the healthy members that were reported as failed, and the number of
+/// reports about stalled ones.
 async fn starve(
     seed: u64,
     size: usize,
     starved: usize,
-    how: Starvation,
+    how: StallPattern,
 ) -> (Vec<(usize, String)>, usize) {
     let mut pool = Pool::of(seed, size).await;
-    pool.net.weather(Weather { loss: how.loss, ..Weather::FAIR });
+    pool.net.set_conditions(LinkConditions { loss: how.loss, ..LinkConditions::LAN });
     sleep(Duration::from_secs(10)).await;
     let starving = (0..starved).map(|index| {
         let net = pool.net.clone();
-        let mut chance = ChaCha8Rng::seed_from_u64(seed * 1000 + index as u64);
+        let mut rng = ChaCha8Rng::seed_from_u64(seed * 1000 + index as u64);
         async move {
             let until = Instant::now() + Duration::from_secs(180);
             while Instant::now() < until {
-                let pause = Duration::from_millis(chance.random_range(how.pause.0..how.pause.1));
+                let pause = Duration::from_millis(rng.random_range(how.pause.0..how.pause.1));
                 net.starve(address(index), pause);
-                let run = Duration::from_millis(chance.random_range(how.run.0..how.run.1));
+                let run = Duration::from_millis(rng.random_range(how.run.0..how.run.1));
                 sleep(pause + run).await;
             }
         }
@@ -110,27 +110,27 @@ async fn starve(
     (healthy, of_starved)
 }
 
-/// Pauses of seconds with seconds between them; hardly ever running; and running in small pieces.
-const STARVATIONS: [Starvation; 3] = [
-    Starvation { pause: (500, 10_000), run: (100, 4000), loss: 0.0 },
-    Starvation { pause: (2000, 32_000), run: (1, 100), loss: 0.0 },
-    Starvation { pause: (50, 1000), run: (1, 50), loss: 0.02 },
+/// Long pauses with seconds between them; almost no run time; and run time in small pieces.
+const STALL_PATTERNS: [StallPattern; 3] = [
+    StallPattern { pause: (500, 10_000), run: (100, 4000), loss: 0.0 },
+    StallPattern { pause: (2000, 32_000), run: (1, 100), loss: 0.0 },
+    StallPattern { pause: (50, 1000), run: (1, 50), loss: 0.02 },
 ];
 
 #[test]
-fn starved_members_bury_no_healthy_one() {
-    for (seed, how) in (0..).zip(STARVATIONS) {
+fn starved_members_declare_no_healthy_member_failed() {
+    for (seed, how) in (0..).zip(STALL_PATTERNS) {
         let (healthy, of_starved) = simulate(starve(seed, 100, 5, how));
         println!("{how:?}: {of_starved} reports of starved members");
         assert!(healthy.is_empty(), "seed {seed}, {how:?}: {healthy:?}");
     }
 }
 
-/// A suspicion is short in a small pool, so that who starves has little time to notice its mistake.
+/// In a small pool suspicions are short, so a stalled member has little time to notice its error.
 #[test]
-fn nor_do_they_in_a_small_pool() {
+fn starved_members_cause_no_false_failures_in_a_small_pool() {
     for seed in 0..30 {
-        for how in STARVATIONS {
+        for how in STALL_PATTERNS {
             let (healthy, _) = simulate(starve(seed, 3, 1, how));
             assert!(healthy.is_empty(), "seed {seed}, {how:?}: {healthy:?}");
             let (healthy, _) = simulate(starve(seed, 6, 2, how));

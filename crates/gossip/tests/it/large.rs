@@ -1,4 +1,4 @@
-//! A thousand members.
+//! A pool of a thousand members.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::pool::{Pool, address, config, simulate};
 
 const SIZE: usize = 1000;
 
-/// From the start of the first until all agree.
+/// Time from the first start until all members agree.
 const FORMED_WITHIN: Duration = Duration::from_secs(30);
 
 #[test]
@@ -19,17 +19,17 @@ fn a_thousand_form_one_pool_within_thirty_seconds() {
     simulate(async {
         let seed = 1;
         let begun = Instant::now();
-        let mut chance = ChaCha8Rng::seed_from_u64(seed);
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut pool = Pool::new(seed);
         for index in 0..SIZE {
             pool.add(config(seed, index)).await;
         }
-        // Each joins through one of the first three, at some moment within five seconds.
+        // Each member joins through one of the first three, at a random time within five seconds.
         let mut joins = tokio::task::JoinSet::new();
         for index in 1..SIZE {
             let member = pool.members[index].clone();
-            let to = address(chance.random_range(0..3.min(index)));
-            let delay = Duration::from_millis(chance.random_range(0..5000));
+            let to = address(rng.random_range(0..3.min(index)));
+            let delay = Duration::from_millis(rng.random_range(0..5000));
             joins.spawn(async move {
                 sleep(delay).await;
                 member.join(&[to], false).await

@@ -1,11 +1,11 @@
-//! Whole pools on simulated time, each from a seed, and one on real sockets.
+//! Whole pools in seeded simulations, and one on real sockets.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a panic reports where the test failed")]
 
-mod adversity;
 mod detection;
+mod encryption;
+mod faults;
 mod large;
-mod life;
+mod membership;
 mod pool;
-mod secrecy;
 mod sockets;

@@ -1,4 +1,4 @@
-//! A pool in one thread, and what can be asked of it.
+//! A simulated pool, with assertions about it.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -8,8 +8,8 @@ use gossip::sim::Net;
 use gossip::{Config, Event, Events, Gossip, Status};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Longer than anything here may take on the simulated clock.
-const PATIENCE: Duration = Duration::from_secs(600);
+/// Maximum time of a wait on the simulated clock.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Runs a test on the paused clock, in one thread.
 pub(crate) fn simulate<T>(test: impl Future<Output = T>) -> T {
@@ -50,7 +50,7 @@ impl Pool {
         Self { net: Net::new(seed), seed, members: Vec::new(), events: Vec::new() }
     }
 
-    /// A pool of so many members that have found one another.
+    /// Creates a pool of `size` members that all know each other.
     pub(crate) async fn of(seed: u64, size: usize) -> Self {
         let mut pool = Self::new(seed);
         for index in 0..size {
@@ -66,15 +66,15 @@ impl Pool {
     /// Starts the member with the next index.
     pub(crate) async fn add(&mut self, config: Config) {
         let address = config.advertise;
-        let member = Gossip::start(config, self.net.end(address)).await.unwrap();
+        let member = Gossip::start(config, self.net.endpoint(address)).await.unwrap();
         self.events.push(member.subscribe());
         self.members.push(member);
     }
 
-    /// Starts a member anew in its old place.
+    /// Restarts a member at its address.
     pub(crate) async fn restart(&mut self, index: usize, config: Config) {
         let address = config.advertise;
-        let member = Gossip::start(config, self.net.end(address)).await.unwrap();
+        let member = Gossip::start(config, self.net.endpoint(address)).await.unwrap();
         self.events[index] = member.subscribe();
         self.members[index] = member;
     }
@@ -88,7 +88,7 @@ impl Pool {
         self.members[viewer].member(&name(of)).map(|m| m.status)
     }
 
-    /// Waits until all of the viewers see all of the others so; returns for how long that took.
+    /// Waits until all viewers see all the given members in this status. Returns the elapsed time.
     pub(crate) async fn wait_for_status(
         &self,
         viewers: impl IntoIterator<Item = usize> + Clone,
@@ -104,13 +104,14 @@ impl Pool {
         .await
     }
 
-    pub(crate) async fn wait(&self, what: &str, is_so: impl Fn() -> bool) -> Duration {
-        wait(what, is_so).await
+    pub(crate) async fn wait(&self, what: &str, condition: impl Fn() -> bool) -> Duration {
+        wait(what, condition).await
     }
 
-    /// Waits until everybody sees everybody so; returns for how long that took since then.
+    /// Waits until every member sees all others in this status. Returns the time elapsed since `since`.
     pub(crate) async fn wait_for_all(&self, status: Status, since: Instant) -> Duration {
-        // One look at a thousand members' thousand is costly, so only those who weren't done are asked again.
+        // Checking a thousand members' views of a thousand is expensive, so only those that didn't match are
+        // checked again.
         let mut missing: Vec<_> = (0..self.members.len()).collect();
         let done = async {
             loop {
@@ -125,16 +126,16 @@ impl Pool {
                 sleep(Duration::from_millis(100)).await;
             }
         };
-        assert!(timeout(PATIENCE, done).await.is_ok(), "seed {}", self.seed);
+        assert!(timeout(WAIT_TIMEOUT, done).await.is_ok(), "seed {}", self.seed);
         since.elapsed()
     }
 
-    /// The events that a member has had since the last call.
+    /// Returns a member's events since the last call.
     pub(crate) fn take_events(&mut self, index: usize) -> Vec<Event> {
         std::iter::from_fn(|| self.events[index].try_next()).collect()
     }
 
-    /// How many members were ever reported as failed, by any of these.
+    /// Returns the failures that these members reported since the last call.
     pub(crate) fn failures(
         &mut self,
         viewers: impl IntoIterator<Item = usize>,
@@ -151,14 +152,14 @@ impl Pool {
     }
 }
 
-/// Waits until something is so; returns for how long that took on the simulated clock.
-pub(crate) async fn wait(what: &str, is_so: impl Fn() -> bool) -> Duration {
+/// Waits until a condition holds. Returns the elapsed time on the simulated clock.
+pub(crate) async fn wait(what: &str, condition: impl Fn() -> bool) -> Duration {
     let begun = Instant::now();
     let done = async {
-        while !is_so() {
+        while !condition() {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    assert!(timeout(PATIENCE, done).await.is_ok(), "waited in vain for {what}");
+    assert!(timeout(WAIT_TIMEOUT, done).await.is_ok(), "timed out waiting for {what}");
     begun.elapsed()
 }

@@ -34,7 +34,7 @@ async fn three_on_loopback_join_notice_a_crash_and_leave() {
     three.shutdown().await;
     let mut crashed = false;
     let mut left = false;
-    let told = async {
+    let failure_event = async {
         while !(crashed && left) {
             match events.next().await {
                 Some(Event::Failed(member)) => crashed |= member.name == "two",
@@ -44,7 +44,7 @@ async fn three_on_loopback_join_notice_a_crash_and_leave() {
             }
         }
     };
-    timeout(Duration::from_secs(30), told).await.unwrap();
+    timeout(Duration::from_secs(30), failure_event).await.unwrap();
     assert_eq!(one.member("two").unwrap().status, Status::Failed);
     assert_eq!(one.member("three").unwrap().status, Status::Left);
     let refused = one.join(&[two.local().address], false).await;
@@ -52,11 +52,11 @@ async fn three_on_loopback_join_notice_a_crash_and_leave() {
     one.shutdown().await;
 }
 
-/// Longer than anything here takes, shorter than a connection may be idle.
+/// Longer than any step here takes, shorter than the idle timeout of a connection.
 const SOON: Duration = Duration::from_secs(4);
 
 #[tokio::test]
-async fn silent_connections_lock_nobody_out() {
+async fn idle_connections_do_not_block_others() {
     let (one, address) = start("one", 1).await;
     let (two, _) = start("two", 2).await;
     let mut silent = Vec::new();
@@ -70,7 +70,7 @@ async fn silent_connections_lock_nobody_out() {
     one.shutdown().await;
 }
 
-/// The beginning of a request of so many bytes.
+/// Returns the first bytes of a request with this length.
 fn beginning(label: &str, length: u32) -> Vec<u8> {
     let mut bytes = length.to_be_bytes().to_vec();
     bytes.extend([b'g', 1, 0, u8::try_from(label.len()).unwrap()]);
@@ -93,7 +93,7 @@ async fn a_request_for_another_pool_is_not_read_to_its_end() {
 }
 
 #[tokio::test]
-async fn requests_that_never_end_share_their_memory() {
+async fn unfinished_requests_share_a_memory_budget() {
     let (one, address) = start("one", 1).await;
     let mut streams = Vec::new();
     for _ in 0..5 {
@@ -104,7 +104,7 @@ async fn requests_that_never_end_share_their_memory() {
         stream.write_all(&part).await.unwrap();
         streams.push(stream);
     }
-    // The first one had to go.
+    // The oldest connection was evicted.
     let gone = timeout(SOON, streams[0].read_u8()).await.unwrap();
     assert!(gone.is_err());
     let (two, _) = start("two", 2).await;

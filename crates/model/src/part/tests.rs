@@ -1,9 +1,12 @@
-//! What is taken for a part and what isn't, and how parts are written down.
+//! Tests of parsing and serializing parts.
 
 use super::*;
 use crate::{RestoreBegin, Uuid};
 
-fn wish<'a>(parameters: &'a [(&'a str, &'a str)], prefixes: &'a mut Vec<&'a [u8]>) -> PartWish<'a> {
+fn params<'a>(
+    parameters: &'a [(&'a str, &'a str)],
+    prefixes: &'a mut Vec<&'a [u8]>,
+) -> PartParams<'a> {
     prefixes.extend(
         parameters
             .iter()
@@ -14,7 +17,7 @@ fn wish<'a>(parameters: &'a [(&'a str, &'a str)], prefixes: &'a mut Vec<&'a [u8]
         let found = parameters.iter().find(|(name, _)| *name == wanted);
         found.map(|(_, value)| value.as_bytes())
     };
-    PartWish {
+    PartParams {
         only: get("only"),
         skip: get("skip"),
         kv_prefixes: prefixes,
@@ -25,16 +28,18 @@ fn wish<'a>(parameters: &'a [(&'a str, &'a str)], prefixes: &'a mut Vec<&'a [u8]
 
 fn parse(parameters: &[(&str, &str)]) -> Result<RestorePart, String> {
     let mut prefixes = Vec::new();
-    RestorePart::parse(wish(parameters, &mut prefixes)).map_err(|error| error.to_string())
+    RestorePart::parse(params(parameters, &mut prefixes)).map_err(|error| error.to_string())
 }
 
 #[test]
-fn what_makes_sense_is_taken() {
+fn parses_valid_parameters() {
     let part = parse(&[("only", "kv,acl")]).unwrap();
-    assert!(part.has(Section::Kv) && part.has(Section::Acl) && part.sections().len() == 2);
+    assert!(
+        part.includes(Section::Kv) && part.includes(Section::Acl) && part.sections().len() == 2
+    );
     assert_eq!(part.mode(), RestoreMode::Replace);
-    assert_eq!(part.places(), [Text::default()]);
-    assert!(part.takes_key(b"any"));
+    assert_eq!(part.target_prefixes(), [Text::default()]);
+    assert!(part.includes_key(b"any"));
 
     let part = parse(&[("skip", "catalog, sessions"), ("mode", "merge")]).unwrap();
     let names: Vec<&str> = part.sections().iter().map(|it| it.name()).collect();
@@ -43,75 +48,66 @@ fn what_makes_sense_is_taken() {
 
     let part = parse(&[("kv-prefix", "a/"), ("into-prefix", "b/")]).unwrap();
     assert_eq!(part.sections().len(), 1);
-    assert!(part.takes_key(b"a/x") && !part.takes_key(b"b/x"));
-    assert_eq!(part.places(), [Text::from("b/")]);
+    assert!(part.includes_key(b"a/x") && !part.includes_key(b"b/x"));
+    assert_eq!(part.target_prefixes(), [Text::from("b/")]);
 
-    // One prefix inside of another adds nothing.
+    // A prefix that starts with another one is redundant.
     let nested = [("kv-prefix", "b"), ("kv-prefix", "a/b"), ("kv-prefix", "a"), ("kv-prefix", "a")];
     let part = parse(&nested).unwrap();
     assert_eq!(part.prefixes(), [Text::from("a"), Text::from("b")]);
 
     let part = parse(&[("only", "sessions")]).unwrap();
-    assert!(part.places().is_empty() && !part.takes_key(b"any"));
+    assert!(part.target_prefixes().is_empty() && !part.includes_key(b"any"));
 
-    // All keys, below a prefix of their own.
+    // All keys are restored under a new prefix.
     let part = parse(&[("kv-prefix", ""), ("into-prefix", "old/")]).unwrap();
-    assert!(part.takes_key(b"any"));
+    assert!(part.includes_key(b"any"));
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn rejects_invalid_parameters() {
     let cases: &[(&[(&str, &str)], &str)] = &[
-        (&[], "no part is named: give only, skip or kv-prefix"),
-        (&[("mode", "merge")], "no part is named: give only, skip or kv-prefix"),
-        (&[("only", "kv"), ("skip", "acl")], "only and skip can't both be given"),
-        (&[("only", "")], "unknown part \"\": there are catalog, sessions, acl, kv and queries"),
+        (&[], "no part selected: specify only, skip or kv-prefix"),
+        (&[("mode", "merge")], "no part selected: specify only, skip or kv-prefix"),
+        (&[("only", "kv"), ("skip", "acl")], "only and skip can't be combined"),
+        (&[("only", "")], "unknown part \"\": must be catalog, sessions, acl, kv or queries"),
         (
             &[("only", "kv,nodes")],
-            "unknown part \"nodes\": there are catalog, sessions, acl, kv and queries",
+            "unknown part \"nodes\": must be catalog, sessions, acl, kv or queries",
         ),
-        (
-            &[("skip", "KV")],
-            "unknown part \"KV\": there are catalog, sessions, acl, kv and queries",
-        ),
+        (&[("skip", "KV")], "unknown part \"KV\": must be catalog, sessions, acl, kv or queries"),
         (
             &[("skip", "catalog,sessions,acl,kv,queries")],
-            "nothing is left to restore when all parts are skipped",
+            "nothing to restore: all parts are skipped",
         ),
         (
             &[("only", "acl"), ("kv-prefix", "a")],
-            "kv-prefix is given, but kv is not among the parts that are restored",
+            "kv-prefix requires kv to be among the restored parts",
         ),
-        (
-            &[("only", "kv"), ("into-prefix", "a")],
-            "into-prefix takes the place of a kv-prefix, so exactly one must be given",
-        ),
-        (
-            &[("into-prefix", "a")],
-            "into-prefix takes the place of a kv-prefix, so exactly one must be given",
-        ),
+        (&[("only", "kv"), ("into-prefix", "a")], "into-prefix requires exactly one kv-prefix"),
+        (&[("into-prefix", "a")], "into-prefix requires exactly one kv-prefix"),
         (
             &[("kv-prefix", "a"), ("kv-prefix", "b"), ("into-prefix", "c")],
-            "into-prefix takes the place of a kv-prefix, so exactly one must be given",
+            "into-prefix requires exactly one kv-prefix",
         ),
         (
             &[("kv-prefix", "a"), ("into-prefix", "")],
-            "into-prefix is empty, so that replacing would remove all other keys: give mode=merge",
+            "an empty into-prefix would delete all other keys: specify mode=merge",
         ),
-        (&[("only", "kv"), ("mode", "add")], "unknown mode \"add\": it is replace or merge"),
+        (&[("only", "kv"), ("mode", "add")], "unknown mode \"add\": must be replace or merge"),
     ];
     for (parameters, error) in cases {
         assert_eq!(parse(parameters).unwrap_err(), *error, "{parameters:?}");
     }
     let many = vec![("kv-prefix", "a"); PART_PREFIXES_MAX + 1];
-    assert!(parse(&many).unwrap_err().starts_with("too many prefixes"));
+    assert!(parse(&many).unwrap_err().starts_with("too many kv-prefix"));
     let long = "a".repeat(PART_PREFIX_LEN_MAX + 1);
     assert!(parse(&[("kv-prefix", &long)]).is_err());
 }
 
-/// What a server wrote before there were parts is read, and what has none is still written so.
+/// A full restore has the same serialized form as in releases without partial restores.
 #[test]
-fn a_begin_without_a_part_is_written_as_it_was_before_there_were_parts() {
+fn full_restore_is_serialized_as_before() {
     let begin =
         RestoreBegin { id: Uuid::from_u128(7), last_index: 1000, snapshot_index: 3, part: None };
     let mut recorded = vec![0x93, 0xc4, 16];
@@ -121,7 +117,7 @@ fn a_begin_without_a_part_is_written_as_it_was_before_there_were_parts() {
     let read: RestoreBegin = rmp_serde::from_slice(&recorded).unwrap();
     assert_eq!(read, begin);
 
-    // One who knows no parts must not take it for a restore of everything.
+    // An older release must reject a partial restore instead of restoring everything.
     #[derive(Debug, serde::Deserialize)]
     #[allow(dead_code, reason = "only whether it can be read matters")]
     struct Before(Uuid, u64, u64);
@@ -134,13 +130,13 @@ fn a_begin_without_a_part_is_written_as_it_was_before_there_were_parts() {
 }
 
 #[test]
-fn what_makes_no_sense_is_not_read_either() {
-    let plain = Plain {
+fn rejects_invalid_serialized_parts() {
+    let serialized = SerializedPart {
         sections: BTreeSet::new(),
         prefixes: Vec::new(),
         into: None,
         mode: RestoreMode::Merge,
     };
-    let written = rmp_serde::to_vec(&plain).unwrap();
+    let written = rmp_serde::to_vec(&serialized).unwrap();
     assert!(rmp_serde::from_slice::<RestorePart>(&written).is_err());
 }

@@ -1,6 +1,6 @@
 use super::*;
 
-/// What an expression finds first in a text, by both dialects' rules if they agree.
+/// Returns the first match of an expression in a text.
 fn found(expression: &str, text: &str) -> Option<String> {
     let compiled = compile(expression.as_bytes());
     let compiled = compiled.unwrap_or_else(|error| panic!("{expression}: {error}"));
@@ -8,7 +8,7 @@ fn found(expression: &str, text: &str) -> Option<String> {
     Some(String::from_utf8_lossy(found.as_bytes()).into_owned())
 }
 
-/// Expression, text, what RE2 finds.
+/// Expressions, texts, and RE2's first match.
 const FOUND: &[(&str, &str, Option<&str>)] = &[
     ("", "abc", Some("")),
     ("b", "abc", Some("b")),
@@ -21,7 +21,7 @@ const FOUND: &[(&str, &str, Option<&str>)] = &[
     (r"\Qab\E+", "abb", Some("abb")),
     (r"a\Q\E+", "aa", Some("aa")),
     (r"\_\-\ \!", "_- !", Some("_- !")),
-    // braces that are no counts
+    // literal braces and repetition counts
     ("x{,5}", "x{,5}", Some("x{,5}")),
     ("x{,5}", "xxx", None),
     ("x{a}", "x{a}", Some("x{a}")),
@@ -65,7 +65,7 @@ const FOUND: &[(&str, &str, Option<&str>)] = &[
     ("[:alpha:]+", "xalp:", Some("alp:")),
     ("[[:alpha]+", "[:alp", Some("[:alp")),
     ("[é-ü]+", "aéôb", Some("éô")),
-    // ASCII alone
+    // ASCII-only classes
     (r"\d+", "٣4", Some("4")),
     (r"\w+", "é5", Some("5")),
     (r"\s+", "\u{a0} ", Some(" ")),
@@ -113,7 +113,7 @@ const FOUND: &[(&str, &str, Option<&str>)] = &[
     (r"\101\07", "A\x07", Some("A\x07")),
     (r"\a\f\v", "\x07\x0c\x0b", Some("\x07\x0c\x0b")),
     (r"\12", "\n", Some("\n")),
-    // places
+    // anchors
     (r"\Ab", "ab", None),
     (r"a\z", "a\n", None),
     ("a$", "a\n", None),
@@ -147,13 +147,13 @@ const FOUND: &[(&str, &str, Option<&str>)] = &[
 ];
 
 #[test]
-fn finds_what_re2_finds() {
+fn matches_like_re2() {
     for (expression, text, expected) in FOUND {
         assert_eq!(found(expression, text).as_deref(), *expected, "{expression} in {text:?}");
     }
 }
 
-/// Expression, and what the original says about it.
+/// Invalid expressions, and the original's error.
 const REFUSED: &[(&str, &str)] = &[
     ("(", "missing closing ): `(`"),
     ("(a", "missing closing ): `(a`"),
@@ -194,7 +194,7 @@ const REFUSED: &[(&str, &str)] = &[
     (r"\p{Grek}", r"invalid character class range: `\p{Grek}`"),
     (r"[\p{OldItalic}]", r"invalid character class range: `\p{OldItalic}`"),
     (r"\P{Unknown}", r"invalid character class range: `\P{Unknown}`"),
-    // younger than the original
+    // newer than the original
     (r"\p{Adlam}", r"invalid character class range: `\p{Adlam}`"),
     ("(?<n>a)", "invalid or unsupported Perl syntax: `(?<`"),
     (r"\p{greek}", r"invalid character class range: `\p{greek}`"),
@@ -226,7 +226,7 @@ const REFUSED: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn refuses_what_re2_refuses() {
+fn rejects_what_re2_rejects() {
     for (expression, expected) in REFUSED {
         let error = compile(expression.as_bytes()).expect_err(expression);
         assert_eq!(error.to_string(), format!("error parsing regexp: {expected}"), "{expression}");
@@ -236,14 +236,14 @@ fn refuses_what_re2_refuses() {
 }
 
 #[test]
-fn every_class_is_of_the_originals_time() {
+fn classes_are_those_of_unicode_8() {
     assert!(CATEGORIES.is_sorted() && SCRIPTS.is_sorted());
     let all: String = ('\0'..='\u{e0fff}').collect();
     for name in CATEGORIES.iter().chain(SCRIPTS) {
         assert!(compile(format!(r"[\p{{{name}}}]").as_bytes()).is_ok());
         let class = unicode_class(name).unwrap();
         let of_unicode_8 = Regex::new(&format!(r"[[{class}]&&\p{{age=8.0}}]")).unwrap();
-        // There are no halves of surrogate pairs.
+        // The surrogates' class is empty.
         assert_eq!(of_unicode_8.is_match(all.as_bytes()), *name != "Cs", "{name}");
     }
 }
@@ -258,20 +258,20 @@ fn groups_keep_their_numbers() {
 }
 
 #[test]
-fn is_bounded() {
+fn rejects_too_large_expressions() {
     let long = "a".repeat(EXPRESSION_MAX + 1);
     assert!(compile(long.as_bytes()).is_err());
     let deep = format!("{}a{}", "(".repeat(1000), ")".repeat(1000));
     assert!(compile(deep.as_bytes()).is_err());
     let at_the_limit = format!("{}a{}", "(".repeat(NESTING_MAX), ")".repeat(NESTING_MAX));
     assert!(compile(at_the_limit.as_bytes()).is_ok());
-    // Much to compile behind few characters.
+    // Short expressions that compile to large programs.
     let _ = compile(br"(\pL{30}){30}");
     assert!(compile(br"\pL{1000}\pL{1000}\pL{1000}\pL{1000}").is_err());
 }
 
 proptest::proptest! {
-    /// Whatever is read by RE2's rules is written so that the crate can read it.
+    /// The `regex` crate can parse the translation of any valid expression.
     #[test]
     fn translations_are_well_formed(expression in r"[a-c()\[\]{}*+?|.^$\\0-9:,<>PQEpLxdws&~iU-]{0,24}") {
         if let Ok(translated) = translate(&expression) {

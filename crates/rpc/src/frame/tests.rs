@@ -7,37 +7,37 @@ fn kind() -> impl Strategy<Value = Kind> {
 }
 
 #[test]
-fn a_length_that_was_told_is_not_believed() {
+fn a_declared_length_is_not_trusted() {
     let mut bytes = vec![1, 7, 0, 0, 0];
     bytes.extend_from_slice(&u32::MAX.to_le_bytes());
     assert_eq!(decode(&bytes), Err(FrameError::TooLong(u32::MAX)));
-    assert_eq!(decode(&[0; HEAD_SIZE]), Err(FrameError::Kind(0)));
+    assert_eq!(decode(&[0; HEADER_SIZE]), Err(FrameError::UnknownKind(0)));
 }
 
 #[test]
 fn unfinished_messages_are_bounded_in_number_length_and_sum() {
-    let room = Room::new(100);
-    let mut assembly = Assembly::new(60, Arc::clone(&room));
-    assembly.part(1, &[1; 60]).unwrap();
-    assert_eq!(assembly.part(1, &[1]), Err(FrameError::MessageTooLong(60)));
-    assert_eq!(assembly.part(2, &[2; 50]), Err(FrameError::NoRoom));
-    assert_eq!(assembly.last(3, &[3; 61]), Err(FrameError::MessageTooLong(60)));
+    let room = ByteBudget::new(100);
+    let mut assembly = Assembler::new(60, Arc::clone(&room));
+    assembly.add_part(1, &[1; 60]).unwrap();
+    assert_eq!(assembly.add_part(1, &[1]), Err(FrameError::MessageTooLong(60)));
+    assert_eq!(assembly.add_part(2, &[2; 50]), Err(FrameError::BudgetExceeded));
+    assert_eq!(assembly.finish(3, &[3; 61]), Err(FrameError::MessageTooLong(60)));
     drop(assembly);
     assert_eq!(room.taken(), 0);
 
-    let mut assembly = Assembly::new(60, Arc::clone(&room));
+    let mut assembly = Assembler::new(60, Arc::clone(&room));
     for id in 0..8 {
-        assembly.part(id, &[]).unwrap();
+        assembly.add_part(id, &[]).unwrap();
     }
-    assert_eq!(assembly.part(8, &[]), Err(FrameError::TooManyParted));
-    assert_eq!(assembly.last(0, &[5]), Ok(vec![5]));
-    assert_eq!(assembly.part(8, &[1]), Ok(()));
+    assert_eq!(assembly.add_part(8, &[]), Err(FrameError::TooManyPartial));
+    assert_eq!(assembly.finish(0, &[5]), Ok(vec![5]));
+    assert_eq!(assembly.add_part(8, &[1]), Ok(()));
     assert_eq!(room.taken(), 1);
 }
 
 proptest! {
     #[test]
-    fn what_goes_in_comes_out(kind in kind(), id: u32, payload: Vec<u8>, rest: Vec<u8>) {
+    fn encoding_round_trips(kind in kind(), id: u32, payload: Vec<u8>, rest: Vec<u8>) {
         let frame = Frame { kind, id, payload: &payload };
         let mut bytes = Vec::new();
         append(&mut bytes, frame);
@@ -50,7 +50,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_end_in_an_answer(bytes: Vec<u8>) {
+    fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
         let _ = decode(&bytes);
     }
 }

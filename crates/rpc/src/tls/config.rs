@@ -1,58 +1,58 @@
-//! The settings of TLS, and whether they make sense together.
+//! The TLS settings and their validation.
 
 use std::path::PathBuf;
 use std::str::FromStr;
 
 use super::TlsError;
 
-/// The settings of TLS. The default is none at all: everything in the clear, as the original starts.
+/// The TLS settings. By default all connections are unencrypted, as in the original.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Config {
-    /// PEM file of the authorities that sign members' certificates; it may hold several.
+    /// The PEM file with the authorities that sign members' certificates.
     pub ca_file: Option<PathBuf>,
-    /// PEM file of this agent's certificate, followed by those between it and the authority.
+    /// The PEM file with this agent's certificate, followed by the intermediate ones.
     pub cert_file: Option<PathBuf>,
-    /// PEM file of the certificate's private key.
+    /// The PEM file with the certificate's private key.
     pub key_file: Option<PathBuf>,
-    /// Whether listeners demand TLS and a certificate that an authority signed.
+    /// Whether listeners require TLS and a certificate signed by an authority of `ca_file`.
     pub verify_incoming: bool,
-    /// Whether calls to servers use TLS and check that an authority signed the server's certificate.
+    /// Whether calls to servers use TLS and verify the chain of the server's certificate.
     pub verify_outgoing: bool,
-    /// Whether the certificate of a server must be valid for `server.<datacenter>.<domain>`. Implies `verify_outgoing`.
+    /// Whether the certificate of a server must be valid for `server.<datacenter>.<domain>`.
+    /// Implies `verify_outgoing`.
     pub verify_server_hostname: bool,
-    /// The name that servers' certificates must be valid for, unless `verify_server_hostname` says which.
+    /// The name that servers' certificates must be valid for. `verify_server_hostname` takes
+    /// precedence.
     pub server_name: Option<String>,
     /// This node's datacenter.
     pub datacenter: String,
-    /// The domain under which servers are named; a dot at its end doesn't matter.
+    /// The DNS domain in the names of servers, with or without a final dot.
     pub domain: String,
-    /// The oldest version of TLS that is spoken.
+    /// The minimum TLS version.
     pub min_version: MinVersion,
-    /// Whether this agent is a server, so that members call it.
+    /// Whether this agent is a server, which other members call.
     pub server: bool,
     /// Whether this agent listens for HTTPS.
     pub https: bool,
 }
 
-/// An oldest version of TLS. Nothing before 1.2 is ever spoken.
+/// A minimum TLS version. Versions before 1.2 are not supported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MinVersion {
-    /// The original's default. Taken as 1.2.
+    /// The original's default. Treated as 1.2.
     Tls10,
-    /// Taken as 1.2.
+    /// Treated as 1.2.
     Tls11,
     /// TLS 1.2, the default.
     #[default]
     Tls12,
-    /// TLS 1.3 alone.
+    /// TLS 1.3.
     Tls13,
 }
 
-/// No version of TLS has this name.
+/// The text is not a TLS version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "unknown tls_min_version {0:?}; tls12 and tls13 are known, tls10 and tls11 are taken as tls12"
-)]
+#[error("invalid tls_min_version {0:?}: expected tls12 or tls13")]
 pub struct UnknownVersion(String);
 
 impl FromStr for MinVersion {
@@ -75,98 +75,96 @@ impl Config {
         self.verify_outgoing || self.verify_server_hostname
     }
 
-    /// The name that a server of this datacenter has in its certificate.
-    pub(super) fn server_of(&self, datacenter: &str) -> String {
+    /// The name in the certificates of a datacenter's servers.
+    pub(super) fn server_certificate_name(&self, datacenter: &str) -> String {
         let domain = self.domain.trim_end_matches('.');
         format!("server.{datacenter}.{domain}")
     }
 
-    /// Whether the settings may start, and what about them deserves a warning. Looks at no file.
+    /// Validates the settings without reading the files, and returns warnings.
     ///
-    /// The rule: whoever sets one half of TLS gets the other half or an error, never a silent connection in the clear.
-    /// A certificate without any check is let through, because a cluster that moves to TLS has to accept it before it demands it.
-    pub(super) fn judge(&self) -> Result<Vec<String>, TlsError> {
+    /// Settings that enable only one half of TLS are an error, because the other half would silently
+    /// be unencrypted. A certificate without any verification is valid: a cluster that migrates to
+    /// TLS has to accept it before it requires it.
+    pub(super) fn check(&self) -> Result<Vec<String>, TlsError> {
         let (ca, cert, key) =
             (self.ca_file.is_some(), self.cert_file.is_some(), self.key_file.is_some());
         let pair = cert && key;
         let outgoing = self.verifies_outgoing();
-        // The original looks at verify_incoming where a TLS listener is opened, and nowhere else.
+        // As in the original, verify_incoming matters only for TLS listeners.
         let incoming = self.verify_incoming && (self.server || self.https);
         let outgoing_flag =
             if self.verify_outgoing { "verify_outgoing" } else { "verify_server_hostname" };
-        let half = |text: String| Err(TlsError::HalfConfigured(text));
+        let inconsistent = |text: String| Err(TlsError::Inconsistent(text));
 
         if cert != key {
             let (set, missing) =
                 if cert { ("cert_file", "key_file") } else { ("key_file", "cert_file") };
-            return half(format!(
-                "{set} is set and {missing} is not: without both of them nothing could be encrypted with this certificate"
-            ));
+            return inconsistent(format!("{set} is set without {missing}: set both or neither"));
         }
         if incoming && !ca {
-            return half("VerifyIncoming set, and no CA certificate provided!".to_owned());
+            return inconsistent("VerifyIncoming set, and no CA certificate provided!".to_owned());
         }
         if incoming && !pair {
-            return half("VerifyIncoming set, and no Cert/Key pair provided!".to_owned());
+            return inconsistent("VerifyIncoming set, and no Cert/Key pair provided!".to_owned());
         }
         if outgoing && !ca {
-            return half("VerifyOutgoing set, and no CA certificate provided!".to_owned());
+            return inconsistent("VerifyOutgoing set, and no CA certificate provided!".to_owned());
         }
         if self.https && !pair {
-            return half(
-                "ports.https is set, and no Cert/Key pair provided: HTTPS can't be served without cert_file and key_file"
+            return inconsistent(
+                "ports.https is set without cert_file and key_file: HTTPS requires a certificate"
                     .to_owned(),
             );
         }
         if incoming && !outgoing {
-            return half(
-                "verify_incoming is set and verify_outgoing is not: this agent's own calls to servers would be in the clear"
+            return inconsistent(
+                "verify_incoming is set without verify_outgoing: this agent's calls to servers would be unencrypted"
                     .to_owned(),
             );
         }
         if self.server && outgoing && !pair {
-            return half(format!(
-                "{outgoing_flag} is set on a server without cert_file and key_file: calls to this server would be in the clear"
+            return inconsistent(format!(
+                "{outgoing_flag} is set on a server without cert_file and key_file: calls to this server would be unencrypted"
             ));
         }
         if ca && !self.verify_incoming && !outgoing {
-            return half(
-                "ca_file is set, and neither verify_incoming nor verify_outgoing is: nothing would be checked against it, and calls between members would be in the clear"
+            return inconsistent(
+                "ca_file is set without verify_incoming or verify_outgoing: it would have no effect, and calls between members would be unencrypted"
                     .to_owned(),
             );
         }
 
         let mut warnings = Vec::new();
-        // With verify_outgoing it is what everybody is told to set everywhere.
+        // Together with verify_outgoing it is the recommended setting for all agents.
         if self.verify_incoming && !incoming && !outgoing {
             warnings.push(
-                "verify_incoming has no effect: this agent has no TLS listener, and its calls to servers are in the clear"
+                "verify_incoming has no effect: this agent has no TLS listener, and its calls to servers are unencrypted"
                     .to_owned(),
             );
         }
         if pair && !self.verify_incoming && !outgoing {
-            let accepted = if self.server { ", though TLS is accepted" } else { "" };
+            let accepted = if self.server { ", although TLS is accepted" } else { "" };
             warnings.push(format!(
-                "neither verify_incoming nor verify_outgoing is set: calls between members are in the clear{accepted}"
+                "neither verify_incoming nor verify_outgoing is set: calls between members are unencrypted{accepted}"
             ));
         }
         if self.server && outgoing && !self.verify_incoming {
             warnings.push(
-                "verify_incoming is not set: members may still call this server in the clear"
-                    .to_owned(),
+                "verify_incoming is not set: members may call this server without TLS".to_owned(),
             );
         }
         if self.server_name.is_some() && !outgoing {
             warnings.push("server_name has no effect without verify_outgoing".to_owned());
         }
-        let asked = match self.min_version {
+        let outdated = match self.min_version {
             MinVersion::Tls10 => Some("tls10"),
             MinVersion::Tls11 => Some("tls11"),
             MinVersion::Tls12 | MinVersion::Tls13 => None,
         };
-        if let Some(asked) = asked {
+        if let Some(version) = outdated {
             warnings.push(format!(
-                "tls_min_version {asked} is taken as tls12, the oldest version that is spoken"
+                "tls_min_version {version} is treated as tls12, the oldest supported version"
             ));
         }
         Ok(warnings)

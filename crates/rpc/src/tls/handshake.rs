@@ -1,4 +1,4 @@
-//! Handshakes: how a stream becomes a TLS stream, within bounds of time and number.
+//! TLS handshakes, limited in time and number.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,114 +14,110 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{PeerIdentity, Tls};
 
-/// How long a handshake may take, in either direction.
+/// The timeout of a handshake, as client and as server.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Handshakes of one kind that may be on their way at the same time.
-/// Each costs some 20 kB, and an honest one takes milliseconds.
+/// The number of concurrent incoming handshakes of one kind. Each uses about 20 kB, and normally
+/// takes milliseconds.
 pub(super) const HANDSHAKES_MAX: usize = 512;
 
-/// A stream inside of TLS, whichever side began it.
+/// A TLS stream, as client or as server.
 pub type Stream<T> = tokio_rustls::TlsStream<T>;
 
-/// Why there is no TLS stream.
+/// Why a TLS handshake failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HandshakeError {
-    /// It took too long.
+    /// It exceeded [`HANDSHAKE_TIMEOUT`].
     #[error("TLS handshake timed out")]
     TimedOut,
-    /// So many others came meanwhile that this one, the oldest, had to go.
-    #[error("TLS handshake gave way to newer ones")]
-    Displaced,
-    /// The datacenter can't be part of a name.
-    #[error("{0:?} can't be the name in a certificate")]
+    /// It was the oldest one when the maximum number was exceeded.
+    #[error("TLS handshake aborted: too many in progress")]
+    Evicted,
+    /// The name of the datacenter is not valid in a host name.
+    #[error("{0:?} is not a valid server name")]
     Name(String),
-    /// The other side doesn't speak TLS as we do, or a certificate was refused, by us or by them.
-    #[error("TLS handshake failed: {}", x509::reason_of(.0).unwrap_or_else(|| .0.to_string()))]
+    /// The peers share no TLS version, or one of them rejected the other's certificate.
+    #[error("TLS handshake failed: {}", x509::io_reason(.0).unwrap_or_else(|| .0.to_string()))]
     Failed(#[source] io::Error),
-    /// Reading the files anew took away what this needs.
-    #[error("TLS is not configured for this any more")]
-    Gone,
+    /// A reload has removed the certificate or the authorities.
+    #[error("TLS is no longer configured")]
+    NotConfigured,
 }
 
-/// Takes TLS connections.
+/// Accepts TLS connections.
 #[derive(Clone, Debug)]
-pub struct Incoming {
+pub struct Acceptor {
     tls: Tls,
-    face: Face,
+    endpoint: Endpoint,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Face {
+enum Endpoint {
     Rpc,
     Https,
 }
 
-impl Incoming {
+impl Acceptor {
     pub(super) fn rpc(tls: Tls) -> Self {
-        let face = Face::Rpc;
-        Self { tls, face }
+        Self { tls, endpoint: Endpoint::Rpc }
     }
 
     pub(super) fn https(tls: Tls) -> Self {
-        let face = Face::Https;
-        Self { tls, face }
+        Self { tls, endpoint: Endpoint::Https }
     }
 
-    /// Performs a handshake with a client, and says who that is.
+    /// Performs a handshake with a client, and returns the stream and the client's identity.
     ///
-    /// If more of them come at a time than are bounded, the oldest is given up:
-    /// whoever is slow, or pretends to be, gives way to whoever is quick.
+    /// If there are too many concurrent handshakes, the oldest is aborted, so that slow or malicious
+    /// clients don't lock out others.
     ///
     /// # Errors
-    /// When there is no TLS stream in the end; the connection is closed then.
+    /// If the handshake fails. The connection is closed in that case.
     pub async fn accept<T>(&self, stream: T) -> Result<(Stream<T>, PeerIdentity), HandshakeError>
     where
         T: AsyncRead + AsyncWrite + Unpin,
     {
         let (config, handshakes) = self.parts();
-        let config = config.ok_or(HandshakeError::Gone)?;
-        let turn = handshakes.enter();
+        let config = config.ok_or(HandshakeError::NotConfigured)?;
+        let permit = handshakes.acquire();
         let handshake = TlsAcceptor::from(config).accept(stream);
         let stream = tokio::select! {
             biased;
-            () = turn.displaced() => return Err(HandshakeError::Displaced),
+            () = permit.evicted() => return Err(HandshakeError::Evicted),
             done = timeout(HANDSHAKE_TIMEOUT, handshake) => done
                 .map_err(|_| HandshakeError::TimedOut)?
                 .map_err(HandshakeError::Failed)?,
         };
-        let identity = PeerIdentity::of(stream.get_ref().1.peer_certificates());
+        let identity = PeerIdentity::from_chain(stream.get_ref().1.peer_certificates());
         Ok((Stream::Server(stream), identity))
     }
 
     fn parts(&self) -> (Option<Arc<ServerConfig>>, &Arc<Handshakes>) {
         let current = self.tls.0.current.load();
-        match self.face {
-            Face::Rpc => (current.incoming.clone(), &self.tls.0.rpc_handshakes),
-            Face::Https => (current.https.clone(), &self.tls.0.https_handshakes),
+        match self.endpoint {
+            Endpoint::Rpc => (current.rpc_server.clone(), &self.tls.0.rpc_handshakes),
+            Endpoint::Https => (current.https_server.clone(), &self.tls.0.https_handshakes),
         }
     }
 }
 
-/// Makes TLS connections to servers.
-///
-/// How many at a time is bounded by whoever calls: each call has its own stream already.
+/// Opens TLS connections to servers. The caller limits their number.
 #[derive(Clone, Debug)]
-pub struct Outgoing {
+pub struct Connector {
     tls: Tls,
 }
 
-impl Outgoing {
+impl Connector {
     pub(super) fn new(tls: Tls) -> Self {
         Self { tls }
     }
 
-    /// Performs a handshake with a server of this datacenter, and says who that is.
-    /// The chain of its certificate is checked always, its name as configured.
+    /// Performs a handshake with a server of this datacenter, and returns the stream and the
+    /// server's identity. The certificate's chain is always verified, its name as configured.
     ///
     /// # Errors
-    /// When there is no TLS stream in the end; the connection is closed then.
+    /// If the handshake fails. The connection is closed in that case.
     pub async fn connect<T>(
         &self,
         stream: T,
@@ -130,15 +126,15 @@ impl Outgoing {
     where
         T: AsyncRead + AsyncWrite + Unpin,
     {
-        let config = self.tls.0.current.load().outgoing.clone();
-        let config = config.ok_or(HandshakeError::Gone)?;
-        let name = self.tls.0.config.server_of(datacenter);
+        let config = self.tls.0.current.load().client.clone();
+        let config = config.ok_or(HandshakeError::NotConfigured)?;
+        let name = self.tls.0.config.server_certificate_name(datacenter);
         let name = match ServerName::try_from(name.clone()) {
             Ok(name) => name,
             Err(_) if self.tls.0.config.verify_server_hostname => {
                 return Err(HandshakeError::Name(name));
             }
-            // Nobody checks it; an address is a name that isn't sent.
+            // The name isn't verified. An address is not sent to the server (SNI).
             Err(_) => ServerName::IpAddress(IpAddr::V4(Ipv4Addr::from([0, 0, 0, 0]))),
         };
         let handshake = TlsConnector::from(config).connect(name, stream);
@@ -146,66 +142,66 @@ impl Outgoing {
             .await
             .map_err(|_| HandshakeError::TimedOut)?
             .map_err(HandshakeError::Failed)?;
-        let identity = PeerIdentity::of(stream.get_ref().1.peer_certificates());
+        let identity = PeerIdentity::from_chain(stream.get_ref().1.peer_certificates());
         Ok((Stream::Client(stream), identity))
     }
 }
 
-/// The handshakes of one kind that are on their way, oldest first.
+/// The incoming handshakes of one kind, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Handshakes {
-    open: Mutex<Open>,
+    pending: Mutex<Pending>,
 }
 
 #[derive(Debug, Default)]
-struct Open {
-    next: u64,
-    turns: BTreeMap<u64, Arc<Notify>>,
+struct Pending {
+    next_id: u64,
+    handshakes: BTreeMap<u64, Arc<Notify>>,
 }
 
 impl Handshakes {
-    fn enter(self: &Arc<Self>) -> Turn {
-        let displaced = Arc::new(Notify::new());
+    fn acquire(self: &Arc<Self>) -> HandshakePermit {
+        let evicted = Arc::new(Notify::new());
         let mut open = self.lock();
-        if open.turns.len() >= HANDSHAKES_MAX
-            && let Some((_, oldest)) = open.turns.pop_first()
+        if open.handshakes.len() >= HANDSHAKES_MAX
+            && let Some((_, oldest)) = open.handshakes.pop_first()
         {
-            // Stored if it isn't waiting yet, so it can't be missed.
+            // Stores the notification if the handshake doesn't wait for it yet.
             oldest.notify_one();
         }
-        let number = open.next;
-        open.next += 1;
-        open.turns.insert(number, Arc::clone(&displaced));
+        let id = open.next_id;
+        open.next_id += 1;
+        open.handshakes.insert(id, Arc::clone(&evicted));
         drop(open);
-        Turn { handshakes: Arc::clone(self), number, displaced }
+        HandshakePermit { handshakes: Arc::clone(self), id, evicted }
     }
 
     #[cfg(test)]
     pub(super) fn open(&self) -> usize {
-        self.lock().turns.len()
+        self.lock().handshakes.len()
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Open> {
-        // No code that could panic runs under it.
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> std::sync::MutexGuard<'_, Pending> {
+        // No code that can panic runs while the lock is held.
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The right to be one of the handshakes.
-struct Turn {
+/// The permit of a handshake; dropping it releases the slot.
+struct HandshakePermit {
     handshakes: Arc<Handshakes>,
-    number: u64,
-    displaced: Arc<Notify>,
+    id: u64,
+    evicted: Arc<Notify>,
 }
 
-impl Turn {
-    async fn displaced(&self) {
-        self.displaced.notified().await;
+impl HandshakePermit {
+    async fn evicted(&self) {
+        self.evicted.notified().await;
     }
 }
 
-impl Drop for Turn {
+impl Drop for HandshakePermit {
     fn drop(&mut self) {
-        self.handshakes.lock().turns.remove(&self.number);
+        self.handshakes.lock().handshakes.remove(&self.id);
     }
 }

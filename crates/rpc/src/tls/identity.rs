@@ -1,31 +1,32 @@
-//! Who is at the other end of a TLS connection.
+//! The identity of a TLS peer.
 
 use rustls::client::verify_server_name;
 use rustls::server::ParsedCertificate;
 use rustls_pki_types::{CertificateDer, ServerName};
 
-/// Who is at the other end of a TLS connection, as far as its certificate tells.
-/// The certificate, if there is one, was signed by an authority of `ca_file`.
+/// The identity of a TLS peer: its verified certificate, if it has one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerIdentity {
     certificate: Option<CertificateDer<'static>>,
 }
 
 impl PeerIdentity {
-    /// Of the chain that a handshake has verified.
-    pub(super) fn of(chain: Option<&[CertificateDer<'_>]>) -> Self {
+    /// Creates the identity from the chain that the handshake has verified.
+    pub(super) fn from_chain(chain: Option<&[CertificateDer<'_>]>) -> Self {
         Self {
             certificate: chain.and_then(|chain| chain.first()).map(|end| end.clone().into_owned()),
         }
     }
 
-    /// Whether the peer has shown a certificate.
+    /// Whether the peer has a certificate.
     pub fn is_authenticated(&self) -> bool {
         self.certificate.is_some()
     }
 
     /// Whether the peer's certificate is valid for `server.<datacenter>.<domain>`.
-    /// Certificates of client agents are signed by the same authority; the name is what only servers have.
+    ///
+    /// The same authority signs the certificates of client agents, so only the name identifies a
+    /// server.
     pub fn is_server_of(&self, datacenter: &str, domain: &str) -> bool {
         let Some(certificate) = &self.certificate else {
             return false;

@@ -1,4 +1,4 @@
-//! What the files hold, and what is wrong with it.
+//! Reads and validates the files with certificates and keys.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,28 +16,29 @@ use x509::{Authorities, Certificate};
 
 use super::Config;
 
-/// Why an agent can't speak TLS as configured.
+/// Why TLS can't be configured.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// The settings contradict each other, or leave in the clear what they seem to protect.
+    /// The settings are inconsistent, or would leave connections unencrypted that they seem to
+    /// protect.
     #[error("{0}")]
-    HalfConfigured(String),
-    /// A file can't be used.
+    Inconsistent(String),
+    /// A file is invalid.
     #[error("{setting} {}: {problem}", file.display())]
     File {
-        /// The setting that names it.
+        /// The setting that names the file.
         setting: &'static str,
-        /// The file.
+        /// The path of the file.
         file: PathBuf,
         /// What is wrong with it.
         problem: FileProblem,
     },
-    /// The expected name of servers is none.
-    #[error("server_name {0:?} can't be the name in a certificate")]
+    /// The setting `server_name` is not a valid name.
+    #[error("invalid server_name {0:?}")]
     ServerName(String),
-    /// The cryptography doesn't do what was asked of it.
-    #[error("TLS can't be set up: {0}")]
+    /// The TLS library rejected the configuration.
+    #[error("cannot set up TLS: {0}")]
     Cryptography(String),
 }
 
@@ -48,22 +49,22 @@ pub enum FileProblem {
     /// It can't be read.
     #[error("{0}")]
     Unreadable(#[source] io::Error),
-    /// It is larger than any such file.
+    /// It exceeds the size limit.
     #[error("larger than {FILE_BYTES_MAX} bytes")]
     TooLarge,
-    /// It doesn't hold what it should.
+    /// It doesn't contain the expected PEM sections.
     #[error("{0}")]
     Pem(#[source] PemError),
-    /// A certificate in it is none.
-    #[error("certificate {number} in it can't be used: {why}")]
+    /// A certificate in it is invalid.
+    #[error("invalid certificate {number}: {why}")]
     Certificate {
-        /// Which one, from 1.
+        /// The position in the file, from 1.
         number: usize,
-        /// What is wrong.
+        /// The reason.
         why: String,
     },
-    /// The key in it is of no kind that can be used.
-    #[error("the key in it can't be used: {0}")]
+    /// The private key is invalid or of an unsupported type.
+    #[error("unsupported private key: {0}")]
     Key(String),
     /// The key belongs to another certificate.
     #[error("the key doesn't match the certificate in {}", .0.display())]
@@ -76,15 +77,15 @@ impl TlsError {
     }
 }
 
-/// What the files hold.
+/// The contents of the configured files.
 pub(super) struct Material {
     pub(super) roots: Option<Authorities>,
-    pub(super) own: Option<Own>,
+    pub(super) identity: Option<Identity>,
     authorities: Vec<CertificateDer<'static>>,
 }
 
 /// This agent's certificate with its key.
-pub(super) struct Own {
+pub(super) struct Identity {
     pub(super) resolver: Arc<dyn ResolvesServerCert>,
     pub(super) client_resolver: Arc<dyn ResolvesClientCert>,
     chain: Vec<CertificateDer<'static>>,
@@ -105,71 +106,72 @@ impl Material {
             roots = Some(store);
         }
         let own = match (&config.cert_file, &config.key_file) {
-            (Some(cert), Some(key)) => Some(Own::read(cert, key, provider)?),
+            (Some(cert), Some(key)) => Some(Identity::read(cert, key, provider)?),
             _ => None,
         };
-        Ok(Self { roots, own, authorities })
+        Ok(Self { roots, identity: own, authorities })
     }
 
-    /// What starts, but will make others refuse this agent now or soon.
-    pub(super) fn doubts(&self, config: &Config, now: UnixTime) -> Vec<String> {
-        let mut doubts = Vec::new();
-        let mut judge_dates = |setting: &str, file: &Option<PathBuf>, der: &[u8]| {
+    /// Returns warnings about certificates that other members will reject.
+    pub(super) fn warnings(&self, config: &Config, now: UnixTime) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let mut check_validity = |setting: &str, file: &Option<PathBuf>, der: &[u8]| {
             let Some(file) = file else { return };
             let file = file.display();
             match Certificate::read(der) {
                 Some(read) if read.not_after < now.as_secs() => {
-                    doubts.push(format!("{setting} {file}: the certificate has expired"))
+                    warnings.push(format!("{setting} {file}: the certificate has expired"))
                 }
                 Some(read) if read.not_before > now.as_secs() => {
-                    doubts.push(format!("{setting} {file}: the certificate is not valid yet"))
+                    warnings.push(format!("{setting} {file}: the certificate is not valid yet"))
                 }
                 Some(_) => {}
-                None => doubts
-                    .push(format!("{setting} {file}: the dates of the certificate can't be read")),
+                None => warnings.push(format!(
+                    "{setting} {file}: cannot read the certificate's validity period"
+                )),
             }
         };
         for authority in &self.authorities {
-            judge_dates("ca_file", &config.ca_file, authority);
+            check_validity("ca_file", &config.ca_file, authority);
         }
-        let Some((own, cert_file)) = self.own.as_ref().zip(config.cert_file.as_ref()) else {
-            return doubts;
+        let Some((own, cert_file)) = self.identity.as_ref().zip(config.cert_file.as_ref()) else {
+            return warnings;
         };
         let Some((end, between)) = own.chain.split_first() else {
-            return doubts;
+            return warnings;
         };
-        judge_dates("cert_file", &config.cert_file, end);
+        check_validity("cert_file", &config.cert_file, end);
 
         let Ok(parsed) = ParsedCertificate::try_from(end) else {
-            return doubts;
+            return warnings;
         };
         let file = cert_file.display();
         if let (Some(roots), Some(ca)) = (&self.roots, &config.ca_file) {
-            // Its own dates have been judged.
+            // Its validity period was checked above.
             let is_valid = Certificate::read(end).is_some_and(|it| it.is_valid_at(now.as_secs()));
             if is_valid && let Err(why) = roots.verify_server(end, between, now) {
-                doubts.push(format!(
-                    "cert_file {file}: members that trust {} alone will refuse this certificate: {}",
+                warnings.push(format!(
+                    "cert_file {file}: members that trust only {} will reject this certificate: {}",
                     ca.display(),
                     x509::reason(&why)
                 ));
             }
         }
         if config.server && config.verify_server_hostname {
-            let name = config.server_of(&config.datacenter);
+            let name = config.server_certificate_name(&config.datacenter);
             let valid = ServerName::try_from(name.as_str())
                 .is_ok_and(|name| verify_server_name(&parsed, &name).is_ok());
             if !valid {
-                doubts.push(format!(
-                    "cert_file {file}: members that verify the host name will refuse this certificate, since it is not valid for {name}"
+                warnings.push(format!(
+                    "cert_file {file}: members with verify_server_hostname will reject this certificate: it is not valid for {name}"
                 ));
             }
         }
-        doubts
+        warnings
     }
 }
 
-impl Own {
+impl Identity {
     fn read(cert: &Path, key: &Path, provider: &CryptoProvider) -> Result<Self, TlsError> {
         let chain = certificates("cert_file", cert)?;
         for (place, certificate) in chain.iter().enumerate() {
@@ -187,7 +189,7 @@ impl Own {
             .map_err(|why| bad_key(FileProblem::Key(why.to_string())))?;
         let certified = CertifiedKey::new(chain.clone(), signer);
         match certified.keys_match() {
-            // Some keys can't tell.
+            // Some providers don't expose the public key.
             Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)) => {}
             Err(_) => return Err(bad_key(FileProblem::Mismatch(cert.to_owned()))),
         }
@@ -219,7 +221,7 @@ fn bad_certificate(setting: &'static str, file: &Path, place: usize, why: &Error
     }
 }
 
-/// A whole file, if it isn't too large to be one of certificates.
+/// Reads a file of limited size.
 fn read(setting: &'static str, file: &Path) -> Result<Vec<u8>, TlsError> {
     let bad = |problem| TlsError::File { setting, file: file.to_owned(), problem };
     let unreadable = |why| bad(FileProblem::Unreadable(why));

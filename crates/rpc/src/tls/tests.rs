@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use testkit::{Authority, Dates, Pair};
+use testkit::{Authority, CertificateFiles, Validity};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::time::Instant;
 
@@ -16,15 +16,15 @@ fn settings() -> Config {
     Config { datacenter: "dc1".to_owned(), domain: "consul.".to_owned(), ..Config::default() }
 }
 
-/// A server with all of TLS.
-fn server(authority: &Authority, pair: &Pair) -> Config {
+/// Returns the configuration of a server with all TLS settings enabled.
+fn server(authority: &Authority, pair: &CertificateFiles) -> Config {
     Config { server: true, verify_incoming: true, ..client(authority, pair) }
 }
 
 /// A client agent that calls servers.
-fn client(authority: &Authority, pair: &Pair) -> Config {
+fn client(authority: &Authority, pair: &CertificateFiles) -> Config {
     Config {
-        ca_file: Some(authority.file()),
+        ca_file: Some(authority.ca_file()),
         cert_file: Some(pair.certificate.clone()),
         key_file: Some(pair.key.clone()),
         verify_outgoing: true,
@@ -32,14 +32,14 @@ fn client(authority: &Authority, pair: &Pair) -> Config {
     }
 }
 
-/// What the two ends of a handshake come to. The client sends a byte, because with TLS 1.3 it
-/// learns only afterwards whether it was let in.
-async fn meet(
+/// Runs a handshake and returns the outcome at both ends. The client sends a byte, because with
+/// TLS 1.3 it learns only after the handshake whether it was accepted.
+async fn run_handshake(
     from: &Tls,
     to: &Tls,
 ) -> (Result<PeerIdentity, String>, Result<PeerIdentity, String>) {
     let (near, far) = duplex(64 << 10);
-    let (outgoing, incoming) = (from.outgoing().unwrap(), to.incoming().unwrap());
+    let (outgoing, incoming) = (from.connector().unwrap(), to.acceptor().unwrap());
     let calls = async {
         let (mut stream, peer) = outgoing.connect(near, "dc1").await?;
         stream.write_all(b"?").await.map_err(HandshakeError::Failed)?;
@@ -60,8 +60,8 @@ async fn meet(
 }
 
 #[test]
-fn half_of_tls_is_refused_with_what_would_be_in_the_clear() {
-    // Which of: ca, cert, key, verify_incoming, verify_outgoing, verify_server_hostname, server, https.
+fn incomplete_tls_settings_are_rejected() {
+    // The letters select: ca, cert, key, verify_incoming, verify_outgoing, verify_server_hostname, server, https.
     let config = |letters: &str| {
         let has = |letter| letters.contains(letter);
         let file = |letter| has(letter).then(|| PathBuf::from("f"));
@@ -80,10 +80,10 @@ fn half_of_tls_is_refused_with_what_would_be_in_the_clear() {
     // The table of `docs/tls.md`. An error, warnings, or neither.
     type Verdict = Result<&'static [&'static str], &'static str>;
     let cases: &[(&str, Verdict)] = &[
-        // Nothing of it.
+        // No TLS.
         ("", Ok(&[])),
         ("S", Ok(&[])),
-        // All of it.
+        // Full TLS.
         ("acki o S", Ok(&[])),
         ("ackin S", Ok(&[])),
         ("ackino SH", Ok(&[])),
@@ -101,103 +101,83 @@ fn half_of_tls_is_refused_with_what_would_be_in_the_clear() {
         ("o", Err("VerifyOutgoing set, and no CA certificate provided!")),
         ("cko S", Err("VerifyOutgoing set, and no CA certificate provided!")),
         ("n", Err("VerifyOutgoing set, and no CA certificate provided!")),
-        // A client without HTTPS has no listener that verify_incoming could be about.
+        // A client without HTTPS has no listener to which verify_incoming could apply.
         (
             "i",
             Ok(&[
-                "verify_incoming has no effect: this agent has no TLS listener, and its calls to servers are in the clear",
+                "verify_incoming has no effect: this agent has no TLS listener, and its calls to servers are unencrypted",
             ]),
         ),
         (
             "ai",
             Ok(&[
-                "verify_incoming has no effect: this agent has no TLS listener, and its calls to servers are in the clear",
+                "verify_incoming has no effect: this agent has no TLS listener, and its calls to servers are unencrypted",
             ]),
         ),
         ("aio", Ok(&[])),
-        // Half of a pair.
-        (
-            "c",
-            Err(
-                "cert_file is set and key_file is not: without both of them nothing could be encrypted with this certificate",
-            ),
-        ),
-        (
-            "acio S",
-            Err(
-                "cert_file is set and key_file is not: without both of them nothing could be encrypted with this certificate",
-            ),
-        ),
-        (
-            "k H",
-            Err(
-                "key_file is set and cert_file is not: without both of them nothing could be encrypted with this certificate",
-            ),
-        ),
-        // One direction.
+        // A certificate without its key, or the reverse.
+        ("c", Err("cert_file is set without key_file: set both or neither")),
+        ("acio S", Err("cert_file is set without key_file: set both or neither")),
+        ("k H", Err("key_file is set without cert_file: set both or neither")),
+        // Verification in one direction only.
         (
             "acki S",
             Err(
-                "verify_incoming is set and verify_outgoing is not: this agent's own calls to servers would be in the clear",
+                "verify_incoming is set without verify_outgoing: this agent's calls to servers would be unencrypted",
             ),
         ),
         (
             "acki H",
             Err(
-                "verify_incoming is set and verify_outgoing is not: this agent's own calls to servers would be in the clear",
+                "verify_incoming is set without verify_outgoing: this agent's calls to servers would be unencrypted",
             ),
         ),
         (
             "ao S",
             Err(
-                "verify_outgoing is set on a server without cert_file and key_file: calls to this server would be in the clear",
+                "verify_outgoing is set on a server without cert_file and key_file: calls to this server would be unencrypted",
             ),
         ),
         (
             "an S",
             Err(
-                "verify_server_hostname is set on a server without cert_file and key_file: calls to this server would be in the clear",
+                "verify_server_hostname is set on a server without cert_file and key_file: calls to this server would be unencrypted",
             ),
         ),
-        (
-            "acko S",
-            Ok(&["verify_incoming is not set: members may still call this server in the clear"]),
-        ),
-        // An authority that nobody asks.
+        ("acko S", Ok(&["verify_incoming is not set: members may call this server without TLS"])),
+        // An unused CA.
         (
             "a",
             Err(
-                "ca_file is set, and neither verify_incoming nor verify_outgoing is: nothing would be checked against it, and calls between members would be in the clear",
+                "ca_file is set without verify_incoming or verify_outgoing: it would have no effect, and calls between members would be unencrypted",
             ),
         ),
         (
             "ack S",
             Err(
-                "ca_file is set, and neither verify_incoming nor verify_outgoing is: nothing would be checked against it, and calls between members would be in the clear",
+                "ca_file is set without verify_incoming or verify_outgoing: it would have no effect, and calls between members would be unencrypted",
             ),
         ),
         // HTTPS, and the first step of a cluster that moves to TLS.
         (
             "H",
-            Err(
-                "ports.https is set, and no Cert/Key pair provided: HTTPS can't be served without cert_file and key_file",
-            ),
+            Err("ports.https is set without cert_file and key_file: HTTPS requires a certificate"),
         ),
         (
             "ck H",
             Ok(&[
-                "neither verify_incoming nor verify_outgoing is set: calls between members are in the clear",
+                "neither verify_incoming nor verify_outgoing is set: calls between members are unencrypted",
             ]),
         ),
         (
             "ck S",
             Ok(&[
-                "neither verify_incoming nor verify_outgoing is set: calls between members are in the clear, though TLS is accepted",
+                "neither verify_incoming nor verify_outgoing is set: calls between members are unencrypted, although TLS is accepted",
             ]),
         ),
     ];
     for (letters, verdict) in cases {
-        let judged = config(letters).judge().map_err(|why| why.to_string());
+        let judged = config(letters).check().map_err(|why| why.to_string());
         match (judged, verdict) {
             (Ok(warnings), Ok(expected)) => assert_eq!(warnings, *expected, "{letters}"),
             (Err(why), Err(expected)) => assert_eq!(why, *expected, "{letters}"),
@@ -207,15 +187,15 @@ fn half_of_tls_is_refused_with_what_would_be_in_the_clear() {
 }
 
 #[test]
-fn old_versions_are_raised_and_said() {
+fn outdated_versions_are_raised_with_a_warning() {
     let config = |text: &str| Config { min_version: text.parse().unwrap(), ..settings() };
     for (text, warned) in [("tls10", true), ("tls11", true), ("tls12", false), ("tls13", false)] {
-        let warnings = config(text).judge().unwrap();
+        let warnings = config(text).check().unwrap();
         assert_eq!(
             warnings,
             warned
                 .then(|| format!(
-                    "tls_min_version {text} is taken as tls12, the oldest version that is spoken"
+                    "tls_min_version {text} is treated as tls12, the oldest supported version"
                 ))
                 .into_iter()
                 .collect::<Vec<_>>()
@@ -223,7 +203,7 @@ fn old_versions_are_raised_and_said() {
     }
     assert!("ssl3".parse::<MinVersion>().is_err());
     let warnings = Config { server_name: Some("x".to_owned()), ..settings() };
-    assert_eq!(warnings.judge().unwrap(), ["server_name has no effect without verify_outgoing"]);
+    assert_eq!(warnings.check().unwrap(), ["server_name has no effect without verify_outgoing"]);
 }
 
 #[test]
@@ -231,7 +211,7 @@ fn errors_name_the_file_and_what_is_wrong_with_it() {
     let authority = Authority::new();
     let pair = authority.sign("n1", SERVER);
     let other = authority.sign("n2", SERVER);
-    let room = authority.room();
+    let room = authority.directory();
     let junk = room.join("junk");
     fs::write(&junk, "no certificate").unwrap();
     let bad = room.join("bad");
@@ -264,14 +244,14 @@ fn errors_name_the_file_and_what_is_wrong_with_it() {
         (
             Config { ca_file: Some(bad.clone()), ..good.clone() },
             format!(
-                "ca_file {}: certificate 1 in it can't be used: invalid peer certificate: BadEncoding",
+                "ca_file {}: invalid certificate 1: invalid peer certificate: BadEncoding",
                 bad.display()
             ),
         ),
         (
             Config { cert_file: Some(bad.clone()), ..good.clone() },
             format!(
-                "cert_file {}: certificate 1 in it can't be used: invalid peer certificate: it can't be read (BadEncoding): make a new one",
+                "cert_file {}: invalid certificate 1: invalid peer certificate: the certificate is malformed (BadEncoding): create a new one",
                 bad.display()
             ),
         ),
@@ -293,7 +273,7 @@ fn errors_name_the_file_and_what_is_wrong_with_it() {
         ),
         (
             Config { server_name: Some("a b".to_owned()), ..good.clone() },
-            "server_name \"a b\" can't be the name in a certificate".to_owned(),
+            "invalid server_name \"a b\"".to_owned(),
         ),
     ];
     for (config, text) in cases {
@@ -301,48 +281,50 @@ fn errors_name_the_file_and_what_is_wrong_with_it() {
     }
     let why = Tls::load(Config { key_file: Some(bad_key.clone()), ..good });
     let why = why.unwrap_err().to_string();
-    let start = format!("key_file {}: the key in it can't be used: ", bad_key.display());
+    let start = format!("key_file {}: unsupported private key: ", bad_key.display());
     assert!(why.starts_with(&start), "{why}");
 }
 
-/// What is said of a certificate that another authority of the same name has signed.
+/// The error for a certificate that was signed by another CA of the same name.
 fn foreign_to(authority: &Authority, name: &str) -> String {
     format!(
-        "invalid peer certificate: \"CN={name}\" was signed by an authority that calls itself \"CN=test authority\", and not by the one of that name among the authorities of {}: add its authority there, or use a certificate of the one that is there",
-        authority.file().display()
+        "invalid peer certificate: \"CN={name}\" names \"CN=test authority\" as its issuer, but was not signed by the authority of that name among the authorities of {}: add the one that signed it, or use a certificate from the trusted one",
+        authority.ca_file().display()
     )
 }
 
 #[test]
-fn what_others_will_refuse_is_told_beforehand() {
+fn warns_of_certificates_that_peers_will_reject() {
     let authority = Authority::new();
-    let doubts = |config: &Config| {
+    let warnings_of = |config: &Config| {
         let material = Material::read(config, &provider()).unwrap();
-        material.doubts(config, UnixTime::now())
+        material.warnings(config, UnixTime::now())
     };
     let pair = authority.sign("good", SERVER);
-    assert_eq!(doubts(&server(&authority, &pair)), [""; 0]);
+    assert_eq!(warnings_of(&server(&authority, &pair)), [""; 0]);
 
-    for (dates, what) in [(Dates::Expired, "has expired"), (Dates::Later, "is not valid yet")] {
-        let pair = authority.sign_for("dated", SERVER, dates);
+    for (dates, what) in
+        [(Validity::Expired, "has expired"), (Validity::NotYetValid, "is not valid yet")]
+    {
+        let pair = authority.sign_with_validity("dated", SERVER, dates);
         let file = pair.certificate.display();
         assert_eq!(
-            doubts(&server(&authority, &pair)),
+            warnings_of(&server(&authority, &pair)),
             [format!("cert_file {file}: the certificate {what}")]
         );
     }
 
-    let stranger = Authority::new().sign("n", SERVER);
-    // Its folder is gone with its authority.
-    assert!(Material::read(&server(&authority, &stranger), &provider()).is_err());
+    let untrusted = Authority::new().sign("n", SERVER);
+    // Dropping the authority removes its directory.
+    assert!(Material::read(&server(&authority, &untrusted), &provider()).is_err());
     let foreign = Authority::new();
-    let stranger = foreign.sign("n", SERVER);
+    let untrusted = foreign.sign("n", SERVER);
     assert_eq!(
-        doubts(&server(&authority, &stranger)),
+        warnings_of(&server(&authority, &untrusted)),
         [format!(
-            "cert_file {}: members that trust {} alone will refuse this certificate: {}",
-            stranger.certificate.display(),
-            authority.file().display(),
+            "cert_file {}: members that trust only {} will reject this certificate: {}",
+            untrusted.certificate.display(),
+            authority.ca_file().display(),
             foreign_to(&authority, "n"),
         )]
     );
@@ -350,9 +332,9 @@ fn what_others_will_refuse_is_told_beforehand() {
     let nameless = authority.sign("client", &["n7"]);
     let config = Config { verify_server_hostname: true, ..server(&authority, &nameless) };
     assert_eq!(
-        doubts(&config),
+        warnings_of(&config),
         [format!(
-            "cert_file {}: members that verify the host name will refuse this certificate, since it is not valid for server.dc1.consul",
+            "cert_file {}: members with verify_server_hostname will reject this certificate: it is not valid for server.dc1.consul",
             nameless.certificate.display(),
         )]
     );
@@ -361,47 +343,47 @@ fn what_others_will_refuse_is_told_beforehand() {
 #[tokio::test]
 async fn both_ends_check_the_chain() {
     let (ours, theirs) = (Authority::new(), Authority::new());
-    let (pair, stranger) = (ours.sign("n1", &["n1"]), theirs.sign("n2", &["n2"]));
+    let (pair, untrusted) = (ours.sign("n1", &["n1"]), theirs.sign("n2", &["n2"]));
     let good = Tls::load(server(&ours, &pair)).unwrap();
 
-    let (calls, takes) = meet(&good, &good).await;
+    let (calls, takes) = run_handshake(&good, &good).await;
     assert!(calls.unwrap().is_authenticated());
     assert!(takes.unwrap().is_authenticated());
 
-    // Its server's certificate was signed by somebody else.
-    let other = Tls::load(server(&theirs, &stranger)).unwrap();
-    let (calls, takes) = meet(&good, &other).await;
+    // The server's certificate was signed by another CA.
+    let other = Tls::load(server(&theirs, &untrusted)).unwrap();
+    let (calls, takes) = run_handshake(&good, &other).await;
     assert_eq!(calls.unwrap_err(), format!("TLS handshake failed: {}", foreign_to(&ours, "n2")));
     assert!(takes.is_err());
 
-    // It trusts the server, which doesn't trust it.
-    let caller = Config { ca_file: Some(ours.file()), ..client(&theirs, &stranger) };
-    let (calls, takes) = meet(&Tls::load(caller).unwrap(), &good).await;
+    // The client trusts the server, but the server doesn't trust the client.
+    let caller = Config { ca_file: Some(ours.ca_file()), ..client(&theirs, &untrusted) };
+    let (calls, takes) = run_handshake(&Tls::load(caller).unwrap(), &good).await;
     assert!(calls.is_err());
     assert_eq!(takes.unwrap_err(), format!("TLS handshake failed: {}", foreign_to(&ours, "n2")));
 
-    // It has nothing to show.
+    // The client has no certificate.
     let caller = Config { cert_file: None, key_file: None, ..client(&ours, &pair) };
     let caller = Tls::load(caller).unwrap();
-    let (calls, takes) = meet(&caller, &good).await;
+    let (calls, takes) = run_handshake(&caller, &good).await;
     assert!(calls.is_err());
     assert_eq!(
         takes.unwrap_err(),
-        "TLS handshake failed: the other side shows no certificate, which is demanded here: give it one"
+        "TLS handshake failed: the peer sent no certificate, but one is required: configure a certificate there"
     );
 
-    // A server that doesn't ask lets it in.
+    // A server that requests no certificate accepts it.
     let lenient = Config { verify_incoming: false, ..server(&ours, &pair) };
-    let (calls, takes) = meet(&caller, &Tls::load(lenient.clone()).unwrap()).await;
+    let (calls, takes) = run_handshake(&caller, &Tls::load(lenient.clone()).unwrap()).await;
     assert!(calls.is_ok());
     assert!(!takes.unwrap().is_authenticated());
-    // And so does one that asks whom it could let speak Raft.
+    // So does a server that requests one only to authorize Raft connections.
     let asking = Config { verify_server_hostname: true, ..lenient };
     let asking = Tls::load(asking).unwrap();
-    let (calls, takes) = meet(&caller, &asking).await;
+    let (calls, takes) = run_handshake(&caller, &asking).await;
     assert!(calls.is_ok());
     assert!(!takes.unwrap().is_server_of("dc1", "consul"));
-    let (calls, takes) = meet(&good, &asking).await;
+    let (calls, takes) = run_handshake(&good, &asking).await;
     assert!(calls.is_ok());
     assert!(takes.unwrap().is_authenticated());
 }
@@ -410,12 +392,12 @@ async fn both_ends_check_the_chain() {
 async fn expired_certificates_are_refused() {
     let authority = Authority::new();
     let good = Tls::load(server(&authority, &authority.sign("n1", SERVER))).unwrap();
-    let old = authority.sign_for("n2", SERVER, Dates::Expired);
+    let old = authority.sign_with_validity("n2", SERVER, Validity::Expired);
     let old = Tls::load(server(&authority, &old)).unwrap();
-    let (calls, _) = meet(&good, &old).await;
+    let (calls, _) = run_handshake(&good, &old).await;
     let why = calls.unwrap_err();
     assert!(why.contains("has expired on"), "{why}");
-    let (_, takes) = meet(&old, &good).await;
+    let (_, takes) = run_handshake(&old, &good).await;
     let why = takes.unwrap_err();
     assert!(why.contains("has expired on"), "{why}");
 }
@@ -440,17 +422,17 @@ async fn names_are_checked_as_configured() {
         (caller(true, None), true, false),
         (caller(false, Some("n1")), true, false),
         (caller(false, Some("n2")), false, true),
-        // The host name goes before.
+        // Host name verification takes precedence.
         (caller(true, Some("n2")), true, false),
     ];
     for (caller, takes_named, takes_nameless) in cases {
-        let (calls, _) = meet(&caller, &named_server).await;
+        let (calls, _) = run_handshake(&caller, &named_server).await;
         assert_eq!(calls.is_ok(), takes_named, "{caller:?} {calls:?}");
-        let (calls, _) = meet(&caller, &nameless_server).await;
+        let (calls, _) = run_handshake(&caller, &nameless_server).await;
         assert_eq!(calls.is_ok(), takes_nameless, "{caller:?} {calls:?}");
     }
 
-    let (calls, takes) = meet(&caller(false, None), &named_server).await;
+    let (calls, takes) = run_handshake(&caller(false, None), &named_server).await;
     let (server, client) = (calls.unwrap(), takes.unwrap());
     assert!(server.is_server_of("dc1", "consul"));
     assert!(server.is_server_of("DC1", "consul."));
@@ -462,51 +444,51 @@ async fn names_are_checked_as_configured() {
 
     // A datacenter that can't be part of a name.
     let (near, _far) = duplex(1);
-    let outgoing = caller(true, None).outgoing().unwrap();
+    let outgoing = caller(true, None).connector().unwrap();
     let why = outgoing.connect(near, "a b").await.unwrap_err();
-    assert_eq!(why.to_string(), "\"server.a b.consul\" can't be the name in a certificate");
+    assert_eq!(why.to_string(), "\"server.a b.consul\" is not a valid server name");
 }
 
 #[tokio::test]
-async fn new_files_hold_for_new_connections() {
+async fn reloaded_files_apply_to_new_connections() {
     let authority = Authority::new();
     let pair = authority.sign("n1", &["n1"]);
     let config = Config { verify_server_hostname: true, ..server(&authority, &pair) };
     let tls = Tls::load(config).unwrap();
-    let incoming = tls.incoming().unwrap();
-    assert!(meet(&tls, &tls).await.0.is_err());
+    let incoming = tls.acceptor().unwrap();
+    assert!(run_handshake(&tls, &tls).await.0.is_err());
 
-    // Half of a new pair: what was in use stays.
+    // If only half of the pair is replaced, the old pair stays in use.
     let key = fs::read(&pair.key).unwrap();
     authority.sign("n1", SERVER);
     let new_key = fs::read(&pair.key).unwrap();
     fs::write(&pair.key, key).unwrap();
     let why = tls.reload().unwrap_err().to_string();
     assert!(why.contains("the key doesn't match"), "{why}");
-    assert!(meet(&tls, &tls).await.0.is_err());
+    assert!(run_handshake(&tls, &tls).await.0.is_err());
 
     fs::write(&pair.key, new_key).unwrap();
     tls.reload().unwrap();
-    assert!(meet(&tls, &tls).await.0.is_ok());
+    assert!(run_handshake(&tls, &tls).await.0.is_ok());
 
-    // What was handed out before uses the new ones as well.
+    // Handles from before the reload use the new files too.
     let (near, far) = duplex(64 << 10);
-    let outgoing = tls.outgoing().unwrap();
+    let outgoing = tls.connector().unwrap();
     let (calls, takes) = tokio::join!(outgoing.connect(near, "dc1"), incoming.accept(far));
     assert!(calls.is_ok() && takes.is_ok());
 
-    fs::remove_file(authority.file()).unwrap();
+    fs::remove_file(authority.ca_file()).unwrap();
     assert!(tls.reload().is_err());
-    assert!(meet(&tls, &tls).await.0.is_ok());
+    assert!(run_handshake(&tls, &tls).await.0.is_ok());
 }
 
 #[tokio::test]
-async fn other_files_hold_for_new_connections() {
+async fn changed_paths_apply_to_new_connections() {
     let authority = Authority::new();
     let pair = authority.sign("n1", &["n1"]);
     let config = Config { verify_server_hostname: true, ..server(&authority, &pair) };
     let tls = Tls::load(config.clone()).unwrap();
-    assert!(meet(&tls, &tls).await.0.is_err());
+    assert!(run_handshake(&tls, &tls).await.0.is_err());
 
     let other = authority.sign("n2", SERVER);
     let moved = Config {
@@ -516,9 +498,9 @@ async fn other_files_hold_for_new_connections() {
     };
     let half = Config { key_file: None, ..moved.clone() };
     assert!(tls.reload_from(&half).is_err());
-    assert!(meet(&tls, &tls).await.0.is_err());
+    assert!(run_handshake(&tls, &tls).await.0.is_err());
     tls.reload_from(&moved).unwrap();
-    assert!(meet(&tls, &tls).await.0.is_ok());
+    assert!(run_handshake(&tls, &tls).await.0.is_ok());
 }
 
 #[tokio::test]
@@ -530,8 +512,8 @@ async fn the_oldest_version_is_as_configured() {
     let old: &[&SupportedProtocolVersion] = &[&version::TLS12];
     for (min_version, taken) in [("tls10", true), ("tls12", true), ("tls13", false)] {
         let tls = Config { min_version: min_version.parse().unwrap(), ..config.clone() };
-        let incoming = Tls::load(tls).unwrap().incoming().unwrap();
-        // A client that knows nothing newer, and shows its certificate.
+        let incoming = Tls::load(tls).unwrap().acceptor().unwrap();
+        // A client that supports no newer version, and presents its certificate.
         let client = client_config(&material, &config, &provider(), old);
         let connector = tokio_rustls::TlsConnector::from(client.unwrap().unwrap());
         let (near, far) = duplex(64 << 10);
@@ -551,14 +533,14 @@ async fn a_handshake_that_never_ends_is_cut_off() {
     let tls = Tls::load(server(&authority, &authority.sign("n1", SERVER))).unwrap();
     let begun = Instant::now();
     let (near, far) = duplex(64);
-    let why = tls.incoming().unwrap().accept(far).await.unwrap_err();
+    let why = tls.acceptor().unwrap().accept(far).await.unwrap_err();
     assert!(matches!(why, HandshakeError::TimedOut), "{why}");
     assert_eq!(begun.elapsed(), HANDSHAKE_TIMEOUT);
     drop(near);
 
     let begun = Instant::now();
     let (near, far) = duplex(4096);
-    let outgoing = tls.outgoing().unwrap();
+    let outgoing = tls.connector().unwrap();
     let why = outgoing.connect(near, "dc1").await.unwrap_err();
     assert!(matches!(why, HandshakeError::TimedOut), "{why}");
     assert_eq!(begun.elapsed(), HANDSHAKE_TIMEOUT);
@@ -566,12 +548,12 @@ async fn a_handshake_that_never_ends_is_cut_off() {
 }
 
 #[tokio::test]
-async fn what_is_no_tls_is_refused() {
+async fn non_tls_input_is_rejected() {
     let authority = Authority::new();
     let tls = Tls::load(server(&authority, &authority.sign("n1", SERVER))).unwrap();
     let (mut near, far) = duplex(4096);
     near.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
-    let why = tls.incoming().unwrap().accept(far).await.unwrap_err();
+    let why = tls.acceptor().unwrap().accept(far).await.unwrap_err();
     assert!(matches!(why, HandshakeError::Failed(_)), "{why}");
 }
 
@@ -585,38 +567,38 @@ async fn slow_handshakes_give_way_to_quick_ones() {
     for number in 0..handshake::HANDSHAKES_MAX + more {
         let (near, far) = duplex(64);
         held.push(near);
-        let incoming = tls.incoming().unwrap();
+        let incoming = tls.acceptor().unwrap();
         slow.spawn(async move { (number, incoming.accept(far).await.map(|_| ())) });
         tokio::task::yield_now().await;
     }
     for _ in 0..more {
         let (number, outcome) = slow.join_next().await.unwrap().unwrap();
         assert!(number < more, "{number}");
-        assert!(matches!(outcome, Err(HandshakeError::Displaced)));
+        assert!(matches!(outcome, Err(HandshakeError::Evicted)));
     }
-    // All places are taken, and an honest client gets in at once.
+    // All handshake slots are taken, yet a well-behaved client connects immediately.
     let begun = Instant::now();
-    let (_, takes) = meet(&tls, &tls).await;
+    let (_, takes) = run_handshake(&tls, &tls).await;
     takes.unwrap();
     assert!(begun.elapsed() < Duration::from_secs(1));
     slow.shutdown().await;
     assert_eq!(tls.0.rpc_handshakes.open(), 0);
 }
 
-/// What a plain `openssl req -x509` makes, for all members: the certificate is its own authority.
+/// All members share one self-signed certificate, as created by a plain `openssl req -x509`.
 #[tokio::test]
 async fn members_share_a_certificate_that_is_its_own_authority() {
     let shared = Authority::new();
-    let pair = Pair { certificate: shared.file(), key: shared.key_file() };
+    let pair = CertificateFiles { certificate: shared.ca_file(), key: shared.ca_key_file() };
     let tls = Tls::load(server(&shared, &pair)).unwrap();
-    let (calls, takes) = meet(&tls, &tls).await;
+    let (calls, takes) = run_handshake(&tls, &tls).await;
     assert!(calls.unwrap().is_authenticated());
     assert!(takes.unwrap().is_authenticated());
 
-    // Another one of the same name is not this one.
+    // A different certificate with the same name is rejected.
     let other = Authority::new();
-    let pair = Pair { certificate: other.file(), key: other.key_file() };
+    let pair = CertificateFiles { certificate: other.ca_file(), key: other.ca_key_file() };
     let other = Tls::load(server(&other, &pair)).unwrap();
-    let (calls, _) = meet(&tls, &other).await;
+    let (calls, _) = run_handshake(&tls, &other).await;
     assert!(calls.unwrap_err().contains("invalid peer certificate"));
 }

@@ -1,10 +1,10 @@
-//! Requests and messages of the log.
+//! Tests of requests and Raft messages.
 
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use model::Error;
-use rpc::{CallError, Calls as _, Hop, Refusal, Request, Response};
+use rpc::{CallError, Hop, Request, Response, RpcClient as _, ServerError};
 
 use crate::member::{Listening, get, pool, put, server, until, value};
 
@@ -27,11 +27,14 @@ async fn a_refusal_keeps_its_kind() {
     let listening = Listening::start().await;
     let request = Request::Read(model::AclList.into(), rpc::ReadOptions::default());
     let refused = pool().call(&listening.server, Hop::First, request).await;
-    assert_eq!(refused.unwrap_err(), CallError::Refused(Refusal::Failed(Error::PermissionDenied)));
+    assert_eq!(
+        refused.unwrap_err(),
+        CallError::Server(ServerError::Failed(Error::PermissionDenied))
+    );
 }
 
 #[tokio::test]
-async fn long_messages_go_both_ways_and_keep_nobody_waiting() {
+async fn long_messages_in_both_directions_do_not_block_other_calls() {
     let listening = Listening::start().await;
     let pool = pool();
     let long = format!("long/{}", 20 << 20);
@@ -44,16 +47,16 @@ async fn long_messages_go_both_ways_and_keep_nobody_waiting() {
     pool.call(&listening.server, Hop::First, write).await.unwrap();
     let write = put("k", vec![1; 9 << 20]);
     let refused = pool.call(&listening.server, Hop::First, write).await;
-    assert!(matches!(refused, Err(CallError::Refused(Refusal::Failed(Error::Invalid(_))))));
+    assert!(matches!(refused, Err(CallError::Server(ServerError::Failed(Error::Invalid(_))))));
 }
 
 #[tokio::test]
-async fn messages_of_the_log_have_their_own_connection() {
+async fn raft_messages_have_their_own_connection() {
     let listening = Listening::start().await;
     let pool = pool();
     for size in [0, 1, 65_536, 65_537, 256 << 10, 5 << 20] {
         let answer = pool
-            .log_message(listening.server.address, "s1", Bytes::from(vec![1; size]))
+            .send_raft_message(listening.server.address, "s1", Bytes::from(vec![1; size]))
             .await
             .unwrap();
         let size = u64::try_from(size).unwrap();
@@ -62,7 +65,7 @@ async fn messages_of_the_log_have_their_own_connection() {
 }
 
 #[tokio::test]
-async fn what_cannot_connect_was_not_sent() {
+async fn a_connect_failure_is_reported_as_not_sent() {
     let mut listening = Listening::start().await;
     let address = listening.server.address;
     listening.stop().await;
@@ -75,7 +78,7 @@ async fn what_cannot_connect_was_not_sent() {
 }
 
 #[tokio::test]
-async fn who_goes_away_is_waited_for_no_more() {
+async fn a_dropped_call_is_cancelled_on_the_server() {
     let listening = Listening::start().await;
     let (pool, echo) = (pool(), &listening.member.0);
     let mut call = pool.call(&listening.server, Hop::First, get("k", 1));

@@ -2,9 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod adversity;
 mod calls;
+mod docs;
+mod faults;
 mod member;
-mod page;
 mod snapshots;
 mod suite;

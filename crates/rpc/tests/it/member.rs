@@ -1,4 +1,4 @@
-//! A member that listens and answers from a script of its own.
+//! A test server with scripted responses.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,45 +7,48 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use model::{Answer, Command, Error, KvEntry, KvGet, KvOp, KvParts, KvVerb, Question, Reply, Text};
+use model::{
+    Command, CommandResponse, Error, KvEntry, KvGet, KvOp, KvParts, KvVerb, ReadRequest,
+    ReadResponse, Text,
+};
 use rpc::tls::Tls;
 use rpc::{
-    Answered, ByteStream, Calls as _, Hop, Listener, ListenerConfig, Meta, Pool, PoolConfig,
-    ReadOptions, Refusal, Request, Response, RestoreOptions, Restored, Save, SaveOptions, Serve,
-    ServerAddress, StreamError, WriteOptions, byte_stream,
+    ByteStream, Hop, Listener, ListenerConfig, Meta, Pool, PoolConfig, ReadOptions, Request,
+    Response, RestoreOptions, RestoreSummary, RpcClient as _, RpcHandler, SaveOptions,
+    ServerAddress, ServerError, SnapshotStream, StreamError, WithMeta, WriteOptions, byte_stream,
 };
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
-/// Answers by what is asked: a key's value is its own name, `long/N` is N bytes long, an index waits for a wake-up, and so does a write of the key `slow`.
+/// State of the test server. A key's value is its name, and `long/N` has N bytes. Blocking reads and writes of the key `slow` wait for a wake-up.
 #[derive(Debug, Default)]
 pub(crate) struct Echo {
-    /// Requests that wait.
+    /// Number of blocked requests.
     pub(crate) waiting: AtomicUsize,
-    /// Commands that were carried out.
+    /// Number of applied commands.
     pub(crate) writes: AtomicUsize,
-    /// Wakes those who wait.
+    /// Wakes the blocked requests.
     pub(crate) wake: Notify,
-    /// Pieces of snapshots that were handed out.
+    /// Number of snapshot chunks sent.
     pub(crate) pieces: AtomicUsize,
 }
 
-struct Waits(Arc<Echo>);
+struct WaitGuard(Arc<Echo>);
 
-impl Waits {
+impl WaitGuard {
     fn new(echo: &Arc<Echo>) -> Self {
         echo.waiting.fetch_add(1, Ordering::SeqCst);
         Self(Arc::clone(echo))
     }
 }
 
-impl Drop for Waits {
+impl Drop for WaitGuard {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
-/// The member's answering side.
+/// The request handler of the test server.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Member(pub(crate) Arc<Echo>);
 
@@ -60,22 +63,26 @@ fn entry(key: &Text) -> KvEntry {
     KvEntry::new(&KvParts { key, value: &value, modify_index: 7, ..KvParts::default() })
 }
 
-impl Serve for Member {
-    fn serve(&self, _: Hop, request: Request) -> BoxFuture<'static, Result<Response, Refusal>> {
+impl RpcHandler for Member {
+    fn handle(
+        &self,
+        _: Hop,
+        request: Request,
+    ) -> BoxFuture<'static, Result<Response, ServerError>> {
         let echo = Arc::clone(&self.0);
         Box::pin(async move {
             match request {
-                Request::Read(Question::KvGet(KvGet { key }), options) => {
+                Request::Read(ReadRequest::KvGet(KvGet { key }), options) => {
                     if options.index > 0 {
-                        let _waits = Waits::new(&echo);
+                        let _guard = WaitGuard::new(&echo);
                         let _ = tokio::time::timeout(options.wait, echo.wake.notified()).await;
                     }
                     assert_ne!(key, Text::from("panic"), "as the test asks for");
                     if key == *"never" {
                         std::future::pending::<()>().await;
                     }
-                    Ok(Response::Read(Answered {
-                        answer: Answer::KvGet(Some(entry(&key))),
+                    Ok(Response::Read(WithMeta {
+                        response: ReadResponse::KvGet(Some(entry(&key))),
                         meta: Meta {
                             index: options.index + 1,
                             known_leader: true,
@@ -85,26 +92,30 @@ impl Serve for Member {
                 }
                 Request::Write(Command::Kv(op), _) => {
                     if op.key == *"slow" {
-                        let _waits = Waits::new(&echo);
+                        let _guard = WaitGuard::new(&echo);
                         echo.wake.notified().await;
                     }
                     echo.writes.fetch_add(1, Ordering::SeqCst);
-                    Ok(Response::Write(Reply::Applied(true)))
+                    Ok(Response::Write(CommandResponse::Applied(true)))
                 }
                 Request::Ping => Ok(Response::Ping),
                 Request::Read(..) | Request::Write(..) | Request::Operate(..) => {
-                    Err(Refusal::Failed(Error::PermissionDenied))
+                    Err(ServerError::Failed(Error::PermissionDenied))
                 }
             }
         })
     }
 
-    /// Without a token, endless pieces; the token `short` gets three and the end, `bad` a failure after one.
-    fn save(&self, _: Hop, options: SaveOptions) -> BoxFuture<'static, Result<Save, Refusal>> {
+    /// Sends endless chunks without a token, three for the token `short`, and one followed by an error for `bad`.
+    fn save(
+        &self,
+        _: Hop,
+        options: SaveOptions,
+    ) -> BoxFuture<'static, Result<SnapshotStream, ServerError>> {
         let echo = Arc::clone(&self.0);
         Box::pin(async move {
             if options.token == *"refused" {
-                return Err(Refusal::Failed(Error::PermissionDenied));
+                return Err(ServerError::Failed(Error::PermissionDenied));
             }
             let (sender, archive) = byte_stream();
             tokio::spawn(async move {
@@ -125,33 +136,33 @@ impl Serve for Member {
                 }
             });
             let meta = Meta { index: 42, ..Meta::default() };
-            Ok(Save { meta, archive })
+            Ok(SnapshotStream { meta, archive })
         })
     }
 
-    /// Counts the bytes; the token `early` is answered after the first piece.
+    /// Counts the bytes. For the token `early` it responds after the first chunk.
     fn restore(
         &self,
         _: Hop,
         options: RestoreOptions,
         mut archive: ByteStream,
-    ) -> BoxFuture<'static, Result<Restored, Refusal>> {
+    ) -> BoxFuture<'static, Result<RestoreSummary, ServerError>> {
         Box::pin(async move {
             let mut size = 0;
             while let Some(piece) = archive.next().await {
                 match piece {
                     Ok(piece) => size += piece.len() as u64,
-                    Err(error) => return Err(Refusal::Failed(Error::Invalid(error.0))),
+                    Err(error) => return Err(ServerError::Failed(Error::Invalid(error.0))),
                 }
                 if options.token == *"early" {
-                    return Err(Refusal::Failed(Error::invalid("no archive at all")));
+                    return Err(ServerError::Failed(Error::invalid("no archive at all")));
                 }
             }
-            Ok(Restored { skipped: vec![("bytes".to_owned(), size)] })
+            Ok(RestoreSummary { skipped: vec![("bytes".to_owned(), size)] })
         })
     }
 
-    fn log_message(&self, message: Bytes) -> BoxFuture<'static, Bytes> {
+    fn raft_message(&self, message: Bytes) -> BoxFuture<'static, Bytes> {
         Box::pin(async move {
             let length = u64::try_from(message.len()).unwrap();
             Bytes::copy_from_slice(&length.to_le_bytes())
@@ -201,7 +212,7 @@ pub(crate) fn pool() -> Pool {
 
 pub(crate) fn get(key: &str, index: u64) -> Request {
     let options = ReadOptions { index, wait: Duration::from_secs(300), ..ReadOptions::default() };
-    Request::Read(Question::KvGet(KvGet { key: key.into() }), options)
+    Request::Read(ReadRequest::KvGet(KvGet { key: key.into() }), options)
 }
 
 pub(crate) fn put(key: &str, value: Vec<u8>) -> Request {
@@ -209,14 +220,15 @@ pub(crate) fn put(key: &str, value: Vec<u8>) -> Request {
     Request::Write(Command::Kv(op), WriteOptions::default())
 }
 
-/// The value that a server gives for a key.
+/// Reads the value of a key from a server.
 pub(crate) async fn value(pool: &Pool, server: &ServerAddress, key: &str) -> Vec<u8> {
     let answer = pool.call(server, Hop::First, get(key, 0)).await.unwrap();
     value_of(answer)
 }
 
 pub(crate) fn value_of(response: Response) -> Vec<u8> {
-    let Response::Read(Answered { answer: Answer::KvGet(Some(entry)), .. }) = response else {
+    let Response::Read(WithMeta { response: ReadResponse::KvGet(Some(entry)), .. }) = response
+    else {
         panic!("another answer: {response:?}")
     };
     entry.value().to_vec()

@@ -1,19 +1,19 @@
-//! Snapshots on connections of their own.
+//! Tests of snapshot streams, which use dedicated connections.
 
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use model::Error;
 use rpc::{
-    ByteStream, CallError, Calls as _, Hop, Refusal, RestoreOptions, SaveOptions, StreamError,
-    byte_stream,
+    ByteStream, CallError, Hop, RestoreOptions, RpcClient as _, SaveOptions, ServerError,
+    StreamError, byte_stream,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::member::{Listening, pool, server, until};
 
-fn wish(token: &str) -> SaveOptions {
+fn save_options(token: &str) -> SaveOptions {
     SaveOptions { token: token.into(), ..SaveOptions::default() }
 }
 
@@ -30,31 +30,31 @@ async fn read(mut archive: ByteStream) -> Result<usize, StreamError> {
 }
 
 #[tokio::test]
-async fn a_snapshot_arrives_whole_or_says_so() {
+async fn a_snapshot_arrives_complete_or_fails() {
     let listening = Listening::start().await;
     let pool = pool();
-    let save = pool.save(&listening.server, Hop::First, wish("short"));
+    let save = pool.save(&listening.server, Hop::First, save_options("short"));
     let save = save.await.unwrap();
     assert_eq!(save.meta.index, 42);
     assert_eq!(read(save.archive).await, Ok(300_000));
-    let save = pool.save(&listening.server, Hop::First, wish("bad"));
+    let save = pool.save(&listening.server, Hop::First, save_options("bad"));
     let failed = read(save.await.unwrap().archive).await;
     assert_eq!(failed, Err(StreamError("the disk is gone".to_owned())));
-    let refused = pool.save(&listening.server, Hop::First, wish("refused"));
+    let refused = pool.save(&listening.server, Hop::First, save_options("refused"));
     assert_eq!(
         refused.await.unwrap_err(),
-        CallError::Refused(Refusal::Failed(Error::PermissionDenied))
+        CallError::Server(ServerError::Failed(Error::PermissionDenied))
     );
 }
 
 #[tokio::test]
-async fn who_does_not_read_holds_up_who_writes() {
+async fn a_slow_reader_applies_backpressure() {
     let listening = Listening::start().await;
     let pool = pool();
     let pieces = || listening.member.0.pieces.load(Ordering::SeqCst);
-    let mut save = pool.save(&listening.server, Hop::First, wish("")).await.unwrap();
+    let mut save = pool.save(&listening.server, Hop::First, save_options("")).await.unwrap();
     save.archive.next().await.unwrap().unwrap();
-    // Settles where sockets and queues are full, far below what an endless source could give.
+    // Backpressure stops the endless source once sockets and queues are full.
     let (mut last, mut still) = (0, 0);
     until(|| {
         let now = pieces();
@@ -65,25 +65,25 @@ async fn who_does_not_read_holds_up_who_writes() {
     .await;
     assert!(last < 1000, "{last} pieces of 100 kB");
     drop(save);
-    // The source hears of it.
+    // The source notices that the reader is gone.
     until(|| std::sync::Arc::strong_count(&listening.member.0) == 2).await;
 }
 
 #[tokio::test]
-async fn a_save_that_ends_with_its_pool_has_no_end() {
+async fn pool_shutdown_truncates_a_save() {
     let listening = Listening::start().await;
     let pool = pool();
-    let mut save = pool.save(&listening.server, Hop::First, wish("")).await.unwrap();
+    let mut save = pool.save(&listening.server, Hop::First, save_options("")).await.unwrap();
     save.archive.next().await.unwrap().unwrap();
     pool.shutdown().await;
     let error = read(save.archive).await.unwrap_err();
-    assert_eq!(error, StreamError("it was cut off before its end".to_owned()));
+    assert_eq!(error, StreamError("the stream ended prematurely".to_owned()));
 }
 
 #[tokio::test]
-async fn a_stream_that_has_to_be_whole_says_once_that_it_is_not() {
+async fn a_truncated_stream_reports_one_error() {
     let (sender, mut stream) = byte_stream();
-    let whole = sender.whole();
+    let whole = sender.require_finish();
     assert!(whole.send(Ok(Bytes::from_static(b"half"))).await);
     drop(whole);
     assert!(stream.next().await.unwrap().is_ok());
@@ -91,7 +91,7 @@ async fn a_stream_that_has_to_be_whole_says_once_that_it_is_not() {
     assert!(stream.next().await.is_none());
 
     let (sender, mut stream) = byte_stream();
-    sender.whole().finish();
+    sender.require_finish().finish();
     assert!(stream.next().await.is_none());
 }
 
@@ -117,18 +117,18 @@ async fn a_restore_may_be_answered_before_its_end() {
     let (sender, archive) = byte_stream();
     let restore = pool().restore(&listening.server, Hop::First, upload("early"), archive);
     let feed = async {
-        // Endless: ends because nobody listens any more.
+        // The endless upload stops because its receiver is gone.
         while sender.send(Ok(Bytes::from(vec![1; 100_000]))).await {}
     };
     let (restored, ()) = tokio::join!(restore, feed);
     assert_eq!(
         restored.unwrap_err(),
-        CallError::Refused(Refusal::Failed(Error::invalid("no archive at all")))
+        CallError::Server(ServerError::Failed(Error::invalid("no archive at all")))
     );
 }
 
 #[tokio::test]
-async fn a_source_that_fails_is_no_end() {
+async fn a_source_error_is_not_an_end_of_stream() {
     let listening = Listening::start().await;
     let (sender, archive) = byte_stream();
     sender.send(Ok(Bytes::from_static(b"half"))).await;
@@ -137,11 +137,11 @@ async fn a_source_that_fails_is_no_end() {
     let restored = pool().restore(&listening.server, Hop::First, upload(""), archive);
     assert_eq!(
         restored.await.unwrap_err(),
-        CallError::Refused(Refusal::Failed(Error::invalid("the browser was closed")))
+        CallError::Server(ServerError::Failed(Error::invalid("the browser was closed")))
     );
 }
 
-/// Passes on what the first side sends, up to a byte, and all that the second sends.
+/// Proxies a connection: the first side's bytes up to a limit, and all bytes of the second.
 async fn cut_after(near: TcpStream, to: std::net::SocketAddr, mut left: usize, near_first: bool) {
     let far = TcpStream::connect(to).await.unwrap();
     let (first, second) = if near_first { (near, far) } else { (far, near) };
@@ -180,9 +180,9 @@ async fn a_connection_that_is_cut_is_never_taken_for_the_end() {
             });
             let pool = pool();
             if is_save {
-                let whole = match pool.save(&through, Hop::First, wish("short")).await {
+                let whole = match pool.save(&through, Hop::First, save_options("short")).await {
                     Ok(save) => read(save.archive).await.ok(),
-                    Err(CallError::Broken(_)) => None,
+                    Err(CallError::OutcomeUnknown(_)) => None,
                     Err(error) => panic!("{cut}: {error:?}"),
                 };
                 assert_eq!(whole, None, "{cut}");

@@ -1,30 +1,30 @@
-//! The suite of every `Cluster`, for the fake and for servers behind real sockets; and who may speak with TLS.
+//! Runs the `Cluster` suite against the fake and over real sockets, and tests authorization by TLS.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rpc::tls::{Config, Tls};
 use rpc::{
-    CallError, Calls as _, Cluster, Distant, Hop, Listener, ListenerConfig, Pool, PoolConfig,
-    Request, Response, Servers,
+    CallError, Cluster, Hop, Listener, ListenerConfig, Pool, PoolConfig, RemoteBackend, Request,
+    Response, RpcClient as _, ServerList,
 };
-use testkit::{Authority, Fake, FakeCluster, Served, Subject, cluster_suite};
+use testkit::{Authority, FakeCluster, FakeResponse, FakeServer, TestCluster, cluster_suite};
 
 use crate::member::{Listening, pool, server};
 
-/// The fake, near or far.
-struct Told {
+/// The fake cluster, reached directly or over RPC.
+struct Fixture {
     fake: FakeCluster,
     cluster: Cluster,
 }
 
-impl Subject for Told {
+impl TestCluster for Fixture {
     fn cluster(&self) -> Cluster {
         self.cluster.clone()
     }
 
-    fn expect(&self, fake: Fake) {
-        self.fake.answer(fake);
+    fn expect(&self, fake: FakeResponse) {
+        self.fake.push_response(fake);
     }
 }
 
@@ -32,33 +32,33 @@ impl Subject for Told {
 async fn the_fake_passes() {
     let fake = FakeCluster::new();
     let cluster = fake.cluster();
-    cluster_suite(&Told { fake, cluster }).await;
+    cluster_suite(&Fixture { fake, cluster }).await;
 }
 
 async fn far(listening: Option<Tls>, calling: Option<Tls>) {
     let fake = FakeCluster::new();
     let listener =
         Listener::bind("127.0.0.1:0".parse().unwrap(), ListenerConfig::default()).await.unwrap();
-    let mut servers = Servers::new(1);
+    let mut servers = ServerList::new(1);
     servers.add(server(listener.local_address().unwrap()));
-    let serve = Arc::new(Served(fake.clone()));
+    let serve = Arc::new(FakeServer(fake.clone()));
     let task = tokio::spawn(listener.serve(serve, listening, std::future::pending()));
     let pool = Pool::new(PoolConfig::default(), calling, "dc1");
-    let cluster = Cluster::new(Distant::new(Arc::new(pool), servers));
-    cluster_suite(&Told { fake, cluster }).await;
+    let cluster = Cluster::new(RemoteBackend::new(Arc::new(pool), servers));
+    cluster_suite(&Fixture { fake, cluster }).await;
     task.abort();
 }
 
 #[tokio::test]
-async fn servers_far_away_pass() {
+async fn remote_servers_pass() {
     far(None, None).await;
 }
 
-/// TLS as strict as it gets, with a certificate for these names.
+/// Returns the strictest TLS setup, with a certificate for these names.
 fn strict(authority: &Authority, name: &str, names: &[&str]) -> Tls {
     let pair = authority.sign(name, names);
     Tls::load(Config {
-        ca_file: Some(authority.file()),
+        ca_file: Some(authority.ca_file()),
         cert_file: Some(pair.certificate),
         key_file: Some(pair.key),
         verify_incoming: true,
@@ -73,7 +73,7 @@ fn strict(authority: &Authority, name: &str, names: &[&str]) -> Tls {
 }
 
 #[tokio::test]
-async fn servers_far_away_pass_over_tls() {
+async fn remote_servers_pass_over_tls() {
     let authority = Authority::new();
     let server = strict(&authority, "s1", &["server.dc1.consul"]);
     let client = strict(&authority, "c1", &["client.dc1.consul"]);
@@ -81,7 +81,7 @@ async fn servers_far_away_pass_over_tls() {
 }
 
 #[tokio::test]
-async fn only_servers_speak_raft_and_nobody_in_the_clear() {
+async fn raft_requires_a_server_certificate_and_plaintext_is_rejected() {
     let authority = Authority::new();
     let own = strict(&authority, "s1", &["server.dc1.consul"]);
     let listening = Listening::start_with(ListenerConfig::default(), Some(own.clone())).await;
@@ -90,15 +90,15 @@ async fn only_servers_speak_raft_and_nobody_in_the_clear() {
 
     let plain = pool();
     let call = plain.call(&listening.server, Hop::First, Request::Ping);
-    assert!(matches!(call.await, Err(CallError::Broken(_) | CallError::NotSent(_))));
+    assert!(matches!(call.await, Err(CallError::OutcomeUnknown(_) | CallError::NotSent(_))));
 
     let client = strict(&authority, "c1", &["client.dc1.consul"]);
     let client = Pool::new(PoolConfig::default(), Some(client), "dc1");
     let call = client.call(&listening.server, Hop::First, Request::Ping);
     assert!(matches!(call.await, Ok(Response::Ping)));
-    assert!(client.log_message(address, "s1", say()).await.is_err());
+    assert!(client.send_raft_message(address, "s1", say()).await.is_err());
 
     let other = strict(&authority, "s2", &["server.dc1.consul"]);
     let other = Pool::new(PoolConfig::default(), Some(other), "dc1");
-    assert!(other.log_message(address, "s1", say()).await.is_ok());
+    assert!(other.send_raft_message(address, "s1", say()).await.is_ok());
 }

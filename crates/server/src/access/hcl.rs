@@ -1,14 +1,15 @@
-//! Rules as they are written down, HCL 1 or JSON, read into a tree; what the tree means is the business of `rules.rs`.
+//! Parses ACL rules in HCL 1 or JSON into a syntax tree, which `rules.rs` interprets.
 //!
-//! The reader is ours because those for HCL 2 refuse much of what is written in HCL 1.
-//! It takes what the original takes, and some more (a comma too many), since nothing that was once accepted may be refused.
+//! We have our own parser because HCL 2 libraries reject much valid HCL 1. It accepts everything
+//! that the original does, and a little more (extra commas), because existing rules must keep
+//! working.
 
 use std::fmt;
 
-/// How deep objects and lists may lie in each other. Rules need two; the rest is room for blocks of other releases.
+/// The maximum nesting depth. Rules need two levels; the rest allows for blocks of other releases.
 const DEPTH_MAX: usize = 64;
 
-/// Why a text can't be read, and where.
+/// A syntax error and its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Malformed {
     line: usize,
@@ -23,30 +24,30 @@ impl fmt::Display for Malformed {
     }
 }
 
-/// What stands under one or several names: `key "web/" { … }` has two.
+/// A value under one or more names: `key "web/" { … }` has two.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Item {
     pub(super) names: Vec<Vec<u8>>,
     pub(super) value: Value,
-    pub(super) place: Place,
+    pub(super) offset: Offset,
 }
 
-/// Where something begins in the text.
+/// A byte offset in the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Place(usize);
+pub(super) struct Offset(usize);
 
-/// What a name can stand for.
+/// The value of an item.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Value {
-    /// A string without its quotes, or a number or a truth value as it is written.
+    /// An unquoted string, or the source text of a number or boolean.
     Literal(Vec<u8>),
-    /// JSON's word for nothing.
+    /// JSON `null`.
     Null,
     List(Vec<Self>),
     Object(Vec<Item>),
 }
 
-/// Reads a text. Like the original it takes one that begins with a brace for JSON.
+/// Parses `text`. As in the original, input that starts with a brace is JSON.
 pub(super) fn read(text: &[u8]) -> Result<Vec<Item>, Malformed> {
     let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
     let mut reader = Reader { text, at: 0 };
@@ -56,7 +57,7 @@ pub(super) fn read(text: &[u8]) -> Result<Vec<Item>, Malformed> {
         let items = reader.json_object(1)?;
         reader.skip_spaces();
         if reader.peek().is_some() {
-            return Err(reader.malformed("there is more behind the object"));
+            return Err(reader.malformed("unexpected data after the object"));
         }
         Ok(items)
     } else {
@@ -64,9 +65,9 @@ pub(super) fn read(text: &[u8]) -> Result<Vec<Item>, Malformed> {
     }
 }
 
-/// Says where something that is wrong stands.
-pub(super) fn malformed(text: &[u8], place: Place, what: impl Into<String>) -> Malformed {
-    let before = &text[..place.0.min(text.len())];
+/// Builds an error with the line and column of `offset`.
+pub(super) fn malformed(text: &[u8], offset: Offset, what: impl Into<String>) -> Malformed {
+    let before = &text[..offset.0.min(text.len())];
     let line_start = before.iter().rposition(|byte| *byte == b'\n');
     Malformed {
         line: before.iter().filter(|byte| **byte == b'\n').count() + 1,
@@ -96,7 +97,7 @@ impl Reader<'_> {
     }
 
     fn malformed(&self, what: impl Into<String>) -> Malformed {
-        malformed(self.text, Place(self.at), what)
+        malformed(self.text, Offset(self.at), what)
     }
 
     fn unexpected(&self, expected: &str) -> Malformed {
@@ -119,7 +120,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Spaces and comments.
+    /// Skips whitespace and comments.
     fn skip(&mut self) -> Result<(), Malformed> {
         loop {
             self.skip_spaces();
@@ -130,7 +131,7 @@ impl Reader<'_> {
             } else if rest.starts_with(b"/*") {
                 let end = rest.windows(2).skip(2).position(|two| two == b"*/");
                 let Some(end) = end else {
-                    return Err(self.malformed("a comment that doesn't end"));
+                    return Err(self.malformed("unterminated comment"));
                 };
                 self.at += 2 + end + 2;
             } else {
@@ -139,7 +140,7 @@ impl Reader<'_> {
         }
     }
 
-    /// HCL: what an object holds, up to its closing brace, or to the end of the text.
+    /// Parses HCL items up to the closing brace or the end of the input.
     fn items(&mut self, depth: usize, closing: Option<u8>) -> Result<Vec<Item>, Malformed> {
         self.check_depth(depth)?;
         let mut items = Vec::new();
@@ -159,7 +160,7 @@ impl Reader<'_> {
     }
 
     fn item(&mut self, depth: usize) -> Result<Item, Malformed> {
-        let place = Place(self.at);
+        let offset = Offset(self.at);
         let mut names = Vec::new();
         loop {
             self.skip()?;
@@ -170,12 +171,12 @@ impl Reader<'_> {
                     self.at += 1;
                     self.skip()?;
                     let value = self.value(depth)?;
-                    return Ok(Item { names, value, place });
+                    return Ok(Item { names, value, offset });
                 }
                 Some(b'{') if !names.is_empty() => {
                     self.at += 1;
                     let value = Value::Object(self.items(depth + 1, Some(b'}'))?);
-                    return Ok(Item { names, value, place });
+                    return Ok(Item { names, value, offset });
                 }
                 _ if names.is_empty() => return Err(self.unexpected("a name")),
                 _ => return Err(self.unexpected("a name or a block")),
@@ -229,7 +230,7 @@ impl Reader<'_> {
         &self.text[from..self.at]
     }
 
-    /// A number is nothing but text here: no rule has one.
+    /// Parses a number as text, because no rule uses its value.
     fn number(&mut self) -> Value {
         let from = self.at;
         while let Some(byte) = self.peek()
@@ -240,7 +241,7 @@ impl Reader<'_> {
         Value::Literal(self.text[from..self.at].to_vec())
     }
 
-    /// Everything up to a line that consists of the word behind `<<`.
+    /// Parses a heredoc, up to the line that holds only its delimiter.
     fn heredoc(&mut self) -> Result<Value, Malformed> {
         let Some(rest) = self.rest().strip_prefix(b"<<") else {
             return Err(self.unexpected("a value"));
@@ -253,7 +254,7 @@ impl Reader<'_> {
         let header = header.unwrap_or(rest.len());
         let word = rest[..header].trim_ascii_end();
         if word.is_empty() {
-            return Err(self.malformed("expected a word behind <<"));
+            return Err(self.malformed("expected a delimiter after <<"));
         }
         let mut content = Vec::new();
         let mut at = (self.text.len() - rest.len() + header + 1).min(self.text.len());
@@ -261,25 +262,25 @@ impl Reader<'_> {
             let bare = line.trim_ascii_end();
             let ending = if is_indented { bare.trim_ascii_start() } else { bare };
             if ending == word {
-                // The line's own end stays, as that of any value.
+                // Leave the newline unconsumed, as after any other value.
                 self.at = at + bare.len();
                 return Ok(Value::Literal(content));
             }
             content.extend_from_slice(line);
             at += line.len();
         }
-        Err(self.malformed("a text that doesn't end"))
+        Err(self.malformed("unterminated heredoc"))
     }
 
-    /// A string in quotes. What lies in `${…}` is taken as it is, quotes and ends of lines included.
+    /// Parses a quoted string. `${…}` is copied verbatim, including quotes and newlines.
     fn string(&mut self) -> Result<Vec<u8>, Malformed> {
-        let began = Place(self.at);
+        let started = Offset(self.at);
         self.at += 1;
         let mut content = Vec::new();
         let mut braces = 0_usize;
         loop {
             let Some(byte) = self.peek() else {
-                return Err(malformed(self.text, began, "a string that doesn't end"));
+                return Err(malformed(self.text, started, "unterminated string"));
             };
             if braces > 0 {
                 match byte {
@@ -297,7 +298,7 @@ impl Reader<'_> {
                     return Ok(content);
                 }
                 b'\n' => {
-                    return Err(malformed(self.text, began, "a string that doesn't end"));
+                    return Err(malformed(self.text, started, "unterminated string"));
                 }
                 b'$' if self.rest().starts_with(b"${") => {
                     braces = 1;
@@ -316,7 +317,7 @@ impl Reader<'_> {
         }
     }
 
-    /// What stands behind a backslash.
+    /// Parses the escape sequence after a backslash.
     fn escaped(&mut self, content: &mut Vec<u8>) -> Result<(), Malformed> {
         let Some(byte) = self.peek() else {
             return Err(self.unexpected("an escaped character"));
@@ -330,19 +331,19 @@ impl Reader<'_> {
             b't' => b'\t',
             b'v' => 0x0b,
             b'\\' | b'"' | b'/' => byte,
-            b'x' => return self.numbered(content, 1, 2, 16),
+            b'x' => return self.numeric_escape(content, 1, 2, 16),
             b'u' => return self.unicode(content),
-            b'U' => return self.numbered(content, 1, 8, 16),
-            b'0'..=b'7' => return self.numbered(content, 0, 3, 8),
-            _ => return Err(self.malformed("no such escape")),
+            b'U' => return self.numeric_escape(content, 1, 8, 16),
+            b'0'..=b'7' => return self.numeric_escape(content, 0, 3, 8),
+            _ => return Err(self.malformed("invalid escape sequence")),
         };
         content.push(plain);
         self.at += 1;
         Ok(())
     }
 
-    /// A byte or a character by its number.
-    fn numbered(
+    /// Parses an octal or hexadecimal escape for a byte or character.
+    fn numeric_escape(
         &mut self,
         content: &mut Vec<u8>,
         skipped: usize,
@@ -357,11 +358,11 @@ impl Reader<'_> {
             .and_then(|digits| std::str::from_utf8(digits).ok())
             .and_then(|digits| u32::from_str_radix(digits, radix).ok());
         let Some(number) = number else {
-            return Err(self.malformed("no such escape"));
+            return Err(self.malformed("invalid escape sequence"));
         };
         if digits < 4 {
             let Ok(byte) = u8::try_from(number) else {
-                return Err(self.malformed("no such escape"));
+                return Err(self.malformed("invalid escape sequence"));
             };
             content.push(byte);
         } else {
@@ -372,9 +373,9 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// A character of four digits, or of twice four as JSON writes those beyond them.
+    /// Parses `\uXXXX`, combining a UTF-16 surrogate pair into one character.
     fn unicode(&mut self, content: &mut Vec<u8>) -> Result<(), Malformed> {
-        let pair = (self.half(self.at + 1), self.half(self.at + 7));
+        let pair = (self.utf16_unit(self.at + 1), self.utf16_unit(self.at + 7));
         if let (Some(high @ 0xd800..0xdc00), Some(low @ 0xdc00..0xe000)) = pair
             && self.text.get(self.at + 5..self.at + 7) == Some(br"\u")
         {
@@ -384,10 +385,10 @@ impl Reader<'_> {
             self.at += 11;
             return Ok(());
         }
-        self.numbered(content, 1, 4, 16)
+        self.numeric_escape(content, 1, 4, 16)
     }
 
-    fn half(&self, from: usize) -> Option<u32> {
+    fn utf16_unit(&self, from: usize) -> Option<u32> {
         let digits = self.text.get(from..from + 4)?;
         if !digits.iter().all(u8::is_ascii_hexdigit) {
             return None;
@@ -395,7 +396,7 @@ impl Reader<'_> {
         u32::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
     }
 
-    /// JSON: what an object holds, behind its opening brace.
+    /// Parses a JSON object after its opening brace.
     fn json_object(&mut self, depth: usize) -> Result<Vec<Item>, Malformed> {
         self.check_depth(depth)?;
         let mut items = Vec::new();
@@ -404,7 +405,7 @@ impl Reader<'_> {
             if self.take(b'}') {
                 return Ok(items);
             }
-            let place = Place(self.at);
+            let offset = Offset(self.at);
             if self.peek() != Some(b'"') {
                 return Err(self.unexpected("a name in quotes"));
             }
@@ -414,7 +415,7 @@ impl Reader<'_> {
                 return Err(self.unexpected("a colon"));
             }
             let value = self.json_value(depth)?;
-            items.push(Item { names: vec![name], value, place });
+            items.push(Item { names: vec![name], value, offset });
             self.skip_spaces();
             if !self.take(b',') && self.peek() != Some(b'}') {
                 return Err(self.unexpected("a comma or the end of the object"));
@@ -438,7 +439,7 @@ impl Reader<'_> {
             Some(byte) if byte.is_ascii_lowercase() => match self.identifier() {
                 b"null" => Ok(Value::Null),
                 word @ (b"true" | b"false") => Ok(Value::Literal(word.to_vec())),
-                _ => Err(self.malformed("no such word")),
+                _ => Err(self.malformed("invalid literal")),
             },
             _ => Err(self.unexpected("a value")),
         }
@@ -461,7 +462,7 @@ impl Reader<'_> {
     }
 
     fn json_string(&mut self) -> Result<Vec<u8>, Malformed> {
-        let began = Place(self.at);
+        let started = Offset(self.at);
         self.at += 1;
         let mut content = Vec::new();
         loop {
@@ -471,7 +472,7 @@ impl Reader<'_> {
                     return Ok(content);
                 }
                 None | Some(b'\n') => {
-                    return Err(malformed(self.text, began, "a string that doesn't end"));
+                    return Err(malformed(self.text, started, "unterminated string"));
                 }
                 Some(b'\\') => {
                     self.at += 1;
@@ -486,7 +487,7 @@ impl Reader<'_> {
     }
 }
 
-/// What a name without quotes may begin with; letters beyond ASCII count as the bytes that they are made of.
+/// Whether `byte` can start an identifier. All non-ASCII bytes can.
 fn is_letter(byte: u8) -> bool {
     byte.is_ascii_alphabetic() || byte == b'_' || byte >= 0x80
 }

@@ -1,97 +1,98 @@
-//! Who may: one question about a token, asked in the pipelines and nowhere else.
+//! ACL token resolution for the request pipelines.
 //!
-//! One datacenter decides about tokens. Each of its servers knows all of them from the log and asks nobody, so a token that
-//! was changed counts there as soon as the change is in the state that is read from; the original's followers go on for a
-//! while with what they were told last.
-//! Servers elsewhere ask that datacenter, believe the answer for a while, and follow the policy for hard times when nobody
-//! answers.
+//! Servers in the ACL datacenter resolve tokens from their own state, so a change takes effect as
+//! soon as it is applied; the original's followers use a cache instead. Servers elsewhere ask the
+//! ACL datacenter, cache the result for `acl_ttl`, and apply `acl_down_policy` when it is
+//! unreachable.
 
 use model::{
-    ANONYMOUS, Access, Authority, DownPolicy, Error, Grant, MANAGEMENT, Need, Operated, Operation,
-    Policy, Resolved, Text,
+    ANONYMOUS, Access, DownPolicy, Error, Grant, MANAGEMENT, Operation, OperationResponse,
+    Permissions, Policy, ResolvedToken, Text, TokenCheck,
 };
-use rpc::{CallError, Hop, OperateOptions, Refusal, Request, Response};
+use rpc::{CallError, Hop, OperateOptions, Request, Response, ServerError};
 use store::View;
 use tokio::time::{Duration, Instant};
 
 use crate::core::Core;
-use crate::route::{Errand, Leader};
-use crate::{figures, operate};
+use crate::route::{Leader, LeaderRequest};
+use crate::{metrics, operate};
 
-mod compiled;
 mod hcl;
-mod remembered;
+mod policy_cache;
 mod rules;
+mod token_cache;
 
-use compiled::Compiled;
-use remembered::Remembered;
+use policy_cache::PolicyCache;
+use token_cache::TokenCache;
 
 /// Ids that name built-in policies of the original and can't be used as tokens.
 pub(crate) const ROOT_IDS: [&str; 3] = ["allow", "deny", "manage"];
 
-/// How long the leader may take to say whether there is a token that this server doesn't know.
+/// The timeout for asking the leader about a token that is unknown locally.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What was worked out about tokens.
+/// The caches used to resolve tokens.
 #[derive(Default)]
 pub(crate) struct Resolver {
-    compiled: Compiled,
-    remembered: Remembered,
+    policies: PolicyCache,
+    token_cache: TokenCache,
 }
 
-/// What the bearer of `token` may, if it suffices for `need`.
-pub(crate) async fn authorise(
+/// Resolves `token` to its permissions, and fails unless it passes `check`.
+pub(crate) async fn authorize(
     core: &Core,
     view: &View,
     token: &Text,
-    need: Need,
-) -> Result<Authority, Error> {
+    check: TokenCheck,
+) -> Result<Permissions, Error> {
     let acl = &core.config.acl;
     if !acl.is_enabled() {
-        return Ok(Authority::unlimited());
+        return Ok(Permissions::unlimited());
     }
-    match need {
-        // Nothing is asked of it: if something were, its guard would find that nothing is allowed.
-        Need::Nothing => Ok(Authority::limited(Policy::new([], Access::Deny), true)),
-        Need::Version8 if !acl.enforce_version_8 => {
-            Ok(Authority::limited(Policy::new([], Access::Write), false))
+    match check {
+        // The request needs no permissions. Deny everything, so that a mistaken check fails closed.
+        TokenCheck::Skip => Ok(Permissions::limited(Policy::new([], Access::Deny), true)),
+        TokenCheck::ExistsIfVersion8 if !acl.enforce_version_8 => {
+            Ok(Permissions::limited(Policy::new([], Access::Write), false))
         }
-        Need::Version8 | Need::Token => resolve(core, Hop::First, view, token).await,
-        Need::Management => {
-            let authority = resolve(core, Hop::First, view, token).await?;
-            authority.demand_management()?;
-            Ok(authority)
+        TokenCheck::ExistsIfVersion8 | TokenCheck::Exists => {
+            resolve(core, Hop::First, view, token).await
+        }
+        TokenCheck::Management => {
+            let permissions = resolve(core, Hop::First, view, token).await?;
+            permissions.require_management()?;
+            Ok(permissions)
         }
     }
 }
 
-/// What the bearer of `token` may, for an agent that judges for itself.
-pub(crate) async fn grant(core: &Core, hop: Hop, token: &Text) -> Result<Resolved, Error> {
+/// Resolves `token` for an agent that enforces ACLs itself.
+pub(crate) async fn grant(core: &Core, hop: Hop, token: &Text) -> Result<ResolvedToken, Error> {
     let acl = &core.config.acl;
     let grant = if acl.is_enabled() {
-        let view = core.shared.view();
+        let view = core.state.view();
         match resolve(core, hop, &view, token).await {
-            Ok(authority) => {
-                authority.policy().map_or(Grant::Everything, |policy| Grant::Rules(policy.clone()))
-            }
+            Ok(permissions) => permissions
+                .policy()
+                .map_or(Grant::Everything, |policy| Grant::Rules(policy.clone())),
             Err(error) if *error.kind() == Error::AclNotFound => Grant::Unknown,
             Err(error) => return Err(error),
         }
     } else {
         Grant::Disabled
     };
-    Ok(Resolved { grant, ttl: acl.ttl })
+    Ok(ResolvedToken { grant, ttl: acl.ttl })
 }
 
-/// Passes on what a guard said, and says so where it is a refusal.
-pub(crate) fn told<T>(judged: Result<T, Error>, what: &str) -> Result<T, Error> {
-    if let Err(error) = &judged {
+/// Returns the result of an ACL check unchanged, logging it if it is an error.
+pub(crate) fn log_denial<T>(checked: Result<T, Error>, what: &str) -> Result<T, Error> {
+    if let Err(error) = &checked {
         tracing::info!("{what} was refused: {error}");
     }
-    judged
+    checked
 }
 
-/// Says why rules can't be, as the original does.
+/// Validates rules, with the original's error text.
 pub(crate) fn check_rules(text: &[u8]) -> Result<(), Error> {
     match rules::read(text) {
         Ok(_) => Ok(()),
@@ -99,9 +100,10 @@ pub(crate) fn check_rules(text: &[u8]) -> Result<(), Error> {
     }
 }
 
-/// Refuses new rules that would have no effect.
+/// Rejects new rules that would have no effect.
 ///
-/// Those of a token that exists are let through: it is renamed or copied with them, and they have been complained of.
+/// Rules that an existing token has are accepted, so that it can be renamed or cloned. A warning
+/// about them has already been logged.
 pub(crate) fn check_new_rules(text: &Text, view: &View) -> Result<(), Error> {
     match rules::without_effect(text) {
         Some(why) if !view.tokens().any(|row| row.rules == *text) => {
@@ -115,136 +117,148 @@ pub(crate) fn fuzz(text: &[u8]) {
     rules::fuzz(text);
 }
 
-async fn resolve(core: &Core, hop: Hop, view: &View, token: &Text) -> Result<Authority, Error> {
+async fn resolve(core: &Core, hop: Hop, view: &View, token: &Text) -> Result<Permissions, Error> {
     if ROOT_IDS.iter().any(|id| *token == *id) {
         return Err(Error::invalid("Cannot resolve root ACL"));
     }
-    let began = Instant::now();
-    let resolved = if core.config.decides_about_tokens() {
-        look_up(core, hop, view, token).await
+    let started = Instant::now();
+    let resolved = if core.config.is_acl_datacenter() {
+        resolve_locally(core, hop, view, token).await
     } else {
-        ask_elsewhere(core, token).await
+        resolve_remotely(core, token).await
     };
-    figures::note(&figures::TOKENS, began);
+    metrics::record(&metrics::TOKENS, started);
     resolved
 }
 
-/// In the datacenter that decides.
-async fn look_up(core: &Core, hop: Hop, view: &View, token: &Text) -> Result<Authority, Error> {
+/// Resolves a token in the ACL datacenter.
+async fn resolve_locally(
+    core: &Core,
+    hop: Hop,
+    view: &View,
+    token: &Text,
+) -> Result<Permissions, Error> {
     let acl = &core.config.acl;
     let id = if token.is_empty() { ANONYMOUS.as_bytes() } else { token };
-    if let Some(authority) = known(core, view, id) {
-        return authority;
+    if let Some(permissions) = known(core, view, id) {
+        return permissions;
     }
     if token.is_empty() {
-        // The anonymous token is made on gaining leadership; until then nobody has no rules either.
-        return Ok(Authority::limited(
+        // Until the leader creates the anonymous token, treat it as having no rules.
+        return Ok(Permissions::limited(
             Policy::new([], acl.default_policy.access()),
             acl.enforce_version_8,
         ));
     }
     if core.is_elected() && !core.leads() {
-        // Before it serves as the leader, this server makes the tokens that must exist.
-        let ready = Errand::new(core, Hop::Forwarded).turn().await;
+        // A new leader creates the master token before it becomes ready.
+        let ready = LeaderRequest::new(core, Hop::Forwarded).target().await;
         ready.map_err(|_| Error::AclNotFound)?;
-        return known(core, &core.shared.view(), id).unwrap_or(Err(Error::AclNotFound));
+        return known(core, &core.state.view(), id).unwrap_or(Err(Error::AclNotFound));
     }
-    // It may have been made a moment ago, and its maker was told by the leader that it is there.
+    // The token may be committed and acknowledged but not yet applied on this follower.
     match core.leader() {
         Some(leader) if hop == Hop::First && core.knows_leader() => {
-            ask_leader(core, &leader, token).await
+            resolve_on_leader(core, &leader, token).await
         }
         _ => Err(Error::AclNotFound),
     }
 }
 
-/// What the bearer of this token may, if there is such a token.
-fn known(core: &Core, view: &View, id: &[u8]) -> Option<Result<Authority, Error>> {
+/// Returns the token's permissions if it is in the local state.
+fn known(core: &Core, view: &View, id: &[u8]) -> Option<Result<Permissions, Error>> {
     let row = view.token(id)?;
     Some(if row.kind == MANAGEMENT {
-        Ok(Authority::unlimited())
+        Ok(Permissions::unlimited())
     } else {
-        core.resolver.compiled.get(row, &core.config.acl)
+        core.resolver.policies.get(row, &core.config.acl)
     })
 }
 
-/// Whether the leader knows a token that this server doesn't.
-async fn ask_leader(core: &Core, leader: &Leader, token: &Text) -> Result<Authority, Error> {
+/// Asks the leader to resolve a token that is unknown locally.
+async fn resolve_on_leader(
+    core: &Core,
+    leader: &Leader,
+    token: &Text,
+) -> Result<Permissions, Error> {
     let options = OperateOptions { token: token.clone(), ..OperateOptions::default() };
     let request = Request::Operate(Operation::ResolveToken, options);
-    let call = core.calls.call(&leader.server, Hop::Forwarded, request);
+    let call = core.rpc.call(&leader.server, Hop::Forwarded, request);
     match tokio::time::timeout(LEADER_TIMEOUT, call).await {
-        Ok(Ok(Response::Operate(Operated::Policy(resolved)))) => {
-            resolved.grant.authority(core.config.acl.enforce_version_8)
+        Ok(Ok(Response::Operate(OperationResponse::Policy(resolved)))) => {
+            resolved.grant.permissions(core.config.acl.enforce_version_8)
         }
-        Ok(Err(CallError::Refused(Refusal::Failed(error)))) => Err(error.from_afar()),
+        Ok(Err(CallError::Server(ServerError::Failed(error)))) => Err(error.into_remote()),
         Ok(Ok(_) | Err(_)) | Err(_) => Err(Error::AclNotFound),
     }
 }
 
-/// In another datacenter than the one that decides.
-async fn ask_elsewhere(core: &Core, token: &Text) -> Result<Authority, Error> {
+/// Resolves a token from outside the ACL datacenter.
+async fn resolve_remotely(core: &Core, token: &Text) -> Result<Permissions, Error> {
     let acl = &core.config.acl;
-    if let Some(authority) = core.resolver.remembered.believed(token, Instant::now()) {
-        return Ok(authority);
+    if let Some(permissions) = core.resolver.token_cache.get_fresh(token, Instant::now()) {
+        return Ok(permissions);
     }
     let options = OperateOptions {
         token: token.clone(),
         datacenter: Text::from(acl.datacenter.as_str()),
         ..OperateOptions::default()
     };
-    // Boxed, since answering an operation begins with asking who may.
-    let asked = Box::pin(operate::operate(core, Hop::First, Operation::ResolveToken, options));
-    match asked.await {
-        Ok(Operated::Policy(resolved)) => {
-            let remembered = &core.resolver.remembered;
-            let known = resolved.grant.authority(acl.enforce_version_8);
+    // Boxed because `operate` calls `authorize`, which makes this future recursive.
+    let call = Box::pin(operate::operate(core, Hop::First, Operation::ResolveToken, options));
+    match call.await {
+        Ok(OperationResponse::Policy(resolved)) => {
+            let token_cache = &core.resolver.token_cache;
+            let known = resolved.grant.permissions(acl.enforce_version_8);
             match &known {
-                Ok(authority) => {
+                Ok(permissions) => {
                     let until = Instant::now() + resolved.ttl.min(acl.ttl);
-                    remembered.keep(token, authority.clone(), until);
+                    token_cache.insert(token, permissions.clone(), until);
                 }
-                Err(_) => remembered.forget(token),
+                Err(_) => token_cache.remove(token),
             }
             known
         }
-        Ok(_) => Err(Error::Internal("a server answered another question".to_owned())),
-        Err(refusal) => {
-            tracing::debug!("nobody of {} says what a token may: {refusal:?}", acl.datacenter);
-            Ok(fall_back(core, token))
+        Ok(_) => Err(Error::Internal("unexpected response type from server".to_owned())),
+        Err(error) => {
+            tracing::debug!(
+                "cannot resolve a token in ACL datacenter {}: {error:?}",
+                acl.datacenter
+            );
+            Ok(apply_down_policy(core, token))
         }
     }
 }
 
-/// What holds while nobody can be asked.
-fn fall_back(core: &Core, token: &Text) -> Authority {
+/// Returns the permissions that apply while the ACL datacenter is unreachable.
+fn apply_down_policy(core: &Core, token: &Text) -> Permissions {
     let acl = &core.config.acl;
     let limited = |otherwise| {
         let policy = Policy::new([], otherwise);
-        Authority::limited(policy, acl.enforce_version_8)
+        Permissions::limited(policy, acl.enforce_version_8)
     };
     match acl.down_policy {
         DownPolicy::Allow => limited(Access::Write),
         DownPolicy::Deny => limited(Access::Deny),
         DownPolicy::ExtendCache => {
-            let known = core.resolver.remembered.last_known(token);
+            let known = core.resolver.token_cache.last_known(token);
             known.unwrap_or_else(|| limited(Access::Deny))
         }
     }
 }
 
-/// Looks at the rules of all tokens, and says of which nobody can make any use. Returns how many there are.
-pub(crate) async fn complain(core: &Core) -> usize {
-    // So many at a time, since other tasks want to go on as well.
-    const AT_ONCE: usize = 64;
-    let view = core.shared.view();
+/// Compiles the rules of all tokens, which logs the invalid ones, and returns their number.
+pub(crate) async fn count_invalid_tokens(core: &Core) -> usize {
+    // Yield after this many tokens, so that other tasks are not starved.
+    const YIELD_INTERVAL: usize = 64;
+    let view = core.state.view();
     let mut broken = 0;
     for (number, row) in view.tokens().enumerate() {
-        if number % AT_ONCE == AT_ONCE - 1 {
+        if number % YIELD_INTERVAL == YIELD_INTERVAL - 1 {
             tokio::task::yield_now().await;
         }
         if row.kind != MANAGEMENT && !row.rules.is_empty() {
-            broken += usize::from(core.resolver.compiled.get(row, &core.config.acl).is_err());
+            broken += usize::from(core.resolver.policies.get(row, &core.config.acl).is_err());
         }
     }
     broken

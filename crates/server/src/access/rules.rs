@@ -1,12 +1,12 @@
-//! What a token's rules mean: from the text that somebody wrote to a policy.
+//! Compiles a token's rule text into a policy.
 //!
 //! ```text
 //! key "app/" { policy = "write" }     # also service, event, query, node, session, agent
 //! operator = "read"                   # also keyring
 //! ```
 //!
-//! Rules of kinds that are not known are passed over, since they lie in people's snapshots; [`without_effect`] finds them,
-//! so that none is written anew.
+//! Unknown rule kinds are ignored, because existing snapshots contain them. [`without_effect`]
+//! detects them, so that new tokens cannot use them.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ use model::{Access, DefaultPolicy, Policy, Resource, Text, go_quoted};
 
 use super::hcl::{self, Item, Malformed, Value};
 
-/// The kinds of thing in the order in which the original looks at them, which decides of several mistakes which one is told.
+/// The resource kinds in the original's validation order, which decides the error reported first.
 const KINDS: [Resource; 9] = [
     Resource::Agent,
     Resource::Key,
@@ -27,12 +27,12 @@ const KINDS: [Resource; 9] = [
     Resource::Operator,
 ];
 
-/// Why rules can't be, in the original's words as far as it is known how it would have put them.
+/// Why rules are invalid. Uses the original's error texts where they are known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RulesError {
-    /// They can't be read.
+    /// A syntax error.
     Malformed(String),
-    /// One of them says neither `deny` nor `read` nor `write`.
+    /// A rule's policy is not `deny`, `read` or `write`.
     Policy { kind: Resource, name: Text, policy: Text },
 }
 
@@ -67,32 +67,32 @@ impl fmt::Display for RulesError {
     }
 }
 
-/// Reads rules, over what holds where they say nothing.
+/// Compiles rules into a policy. `otherwise` applies when no rule matches.
 pub(crate) fn compile(text: &[u8], otherwise: DefaultPolicy) -> Result<Policy, RulesError> {
     let rules = read(text)?;
     Ok(Policy::new(rules, otherwise.access()))
 }
 
-/// Reads rules, each about what begins with its name.
+/// Parses rules into their resource kind, name prefix and access level.
 pub(super) fn read(text: &[u8]) -> Result<Vec<(Resource, Text, Access)>, RulesError> {
     let items = hcl::read(text)?;
     let mut written = Vec::new();
     for kind in KINDS {
-        let mut found = Found { text, kind, written: &mut written };
+        let mut collector = RuleCollector { text, kind, written: &mut written };
         let of_kind = || (items.iter()).filter(|item| is_named(item, kind.as_str()));
         if !kind.is_named() {
-            of_kind().try_for_each(|item| found.setting(item))?;
+            of_kind().try_for_each(|item| collector.setting(item))?;
             continue;
         }
-        // First those with a name of their own, as the original has it: of two rules about the same the last counts.
+        // Labelled blocks come first, as in the original. Order matters: the last duplicate wins.
         for item in of_kind().filter(|item| item.names.len() > 1) {
-            found.rule(&item.names[1..], item)?;
+            collector.rule(&item.names[1..], item)?;
         }
         for item in of_kind().filter(|item| item.names.len() == 1) {
-            found.block(item, &item.value)?;
+            collector.block(item, &item.value)?;
         }
     }
-    let judged = written.into_iter().map(|(kind, name, policy)| {
+    let checked = written.into_iter().map(|(kind, name, policy)| {
         let access = Access::parse(&policy);
         access.map(|access| (kind, name.clone(), access)).ok_or(RulesError::Policy {
             kind,
@@ -100,12 +100,13 @@ pub(super) fn read(text: &[u8]) -> Result<Vec<(Resource, Text, Access)>, RulesEr
             policy,
         })
     });
-    judged.collect()
+    checked.collect()
 }
 
-/// The first rule that would be passed over, and what to write instead; `None` if every rule has its effect.
+/// Describes the first rule that would be ignored and how to fix it, if there is one.
 ///
-/// Later releases have more kinds of rules. A `deny` among them that doesn't hold is worse than a refusal.
+/// Later Consul releases have more rule kinds. Silently ignoring such a `deny` is worse than
+/// rejecting the token.
 pub(super) fn without_effect(text: &[u8]) -> Option<String> {
     let items = hcl::read(text).ok()?;
     items.iter().find_map(|item| {
@@ -118,11 +119,11 @@ pub(super) fn without_effect(text: &[u8]) -> Option<String> {
             Some(_) => return None,
             None => unknown(written, item.names.get(1)),
         };
-        Some(hcl::malformed(text, item.place, why).to_string())
+        Some(hcl::malformed(text, item.offset, why).to_string())
     })
 }
 
-/// Why there is no rule of this kind, and which one there is.
+/// Builds the error for an unknown rule kind, suggesting a supported one.
 fn unknown(kind: &[u8], name: Option<&Vec<u8>>) -> String {
     let lower = kind.to_ascii_lowercase();
     let meant = KINDS.iter().find(|known| {
@@ -134,15 +135,14 @@ fn unknown(kind: &[u8], name: Option<&Vec<u8>>) -> String {
         let known = known.as_str();
         let name = go_quoted(name.map_or(&b"..."[..], Vec::as_slice));
         return format!(
-            "{shown} rules belong to later releases; write {known} {name} {{ ... }}, which holds for every name that \
-             begins so"
+            "{shown} rules belong to later releases; write {known} {name} {{ ... }}, which matches by prefix"
         );
     }
     let known: Vec<&str> = KINDS.iter().map(|kind| kind.as_str()).collect();
     format!("there are no {shown} rules, only {}; later releases have more", known.join(", "))
 }
 
-/// Whether something of this name stands in a value, at any depth.
+/// Whether `value` contains an item called `name`, at any depth.
 fn has(value: &Value, name: &[u8]) -> bool {
     match value {
         Value::Literal(_) | Value::Null => false,
@@ -154,20 +154,20 @@ fn has(value: &Value, name: &[u8]) -> bool {
     }
 }
 
-/// Whether an item is about this; the original compares without regard to case.
+/// Whether the item's first name is `name`, ignoring case as the original does.
 fn is_named(item: &Item, name: &str) -> bool {
     (item.names.first()).is_some_and(|first| first.eq_ignore_ascii_case(name.as_bytes()))
 }
 
-/// Gathers the rules about one kind of thing.
-struct Found<'a> {
+/// Collects the rules for one resource kind.
+struct RuleCollector<'a> {
     text: &'a [u8],
     kind: Resource,
     written: &'a mut Vec<(Resource, Text, Text)>,
 }
 
-impl Found<'_> {
-    /// `operator = "read"`. An empty one is as good as none.
+impl RuleCollector<'_> {
+    /// Collects a setting such as `operator = "read"`. An empty value is ignored.
     fn setting(&mut self, item: &Item) -> Result<(), RulesError> {
         match &item.value {
             Value::Null => {}
@@ -176,12 +176,12 @@ impl Found<'_> {
                     self.write(b"", policy);
                 }
             }
-            _ => return Err(self.malformed(item, "is a string")),
+            _ => return Err(self.malformed(item, "must be a string")),
         }
         Ok(())
     }
 
-    /// All rules in one: `key { "a" { … } "b" { … } }`, and most of what JSON can spell.
+    /// Collects nested rules: `key { "a" { … } "b" { … } }`, and most JSON forms.
     fn block(&mut self, item: &Item, value: &Value) -> Result<(), RulesError> {
         match value {
             Value::Null => Ok(()),
@@ -189,39 +189,39 @@ impl Found<'_> {
                 items.iter().try_for_each(|inner| self.rule(&inner.names, inner))
             }
             Value::List(values) => values.iter().try_for_each(|value| self.block(item, value)),
-            Value::Literal(_) => Err(self.malformed(item, "is a block")),
+            Value::Literal(_) => Err(self.malformed(item, "must be a block")),
         }
     }
 
-    /// One rule: what is left of its names, and what is said about it.
+    /// Collects one rule. `names` excludes the resource kind.
     fn rule(&mut self, names: &[Vec<u8>], item: &Item) -> Result<(), RulesError> {
         let name = names.first().map_or(&b""[..], Vec::as_slice);
-        // A second name is a block of no known kind within the rule, which says nothing about it then.
+        // A second name opens an unknown nested block, which leaves the rule without a policy.
         if names.len() > 1 {
             self.write(name, b"");
             return Ok(());
         }
-        self.said(name, &item.value)
+        self.body(name, &item.value)
     }
 
-    fn said(&mut self, name: &[u8], value: &Value) -> Result<(), RulesError> {
+    fn body(&mut self, name: &[u8], value: &Value) -> Result<(), RulesError> {
         match value {
             Value::Object(items) => {
                 let mut policy = &b""[..];
                 for inner in items.iter().filter(|inner| is_named(inner, "policy")) {
                     match &inner.value {
-                        Value::Literal(said) if inner.names.len() == 1 => policy = said,
+                        Value::Literal(body) if inner.names.len() == 1 => policy = body,
                         Value::Null => {}
-                        _ => return Err(self.malformed(inner, "has a policy that is a string")),
+                        _ => return Err(self.malformed(inner, "must have a string as its policy")),
                     }
                 }
                 self.write(name, policy);
                 Ok(())
             }
-            Value::List(values) => values.iter().try_for_each(|value| self.said(name, value)),
+            Value::List(values) => values.iter().try_for_each(|value| self.body(name, value)),
             // `key { policy = "read" }`: the original takes that for a rule about names that begin with "policy".
-            Value::Literal(said) if name.eq_ignore_ascii_case(b"policy") => {
-                self.write(name, said);
+            Value::Literal(body) if name.eq_ignore_ascii_case(b"policy") => {
+                self.write(name, body);
                 Ok(())
             }
             Value::Literal(_) | Value::Null => {
@@ -237,17 +237,17 @@ impl Found<'_> {
     }
 
     fn malformed(&self, item: &Item, expected: &str) -> RulesError {
-        let what = format!("a rule about {} {expected}", self.kind.as_str());
-        hcl::malformed(self.text, item.place, what).into()
+        let what = format!("the {} rule {expected}", self.kind.as_str());
+        hcl::malformed(self.text, item.offset, what).into()
     }
 }
 
-/// Reads rules, and compares what they allow with what a look at each of them says.
+/// Parses rules and compares the compiled policy with a linear scan of them.
 pub(crate) fn fuzz(text: &[u8]) {
     let Ok(rules) = read(text) else {
         return;
     };
-    // Many rules are many comparisons of many names, and show nothing that a few don't.
+    // The comparison is expensive, and more rules would find no more bugs.
     let rules = &rules[..rules.len().min(64)];
     let otherwise = Access::Deny;
     let policy = Policy::new(rules.iter().cloned(), otherwise);
@@ -256,7 +256,7 @@ pub(crate) fn fuzz(text: &[u8]) {
         let longer = [name, &b"x"[..]].concat();
         let shorter = &name[..name.len() / 2];
         for name in [name, &longer[..], shorter] {
-            // Of those that are as long the last counts, which is what `max_by_key` gives.
+            // Among equally long prefixes the last wins, as it does in `max_by_key`.
             let longest = of_kind(*kind)
                 .filter(|rule| name.starts_with(&rule.1))
                 .max_by_key(|rule| rule.1.len());
@@ -267,7 +267,7 @@ pub(crate) fn fuzz(text: &[u8]) {
                     && of_kind(*kind)
                         .filter(|rule| rule.1.starts_with(name))
                         .all(|rule| policy.access(*kind, &rule.1) >= wanted);
-                assert_eq!(policy.covers(*kind, name, wanted), covers);
+                assert_eq!(policy.allows_prefix(*kind, name, wanted), covers);
             }
         }
     }

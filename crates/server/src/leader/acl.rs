@@ -1,15 +1,15 @@
-//! The tokens that must exist: the anonymous one and the master.
+//! Creates the anonymous token and the master token.
 
 use model::{ANONYMOUS, AclInfo, AclToken, CLIENT, Command, Error, MANAGEMENT, Text};
-use store::{Read, View, Watch};
+use store::{Read, View, WatchSet};
 
 use crate::core::Core;
 use crate::write::propose;
 use crate::{Config, access};
 
 /// Writes the tokens that are missing.
-pub(crate) async fn make_tokens(core: &Core) -> Result<(), Error> {
-    for token in plan(&core.config, &core.shared.view()) {
+pub(crate) async fn ensure_tokens(core: &Core) -> Result<(), Error> {
+    for token in plan(&core.config, &core.state.view()) {
         propose(core, Command::AclSet(Box::new(token))).await?;
     }
     Ok(())
@@ -17,21 +17,21 @@ pub(crate) async fn make_tokens(core: &Core) -> Result<(), Error> {
 
 /// Writes the tokens that are missing, and reports those whose rules can't be used.
 pub(super) async fn run(core: &Core) -> Result<(), Error> {
-    make_tokens(core).await?;
-    if core.config.decides_about_tokens() {
-        let broken = access::complain(core).await;
+    ensure_tokens(core).await?;
+    if core.config.is_acl_datacenter() {
+        let broken = access::count_invalid_tokens(core).await;
         if broken > 0 {
             tracing::error!(
-                "{broken} tokens have rules that can't be compiled: whoever brings one is refused"
+                "{broken} tokens have rules that can't be compiled; requests that use them will fail"
             );
         }
     }
     Ok(())
 }
 
-/// Which tokens are missing; those that exist stay as they are.
+/// Returns the missing tokens. Existing ones are left unchanged.
 fn plan(config: &Config, view: &View) -> Vec<AclToken> {
-    if !config.decides_about_tokens() {
+    if !config.is_acl_datacenter() {
         return Vec::new();
     }
     let mut tokens = vec![AclToken {
@@ -49,7 +49,7 @@ fn plan(config: &Config, view: &View) -> Vec<AclToken> {
         });
     }
     tokens.retain(|token| {
-        (AclInfo { id: token.id.clone() }).read(view, &mut Watch::off()).answer.is_none()
+        (AclInfo { id: token.id.clone() }).read(view, &mut WatchSet::disabled()).response.is_none()
     });
     tokens
 }

@@ -1,9 +1,10 @@
-//! Lock-delays begin when the leader has seen what caused them.
+//! Starts lock-delays after the leader has applied the session invalidation.
 //!
-//! The entry that ends a session bears the time at which it was proposed. It may be on its way for seconds, if a disk
-//! hangs or a majority is hard to reach, and all that time whoever holds a lock with that session can read that it does.
-//! So the delay of what it held runs from a second entry, which is proposed once the first was applied here.
-//! A leader that doesn't come to that leaves it to the next one: until then such keys can't be locked at all.
+//! The entry that invalidates a session carries the time at which it was proposed. Committing it
+//! can take seconds with a stalled disk or a slow quorum, and meanwhile the lock holder still reads
+//! that it holds the lock. The delay therefore runs from a second entry, proposed after the first
+//! is applied. If the leader fails in between, its successor proposes that entry. Until then the
+//! keys cannot be locked.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -13,21 +14,21 @@ use model::Command;
 use crate::core::Core;
 use crate::write::propose;
 
-/// How long after a failure it is tried again.
+/// The delay before a failed proposal is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Lets delays begin, for ever.
+/// Starts pending lock-delays. Never returns.
 pub(super) async fn run(core: &Core) {
     loop {
-        let mut news = pin!(core.delayed.notified());
-        // Enrolled before looking, so that nothing slips in between.
-        news.as_mut().enable();
-        let Some(upto) = core.shared.view().lock_delays_wait_until() else {
-            news.await;
+        let mut notified = pin!(core.lock_delays_pending.notified());
+        // Register before checking, so that no notification is lost.
+        notified.as_mut().enable();
+        let Some(upto) = core.state.view().newest_pending_lock_delay() else {
+            notified.await;
             continue;
         };
         if let Err(error) = propose(core, Command::LockDelaysBegin(upto)).await {
-            tracing::warn!("cannot let lock-delays begin: {error}; trying again in {RETRY:?}");
+            tracing::warn!("cannot start lock-delays: {error}; trying again in {RETRY:?}");
             tokio::time::sleep(RETRY).await;
         }
     }

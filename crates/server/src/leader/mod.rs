@@ -1,4 +1,4 @@
-//! What the leader does besides answering: begun anew at each change of leader and after each restore.
+//! The leader's background duties, which restart after each election and each restore.
 
 mod acl;
 mod lock_delays;
@@ -15,22 +15,22 @@ use gossip::{Event, Events, Gossip, Member, Status};
 use model::Error;
 use tokio::time::Instant;
 
-use self::reconcile::{Subject, Sweep};
+use self::reconcile::{CatalogMember, Sweep};
 
-pub(crate) use self::acl::make_tokens;
-pub(crate) use self::sessions::{Timers, renew};
+pub(crate) use self::acl::ensure_tokens;
+pub(crate) use self::sessions::{SessionTimers, renew};
 
 use crate::core::Core;
-use crate::figures;
+use crate::metrics;
 use crate::restore;
 
-/// How long after a failure the duties are tried again.
+/// The delay before a failed duty is retried.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// How often the duties are gone through while nothing happens; the original does the same.
+/// The interval between full reconciliations, as in the original.
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// Attends to the duties while this server leads, for ever.
+/// Runs the duties whenever this server is the leader. Never returns.
 pub(crate) async fn run(core: &Core) {
     let work = async {
         let mut leadership = core.leadership.clone();
@@ -40,51 +40,52 @@ pub(crate) async fn run(core: &Core) {
                 lead(core, seen.term).await;
                 core.set_ready(0);
             } else if leadership.changed().await.is_err() {
-                // The log has stopped.
+                // Raft has stopped.
                 std::future::pending::<()>().await;
             }
         }
     };
     tokio::select! {
         biased;
-        () = follow(core) => {}
+        () = track_leader(core) => {}
         () = work => {}
     }
 }
 
-/// Tells those who are held of every change of leader. It is part of the same task as the rest, because a `watch` on which several tasks wait draws lots among them.
-async fn follow(core: &Core) {
+/// Wakes held requests on each leader change. Shares the duties' task for determinism: a `watch`
+/// wakes several waiting tasks in random order.
+async fn track_leader(core: &Core) {
     let mut leadership = core.leadership.clone();
     loop {
         let now = leadership.borrow_and_update().clone();
-        core.note_leader(&now);
+        core.update_leader(&now);
         if leadership.changed().await.is_err() {
-            // The log has stopped; its last word was that nobody leads.
+            // Raft has stopped, after reporting that there is no leader.
             std::future::pending::<()>().await;
         }
     }
 }
 
-/// One term as the leader; returns when it is over.
+/// Runs the duties until this server loses leadership of `term`.
 async fn lead(core: &Core, term: u64) {
     let mut leadership = core.leadership.clone();
-    let over = async {
-        // A closed channel means that the log has stopped.
+    let term_ended = async {
+        // A closed channel means that Raft has stopped.
         let _ = leadership.wait_for(|now| !now.is_leader || now.term != term).await;
     };
     let work = async {
-        let began = Instant::now();
+        let started = Instant::now();
         while let Err(error) = core.consensus.read_barrier().await {
             tracing::warn!("cannot catch up as the leader of term {term}: {error}");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        figures::note(&figures::BARRIER, began);
-        core.take_over_time();
-        // Clients wait until a server leads, or until it lists its node, and then come with the master token.
-        while let Err(error) = acl::make_tokens(core).await {
-            tracing::warn!("cannot make sure of tokens: {error}");
+        metrics::record(&metrics::BARRIER, started);
+        core.resume_log_clock();
+        // Clients use the master token as soon as they see a leader or its node in the catalog.
+        while let Err(error) = acl::ensure_tokens(core).await {
+            tracing::warn!("cannot create the built-in ACL tokens: {error}");
             if !matches!(error, Error::NoLeader | Error::OutcomeUnknown) {
-                // The duty below tries again, and everything else goes on meanwhile.
+                // `reconcile_catalog` retries, so this need not block the other duties.
                 break;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -93,21 +94,22 @@ async fn lead(core: &Core, term: u64) {
         tracing::info!("leader of term {term}");
         tokio::select! {
             biased;
-            // What is on its way to the log outlasts a restore, so this one is told of it in another way.
+            // In-flight expirations survive a restore, so this duty is notified instead of
+            // restarted.
             () = sessions::run(core, term) => {}
             () = lock_delays::run(core) => {}
-            () = begin_anew(core) => {}
+            () = run_restartable_duties(core) => {}
         }
     };
     tokio::select! {
         biased;
-        () = over => {}
+        () = term_ended => {}
         () = work => {}
     }
 }
 
-/// The duties that begin anew when the state was replaced.
-async fn begin_anew(core: &Core) {
+/// Runs the duties that restart when the state is replaced.
+async fn run_restartable_duties(core: &Core) {
     announce(core).await;
     let mut replaced = core.replaced.clone();
     loop {
@@ -116,20 +118,20 @@ async fn begin_anew(core: &Core) {
             biased;
             changed = replaced.changed() => if changed.is_err() { return },
             () = tombstones::run(core) => {}
-            () = restore::clear_abandoned(core) => {}
-            () = take_part(core) => {}
-            () = attend(core) => {}
+            () = restore::abort_abandoned(core) => {}
+            () = reconcile_peers(core) => {}
+            () = reconcile_catalog(core) => {}
         }
-        tracing::info!("a snapshot was restored; the leader's duties begin anew");
+        tracing::info!("a snapshot was restored; restarting the leader duties");
     }
 }
 
-/// Tells all members who leads, so that they write at once what they could not write without a leader.
+/// Announces the new leader, so that members retry their pending writes at once.
 async fn announce(core: &Core) {
     if let Some(gossip) = &core.gossip {
         let name = Bytes::from(core.config.node_name.clone());
         if let Err(error) = gossip.user_event(NEW_LEADER, name, false).await {
-            tracing::warn!("cannot tell the members that this server leads: {error}");
+            tracing::warn!("cannot broadcast the new-leader event: {error}");
         }
     }
 }
@@ -137,32 +139,32 @@ async fn announce(core: &Core) {
 /// The event that the original sends on gaining leadership.
 const NEW_LEADER: &str = "consul:new-leader";
 
-/// Keeps the members of consensus what they should be.
-async fn take_part(core: &Core) {
+/// Reconciles the Raft configuration with gossip.
+async fn reconcile_peers(core: &Core) {
     match &core.gossip {
         Some(gossip) => peers::run(core, gossip).await,
         None => std::future::pending().await,
     }
 }
 
-/// Makes sure of tokens and of the catalog again and again, and of a member at each of its events.
-async fn attend(core: &Core) {
+/// Reconciles tokens and the whole catalog periodically, and a single member on each of its events.
+async fn reconcile_catalog(core: &Core) {
     let mut events = core.gossip.as_ref().map(Gossip::subscribe);
     let mut sweep = Sweep::default();
     loop {
-        let pause = match go_through(core, &mut sweep).await {
+        let pause = match reconcile_all(core, &mut sweep).await {
             Ok(()) => INTERVAL,
             Err((what, error)) => {
                 tracing::warn!("cannot {what}: {error}; trying again in {RETRY:?}");
                 RETRY
             }
         };
-        let mut rest = pin!(tokio::time::sleep(pause));
+        let mut next_sweep = pin!(tokio::time::sleep(pause));
         loop {
             let event = tokio::select! {
                 biased;
                 event = next(&mut events) => event,
-                () = &mut rest => break,
+                () = &mut next_sweep => break,
             };
             let subject = match event {
                 Event::Joined(member)
@@ -170,25 +172,25 @@ async fn attend(core: &Core) {
                 | Event::Leaving(member)
                 | Event::Left(member)
                 | Event::Failed(member) => {
-                    // As it is by now: a failure that was refuted since must not cost anybody a session.
+                    // Use the current status: a refuted failure must not invalidate sessions.
                     let now = core.gossip.as_ref().and_then(|pool| pool.member(&member.name));
                     let member = now.unwrap_or(member);
-                    Subject::of(&member, &core.config).filter(|_| !is_superseded(core, &member))
+                    CatalogMember::of(&member, &core.config)
+                        .filter(|_| !is_superseded(core, &member))
                 }
-                Event::Reaped(member) => {
-                    Subject::reaped(&member, &core.config).filter(|_| !is_superseded(core, &member))
-                }
+                Event::Reaped(member) => CatalogMember::reaped(&member, &core.config)
+                    .filter(|_| !is_superseded(core, &member)),
                 Event::User(_) => None,
                 Event::Missed(count) => {
-                    tracing::warn!("missed {count} events of members; looking at all of them");
+                    tracing::warn!("missed {count} member events; reconciling all members");
                     break;
                 }
             };
             if let Some(subject) = subject
-                && let Err(error) = reconcile::attend(core, &subject).await
+                && let Err(error) = reconcile::reconcile_member(core, &subject).await
             {
-                tracing::warn!("cannot bring a member into the catalog: {error}");
-                rest.as_mut().reset(Instant::now() + RETRY);
+                tracing::warn!("cannot reconcile a member with the catalog: {error}");
+                next_sweep.as_mut().reset(Instant::now() + RETRY);
             }
         }
     }
@@ -196,7 +198,7 @@ async fn attend(core: &Core) {
 
 fn is_superseded(core: &Core, member: &Member) -> bool {
     let pool = core.gossip.as_ref();
-    // Looking through all members takes its time, so not for those who are there.
+    // Skip the scan of all members if this one is alive.
     member.status != Status::Alive
         && pool.is_some_and(|pool| reconcile::is_superseded(member, &pool.members()))
 }
@@ -211,11 +213,11 @@ async fn next(events: &mut Option<Events>) -> Event {
     std::future::pending().await
 }
 
-async fn go_through(core: &Core, sweep: &mut Sweep) -> Result<(), (&'static str, Error)> {
+async fn reconcile_all(core: &Core, sweep: &mut Sweep) -> Result<(), (&'static str, Error)> {
     let failed = |what| move |error| (what, error);
-    acl::run(core).await.map_err(failed("make sure of tokens"))?;
-    let began = Instant::now();
+    acl::run(core).await.map_err(failed("create the built-in ACL tokens"))?;
+    let started = Instant::now();
     let swept = sweep.run(core).await;
-    figures::note(&figures::RECONCILE, began);
-    swept.map_err(failed("bring the members into the catalog"))
+    metrics::record(&metrics::RECONCILE, started);
+    swept.map_err(failed("reconcile members with the catalog"))
 }

@@ -1,52 +1,55 @@
-//! Servers and the log: who of those that gossip knows takes part in consensus, with which vote.
+//! Reconciles the Raft configuration with the servers that gossip knows.
 //!
-//! A server that is alive becomes a member without a vote, gets everything, and then votes.
-//! One that lost its disk comes back under its old name or address with a new id, and takes the place of the old one in a single change.
-//! One that has left, or was forgotten, is taken out; one that only fails stays, since it may come back with what it holds.
+//! An alive server joins as a learner, catches up, and becomes a voter. A server that lost its disk
+//! returns under its old name or address with a new id, and replaces the old id in a single change.
+//! A server that left or was reaped is removed. A failed server stays, because it may return with
+//! its log.
 //!
-//! What is to be done is planned from what there is and can be planned again after any failure; all the doing is in `consensus`, which refuses a change that would leave voters of whom no majority answers.
+//! The plan depends only on the current state, so it can be recomputed after any failure.
+//! `consensus` executes it and refuses changes that would leave no responsive quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use consensus::{MembershipError, NodeId, Peer};
 use gossip::{Event, Events, Gossip, Status};
-use model::{Operated, Operation, Peers};
+use model::{Operation, OperationResponse, Peers};
 use rpc::{Hop, OperateOptions, Request, Response};
 
 use super::{INTERVAL, RETRY};
-use crate::Start;
+use crate::BootstrapMode;
 use crate::core::Core;
-use crate::directory::{self, Known};
+use crate::directory::{self, ServerInfo};
 
-/// Keeps the members of consensus what they should be, for as long as this server leads.
+/// Reconciles the Raft configuration while this server is the leader.
 pub(super) async fn run(core: &Core, gossip: &Gossip) {
     let mut events = gossip.subscribe();
-    let mut tending = Tending::default();
+    let mut reconciler = PeerReconciler::default();
     loop {
-        // Waiting for a newcomer may take long, and another may leave meanwhile who waits for this server to notice.
-        // Whatever is broken off is planned again.
-        let news = tokio::select! {
+        // A new server can take long to catch up, while a leaving server waits for its removal.
+        // Events therefore cancel the current pass, and the next pass plans again.
+        let server_changes = tokio::select! {
             biased;
-            news = news(core, &mut events) => news,
-            is_well = tending.tend(core, gossip) => {
-                let pause = if is_well { INTERVAL } else { RETRY };
+            server_changes = server_changes(core, &mut events) => server_changes,
+            is_settled = reconciler.reconcile(core, gossip) => {
+                let pause = if is_settled { INTERVAL } else { RETRY };
                 tokio::select! {
                     biased;
-                    news = news(core, &mut events) => news,
+                    server_changes = server_changes(core, &mut events) => server_changes,
                     () = tokio::time::sleep(pause) => continue,
                 }
             }
         };
-        match news {
-            Some(reaped) => tending.reaped.extend(reaped),
+        match server_changes {
+            Some(reaped) => reconciler.reaped.extend(reaped),
             // Gossip has ended; so will this server.
             None => std::future::pending().await,
         }
     }
 }
 
-/// Waits for something that concerns servers and takes all that has come with it: the ids of those that were forgotten. `None` when there will be nothing more.
-async fn news(core: &Core, events: &mut Events) -> Option<Vec<NodeId>> {
+/// Waits for an event about a server and drains the queue. Returns the ids of reaped servers, or
+/// `None` if gossip has stopped.
+async fn server_changes(core: &Core, events: &mut Events) -> Option<Vec<NodeId>> {
     let mut reaped = Vec::new();
     while !concerns_servers(core, events.next().await?, &mut reaped) {}
     while let Some(event) = events.try_next() {
@@ -66,7 +69,7 @@ fn concerns_servers(core: &Core, event: Event, reaped: &mut Vec<NodeId>) -> bool
         Event::User(_) => return false,
         Event::Missed(_) => return true,
     };
-    let Some(server) = Known::of(&member) else {
+    let Some(server) = ServerInfo::from_member(&member) else {
         return false;
     };
     if server.datacenter != core.config.datacenter {
@@ -78,20 +81,20 @@ fn concerns_servers(core: &Core, event: Event, reaped: &mut Vec<NodeId>) -> bool
     true
 }
 
-/// What is remembered from one look to the next.
+/// The state kept between reconciliation passes.
 #[derive(Debug, Default)]
-struct Tending {
-    /// Members of consensus that gossip has forgotten.
+struct PeerReconciler {
+    /// Raft members that gossip has reaped.
     reaped: BTreeSet<NodeId>,
-    /// What was complained about the last time, which is not said again.
-    complaints: BTreeSet<String>,
+    /// The previous pass's warnings, which are not logged again.
+    warnings: BTreeSet<String>,
 }
 
-impl Tending {
-    /// One look at everything; whether all is as it should be, or at least will not become so by itself.
+impl PeerReconciler {
+    /// Runs one pass. Returns `false` if a step failed that a retry may fix.
     ///
-    /// May be dropped in the middle.
-    async fn tend(&mut self, core: &Core, gossip: &Gossip) -> bool {
+    /// Cancel-safe.
+    async fn reconcile(&mut self, core: &Core, gossip: &Gossip) -> bool {
         let me = Peer {
             id: core.consensus.id(),
             address: core.config.raft_address(),
@@ -100,36 +103,37 @@ impl Tending {
         let servers = directory::servers(gossip, &core.config.datacenter);
         let status = core.consensus.status();
         let members = Members { me: &me, voters: &status.voters, learners: &status.learners };
-        // Who is back is not remembered as forgotten: the next time that it starts, gossip knows it before its id.
+        // Clear the mark of a server that is back. Otherwise it could be removed at its next start,
+        // when gossip sees it before its id.
         let is_known = |id: &NodeId| servers.iter().any(|server| server.id == Some(*id));
         let is_member = |id: &NodeId| members.all().any(|peer| peer.id == *id);
         self.reaped.retain(|id| is_member(id) && !is_known(id));
         let mut steps = plan(&members, &servers, &self.reaped);
-        // What must be waited for comes last.
+        // Steps that wait for a server to catch up come last.
         steps.sort_by_key(|step| match step {
-            Step::Remove(_) | Step::Move(_) | Step::Refuse(..) => 0,
+            Step::Remove(_) | Step::UpdateAddress(_) | Step::Refuse(..) => 0,
             Step::Promote(_) | Step::Replace(..) | Step::Add(_) => 1,
         });
-        let mut is_well = true;
-        let mut complaints = BTreeSet::new();
+        let mut is_settled = true;
+        let mut warnings = BTreeSet::new();
         for step in steps {
-            if let Err(why) = take(core, &members, &step).await {
-                let complaint = format!("{step}: {why}");
-                if !self.complaints.contains(&complaint) {
-                    tracing::warn!("{complaint}");
+            if let Err(why) = execute(core, &members, &step).await {
+                let warning = format!("{step}: {why}");
+                if !self.warnings.contains(&warning) {
+                    tracing::warn!("{warning}");
                 }
-                complaints.insert(complaint);
-                is_well &= matches!(step, Step::Refuse(..));
+                warnings.insert(warning);
+                is_settled &= matches!(step, Step::Refuse(..));
             }
         }
-        self.complaints = complaints;
-        is_well
+        self.warnings = warnings;
+        is_settled
     }
 }
 
-/// Who takes part in consensus.
+/// The current Raft configuration.
 struct Members<'a> {
-    /// This server as it should be among them.
+    /// This server, with its current name and address.
     me: &'a Peer,
     voters: &'a [Peer],
     learners: &'a [Peer],
@@ -141,38 +145,38 @@ impl Members<'_> {
     }
 }
 
-/// Something that is to be done about the members.
+/// One step of a reconciliation plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
-    /// Write down where this member is now.
-    Move(Peer),
-    /// Let this server take part and vote.
-    Add(Known),
+    /// Record this member's current address and name.
+    UpdateAddress(Peer),
+    /// Add this server as a voter.
+    Add(ServerInfo),
     /// Give this member a vote as soon as it has caught up.
     Promote(Peer),
-    /// Let this server take the place of one that it was before its disk was lost.
-    Replace(NodeId, Known),
-    /// Take this member out.
+    /// Replace the old id of a server that lost its disk.
+    Replace(NodeId, ServerInfo),
+    /// Remove this member.
     Remove(Peer),
-    /// Don't let this server take part, for this reason.
+    /// Refuse to add the named server, for the given reason.
     Refuse(String, String),
 }
 
 impl std::fmt::Display for Step {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Move(peer) => {
-                write!(f, "cannot note that server '{}' is at {}", peer.name, peer.address)
+            Self::UpdateAddress(peer) => {
+                write!(f, "cannot update the address of server '{}' to {}", peer.name, peer.address)
             }
             Self::Add(server) => {
                 write!(f, "cannot add server '{}' at {} yet", server.name, server.address)
             }
             Self::Promote(peer) => {
-                write!(f, "cannot give server '{}' at {} a vote yet", peer.name, peer.address)
+                write!(f, "cannot promote server '{}' at {} to voter yet", peer.name, peer.address)
             }
             Self::Replace(_, server) => write!(
                 f,
-                "cannot put the new server '{}' at {} in the place of the old one yet",
+                "cannot replace the old Raft id of server '{}' at {} yet",
                 server.name, server.address
             ),
             Self::Remove(peer) => {
@@ -183,31 +187,31 @@ impl std::fmt::Display for Step {
     }
 }
 
-/// What is to be done so that the members are what gossip says.
-fn plan(members: &Members<'_>, servers: &[Known], reaped: &BTreeSet<NodeId>) -> Vec<Step> {
+/// Returns the steps that make the Raft configuration match gossip.
+fn plan(members: &Members<'_>, servers: &[ServerInfo], reaped: &BTreeSet<NodeId>) -> Vec<Step> {
     let me = members.me;
-    let Identities { by_id, doubles } = identities(servers);
+    let Identities { by_id, duplicates } = identities(servers);
     let mut steps = Vec::new();
     // Servers that take the place of another.
-    let mut placed = BTreeSet::new();
+    let mut replacements = BTreeSet::new();
     let mut staying: Vec<&Peer> = Vec::new();
     for peer in members.all() {
         if peer.id == me.id {
             if peer != me {
-                steps.push(Step::Move(me.clone()));
+                steps.push(Step::UpdateAddress(me.clone()));
             }
             staying.push(peer);
             continue;
         }
         let known = by_id.get(&peer.id);
-        // One that doesn't say who it is, as when it has only just started: by its name and address it is this one.
-        let nameless = servers.iter().find(|server| {
+        // A server that has just started advertises no id yet: match it by name and address.
+        let without_id = servers.iter().find(|server| {
             known.is_none()
                 && server.id.is_none()
                 && server.name == peer.name
                 && server.address.to_string() == peer.address
         });
-        let is_gone = match known.copied().or(nameless) {
+        let is_gone = match known.copied().or(without_id) {
             Some(server) => server.status == Status::Left,
             None => reaped.contains(&peer.id),
         };
@@ -217,25 +221,26 @@ fn plan(members: &Members<'_>, servers: &[Known], reaped: &BTreeSet<NodeId>) -> 
         }
         let is_member = |id: NodeId| members.all().any(|peer| peer.id == id);
         let votes = |id: NodeId| members.voters.iter().any(|peer| peer.id == id);
-        // Those that are now what this member was, if gossip doesn't know it.
-        let mut heirs = servers.iter().filter(|server| {
+        // If gossip does not know this id, look for servers with the same name or address.
+        let mut candidates = servers.iter().filter(|server| {
             known.is_none()
                 && server.is_alive()
                 && (server.name == peer.name || server.address.to_string() == peer.address)
         });
-        let successor = heirs.clone().find(|server| {
-            server.id.is_some_and(|id| id != me.id && !is_member(id) && !placed.contains(&id))
+        let successor = candidates.clone().find(|server| {
+            server.id.is_some_and(|id| id != me.id && !is_member(id) && !replacements.contains(&id))
         });
         match successor {
-            // It lost its disk more than once, or a change broke off half way; what it is now votes already.
-            // An address alone takes nobody's vote: voters may have swapped theirs, and one of them is not heard of yet.
-            None if heirs
+            // The successor already votes: the disk was lost twice, or a change was interrupted.
+            // The name must match, because two voters may have swapped addresses while gossip knows
+            // only one of them.
+            None if candidates
                 .any(|server| server.name == peer.name && server.id.is_some_and(votes)) =>
             {
                 steps.push(Step::Remove(peer.clone()));
             }
             Some(server) => {
-                placed.extend(server.id);
+                replacements.extend(server.id);
                 steps.push(Step::Replace(peer.id, server.clone()));
             }
             None => staying.push(peer),
@@ -245,17 +250,17 @@ fn plan(members: &Members<'_>, servers: &[Known], reaped: &BTreeSet<NodeId>) -> 
         let Some(peer) = server.peer().filter(|peer| peer.id != me.id) else {
             continue;
         };
-        if placed.contains(&peer.id) {
+        if replacements.contains(&peer.id) {
             continue;
         }
         let refuse = |why: String| Step::Refuse(server.name.clone(), why);
-        if doubles.contains(&peer.id) {
+        if duplicates.contains(&peer.id) {
             steps.push(refuse(
                 "another server has the same id; is its data directory a copy?".to_owned(),
             ));
         } else if members.voters.iter().any(|voter| voter.id == peer.id) {
             if !members.voters.contains(&peer) {
-                steps.push(Step::Move(peer));
+                steps.push(Step::UpdateAddress(peer));
             }
         } else if members.learners.iter().any(|learner| learner.id == peer.id) {
             steps.push(Step::Promote(peer));
@@ -273,32 +278,34 @@ fn plan(members: &Members<'_>, servers: &[Known], reaped: &BTreeSet<NodeId>) -> 
     steps
 }
 
-/// What servers that gossip knows say of who they are in consensus.
+/// The servers in gossip, indexed by Raft id.
 struct Identities<'a> {
-    /// The one that counts for each id.
-    by_id: BTreeMap<NodeId, &'a Known>,
-    /// Ids that more than one server has at the same time.
-    doubles: BTreeSet<NodeId>,
+    /// The server that represents each id.
+    by_id: BTreeMap<NodeId, &'a ServerInfo>,
+    /// Ids that several alive servers advertise.
+    duplicates: BTreeSet<NodeId>,
 }
 
-/// A server that was given another name is known under both for days, and only one of them is there.
-/// What became of the other, which an operator may force to leave, says nothing of the server.
-fn identities(servers: &[Known]) -> Identities<'_> {
-    let weight = |server: &Known| match server.status {
+/// Indexes servers by id, preferring alive ones.
+///
+/// Gossip lists a renamed server under both names for days. The status of the old name, which an
+/// operator may force to leave, must not affect the server.
+fn identities(servers: &[ServerInfo]) -> Identities<'_> {
+    let weight = |server: &ServerInfo| match server.status {
         Status::Alive => 3,
         Status::Leaving => 2,
         Status::Failed => 1,
         Status::Left => 0,
     };
-    let mut by_id: BTreeMap<NodeId, &Known> = BTreeMap::new();
-    let mut doubles = BTreeSet::new();
+    let mut by_id: BTreeMap<NodeId, &ServerInfo> = BTreeMap::new();
+    let mut duplicates = BTreeSet::new();
     for server in servers {
         let Some(id) = server.id else {
             continue;
         };
         if let Some(other) = by_id.get(&id) {
             if other.is_alive() && server.is_alive() {
-                doubles.insert(id);
+                duplicates.insert(id);
             }
             if weight(other) >= weight(server) {
                 continue;
@@ -306,89 +313,93 @@ fn identities(servers: &[Known]) -> Identities<'_> {
         }
         by_id.insert(id, server);
     }
-    Identities { by_id, doubles }
+    Identities { by_id, duplicates }
 }
 
 /// Another server that is in bootstrap mode like this one.
-fn also_bootstraps<'a>(server: &Known, servers: &'a [Known]) -> Option<&'a str> {
-    if server.start != Start::Bootstrap {
+fn also_bootstraps<'a>(server: &ServerInfo, servers: &'a [ServerInfo]) -> Option<&'a str> {
+    if server.bootstrap_mode != BootstrapMode::Bootstrap {
         return None;
     }
-    // What it was called before is no other.
-    let is_same = |other: &Known| other.name == server.name || other.id == server.id;
+    // A renamed server does not conflict with its old name.
+    let is_same = |other: &ServerInfo| other.name == server.name || other.id == server.id;
     let mut others = servers.iter().filter(|other| !is_same(other));
-    let other = others.find(|other| other.start == Start::Bootstrap)?;
+    let other = others.find(|other| other.bootstrap_mode == BootstrapMode::Bootstrap)?;
     Some(&other.name)
 }
 
-async fn take(core: &Core, members: &Members<'_>, step: &Step) -> Result<(), String> {
+async fn execute(core: &Core, members: &Members<'_>, step: &Step) -> Result<(), String> {
     let consensus = &core.consensus;
-    let said = |error: MembershipError| error.to_string();
+    let describe = |error: MembershipError| error.to_string();
     match step {
-        Step::Move(peer) => {
+        Step::UpdateAddress(peer) => {
             tracing::info!("server '{}' is now at {}", peer.name, peer.address);
-            consensus.update_peer(peer.clone()).await.map_err(said)
+            consensus.update_peer(peer.clone()).await.map_err(describe)
         }
         Step::Add(server) => {
-            ask_for_others(core, members, server).await?;
+            check_same_cluster(core, members, server).await?;
             tracing::info!("adding server '{}' at {}", server.name, server.address);
             match server.peer() {
-                Some(peer) => consensus.add_voter(peer).await.map_err(said),
+                Some(peer) => consensus.add_voter(peer).await.map_err(describe),
                 None => Ok(()),
             }
         }
-        Step::Promote(peer) => consensus.add_voter(peer.clone()).await.map_err(said),
+        Step::Promote(peer) => consensus.add_voter(peer.clone()).await.map_err(describe),
         Step::Replace(old, server) => {
-            ask_for_others(core, members, server).await?;
+            check_same_cluster(core, members, server).await?;
             tracing::info!(
-                "server '{}' at {} has come back without its log and takes the place of the one it was",
+                "server '{}' at {} rejoined without its log; replacing its old Raft id",
                 server.name,
                 server.address
             );
             match server.peer() {
-                Some(peer) => consensus.replace(*old, peer).await.map_err(said),
+                Some(peer) => consensus.replace(*old, peer).await.map_err(describe),
                 None => Ok(()),
             }
         }
         Step::Remove(peer) => {
             let voters = members.voters.iter().filter(|voter| voter.id != peer.id);
             tracing::info!(
-                "removing server '{}' at {}, which is gone; {} are left to vote",
+                "removing server '{}' at {}, which left or was reaped; {} voters remain",
                 peer.name,
                 peer.address,
                 voters.count()
             );
-            consensus.remove(peer.id).await.map_err(said)
+            consensus.remove(peer.id).await.map_err(describe)
         }
         Step::Refuse(_, why) => Err(why.clone()),
     }
 }
 
-/// A server that takes part in another cluster must not take part in this one: the logs would destroy each other.
-async fn ask_for_others(core: &Core, members: &Members<'_>, server: &Known) -> Result<(), String> {
+/// Fails if `server` belongs to another cluster, whose log would conflict with ours.
+async fn check_same_cluster(
+    core: &Core,
+    members: &Members<'_>,
+    server: &ServerInfo,
+) -> Result<(), String> {
     let request = Request::Operate(Operation::Peers, OperateOptions::default());
-    let answer = core.calls.call(&server.server(), Hop::First, request).await;
-    let peers = match answer {
-        Ok(Response::Operate(Operated::Peers(peers))) => peers,
-        Ok(_) => return Err("it answered another question".to_owned()),
-        Err(error) => return Err(format!("it cannot be asked for its peers: {error}")),
+    let response = core.rpc.call(&server.address(), Hop::First, request).await;
+    let peers = match response {
+        Ok(Response::Operate(OperationResponse::Peers(peers))) => peers,
+        Ok(_) => return Err("unexpected response type".to_owned()),
+        Err(error) => return Err(format!("cannot query its Raft peers: {error}")),
     };
-    if is_ours(members, &peers) {
+    if is_same_cluster(members, &peers) {
         Ok(())
     } else {
         Err(format!(
-            "it belongs to another cluster, whose servers are {}; to join this one it needs an empty data directory, and must not be told to bootstrap",
+            "it belongs to another cluster, whose servers are {}; to join this one it needs an empty data directory, and must not use -bootstrap",
             peers.servers.join(", ")
         ))
     }
 }
 
-/// Whether a server that takes part with these peers has no cluster or this one.
+/// Whether a server with these peers has no cluster or belongs to this one.
 ///
-/// One that was removed before, perhaps without noticing, still knows some of those who are here.
-/// Addresses say nothing: one that lost its disk and made a cluster of its own is at an address that is known here, and the other way round.
-/// Ids are drawn with data directories, so that no two clusters have one in common.
-fn is_ours(members: &Members<'_>, peers: &Peers) -> bool {
+/// A removed server still knows some current members. Addresses prove nothing: a server that lost
+/// its disk and bootstrapped its own cluster has a known address. Ids are generated with the data
+/// directory, so two clusters never share one.
+fn is_same_cluster(members: &Members<'_>, peers: &Peers) -> bool {
     peers.ids.is_empty() || members.all().any(|peer| peers.ids.contains(&peer.id))
 }
 
@@ -398,18 +409,18 @@ mod tests {
 
     use super::*;
 
-    fn known(name: &str, id: u64, last: u8, status: Status) -> Known {
-        Known {
+    fn known(name: &str, id: u64, last: u8, status: Status) -> ServerInfo {
+        ServerInfo {
             name: name.to_owned(),
             address: format!("10.0.0.{last}:8300").parse().unwrap(),
             datacenter: "dc1".to_owned(),
             id: (id != 0).then_some(id),
-            start: Start::Join,
+            bootstrap_mode: BootstrapMode::Join,
             status,
         }
     }
 
-    fn alive(name: &str, id: u64, last: u8) -> Known {
+    fn alive(name: &str, id: u64, last: u8) -> ServerInfo {
         known(name, id, last, Status::Alive)
     }
 
@@ -418,13 +429,18 @@ mod tests {
     }
 
     /// What server `a`, whose id is 1, plans.
-    fn planned(voters: &[Peer], learners: &[Peer], servers: &[Known], reaped: &[u64]) -> Vec<Step> {
+    fn planned(
+        voters: &[Peer],
+        learners: &[Peer],
+        servers: &[ServerInfo],
+        reaped: &[u64],
+    ) -> Vec<Step> {
         let members = Members { me: &peer("a", 1, 1), voters, learners };
         plan(&members, servers, &reaped.iter().copied().collect())
     }
 
     #[test]
-    fn who_is_alive_takes_part() {
+    fn alive_servers_become_voters() {
         let (a, b) = (peer("a", 1, 1), peer("b", 2, 2));
         let both = [alive("a", 1, 1), alive("b", 2, 2)];
         let add = [Step::Add(alive("b", 2, 2))];
@@ -433,13 +449,13 @@ mod tests {
         let promote = [Step::Promote(b.clone())];
         assert_eq!(planned(only_a, only_b, &both, &[]), promote);
         assert_eq!(planned(&[a.clone(), b.clone()], &[], &both, &[]), []);
-        // It doesn't say yet who it is.
+        // The server advertises no id yet.
         let silent = [alive("a", 1, 1), alive("b", 0, 2)];
         assert_eq!(planned(&[a], &[], &silent, &[]), []);
     }
 
     #[test]
-    fn who_is_not_there_stays_until_it_has_left() {
+    fn failed_servers_stay_until_left_or_reaped() {
         let voters = [peer("a", 1, 1), peer("b", 2, 2)];
         let remove = [Step::Remove(voters[1].clone())];
         let with =
@@ -447,24 +463,24 @@ mod tests {
         assert_eq!(with(Status::Failed), []);
         assert_eq!(with(Status::Leaving), []);
         assert_eq!(with(Status::Left), remove);
-        // Nobody knows it: perhaps not yet.
+        // Gossip does not know the server, perhaps only so far.
         assert_eq!(planned(&voters, &[], &[alive("a", 1, 1)], &[]), []);
         assert_eq!(planned(&voters, &[], &[alive("a", 1, 1)], &[2]), remove);
-        // It was forgotten, and came back since.
+        // The server was reaped and has returned.
         let back = [alive("a", 1, 1), alive("b", 2, 2)];
         assert_eq!(planned(&voters, &[], &back, &[2]), []);
-        let nameless = [alive("a", 1, 1), known("b", 0, 2, Status::Left)];
-        assert_eq!(planned(&voters, &[], &nameless, &[]), remove);
-        // It was forgotten, and starts: it doesn't say yet who it is.
+        let without_id = [alive("a", 1, 1), known("b", 0, 2, Status::Left)];
+        assert_eq!(planned(&voters, &[], &without_id, &[]), remove);
+        // The server was reaped and is starting, without an id yet.
         let silent = [alive("a", 1, 1), alive("b", 0, 2)];
         assert_eq!(planned(&voters, &[], &silent, &[2]), []);
     }
 
     #[test]
-    fn who_lost_its_disk_takes_its_own_place() {
+    fn a_wiped_server_replaces_its_old_id() {
         let voters = [peer("a", 1, 1), peer("b", 2, 2), peer("c", 3, 3)];
         let others = [alive("a", 1, 1), alive("c", 3, 3)];
-        let with = |server: Known| {
+        let with = |server: ServerInfo| {
             let servers = [&others[..], &[server]].concat();
             planned(&voters, &[], &servers, &[])
         };
@@ -472,42 +488,43 @@ mod tests {
             assert_eq!(with(back.clone()), [Step::Replace(2, back)]);
         }
         assert_eq!(with(known("b", 9, 2, Status::Failed)), []);
-        // Somebody else's address, and that one is there.
-        let thief = with(alive("d", 9, 3));
-        assert!(matches!(&thief[..], [Step::Refuse(name, _)] if name == "d"), "{thief:?}");
-        // What is left of a life between two losses of the disk.
+        // The address belongs to another alive server.
+        let conflict = with(alive("d", 9, 3));
+        assert!(matches!(&conflict[..], [Step::Refuse(name, _)] if name == "d"), "{conflict:?}");
+        // A stale learner from between two disk losses.
         let servers = [&others[..], &[alive("b", 9, 2)]].concat();
         let now = [peer("a", 1, 1), peer("b", 9, 2), peer("c", 3, 3)];
         let gone = [peer("b", 8, 2)];
         assert_eq!(planned(&now, &gone, &servers, &[]), [Step::Remove(gone[0].clone())]);
-        // The half of a change that a former leader began.
+        // A change that a previous leader left unfinished.
         let servers = [&others[..], &[alive("b", 9, 2)]].concat();
         let learners = [peer("b", 9, 2)];
         assert_eq!(planned(&voters, &learners, &servers, &[]), [Step::Promote(peer("b", 9, 2))]);
     }
 
     #[test]
-    fn who_moved_is_found_again() {
+    fn changed_addresses_are_updated() {
         let voters = [peer("a", 1, 7), peer("b", 2, 2)];
         let servers = [alive("a", 1, 1), alive("b", 2, 8)];
-        let moves = [Step::Move(peer("a", 1, 1)), Step::Move(peer("b", 2, 8))];
+        let moves = [Step::UpdateAddress(peer("a", 1, 1)), Step::UpdateAddress(peer("b", 2, 8))];
         assert_eq!(planned(&voters, &[], &servers, &[]), moves);
     }
 
     #[test]
-    fn two_that_elect_themselves_do_not_mix() {
-        let bootstrap = |server: Known| Known { start: Start::Bootstrap, ..server };
+    fn a_second_bootstrap_server_is_refused() {
+        let bootstrap =
+            |server: ServerInfo| ServerInfo { bootstrap_mode: BootstrapMode::Bootstrap, ..server };
         let servers = [bootstrap(alive("a", 1, 1)), bootstrap(alive("b", 2, 2))];
         let steps = planned(&[peer("a", 1, 1)], &[], &servers, &[]);
         assert!(matches!(&steps[..], [Step::Refuse(name, _)] if name == "b"), "{steps:?}");
-        let before = Known { status: Status::Left, ..bootstrap(alive("z", 2, 2)) };
+        let before = ServerInfo { status: Status::Left, ..bootstrap(alive("z", 2, 2)) };
         let servers = [alive("a", 1, 1), bootstrap(alive("b", 2, 2)), before];
         let steps = planned(&[peer("a", 1, 1)], &[], &servers, &[]);
         assert!(matches!(&steps[..], [Step::Add(_)]), "{steps:?}");
     }
 
     #[test]
-    fn a_server_that_has_another_name_now_stays() {
+    fn a_renamed_server_stays() {
         let voters = [peer("a", 1, 1), peer("b", 2, 2)];
         for (old, new) in [("web", "beta"), ("b", "web")] {
             let now = peer(new, 2, 2);
@@ -515,8 +532,8 @@ mod tests {
                 let mut servers = [alive("a", 1, 1), known(old, 2, 2, status), alive(new, 2, 2)];
                 servers.sort_by(|a, b| a.name.cmp(&b.name));
                 let steps = planned(&voters, &[], &servers, &[]);
-                assert_eq!(steps, [Step::Move(now.clone())], "{old} is {status:?}");
-                // Its old name is forgotten in the end.
+                assert_eq!(steps, [Step::UpdateAddress(now.clone())], "{old} is {status:?}");
+                // The old name is eventually reaped.
                 let known = [alive("a", 1, 1), alive(new, 2, 2)];
                 let steps = planned(&[voters[0].clone(), now.clone()], &[], &known, &[2]);
                 assert_eq!(steps, []);
@@ -532,15 +549,15 @@ mod tests {
     }
 
     #[test]
-    fn an_old_address_alone_makes_no_voter_another() {
+    fn swapped_addresses_remove_no_voter() {
         let voters = [peer("a", 1, 1), peer("b", 2, 2), peer("c", 3, 3)];
-        // They have swapped places, and this leader has not heard of one of them yet.
+        // Two servers swapped addresses, and the leader knows only one of them so far.
         let servers = [alive("a", 1, 1), alive("c", 3, 2)];
         let steps = planned(&voters, &[], &servers, &[]);
-        assert_eq!(steps, [Step::Move(peer("c", 3, 2))]);
+        assert_eq!(steps, [Step::UpdateAddress(peer("c", 3, 2))]);
         let steps = planned(&voters, &[], &servers, &[2]);
         let remove = Step::Remove(voters[1].clone());
-        assert_eq!(steps, [remove, Step::Move(peer("c", 3, 2))]);
+        assert_eq!(steps, [remove, Step::UpdateAddress(peer("c", 3, 2))]);
     }
 
     #[test]
@@ -553,7 +570,7 @@ mod tests {
                 servers: ids.iter().map(|_| voters[1].address.clone()).collect(),
                 ids: ids.to_vec(),
             };
-            is_ours(&members, &peers)
+            is_same_cluster(&members, &peers)
         };
         assert!(with(&[]) && with(&[9, 2]) && with(&[3]));
         // It lost its disk and bootstrapped: the address is known, the id is not.

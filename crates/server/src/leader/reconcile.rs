@@ -1,43 +1,44 @@
-//! Members and the catalog: what gossip knows of an agent becomes its node, its check `serfHealth`, and for servers the service `consul`.
+//! Reconciles the catalog with gossip: each member gets a node and a `serfHealth` check, and each
+//! server gets the `consul` service.
 //!
-//! | the member | the catalog |
+//! | member | catalog |
 //! | --- | --- |
-//! | is alive | has it at its address, well, and as a server if it is one |
-//! | has failed | has it with `serfHealth` critical; its services stay |
-//! | is leaving | is not touched yet |
-//! | has left, or was failed for so long that it is forgotten | has it no more |
-//! | is unknown, but has a `serfHealth` | has it no more |
+//! | alive | registered at its address, with `serfHealth` passing |
+//! | failed | `serfHealth` is critical; its services stay |
+//! | leaving | unchanged |
+//! | left or reaped | deregistered |
+//! | unknown, but has a `serfHealth` | deregistered |
 //!
-//! Nodes without a `serfHealth` were registered by somebody else and are never touched.
-//! Each member's event is attended to at once; what is missed is repaired by looking at everything once a minute.
+//! Nodes without a `serfHealth` are external and are never touched. Member events are handled at
+//! once, and a full sweep every minute repairs anything missed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use gossip::{Gossip, Member, Status};
 use model::{
-    CONSUL, CRITICAL, CatalogNode, Check, Command, Deregister, Deregistration, Error, HealthNode,
-    HealthState, Node, PASSING, Pairs, Registration, SERF_HEALTH, Service, Text,
+    CONSUL, CRITICAL, CatalogNode, Check, Command, DeregisterTarget, Deregistration, Error,
+    HealthNode, HealthState, Node, PASSING, Registration, SERF_HEALTH, Service, Text, TextMap,
 };
-use store::{Read, View, Watch};
+use store::{Read, View, WatchSet};
 use tokio::time::Instant;
 
 use super::INTERVAL;
 use crate::Config;
 use crate::core::Core;
-use crate::directory::{self, Known};
-use crate::figures;
+use crate::directory::{self, ServerInfo};
+use crate::metrics;
 use crate::write::propose;
 
-/// An agent, as far as the catalog is concerned.
+/// A gossip member as the catalog should show it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Subject {
+pub(super) struct CatalogMember {
     name: String,
     address: IpAddr,
-    /// Where a server takes calls.
+    /// The RPC port, if the member is a server.
     server_port: Option<u16>,
-    /// Its addresses by kind, where they are known: of this server itself.
-    tagged_addresses: Option<Pairs>,
+    /// The tagged addresses, which are known only for the local server.
+    tagged_addresses: Option<TextMap>,
     state: State,
 }
 
@@ -45,13 +46,13 @@ pub(super) struct Subject {
 enum State {
     Alive,
     Failed,
-    /// It has left, or is forgotten.
+    /// Left or reaped.
     Gone,
 }
 
-impl Subject {
+impl CatalogMember {
     /// This server itself.
-    fn this(config: &Config) -> Self {
+    fn local(config: &Config) -> Self {
         let tagged = [("lan", config.advertise_address), ("wan", config.advertise_address_wan)];
         let tagged =
             tagged.map(|(kind, address)| (Text::from(kind), Text::from(address.to_string())));
@@ -64,9 +65,9 @@ impl Subject {
         }
     }
 
-    /// What is to be made of a member; nothing of one that doesn't belong here.
+    /// Returns the desired state of a member, or `None` if the catalog should not change.
     pub(super) fn of(member: &Member, config: &Config) -> Option<Self> {
-        if !directory::is_of(member, &config.datacenter) {
+        if !directory::is_agent_of(member, &config.datacenter) {
             return None;
         }
         let state = match member.status {
@@ -76,29 +77,29 @@ impl Subject {
             Status::Leaving => return None,
         };
         if member.name == config.node_name {
-            // Its departure is the next leader's business.
-            return (state == State::Alive).then(|| Self::this(config));
+            // The next leader deregisters this server.
+            return (state == State::Alive).then(|| Self::local(config));
         }
         Some(Self {
             name: member.name.clone(),
             address: member.address.ip(),
-            server_port: Known::of(member).map(|server| server.address.port()),
+            server_port: ServerInfo::from_member(member).map(|server| server.address.port()),
             tagged_addresses: None,
             state,
         })
     }
 
-    /// What is to be made of a member that was forgotten.
+    /// Returns the desired state of a reaped member.
     pub(super) fn reaped(member: &Member, config: &Config) -> Option<Self> {
         let subject = Self::of(member, config)?;
         (member.name != config.node_name).then_some(Self { state: State::Gone, ..subject })
     }
 }
 
-/// Writes what the catalog lacks about this one.
-pub(super) async fn attend(core: &Core, subject: &Subject) -> Result<(), Error> {
-    let began = Instant::now();
-    if let Some(command) = plan(subject, &core.shared.view()) {
+/// Updates the catalog for one member.
+pub(super) async fn reconcile_member(core: &Core, subject: &CatalogMember) -> Result<(), Error> {
+    let started = Instant::now();
+    if let Some(command) = plan(subject, &core.state.view()) {
         match &command {
             Command::Register(_) if subject.state == State::Failed => {
                 tracing::info!("member '{}' failed, marking health critical", subject.name);
@@ -110,42 +111,43 @@ pub(super) async fn attend(core: &Core, subject: &Subject) -> Result<(), Error> 
         }
         propose(core, command).await?;
     }
-    figures::note(&figures::MEMBER, began);
+    metrics::record(&metrics::MEMBER, started);
     Ok(())
 }
 
-/// What must be written about this one, or nothing if the catalog says so already.
+/// Returns the command that updates the catalog for this member, if one is needed.
 ///
-/// What a restore brought back stays untouched where it is true.
-fn plan(subject: &Subject, view: &View) -> Option<Command> {
+/// Restored rows stay untouched if they are accurate.
+fn plan(subject: &CatalogMember, view: &View) -> Option<Command> {
     let name = Text::from(subject.name.as_str());
     let address = Text::from(subject.address.to_string());
-    let row = (CatalogNode { node: name.clone() }).read(view, &mut Watch::off()).answer;
-    let health = (HealthNode { node: name.clone() }).read(view, &mut Watch::off()).answer;
+    let row = (CatalogNode { node: name.clone() }).read(view, &mut WatchSet::disabled()).response;
+    let health = (HealthNode { node: name.clone() }).read(view, &mut WatchSet::disabled()).response;
     let health = health.iter().find(|check| check.check_id == SERF_HEALTH);
-    let is_there = row.as_ref().is_some_and(|row| row.node.address == address);
+    let has_address = row.as_ref().is_some_and(|row| row.node.address == address);
     let (status, output, service) = match subject.state {
         State::Gone => {
             row?;
             return Some(Command::Deregister(Deregistration {
                 node: name,
-                what: Deregister::Node,
+                target: DeregisterTarget::Node,
             }));
         }
         State::Failed => {
-            if is_there && health.is_some_and(|check| check.is_critical()) {
+            if has_address && health.is_some_and(|check| check.is_critical()) {
                 return None;
             }
             (CRITICAL, "Agent not live or unreachable", None)
         }
         State::Alive => {
-            // The original looks for the service by its id alone; that its port is true is its own agent's business.
-            let offers = row
+            // The original matches the service by id only. The server's own agent keeps the port
+            // current.
+            let has_service = row
                 .as_ref()
                 .is_some_and(|row| row.services.iter().any(|service| service.id == CONSUL));
-            if is_there
+            if has_address
                 && health.is_some_and(|check| check.is_passing())
-                && (offers || subject.server_port.is_none())
+                && (has_service || subject.server_port.is_none())
             {
                 return None;
             }
@@ -159,7 +161,7 @@ fn plan(subject: &Subject, view: &View) -> Option<Command> {
             (PASSING, "Agent alive and reachable", service)
         }
     };
-    // What only the agent itself knows stays, until it writes it anew; its old addresses don't.
+    // Keep the fields that only the agent knows, but drop the tagged addresses if it has moved.
     let before = row.as_ref().map(|row| &*row.node);
     let node = Node {
         name: name.clone(),
@@ -167,7 +169,7 @@ fn plan(subject: &Subject, view: &View) -> Option<Command> {
         tagged_addresses: subject
             .tagged_addresses
             .clone()
-            .or_else(|| before.filter(|_| is_there)?.tagged_addresses.clone()),
+            .or_else(|| before.filter(|_| has_address)?.tagged_addresses.clone()),
         id: before.map(|node| node.id.clone()).unwrap_or_default(),
         meta: before.map(|node| node.meta.clone()).unwrap_or_default(),
         ..Node::default()
@@ -186,45 +188,46 @@ fn plan(subject: &Subject, view: &View) -> Option<Command> {
     })))
 }
 
-/// Looks at everything, again and again.
+/// The periodic reconciliation of all members.
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
-    /// Whom gossip doesn't know, in lower case, and since when.
+    /// When each node was first found missing from gossip, by lower-case name.
     unknown: BTreeMap<Text, Instant>,
 }
 
 impl Sweep {
-    /// Writes all that the catalog lacks.
+    /// Reconciles all members and deregisters unknown nodes.
     pub(super) async fn run(&mut self, core: &Core) -> Result<(), Error> {
         let Some(gossip) = &core.gossip else {
-            return attend(core, &Subject::this(&core.config)).await;
+            return reconcile_member(core, &CatalogMember::local(&core.config)).await;
         };
         let members = gossip.members();
         for member in &members {
-            if let Some(subject) = Subject::of(member, &core.config)
+            if let Some(subject) = CatalogMember::of(member, &core.config)
                 && !is_superseded(member, &members)
             {
-                attend(core, &subject).await?;
+                reconcile_member(core, &subject).await?;
             }
         }
-        let unknown = unknown(&members, &core.shared.view());
-        if !is_in_touch(core, gossip) {
-            // The pool may be out of reach, and then its silence means nothing.
+        let unknown = unknown(&members, &core.state.view());
+        if !gossip_sees_quorum(core, gossip) {
+            // Gossip may be partitioned, so a missing member proves nothing.
             self.unknown.clear();
             return Ok(());
         }
         for name in self.due(unknown, Instant::now()) {
-            tracing::info!("member '{}' is unknown, deregistering", name.to_lossy());
-            let gone = Deregistration { node: name, what: Deregister::Node };
+            tracing::info!("member '{}' is unknown, deregistering", name.to_str_lossy());
+            let gone = Deregistration { node: name, target: DeregisterTarget::Node };
             propose(core, Command::Deregister(gone)).await?;
         }
         Ok(())
     }
 
-    /// Who of these has been unknown for so long that it is gone.
+    /// Returns the nodes that have been unknown for a full [`INTERVAL`].
     ///
-    /// A server that has just started has not heard of everybody yet, and what is removed takes the sessions and locks of
-    /// the node along. It is time that counts and not looks, which follow each other at once when events were missed.
+    /// A newly started server does not know all members yet, and deregistration destroys a node's
+    /// sessions and locks. The grace period counts time rather than sweeps, because sweeps run back
+    /// to back after missed events.
     fn due(&mut self, unknown: BTreeSet<Text>, now: Instant) -> Vec<Text> {
         let before = std::mem::take(&mut self.unknown);
         let since = |name: Text| {
@@ -239,33 +242,36 @@ impl Sweep {
     }
 }
 
-/// Whether a member that is not there has come back under its name in another case, which is the same node in the catalog.
+/// Whether a member that is not alive has rejoined under a name that differs only in case. The
+/// catalog treats both as one node.
 pub(super) fn is_superseded(member: &Member, members: &[Member]) -> bool {
     if member.status == Status::Alive {
         return false;
     }
-    let name = Text::from(member.name.as_str()).lower();
+    let name = Text::from(member.name.as_str()).to_lowercase();
     let mut alive = (members.iter()).filter(|other| other.status == Status::Alive);
-    alive.any(|other| other.name != member.name && Text::from(other.name.as_str()).lower() == name)
+    alive.any(|other| {
+        other.name != member.name && Text::from(other.name.as_str()).to_lowercase() == name
+    })
 }
 
 /// Nodes that were members and that gossip doesn't know, in lower case.
 fn unknown(members: &[Member], view: &View) -> BTreeSet<Text> {
     let any = HealthState { state: Text::from("any") };
-    let checks = any.read(view, &mut Watch::off()).answer;
+    let checks = any.read(view, &mut WatchSet::disabled()).response;
     let mut nodes: BTreeSet<Text> = checks
         .iter()
         .filter(|check| check.check_id == SERF_HEALTH)
-        .map(|check| check.node.lower())
+        .map(|check| check.node.to_lowercase())
         .collect();
     for member in members {
-        nodes.remove(&Text::from(member.name.as_str()).lower());
+        nodes.remove(&Text::from(member.name.as_str()).to_lowercase());
     }
     nodes
 }
 
-/// Whether gossip sees most of those who vote, as the leader does.
-fn is_in_touch(core: &Core, gossip: &Gossip) -> bool {
+/// Whether gossip sees a majority of the voters as alive.
+fn gossip_sees_quorum(core: &Core, gossip: &Gossip) -> bool {
     let servers = directory::servers(gossip, &core.config.datacenter);
     let alive: BTreeSet<_> =
         servers.iter().filter(|server| server.is_alive()).filter_map(|server| server.id).collect();
@@ -278,7 +284,7 @@ fn is_in_touch(core: &Core, gossip: &Gossip) -> bool {
 mod tests {
     use std::time::Duration;
 
-    use model::Entry;
+    use model::LogEntry;
     use store::Store;
 
     use super::*;
@@ -296,16 +302,16 @@ mod tests {
             advertise_address_wan: here,
             server_port: 8300,
             acl: crate::Acl::default(),
-            session_ttl_min: Config::HOLD_MAX,
-            hold_max: Config::HOLD_MAX,
+            session_ttl_min: Config::RPC_HOLD_TIMEOUT,
+            rpc_hold_timeout: Config::RPC_HOLD_TIMEOUT,
             scratch_dir: std::path::PathBuf::new(),
             compress_threads: 1,
-            checking: crate::Checking::InPlace,
+            snapshot_execution: crate::SnapshotExecution::InPlace,
             seed: 1,
         }
     }
 
-    /// A catalog to which this was written.
+    /// A store for testing plans.
     struct Catalog {
         store: Store,
         index: u64,
@@ -317,19 +323,19 @@ mod tests {
         }
 
         fn view(&self) -> View {
-            self.store.shared().view()
+            self.store.reader().view()
         }
 
         fn write(&mut self, command: Command) {
             self.index += 1;
-            let entry = Entry { at_ms: self.index, command };
+            let entry = LogEntry { at_ms: self.index, command };
             let applied = self.store.apply(self.index, 1, entry);
             applied.result.unwrap();
             self.store.publish();
         }
 
-        /// What is planned for this member, which is written then; a word for it.
-        fn attend(
+        /// Plans and applies the update for a member, and returns a short description of it.
+        fn reconcile_member(
             &mut self,
             name: &str,
             address: &str,
@@ -337,14 +343,14 @@ mod tests {
             tags: &[(&str, &str)],
         ) -> String {
             let member = member(name, address, status, tags);
-            let subject = Subject::of(&member, &config());
+            let subject = CatalogMember::of(&member, &config());
             let command = subject.and_then(|subject| plan(&subject, &self.view()));
             let word = match &command {
                 None => "nothing".to_owned(),
                 Some(Command::Deregister(_)) => "gone".to_owned(),
                 Some(Command::Register(registration)) => format!(
                     "{}{}",
-                    registration.checks[0].status.to_lossy(),
+                    registration.checks[0].status.to_str_lossy(),
                     if registration.service.is_some() { " server" } else { "" }
                 ),
                 Some(other) => panic!("{other:?}"),
@@ -382,17 +388,17 @@ mod tests {
             (Alive, at, &[], "nothing"),
         ] {
             assert_eq!(
-                catalog.attend("a", address, status, tags),
+                catalog.reconcile_member("a", address, status, tags),
                 expected,
                 "{status} at {address} with {tags:?}"
             );
         }
         // Its name in another case is the same node.
-        assert_eq!(catalog.attend("A", at, Left, CLIENT_TAGS), "gone");
+        assert_eq!(catalog.reconcile_member("A", at, Left, CLIENT_TAGS), "gone");
     }
 
     #[test]
-    fn who_is_unknown_is_given_time() {
+    fn unknown_nodes_get_a_grace_period() {
         let start = Instant::now();
         let names = |names: &[&str]| -> BTreeSet<Text> {
             names.iter().map(|name| Text::from(*name)).collect()
@@ -400,7 +406,7 @@ mod tests {
         let mut sweep = Sweep::default();
         let mut due = |at: Duration, unknown: &[&str]| -> Vec<String> {
             let due = sweep.due(names(unknown), start + at);
-            due.iter().map(|name| name.to_lossy().into_owned()).collect()
+            due.iter().map(|name| name.to_str_lossy().into_owned()).collect()
         };
         let second = Duration::from_secs(1);
         assert_eq!(due(Duration::ZERO, &["a", "b"]), [""; 0]);
@@ -427,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn this_server_never_takes_itself_out() {
+    fn the_leader_never_deregisters_itself() {
         use Status::{Alive, Failed, Leaving, Left};
         let mut catalog = Catalog::new();
         let at = "10.0.0.9:8301";
@@ -438,20 +444,20 @@ mod tests {
             (Failed, "nothing"),
             (Alive, "nothing"),
         ] {
-            assert_eq!(catalog.attend("me", at, status, SERVER_TAGS), expected);
+            assert_eq!(catalog.reconcile_member("me", at, status, SERVER_TAGS), expected);
         }
         let me = member("me", at, Failed, SERVER_TAGS);
-        assert_eq!(Subject::reaped(&me, &config()), None);
+        assert_eq!(CatalogMember::reaped(&me, &config()), None);
         let other = member("a", at, Failed, SERVER_TAGS);
-        let gone = Subject::reaped(&other, &config()).unwrap();
+        let gone = CatalogMember::reaped(&other, &config()).unwrap();
         assert_eq!(gone.state, State::Gone);
     }
 
     #[test]
-    fn what_only_the_agent_knows_stays_until_it_moves() {
+    fn tagged_addresses_stay_until_the_address_changes() {
         let mut catalog = Catalog::new();
-        let tagged: Pairs = [(Text::from("wan"), Text::from("1.2.3.4"))].into();
-        let meta: Pairs = [(Text::from("rack"), Text::from("7"))].into();
+        let tagged: TextMap = [(Text::from("wan"), Text::from("1.2.3.4"))].into();
+        let meta: TextMap = [(Text::from("rack"), Text::from("7"))].into();
         catalog.write(Command::Register(Box::new(Registration {
             node: Node {
                 name: Text::from("a"),
@@ -463,22 +469,22 @@ mod tests {
             ..Registration::default()
         })));
         let row = |catalog: &Catalog| {
-            let question = CatalogNode { node: Text::from("a") };
-            let found = question.read(&catalog.view(), &mut Watch::off());
-            found.answer.unwrap().node
+            let request = CatalogNode { node: Text::from("a") };
+            let found = request.read(&catalog.view(), &mut WatchSet::disabled());
+            found.response.unwrap().node
         };
-        catalog.attend("a", "10.0.0.1:8301", Status::Alive, CLIENT_TAGS);
+        catalog.reconcile_member("a", "10.0.0.1:8301", Status::Alive, CLIENT_TAGS);
         assert_eq!(row(&catalog).tagged_addresses, Some(tagged));
-        catalog.attend("a", "10.0.0.2:8301", Status::Alive, CLIENT_TAGS);
+        catalog.reconcile_member("a", "10.0.0.2:8301", Status::Alive, CLIENT_TAGS);
         assert_eq!(row(&catalog).tagged_addresses, None);
         assert_eq!(row(&catalog).meta, meta);
     }
 
     #[test]
-    fn who_was_a_member_and_is_unknown_is_found() {
+    fn finds_former_members_unknown_to_gossip() {
         let mut catalog = Catalog::new();
         for name in ["a", "Stranger"] {
-            catalog.attend(name, "10.0.0.1:8301", Status::Alive, CLIENT_TAGS);
+            catalog.reconcile_member(name, "10.0.0.1:8301", Status::Alive, CLIENT_TAGS);
         }
         catalog.write(Command::Register(Box::new(Registration {
             node: Node {

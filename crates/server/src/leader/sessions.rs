@@ -1,21 +1,23 @@
-//! Sessions with a TTL end when nobody renews them.
+//! Session TTL timers, which expire sessions that are not renewed.
 //!
-//! The promise: a session doesn't end for lack of renewal before its TTL has passed since it was created and since the
-//! last renewal that was acknowledged was sent. What makes it hold:
+//! Guarantee: a session does not expire until its TTL has passed since its creation and since the
+//! last acknowledged renewal was sent. This holds because:
 //!
-//! - A timer runs for twice the TTL, from when this server applied the creation or took the renewal.
-//! - Timers are no part of the log. Whoever comes to lead finds all sessions once it has caught up, and gives each of
-//!   them twice its TTL from then on. It needn't know of renewals that an earlier leader took: those were taken while that
-//!   one had a lease, or had just asked a majority, so before the next one was ready, and are older than its timers.
-//! - A renewal that arrives when the end is on its way to the log waits for what becomes of that. Until then nobody can
-//!   say whether there is a session to renew; to acknowledge it would be a lie if there isn't.
-//! - What an earlier leader wanted to end can't take effect later than in its own term: the entry names the term, see
-//!   [`Command::SessionExpire`]. So a leader begins with a clean slate, and what it has on the way in its own term it
-//!   keeps in mind, whatever else begins anew.
-//! - A process that didn't run took no renewals while they were waiting in its queues. Time that it missed doesn't count.
+//! - A timer runs for twice the TTL, from when this server applied the creation or accepted the
+//!   renewal.
+//! - Timers are not replicated. After catching up, a new leader gives every session twice its TTL.
+//!   An earlier leader accepted renewals only under a lease or after confirming a quorum, so they
+//!   all precede the new timers.
+//! - A renewal that races with an in-flight expiration waits for its outcome. Otherwise it could
+//!   acknowledge a session that is already gone.
+//! - An expiration takes effect only in the term that proposed it; see [`Command::SessionExpire`].
+//!   A leader therefore tracks only its own term's in-flight expirations, and keeps them when its
+//!   duties restart.
+//! - Time during which the process was paused does not count, because renewals may have been
+//!   waiting in its queues.
 //!
-//! All timers stand in one queue, and a renewal changes one number: a timer that comes due and was renewed meanwhile is
-//! put into the queue again. So a hundred thousand sessions cost no task, and of the clock what few of them come due.
+//! All timers share one queue. A renewal only updates a deadline, and the timer is requeued when it
+//! comes due. Even 100,000 sessions therefore need no tasks and few wakeups.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,112 +27,114 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use model::{Answer, Authority, Command, Error, Reply, Session, Uuid, guard_session};
+use model::{
+    Command, CommandResponse, Error, Permissions, ReadResponse, Session, Uuid, authorize_session,
+};
 use rpc::Consistency;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::access;
 use crate::core::Core;
-use crate::figures;
-use crate::read::be_fresh;
+use crate::metrics;
+use crate::read::ensure_consistency;
 use crate::write::propose;
 
 /// How many TTLs a session lives after a renewal; the original does the same.
-const LENIENCY: u32 = 2;
+const TTL_MULTIPLIER: u32 = 2;
 
-/// How many ends may be on their way to the log at the same time; the rest waits for its turn.
-const ENDINGS_MAX: usize = 256;
+/// The maximum number of in-flight expirations.
+const EXPIRING_MAX: usize = 256;
 
-/// How long after a failure an end is tried again.
+/// The delay before a failed expiration is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// How often at least the time is looked at while there are timers, to notice that the process didn't run.
-const PULSE: Duration = Duration::from_secs(1);
+/// The longest sleep while timers exist, so that process pauses are detected.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Who wakes up so much too late didn't run meanwhile.
-const LATE: Duration = Duration::from_millis(100);
+/// A wakeup that is this late counts as a process pause.
+const LATE_WAKEUP: Duration = Duration::from_millis(100);
 
 /// The timers of all sessions that have a TTL. They run at the leader only.
 #[derive(Default)]
-pub(crate) struct Timers {
-    all: Mutex<All>,
-    /// Told when the queue has a new first, or everything is new.
+pub(crate) struct SessionTimers {
+    table: Mutex<TimerTable>,
+    /// Notified when the head of the queue changes or the state is replaced.
     changed: Notify,
-    /// Told when it is known what became of an end, or nobody here will know.
+    /// Notified when an expiration completes or the timers stop.
     settled: Notify,
 }
 
 #[derive(Default)]
-struct All {
+struct TimerTable {
     phase: Phase,
     term: u64,
     timers: BTreeMap<Uuid, Timer>,
-    /// When to look at which: each timer once, but for those whose end is on its way.
+    /// The next check of each timer. Timers with an in-flight expiration are not queued.
     queue: BTreeSet<(Instant, Uuid)>,
-    /// How long this process didn't run, all in all: timers count what is left of the time.
-    missed: Duration,
+    /// The total length of process pauses, which is subtracted from the clock.
+    paused: Duration,
 }
 
 /// Whether timers run here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Phase {
-    /// Another server leads, or none.
+    /// This server is not the leader.
     #[default]
-    Off,
-    /// What is created is noted already; what there was has yet to be.
-    Arming,
-    /// All sessions have theirs.
-    On,
+    Stopped,
+    /// New sessions get timers, but existing ones are not loaded yet.
+    Loading,
+    /// Every session with a TTL has a timer.
+    Running,
 }
 
 struct Timer {
     ttl: Duration,
-    /// When the session is to end, without what this process missed.
-    ends: Instant,
-    /// Where it stands in the queue, if it does.
+    /// The deadline, on the clock of [`TimerTable::now`].
+    expires: Instant,
+    /// The timer's key in the queue, if it is queued.
     queued: Instant,
-    /// Whether its end is on its way to the log, or was and nobody knows what became of it.
-    is_ending: bool,
+    /// Whether an expiration is in flight or had an unknown outcome.
+    is_expiring: bool,
 }
 
-/// What became of a renewal.
+/// The outcome of a renewal.
 #[derive(Debug, PartialEq, Eq)]
 enum Renewal {
-    /// The session has all its time again.
-    Done,
-    /// Its end is on its way to the log.
-    Ending,
+    /// The timer was reset.
+    Renewed,
+    /// An expiration is in flight.
+    Expiring,
     /// There is no such timer.
     Missing,
     /// Timers don't run here, or don't yet.
-    Off,
+    NotRunning,
 }
 
-impl All {
-    /// The time that timers go by.
+impl TimerTable {
+    /// Returns the current time minus all process pauses.
     fn now(&self) -> Instant {
         let now = Instant::now();
-        now.checked_sub(self.missed).unwrap_or(now)
+        now.checked_sub(self.paused).unwrap_or(now)
     }
 
-    /// Gives a session all its time, from now on.
+    /// Starts or resets a session's timer.
     fn arm(&mut self, id: Uuid, ttl: Duration) {
-        let ends = self.now() + ttl * LENIENCY;
+        let deadline = self.now() + ttl * TTL_MULTIPLIER;
         match self.timers.entry(id) {
             Entry::Occupied(mut timer) => {
                 let timer = timer.get_mut();
                 timer.ttl = ttl;
-                timer.ends = ends;
+                timer.expires = deadline;
             }
-            Entry::Vacant(place) => {
-                place.insert(Timer { ttl, ends, queued: ends, is_ending: false });
-                self.queue.insert((ends, id));
+            Entry::Vacant(slot) => {
+                slot.insert(Timer { ttl, expires: deadline, queued: deadline, is_expiring: false });
+                self.queue.insert((deadline, id));
             }
         }
     }
 
-    fn put_back(&mut self, id: Uuid, at: Instant) {
+    fn requeue(&mut self, id: Uuid, at: Instant) {
         if let Some(timer) = self.timers.get_mut(&id) {
             self.queue.remove(&(timer.queued, id));
             timer.queued = at;
@@ -146,252 +150,255 @@ impl All {
 }
 
 #[allow(clippy::cast_precision_loss, reason = "a gauge need not be exact beyond 2^52")]
-fn show(all: &All) {
-    figures::TIMERS.set(all.timers.len() as f64);
+fn update_gauge(table: &TimerTable) {
+    metrics::TIMERS.set(table.timers.len() as f64);
 }
 
-impl Timers {
-    fn all(&self) -> MutexGuard<'_, All> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+impl SessionTimers {
+    fn lock(&self) -> MutexGuard<'_, TimerTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A session was created. Said before anybody can see it.
-    pub(crate) fn created(&self, id: Uuid, ttl: Option<Duration>) {
+    /// Starts a new session's timer. Call this before the session becomes visible.
+    pub(crate) fn session_created(&self, id: Uuid, ttl: Option<Duration>) {
         let Some(ttl) = ttl else { return };
-        let mut all = self.all();
-        if all.phase == Phase::Off {
+        let mut table = self.lock();
+        if table.phase == Phase::Stopped {
             return;
         }
-        all.arm(id, ttl);
-        show(&all);
-        let is_first = all.queue.first().is_some_and(|(_, first)| *first == id);
-        drop(all);
+        table.arm(id, ttl);
+        update_gauge(&table);
+        let is_first = table.queue.first().is_some_and(|(_, first)| *first == id);
+        drop(table);
         if is_first {
             self.changed.notify_waiters();
         }
     }
 
-    /// Sessions are gone, whatever ended them. Said when nobody can see them any more.
-    pub(crate) fn ended(&self, ids: &[Uuid]) {
+    /// Removes the timers of invalidated sessions. Call this after they have become invisible.
+    pub(crate) fn sessions_ended(&self, ids: &[Uuid]) {
         if ids.is_empty() {
             return;
         }
-        let mut all = self.all();
-        if all.phase == Phase::Off {
+        let mut table = self.lock();
+        if table.phase == Phase::Stopped {
             return;
         }
         for id in ids {
-            all.remove(*id);
+            table.remove(*id);
         }
-        show(&all);
-        drop(all);
+        update_gauge(&table);
+        drop(table);
         self.settled.notify_waiters();
     }
 
-    /// The whole state is another. Said when it can be seen.
-    pub(crate) fn replaced(&self) {
-        let mut all = self.all();
-        if all.phase == Phase::Off {
+    /// Schedules a reload of all timers. Call this after the new state has become visible.
+    pub(crate) fn state_replaced(&self) {
+        let mut table = self.lock();
+        if table.phase == Phase::Stopped {
             return;
         }
-        all.phase = Phase::Arming;
-        let All { timers, queue, .. } = &mut *all;
-        timers.retain(|_, timer| timer.is_ending);
+        table.phase = Phase::Loading;
+        let TimerTable { timers, queue, .. } = &mut *table;
+        timers.retain(|_, timer| timer.is_expiring);
         queue.retain(|(_, id)| timers.contains_key(id));
-        drop(all);
+        drop(table);
         self.changed.notify_waiters();
     }
 
-    /// Begins to note what is created, as the leader of this term.
+    /// Starts tracking new sessions as the leader of `term`.
     fn begin(&self, term: u64) {
-        let mut all = self.all();
-        if all.term != term {
-            // What was on its way in another term has come to an end, or to nothing.
-            let missed = all.missed;
-            *all = All { term, missed, ..All::default() };
+        let mut table = self.lock();
+        if table.term != term {
+            // Expirations from another term have been applied or can no longer take effect.
+            let missed = table.paused;
+            *table = TimerTable { term, paused: missed, ..TimerTable::default() };
         }
-        all.phase = Phase::Arming;
+        table.phase = Phase::Loading;
     }
 
-    /// Gives all of these sessions all their time; those that are there by now were created meanwhile.
+    /// Starts the timers of the existing sessions, keeping those created during loading.
     fn arm_all(&self, sessions: impl Iterator<Item = (Uuid, Duration)>) {
-        let mut all = self.all();
+        let mut table = self.lock();
         for (id, ttl) in sessions {
-            all.arm(id, ttl);
+            table.arm(id, ttl);
         }
-        all.phase = Phase::On;
-        show(&all);
+        table.phase = Phase::Running;
+        update_gauge(&table);
     }
 
-    /// Timers run here no more.
+    /// Stops the timers.
     fn stop(&self) {
-        let mut all = self.all();
-        all.phase = Phase::Off;
-        // What is on its way stays in mind, and would have to be tried again, for this term might go on.
-        let now = all.now();
-        all.timers.retain(|_, timer| timer.is_ending);
-        all.queue.clear();
-        let ending: Vec<Uuid> = all.timers.keys().copied().collect();
-        for id in ending {
-            all.put_back(id, now);
+        let mut table = self.lock();
+        table.phase = Phase::Stopped;
+        // Keep in-flight expirations for a retry, because this term may continue.
+        let now = table.now();
+        table.timers.retain(|_, timer| timer.is_expiring);
+        table.queue.clear();
+        let expiring: Vec<Uuid> = table.timers.keys().copied().collect();
+        for id in expiring {
+            table.requeue(id, now);
         }
-        figures::TIMERS.set(0.0);
-        drop(all);
+        metrics::TIMERS.set(0.0);
+        drop(table);
         self.settled.notify_waiters();
     }
 
-    fn is_arming(&self) -> bool {
-        self.all().phase == Phase::Arming
+    fn is_loading(&self) -> bool {
+        self.lock().phase == Phase::Loading
     }
 
-    /// The next session whose time is up; its end counts as on its way from here on, and until it is known how that went.
+    /// Returns the next overdue session and marks its expiration as in flight.
     fn due(&self) -> Option<Uuid> {
-        let mut all = self.all();
-        let now = all.now();
+        let mut table = self.lock();
+        let now = table.now();
         loop {
-            let (at, id) = *all.queue.first()?;
+            let (at, id) = *table.queue.first()?;
             if at > now {
                 return None;
             }
-            let Some(timer) = all.timers.get_mut(&id) else {
-                // One that has no timer can't stand in the queue.
-                all.queue.pop_first();
+            let Some(timer) = table.timers.get_mut(&id) else {
+                // Drop a queue entry that has no timer.
+                table.queue.pop_first();
                 continue;
             };
-            if timer.ends > now && !timer.is_ending {
-                let ends = timer.ends;
-                all.put_back(id, ends);
+            if timer.expires > now && !timer.is_expiring {
+                let deadline = timer.expires;
+                table.requeue(id, deadline);
                 continue;
             }
-            timer.is_ending = true;
-            all.queue.pop_first();
+            timer.is_expiring = true;
+            table.queue.pop_first();
             return Some(id);
         }
     }
 
-    /// An end came to nothing, or nobody knows to what.
+    /// Requeues an expiration that failed or had an unknown outcome.
     fn retry(&self, id: Uuid) {
-        let mut all = self.all();
-        let at = all.now() + RETRY;
-        all.put_back(id, at);
+        let mut table = self.lock();
+        let at = table.now() + RETRY;
+        table.requeue(id, at);
     }
 
-    /// An end took place, or there was nothing to end. If a restore has brought the session back since, it lives on for
-    /// this long at least.
+    /// Completes an expiration. `lifetime` is the session's TTL if a restore has since brought it
+    /// back, in which case its timer restarts.
     fn done(&self, id: Uuid, lifetime: Option<Duration>) {
-        let mut all = self.all();
-        all.remove(id);
+        let mut table = self.lock();
+        table.remove(id);
         if let Some(ttl) = lifetime {
-            all.arm(id, ttl);
+            table.arm(id, ttl);
         }
-        show(&all);
-        drop(all);
+        update_gauge(&table);
+        drop(table);
         self.settled.notify_waiters();
     }
 
-    /// When to look at the queue again, by the clock.
-    fn wake(&self) -> Option<Instant> {
-        let all = self.all();
-        let (first, _) = all.queue.first()?;
-        Some((*first + all.missed).min(Instant::now() + PULSE))
+    /// Returns when to check the queue next, on the unadjusted clock.
+    fn next_wakeup(&self) -> Option<Instant> {
+        let table = self.lock();
+        let (first, _) = table.queue.first()?;
+        Some((*first + table.paused).min(Instant::now() + CLOCK_CHECK_INTERVAL))
     }
 
-    /// So long this process didn't run.
-    fn miss(&self, span: Duration) {
-        self.all().missed += span;
+    /// Records that the process was paused for `span`.
+    fn record_pause(&self, span: Duration) {
+        self.lock().paused += span;
     }
 
     fn renew(&self, id: Uuid) -> Renewal {
-        let mut all = self.all();
-        if all.phase != Phase::On {
-            return Renewal::Off;
+        let mut table = self.lock();
+        if table.phase != Phase::Running {
+            return Renewal::NotRunning;
         }
-        let now = all.now();
-        match all.timers.get_mut(&id) {
+        let now = table.now();
+        match table.timers.get_mut(&id) {
             None => Renewal::Missing,
-            Some(timer) if timer.is_ending => Renewal::Ending,
+            Some(timer) if timer.is_expiring => Renewal::Expiring,
             Some(timer) => {
-                timer.ends = now + timer.ttl * LENIENCY;
-                Renewal::Done
+                timer.expires = now + timer.ttl * TTL_MULTIPLIER;
+                Renewal::Renewed
             }
         }
     }
 
-    /// How long this session has if nobody renews it, if its timer runs here.
-    fn left(&self, id: Uuid) -> Option<Duration> {
-        let all = self.all();
-        if all.phase != Phase::On {
+    /// Returns the time until the session expires, if its timer runs on this server.
+    fn remaining(&self, id: Uuid) -> Option<Duration> {
+        let table = self.lock();
+        if table.phase != Phase::Running {
             return None;
         }
-        let timer = all.timers.get(&id)?;
-        Some(timer.ends.saturating_duration_since(all.now()))
+        let timer = table.timers.get(&id)?;
+        Some(timer.expires.saturating_duration_since(table.now()))
     }
 
-    /// Adds what only the leader knows to an answer.
-    pub(crate) fn complete(&self, answer: &mut Answer) {
-        if let Answer::SessionInfo(Some(standing)) = answer
-            && standing.session.lifetime().is_some()
+    /// Adds the time until expiry, which only the leader knows, to a session info response.
+    pub(crate) fn add_expiry(&self, response: &mut ReadResponse) {
+        if let ReadResponse::SessionInfo(Some(info)) = response
+            && info.session.lifetime().is_some()
         {
-            standing.left = self.left(standing.session.id);
+            info.expires_in = self.remaining(info.session.id);
         }
     }
 }
 
-/// Lets timers run, for ever; dropped when this server leads no more.
+/// Runs the timers until the future is dropped on loss of leadership.
 pub(super) async fn run(core: &Core, term: u64) {
     let timers = &*core.timers;
     timers.begin(term);
-    let _stop = Stop(timers);
-    let mut endings = FuturesUnordered::new();
+    let _stop = StopOnDrop(timers);
+    let mut expirations = FuturesUnordered::new();
     loop {
         let mut changed = pin!(timers.changed.notified());
-        // Enrolled before looking, so that nothing slips in between.
+        // Register before checking, so that no notification is lost.
         changed.as_mut().enable();
-        if timers.is_arming() {
-            let view = core.shared.view();
+        if timers.is_loading() {
+            let view = core.state.view();
             let with_ttl = |session: &Arc<Session>| Some((session.id, session.lifetime()?));
             timers.arm_all(view.sessions().filter_map(with_ttl));
         }
-        while endings.len() < ENDINGS_MAX
+        while expirations.len() < EXPIRING_MAX
             && let Some(id) = timers.due()
         {
-            endings.push(end(core, id, term));
+            expirations.push(expire(core, id, term));
         }
-        // With as many on their way as may be, the rest is overdue, and the next that comes back makes room.
-        let wake =
-            if endings.len() < ENDINGS_MAX { timers.wake() } else { Some(Instant::now() + PULSE) };
+        // At the in-flight limit, overdue timers must wait for an expiration to complete.
+        let next_wakeup = if expirations.len() < EXPIRING_MAX {
+            timers.next_wakeup()
+        } else {
+            Some(Instant::now() + CLOCK_CHECK_INTERVAL)
+        };
         tokio::select! {
             biased;
-            Some((id, ended)) = endings.next(), if !endings.is_empty() => match ended {
+            Some((id, ended)) = expirations.next(), if !expirations.is_empty() => match ended {
                 Ok(_) => {
-                    let view = core.shared.view();
+                    let view = core.state.view();
                     timers.done(id, view.session(id).and_then(|session| session.lifetime()));
                 }
                 Err(error) => {
-                    tracing::warn!("cannot end session {id}: {error}; trying again in {RETRY:?}");
+                    tracing::warn!("cannot expire session {id}: {error}; trying again in {RETRY:?}");
                     timers.retry(id);
                 }
             },
             () = &mut changed => {}
-            () = sleep_until(wake) => {}
+            () = sleep_until(next_wakeup) => {}
         }
-        // Whatever woke it: before anything else comes due.
-        let late = wake.map_or(Duration::ZERO, |at| at.elapsed());
-        if late >= LATE {
-            timers.miss(late);
+        // Account for a pause after every wakeup, before any more timers fire.
+        let late = next_wakeup.map_or(Duration::ZERO, |at| at.elapsed());
+        if late >= LATE_WAKEUP {
+            timers.record_pause(late);
         }
     }
 }
 
-/// Ends a session whose time is up.
-async fn end(core: &Core, id: Uuid, term: u64) -> (Uuid, Result<Reply, Error>) {
-    if core.shared.view().session(id).is_none() {
-        return (id, Ok(Reply::Nothing));
+/// Proposes the expiration of a session.
+async fn expire(core: &Core, id: Uuid, term: u64) -> (Uuid, Result<CommandResponse, Error>) {
+    if core.state.view().session(id).is_none() {
+        return (id, Ok(CommandResponse::Nothing));
     }
-    tracing::info!("session {id} was not renewed in time and ends");
-    let began = Instant::now();
+    tracing::info!("session {id} was not renewed in time; invalidating it");
+    let started = Instant::now();
     let ended = propose(core, Command::SessionExpire { id, term }).await;
-    figures::note(&figures::EXPIRE, began);
+    metrics::record(&metrics::EXPIRE, started);
     (id, ended)
 }
 
@@ -402,49 +409,51 @@ async fn sleep_until(at: Option<Instant>) {
     }
 }
 
-/// Stops the timers with the duty that runs them.
-struct Stop<'a>(&'a Timers);
+/// Stops the timers when [`run`] is dropped.
+struct StopOnDrop<'a>(&'a SessionTimers);
 
-impl Drop for Stop<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.stop();
     }
 }
 
-/// Gives a session all its time again, if its asker may, and says which it is; [`Error::NoLeader`] means that another
-/// server has to.
+/// Renews a session if `permissions` allow it, and returns it. [`Error::NoLeader`] means that the
+/// request must go to another server.
 pub(crate) async fn renew(
     core: &Core,
     id: Uuid,
-    authority: &Authority,
+    permissions: &Permissions,
 ) -> Result<Option<Arc<Session>>, Error> {
-    let began = Instant::now();
+    let started = Instant::now();
     let mut was_missing = false;
     loop {
         let mut settled = pin!(core.timers.settled.notified());
         settled.as_mut().enable();
-        // Before the timer is touched: whoever leads next gives sessions their time after the lease that this is about.
-        be_fresh(core, Consistency::Default).await?;
-        let Some(session) = core.shared.view().session(id).cloned() else {
+        // Confirm the lease before resetting the timer: the next leader's timers start after this
+        // lease ends.
+        ensure_consistency(core, Consistency::Default).await?;
+        let Some(session) = core.state.view().session(id).cloned() else {
             return Ok(None);
         };
-        access::told(guard_session(&session, authority), "SessionRenew")?;
+        access::log_denial(authorize_session(&session, permissions), "SessionRenew")?;
         if session.lifetime().is_some() {
             match core.timers.renew(id) {
-                Renewal::Done => {}
-                Renewal::Ending => {
+                Renewal::Renewed => {}
+                Renewal::Expiring => {
                     settled.await;
                     continue;
                 }
-                // It ended since it was looked for; a timer is there before its session is.
+                // A timer exists before its session is visible, so the session ended after the
+                // lookup.
                 Renewal::Missing if !was_missing => {
                     was_missing = true;
                     continue;
                 }
-                Renewal::Missing | Renewal::Off => return Err(Error::NoLeader),
+                Renewal::Missing | Renewal::NotRunning => return Err(Error::NoLeader),
             }
         }
-        figures::note(&figures::RENEW, began);
+        metrics::record(&metrics::RENEW, started);
         return Ok(Some(session));
     }
 }

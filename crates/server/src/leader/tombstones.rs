@@ -1,6 +1,7 @@
-//! Deletions are remembered for a while, then forgotten.
+//! Reaps KV tombstones after their TTL.
 //!
-//! Who has waited on a prefix since before a deletion must still see the index move; nobody waits longer than ten minutes.
+//! Tombstones let a blocking query on a prefix see the index advance after a deletion. The TTL
+//! exceeds the longest wait, ten minutes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,60 +10,61 @@ use model::{Command, Index};
 use tokio::time::Instant;
 
 use crate::core::Core;
-use crate::figures;
+use crate::metrics;
 use crate::write::propose;
 
-/// How long a deletion is remembered at least; the original does the same.
-const KEPT: Duration = Duration::from_secs(15 * 60);
+/// The minimum lifetime of a tombstone, as in the original.
+const TOMBSTONE_TTL: Duration = Duration::from_secs(15 * 60);
 
-/// How much longer at most: deletions are forgotten in slots of this length.
-const SLOT: Duration = Duration::from_secs(30);
+/// The interval at which tombstones are grouped and reaped.
+const GRANULARITY: Duration = Duration::from_secs(30);
 
-/// Forgets deletions that are old enough, for ever.
+/// Reaps expired tombstones. Never returns.
 pub(super) async fn run(core: &Core) {
-    let mut slots = Slots::default();
+    let mut schedule = ReapSchedule::default();
     loop {
-        slots.note(Instant::now(), core.shared.view().tombstones_until());
-        while let Some(index) = slots.due(Instant::now()) {
-            let began = Instant::now();
+        schedule.record(Instant::now(), core.state.view().newest_deletion());
+        while let Some(index) = schedule.due(Instant::now()) {
+            let started = Instant::now();
             let proposed = propose(core, Command::TombstoneReap(index)).await;
-            figures::note(&figures::REAP, began);
+            metrics::record(&metrics::REAP, started);
             if let Err(error) = proposed {
-                tracing::warn!("cannot forget old deletions: {error}; trying again later");
+                tracing::warn!("cannot reap tombstones: {error}; trying again later");
                 break;
             }
-            slots.forgotten();
+            schedule.mark_reaped();
         }
-        tokio::time::sleep(SLOT).await;
+        tokio::time::sleep(GRANULARITY).await;
     }
 }
 
-/// When which deletions may be forgotten.
+/// Tracks when tombstones may be reaped.
 ///
-/// A new leader doesn't know the age of what it finds and counts from when it began.
+/// A new leader does not know the age of existing tombstones and counts from its election.
 #[derive(Debug, Default)]
-struct Slots {
-    /// Moments in order, each with the newest deletion seen then.
+struct ReapSchedule {
+    /// Observation times in ascending order, each with the newest tombstone index at that time.
     seen: VecDeque<(Instant, Index)>,
 }
 
-impl Slots {
-    /// At `now`, `newest` is the index of the newest deletion; 0 if there is none.
-    fn note(&mut self, now: Instant, newest: Index) {
+impl ReapSchedule {
+    /// Records the index of the newest tombstone at `now`; 0 if there is none.
+    fn record(&mut self, now: Instant, newest: Index) {
         let last = self.seen.back().map_or(0, |(_, index)| *index);
         if newest > last {
             self.seen.push_back((now, newest));
         }
     }
 
-    /// Up to which index deletions may be forgotten at `now`; the same again until they are [`forgotten`](Self::forgotten).
+    /// Returns the index up to which tombstones may be reaped, until [`Self::mark_reaped`] is
+    /// called.
     fn due(&self, now: Instant) -> Option<Index> {
         let (seen, index) = *self.seen.front()?;
-        (now >= seen + KEPT).then_some(index)
+        (now >= seen + TOMBSTONE_TTL).then_some(index)
     }
 
-    /// What was due is done.
-    fn forgotten(&mut self) {
+    /// Removes the entry that was due.
+    fn mark_reaped(&mut self) {
         self.seen.pop_front();
     }
 }
@@ -72,18 +74,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deletion_is_remembered_long_enough() {
+    fn tombstones_are_kept_for_their_ttl() {
         let start = Instant::now();
-        let mut slots = Slots::default();
-        slots.note(start, 0);
-        assert_eq!(slots.due(start + KEPT * 2), None, "nothing was deleted");
-        slots.note(start, 7);
-        slots.note(start + SLOT, 7);
-        slots.note(start + SLOT * 2, 9);
-        assert_eq!(slots.due(start + KEPT - Duration::from_nanos(1)), None);
-        assert_eq!(slots.due(start + KEPT), Some(7));
-        slots.forgotten();
-        assert_eq!(slots.due(start + KEPT), None);
-        assert_eq!(slots.due(start + KEPT + SLOT * 2), Some(9));
+        let mut schedule = ReapSchedule::default();
+        schedule.record(start, 0);
+        assert_eq!(schedule.due(start + TOMBSTONE_TTL * 2), None, "nothing was deleted");
+        schedule.record(start, 7);
+        schedule.record(start + GRANULARITY, 7);
+        schedule.record(start + GRANULARITY * 2, 9);
+        assert_eq!(schedule.due(start + TOMBSTONE_TTL - Duration::from_nanos(1)), None);
+        assert_eq!(schedule.due(start + TOMBSTONE_TTL), Some(7));
+        schedule.mark_reaped();
+        assert_eq!(schedule.due(start + TOMBSTONE_TTL), None);
+        assert_eq!(schedule.due(start + TOMBSTONE_TTL + GRANULARITY * 2), Some(9));
     }
 }

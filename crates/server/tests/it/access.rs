@@ -1,26 +1,27 @@
-//! Who may what, before version 8 of access control and with it.
+//! ACL enforcement, with and without `acl_enforce_version_8`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::{
     Access, AclInfo, AclList, AclToken, CatalogNode, CatalogNodes, CatalogService, CatalogServices,
-    Check, Command, Coordinate, CoordinateNodes, DefaultPolicy, Deregister, Deregistration,
-    DownPolicy, Error, Executed, Execution, FoundInstances, Grant, HealthNode, HealthService,
-    Instance, KeyringVerb, KvGet, KvKeys, KvList, KvOp, KvVerb, NewEvent, Node, NodeCoordinate,
-    NodeLookup, Operated, Operation, Portion, PreparedQuery, QueryExecute, QueryExplain, QueryGet,
-    QueryList, QueryService, QuerySet, QuerySource, Registration, Reply, Resolved, Resource,
-    Service, Session, SessionInfo, SessionList, Shown, Text, TokenId, TxnRead, Uuid,
+    Check, Command, CommandResponse, Coordinate, CoordinateNodes, DefaultPolicy, DeregisterTarget,
+    Deregistration, DownPolicy, Error, ExecuteOptions, Grant, HealthNode, HealthService, Instance,
+    KeyringVerb, KvGet, KvKeys, KvList, KvOp, KvVerb, NewEvent, Node, NodeCoordinate, NodeLookup,
+    Operation, OperationResponse, PreparedQuery, QueryExecute, QueryExplain, QueryGet,
+    QueryInstances, QueryList, QueryResult, QueryService, QuerySet, QuerySource, RecordType,
+    Registration, ResolvedToken, Resource, ResultDetail, Service, Session, SessionInfo,
+    SessionList, Text, TokenId, TxnRead, Uuid,
 };
 use rpc::{Consistency, OperateOptions, ReadOptions, RestoreOptions, SaveOptions, WriteOptions};
-use server::{Acl, Config, Start, SystemClock};
+use server::{Acl, BootstrapMode, Config, SystemClock};
 
-use crate::setup::{Alone, config, generation, set, stream};
-use crate::trio::{SOON, Trio, peer, server_config};
+use crate::servers::{ELECTION_WAIT, TestServers, peer, server_config};
+use crate::setup::{SingleServer, config, generation, set, stream};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// Settings of a server that decides about tokens.
+/// The configuration of a server in the ACL datacenter.
 fn settings(default_policy: DefaultPolicy, enforce_version_8: bool) -> Config {
     Config {
         acl: Acl {
@@ -34,38 +35,42 @@ fn settings(default_policy: DefaultPolicy, enforce_version_8: bool) -> Config {
     }
 }
 
-/// A server with rules, asked by the bearers of tokens.
-struct Ruled(Alone);
+/// A server with ACLs enabled. Each request takes a token.
+struct AclServer(SingleServer);
 
-impl Ruled {
-    /// One that denies by default, with the tokens of these rules.
+impl AclServer {
+    /// Starts a default-deny server with these `(id, rules)` tokens.
     async fn start(enforce_version_8: bool, tokens: &[(&str, &str)]) -> Self {
         Self::start_as(settings(DefaultPolicy::Deny, enforce_version_8), tokens).await
     }
 
     async fn start_as(settings: Config, tokens: &[(&str, &str)]) -> Self {
-        let ruled = Self(Alone::start(settings).await);
+        let acl_server = Self(SingleServer::start(settings).await);
         let master = AclInfo { id: Text::from("root") };
-        assert!(ruled.0.wait(master, 1, LONG).await.answer.is_some());
+        assert!(acl_server.0.wait(master, 1, LONG).await.response.is_some());
         for (id, rules) in tokens {
             let set = Command::AclSet(Box::new(token(id, rules)));
-            assert_eq!(ruled.write("root", set).await, Ok(Reply::Id((*id).into())));
+            assert_eq!(acl_server.write("root", set).await, Ok(CommandResponse::Id((*id).into())));
         }
-        ruled
+        acl_server
     }
 
-    async fn write(&self, token: &str, command: Command) -> Result<Reply, Error> {
+    async fn write(&self, token: &str, command: Command) -> Result<CommandResponse, Error> {
         let options = WriteOptions { token: Text::from(token), ..WriteOptions::default() };
         self.0.cluster.write(command, options).await
     }
 
-    async fn read<Q: model::Ask>(&self, token: &str, question: Q) -> Result<Q::Answer, Error> {
+    async fn read<Q: model::TypedRead>(
+        &self,
+        token: &str,
+        request: Q,
+    ) -> Result<Q::Response, Error> {
         let options = ReadOptions { token: Text::from(token), ..ReadOptions::default() };
-        let answered = self.0.cluster.read(question, options).await;
-        answered.map(|answered| answered.answer)
+        let reply = self.0.cluster.read(request, options).await;
+        reply.map(|reply| reply.response)
     }
 
-    async fn operate(&self, token: &str, operation: Operation) -> Result<Operated, Error> {
+    async fn operate(&self, token: &str, operation: Operation) -> Result<OperationResponse, Error> {
         let options = OperateOptions { token: Text::from(token), ..OperateOptions::default() };
         self.0.cluster.operate(operation, options).await
     }
@@ -126,35 +131,35 @@ fn register(registration: Registration) -> Command {
     Command::Register(Box::new(registration))
 }
 
-fn deregister(node: &str, what: Deregister) -> Command {
-    Command::Deregister(Deregistration { node: text(node), what })
+fn deregister(node: &str, what: DeregisterTarget) -> Command {
+    Command::Deregister(Deregistration { node: text(node), target: what })
 }
 
 fn missing(rule: &str) -> String {
-    format!("Permission denied: this needs {rule}")
+    format!("Permission denied: requires {rule}")
 }
 
 fn refused(rule: &str) -> Error {
-    Error::PermissionDeniedBecause(format!("this needs {rule}"))
+    Error::PermissionDeniedBecause(format!("requires {rule}"))
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_master_token_is_there_as_soon_as_a_server_leads() {
     let rules = || settings(DefaultPolicy::Deny, true);
-    let ruled = Ruled(Alone::start(rules()).await);
-    ruled.read("root", AclList).await.unwrap();
+    let acl_server = AclServer(SingleServer::start(rules()).await);
+    acl_server.read("root", AclList).await.unwrap();
     // After a restore of a state without tokens as well.
     let restore = RestoreOptions { token: text("root"), ..RestoreOptions::default() };
     let archive = stream(generation(1, 3, 3));
-    ruled.0.cluster.restore(restore, archive).await.unwrap();
-    ruled.read("root", AclList).await.unwrap();
+    acl_server.0.cluster.restore(restore, archive).await.unwrap();
+    acl_server.read("root", AclList).await.unwrap();
     // An agent may ask while this server catches up.
-    let ruled = Ruled(Alone::begin(rules(), Arc::new(SystemClock)).await);
-    let mut leadership = ruled.0.server.consensus().leadership();
+    let acl_server = AclServer(SingleServer::begin(rules(), Arc::new(SystemClock)).await);
+    let mut leadership = acl_server.0.server.consensus().leadership();
     leadership.wait_for(|now| now.is_leader).await.unwrap();
-    let told = ruled.operate("root", Operation::ResolveToken).await;
-    let Ok(Operated::Policy(resolved)) = told else {
-        panic!("{told:?}");
+    let result = acl_server.operate("root", Operation::ResolveToken).await;
+    let Ok(OperationResponse::Policy(resolved)) = result else {
+        panic!("{result:?}");
     };
     assert_eq!(resolved.grant, Grant::Everything);
 }
@@ -166,20 +171,20 @@ async fn keys() {
         key "app/" { policy = "write" }
         key "app/secret/" { policy = "deny" }
     "#;
-    let ruled = Ruled::start(false, &[("app", rules)]).await;
+    let acl_server = AclServer::start(false, &[("app", rules)]).await;
     for key in ["a", "app/x", "app/secret/y", "b"] {
-        ruled.write("root", set(key, "1")).await.unwrap();
+        acl_server.write("root", set(key, "1")).await.unwrap();
     }
     let keys = || KvList { prefix: Text::default() };
-    let seen = ruled.read("app", keys()).await.unwrap();
+    let seen = acl_server.read("app", keys()).await.unwrap();
     let seen: Vec<&[u8]> = seen.iter().map(|entry| entry.key()).collect();
     assert_eq!(seen, [&b"a"[..], b"app/x", b"b"]);
-    assert!(ruled.read("", keys()).await.unwrap().is_empty());
-    assert_eq!(ruled.read("root", keys()).await.unwrap().len(), 4);
-    assert_eq!(ruled.read("x", keys()).await.unwrap_err(), Error::AclNotFound);
-    // Folded names are judged as they are shown.
+    assert!(acl_server.read("", keys()).await.unwrap().is_empty());
+    assert_eq!(acl_server.read("root", keys()).await.unwrap().len(), 4);
+    assert_eq!(acl_server.read("x", keys()).await.unwrap_err(), Error::AclNotFound);
+    // Keys truncated at the separator are filtered by their truncated name.
     let folded = KvKeys { prefix: Text::default(), separator: text("/") };
-    let seen = ruled.read("app", folded).await.unwrap();
+    let seen = acl_server.read("app", folded).await.unwrap();
     assert_eq!(seen, [text("a"), text("app/"), text("b")]);
 
     for (verb, key, outcome) in [
@@ -192,15 +197,19 @@ async fn keys() {
         (KvVerb::DeleteTree, "", missing("write on key \"\"")),
     ] {
         let command = Command::Kv(kv(verb.clone(), key));
-        assert_eq!(ruled.outcomes(&["app", "root"], &command).await[0], outcome, "{verb:?} {key}");
+        assert_eq!(
+            acl_server.outcomes(&["app", "root"], &command).await[0],
+            outcome,
+            "{verb:?} {key}"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_that_may_not_be_seen_is_not_there() {
-    let ruled = Ruled::start(false, &[("none", "")]).await;
-    ruled.write("root", set("seen", "1")).await.unwrap();
-    ruled.write("root", set("other", "1")).await.unwrap();
+async fn a_denied_key_looks_absent() {
+    let acl_server = AclServer::start(false, &[("none", "")]).await;
+    acl_server.write("root", set("seen", "1")).await.unwrap();
+    acl_server.write("root", set("other", "1")).await.unwrap();
     let get = |token: &str, key: &str, index| {
         let options = ReadOptions {
             token: text(token),
@@ -208,38 +217,38 @@ async fn a_key_that_may_not_be_seen_is_not_there() {
             wait: Duration::from_secs(10),
             ..ReadOptions::default()
         };
-        ruled.0.cluster.read(KvGet { key: text(key) }, options)
+        acl_server.0.cluster.read(KvGet { key: text(key) }, options)
     };
     let there = get("root", "seen", 0).await.unwrap();
     let hidden = get("none", "seen", 0).await.unwrap();
     let absent = get("none", "nothing", 0).await.unwrap();
-    assert!(there.answer.is_some());
-    assert!(hidden.answer.is_none());
-    assert!(absent.answer.is_none());
+    assert!(there.response.is_some());
+    assert!(hidden.response.is_none());
+    assert!(absent.response.is_none());
     assert_eq!(hidden.meta.index, absent.meta.index);
     assert_ne!(hidden.meta.index, there.meta.index);
-    // Nor does waiting tell when it is written.
-    let began = tokio::time::Instant::now();
+    // A blocking query does not reveal writes to the key either.
+    let started = tokio::time::Instant::now();
     let wait = get("none", "seen", hidden.meta.index);
-    let (waited, written) = tokio::join!(wait, ruled.write("root", set("seen", "2")));
+    let (waited, written) = tokio::join!(wait, acl_server.write("root", set("seen", "2")));
     written.unwrap();
-    assert!(waited.unwrap().answer.is_none());
-    assert_eq!(began.elapsed(), Duration::from_secs(10));
+    assert!(waited.unwrap().response.is_none());
+    assert_eq!(started.elapsed(), Duration::from_secs(10));
 }
 
 #[tokio::test(start_paused = true)]
 async fn transactions_say_for_each_operation_what_is_missing() {
     let rules = r#"key "a" { policy = "write" } key "r" { policy = "read" }"#;
-    let ruled = Ruled::start(false, &[("some", rules)]).await;
+    let acl_server = AclServer::start(false, &[("some", rules)]).await;
     for key in ["a/1", "r/1", "x/1"] {
-        ruled.write("root", set(key, "1")).await.unwrap();
+        acl_server.write("root", set(key, "1")).await.unwrap();
     }
     let txn = |ops: &[(KvVerb, &str)]| {
         let ops = ops.iter().map(|(verb, key)| kv(verb.clone(), key));
         ops.collect::<Vec<_>>()
     };
     let outcome = |reply| match reply {
-        Ok(Reply::Txn(outcome)) => outcome,
+        Ok(CommandResponse::Txn(outcome)) => outcome,
         other => panic!("{other:?}"),
     };
     let ops = txn(&[
@@ -252,7 +261,7 @@ async fn transactions_say_for_each_operation_what_is_missing() {
         (KvVerb::DeleteTree, ""),
         (KvVerb::Set, ""),
     ]);
-    let denied = outcome(ruled.write("some", Command::Txn(ops)).await);
+    let denied = outcome(acl_server.write("some", Command::Txn(ops)).await);
     assert!(denied.results.is_empty());
     let errors: Vec<(usize, &str)> =
         denied.errors.iter().map(|error| (error.op_index, error.what.as_str())).collect();
@@ -265,14 +274,14 @@ async fn transactions_say_for_each_operation_what_is_missing() {
             (7, "Must provide key"),
         ]
     );
-    // What may not be seen is left out of what comes back.
+    // Unreadable keys are filtered from the results.
     let ops = txn(&[
         (KvVerb::Set, "a/1"),
         (KvVerb::Get, "a/1"),
         (KvVerb::Get, "r/1"),
         (KvVerb::Get, "x/1"),
     ]);
-    let done = outcome(ruled.write("some", Command::Txn(ops.clone())).await);
+    let done = outcome(acl_server.write("some", Command::Txn(ops.clone())).await);
     assert!(done.errors.is_empty());
     let keys = |outcome: &model::TxnOutcome| {
         let results = outcome.results.iter();
@@ -281,17 +290,17 @@ async fn transactions_say_for_each_operation_what_is_missing() {
     };
     assert_eq!(keys(&done), ["a/1", "a/1", "r/1"]);
     let read = TxnRead { ops: ops[1..].to_vec() };
-    let seen = ruled.read("some", read).await.unwrap();
+    let seen = acl_server.read("some", read).await.unwrap();
     assert_eq!(keys(&seen), ["a/1", "r/1"]);
     let read = TxnRead { ops: txn(&[(KvVerb::CheckSession(text("")), "x/1")]) };
-    let seen = ruled.read("some", read).await.unwrap();
+    let seen = acl_server.read("some", read).await.unwrap();
     assert_eq!(seen.errors[0].what, missing("read on key \"x/1\""));
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_catalog_before_version_8() {
     let rules = r#"service "web" { policy = "write" } service "db" { policy = "read" }"#;
-    let ruled = Ruled::start(false, &[("web", rules)]).await;
+    let acl_server = AclServer::start(false, &[("web", rules)]).await;
     for (registration, web) in [
         (node("n"), "ok".to_owned()),
         (with_check(node("n"), "disk", ""), "ok".to_owned()),
@@ -300,41 +309,41 @@ async fn the_catalog_before_version_8() {
         (with_service(node("n"), "c", "consul"), "ok".to_owned()),
         (with_service(node("n"), "", "other"), missing("write on service \"other\"")),
     ] {
-        let outcomes = ruled.outcomes(&["web", "root"], &register(registration.clone())).await;
+        let outcomes = acl_server.outcomes(&["web", "root"], &register(registration.clone())).await;
         assert_eq!(outcomes, [web, "ok".to_owned()], "{registration:?}");
     }
-    // Where no service is concerned not even the token is looked at.
+    // A registration without a service does not even resolve the token.
     let of_node = register(with_check(node("n"), "disk", ""));
-    assert_eq!(ruled.write("nobody", of_node).await, Ok(Reply::Nothing));
+    assert_eq!(acl_server.write("nobody", of_node).await, Ok(CommandResponse::Nothing));
     let registered = register(with_check(with_service(node("n"), "web-1", "web"), "up", "web-1"));
-    ruled.write("web", registered).await.unwrap();
-    let services = ruled.read("web", CatalogServices).await.unwrap();
+    acl_server.write("web", registered).await.unwrap();
+    let services = acl_server.read("web", CatalogServices).await.unwrap();
     let names: Vec<&Text> = services.iter().map(|(name, _)| name).collect();
     assert_eq!(names, [&text("consul"), &text("web")]);
-    let services = ruled.read("", CatalogServices).await.unwrap();
+    let services = acl_server.read("", CatalogServices).await.unwrap();
     assert_eq!(services.len(), 1, "{services:?}");
-    // Everybody sees nodes, sessions and what belongs to nodes.
-    let nodes = ruled.read("root", CatalogNodes).await.unwrap();
+    // Nodes and node checks are visible to every token.
+    let nodes = acl_server.read("root", CatalogNodes).await.unwrap();
     for token in ["", "nobody"] {
-        assert_eq!(ruled.read(token, CatalogNodes).await.unwrap(), nodes);
+        assert_eq!(acl_server.read(token, CatalogNodes).await.unwrap(), nodes);
     }
     let health = HealthNode { node: text("n") };
-    let checks = ruled.read("", health).await.unwrap();
+    let checks = acl_server.read("", health).await.unwrap();
     assert_eq!(checks.len(), 1, "{checks:?}");
-    // What a node runs is judged by the services' names and not by their ids.
-    let services = ruled.read("web", CatalogNode { node: text("n") }).await;
+    // A node's services are filtered by name, not by id.
+    let services = acl_server.read("web", CatalogNode { node: text("n") }).await;
     let services = services.unwrap().unwrap().services;
     let ids: Vec<&Text> = services.iter().map(|service| &service.id).collect();
     assert_eq!(ids, [&text("c"), &text("web-1")]);
-    // Nobody needs a token to take away.
+    // Deregistration needs no token.
     for what in [
-        Deregister::Service(text("nothing")),
-        Deregister::Service(text("web-1")),
-        Deregister::Check(text("disk")),
-        Deregister::Node,
+        DeregisterTarget::Service(text("nothing")),
+        DeregisterTarget::Service(text("web-1")),
+        DeregisterTarget::Check(text("disk")),
+        DeregisterTarget::Node,
     ] {
-        let taken = ruled.write("nobody", deregister("n", what)).await;
-        assert_eq!(taken, Ok(Reply::Nothing));
+        let taken = acl_server.write("nobody", deregister("n", what)).await;
+        assert_eq!(taken, Ok(CommandResponse::Nothing));
     }
 }
 
@@ -345,7 +354,7 @@ async fn the_catalog_with_version_8() {
         ("web", r#"service "web" { policy = "write" } node "n" { policy = "read" }"#),
         ("none", ""),
     ];
-    let ruled = Ruled::start(true, &tokens).await;
+    let acl_server = AclServer::start(true, &tokens).await;
     let ok = || "ok".to_owned();
     let asked = ["none", "web", "node", "root"];
     let mut moved = node("n");
@@ -356,7 +365,7 @@ async fn the_catalog_with_version_8() {
     let no_node = || missing("write on node \"n\"");
     for (registration, expected) in [
         (node("n"), [no_node(), no_node(), ok(), ok()]),
-        // The same again is no change of the node.
+        // Repeating a registration does not change the node.
         (node("n"), [ok(), ok(), ok(), ok()]),
         (moved, [no_node(), no_node(), ok(), ok()]),
         (node("n"), [no_node(), no_node(), ok(), ok()]),
@@ -383,7 +392,7 @@ async fn the_catalog_with_version_8() {
                 ok(),
             ],
         ),
-        // Whoever replaces a service must have a right to that one, too.
+        // Replacing a service also requires write access to the old one.
         (
             with_service(node("n"), "c", "web"),
             [
@@ -413,44 +422,44 @@ async fn the_catalog_with_version_8() {
         ),
         (foreign, [mismatch.to_owned(), mismatch.to_owned(), mismatch.to_owned(), ok()]),
     ] {
-        let outcomes = ruled.outcomes(&asked, &register(registration.clone())).await;
+        let outcomes = acl_server.outcomes(&asked, &register(registration.clone())).await;
         assert_eq!(outcomes, expected, "{registration:?}");
     }
 
-    let nodes = |token: &'static str| ruled.read(token, CatalogNodes);
+    let nodes = |token: &'static str| acl_server.read(token, CatalogNodes);
     assert_eq!(nodes("none").await.unwrap().len(), 0);
     assert_eq!(nodes("web").await.unwrap().len(), 1);
     assert_eq!(nodes("unknown").await.unwrap_err(), Error::AclNotFound);
-    let of_node = |token: &'static str| ruled.read(token, CatalogNode { node: text("n") });
+    let of_node = |token: &'static str| acl_server.read(token, CatalogNode { node: text("n") });
     assert_eq!(of_node("none").await.unwrap(), None);
     assert_eq!(of_node("web").await.unwrap().unwrap().services.len(), 2);
-    let lookup = ruled.read("none", NodeLookup { node: text("n") }).await;
+    let lookup = acl_server.read("none", NodeLookup { node: text("n") }).await;
     assert_eq!(lookup.unwrap(), None);
     let instances = |token: &'static str| {
         let service = CatalogService { service: text("web"), tag: None };
-        ruled.read(token, service)
+        acl_server.read(token, service)
     };
     let count = |instances: Vec<std::sync::Arc<Instance>>| instances.len();
     assert_eq!(count(instances("none").await.unwrap()), 0);
     assert_eq!(count(instances("web").await.unwrap()), 2);
     let health = HealthService { service: text("web"), tag: None, passing_only: false };
-    assert_eq!(ruled.read("node", health).await.unwrap().len(), 2);
-    let checks = |token: &'static str| ruled.read(token, HealthNode { node: text("n") });
+    assert_eq!(acl_server.read("node", health).await.unwrap().len(), 2);
+    let checks = |token: &'static str| acl_server.read(token, HealthNode { node: text("n") });
     assert_eq!(checks("none").await.unwrap().len(), 0);
     assert_eq!(checks("node").await.unwrap().len(), 2);
 
     let unknown = |what: &str| [what.to_owned(), what.to_owned(), what.to_owned(), ok()];
     for (what, expected) in [
-        (Deregister::Service(text("9")), unknown("Unknown service '9'")),
-        (Deregister::Check(text("9")), unknown("Unknown check '9'")),
+        (DeregisterTarget::Service(text("9")), unknown("Unknown service '9'")),
+        (DeregisterTarget::Check(text("9")), unknown("Unknown check '9'")),
         (
-            Deregister::Service(text("1")),
+            DeregisterTarget::Service(text("1")),
             [missing("write on service \"web\""), ok(), "Unknown service '1'".to_owned(), ok()],
         ),
-        (Deregister::Check(text("disk")), [no_node(), no_node(), ok(), ok()]),
-        (Deregister::Node, [no_node(), no_node(), ok(), ok()]),
+        (DeregisterTarget::Check(text("disk")), [no_node(), no_node(), ok(), ok()]),
+        (DeregisterTarget::Node, [no_node(), no_node(), ok(), ok()]),
     ] {
-        let outcomes = ruled.outcomes(&asked, &deregister("n", what.clone())).await;
+        let outcomes = acl_server.outcomes(&asked, &deregister("n", what.clone())).await;
         assert_eq!(outcomes, expected, "{what:?}");
     }
 }
@@ -462,14 +471,14 @@ async fn sessions_and_coordinates() {
             ("own", r#"session "n" { policy = "write" } node "n" { policy = "write" }"#),
             ("see", r#"session "" { policy = "read" } node "" { policy = "read" }"#),
         ];
-        let ruled = Ruled::start(version_8, &tokens).await;
-        ruled.write("root", register(node("n"))).await.unwrap();
+        let acl_server = AclServer::start(version_8, &tokens).await;
+        acl_server.write("root", register(node("n"))).await.unwrap();
         let session =
             Command::SessionCreate(Box::new(Session { node: text("n"), ..Session::default() }));
         let mut ids = Vec::new();
         for (who, may) in [("", !version_8), ("see", !version_8), ("own", true)] {
-            match ruled.write(who, session.clone()).await {
-                Ok(Reply::Id(id)) if may => {
+            match acl_server.write(who, session.clone()).await {
+                Ok(CommandResponse::Id(id)) if may => {
                     ids.push(model::parse_uuid(&id).unwrap());
                 }
                 Err(error) if !may => {
@@ -479,36 +488,36 @@ async fn sessions_and_coordinates() {
             }
         }
         let id = *ids.last().unwrap();
-        let seen = |token: &'static str| ruled.read(token, SessionList);
+        let seen = |token: &'static str| acl_server.read(token, SessionList);
         let all = ids.len();
         assert_eq!(seen("see").await.unwrap().len(), all);
         assert_eq!(seen("").await.unwrap().len(), if version_8 { 0 } else { all });
-        let info = ruled.read("", SessionInfo { id }).await.unwrap();
+        let info = acl_server.read("", SessionInfo { id }).await.unwrap();
         assert_eq!(info.is_some(), !version_8);
-        let renewed = ruled.operate("see", Operation::SessionRenew(id)).await;
+        let renewed = acl_server.operate("see", Operation::SessionRenew(id)).await;
         assert_eq!(renewed.is_ok(), !version_8, "{renewed:?}");
         let unknown = Command::SessionDestroy(Uuid::from_u128(7));
-        assert_eq!(ruled.write("see", unknown).await, Ok(Reply::Nothing));
-        let destroyed = ruled.write("see", Command::SessionDestroy(id)).await;
+        assert_eq!(acl_server.write("see", unknown).await, Ok(CommandResponse::Nothing));
+        let destroyed = acl_server.write("see", Command::SessionDestroy(id)).await;
         if version_8 {
             assert_eq!(destroyed, Err(refused("write on session \"n\"")));
         } else {
-            assert_eq!(destroyed, Ok(Reply::Nothing));
+            assert_eq!(destroyed, Ok(CommandResponse::Nothing));
         }
-        let destroyed = ruled.write("own", Command::SessionDestroy(id)).await;
-        assert_eq!(destroyed, Ok(Reply::Nothing));
+        let destroyed = acl_server.write("own", Command::SessionDestroy(id)).await;
+        assert_eq!(destroyed, Ok(CommandResponse::Nothing));
 
         let coordinate = Operation::UpdateCoordinate(Box::new(NodeCoordinate {
             node: text("n"),
             coord: Coordinate { vec: vec![0.0; 8], error: 1.5, ..Coordinate::default() },
         }));
-        let told = ruled.operate("see", coordinate.clone()).await;
+        let result = acl_server.operate("see", coordinate.clone()).await;
         if version_8 {
-            assert_eq!(told, Err(refused("write on node \"n\"")));
+            assert_eq!(result, Err(refused("write on node \"n\"")));
         }
-        assert_eq!(ruled.operate("own", coordinate).await, Ok(Operated::Nothing));
+        assert_eq!(acl_server.operate("own", coordinate).await, Ok(OperationResponse::Nothing));
         tokio::time::sleep(LONG).await;
-        let seen = |token: &'static str| ruled.read(token, CoordinateNodes);
+        let seen = |token: &'static str| acl_server.read(token, CoordinateNodes);
         assert_eq!(seen("see").await.unwrap().len(), 1);
         assert_eq!(seen("").await.unwrap().len(), usize::from(!version_8));
     }
@@ -533,24 +542,24 @@ async fn prepared_queries() {
         ("mine", r#"query "mine" { policy = "write" }"#),
         ("see", r#"query "" { policy = "read" }"#),
     ];
-    let ruled = Ruled::start(false, &tokens).await;
-    let id = |reply: Result<Reply, Error>| match reply {
-        Ok(Reply::Id(id)) => model::parse_uuid(&id).unwrap(),
+    let acl_server = AclServer::start(false, &tokens).await;
+    let id = |reply: Result<CommandResponse, Error>| match reply {
+        Ok(CommandResponse::Id(id)) => model::parse_uuid(&id).unwrap(),
         other => panic!("{other:?}"),
     };
     assert_eq!(
-        ruled.write("see", new_query(query("mine"))).await,
+        acl_server.write("see", new_query(query("mine"))).await,
         Err(refused("write on query \"mine\""))
     );
     let mut catch_all = query("");
     catch_all.template.kind = text("name_prefix_match");
     assert_eq!(
-        ruled.write("mine", new_query(catch_all)).await,
+        acl_server.write("mine", new_query(catch_all)).await,
         Err(refused("write on query \"\""))
     );
-    let mine = id(ruled.write("mine", new_query(query("mine"))).await);
-    let other = id(ruled.write("root", new_query(query("other"))).await);
-    let unnamed = id(ruled.write("", new_query(query(""))).await);
+    let mine = id(acl_server.write("mine", new_query(query("mine"))).await);
+    let other = id(acl_server.write("root", new_query(query("other"))).await);
+    let unnamed = id(acl_server.write("", new_query(query(""))).await);
 
     let update = |id: Uuid, name: &str| {
         Command::QuerySet(Box::new(QuerySet {
@@ -560,37 +569,37 @@ async fn prepared_queries() {
     };
     // Both names count, the old one and the new one.
     assert_eq!(
-        ruled.write("mine", update(mine, "other-2")).await,
+        acl_server.write("mine", update(mine, "other-2")).await,
         Err(refused("write on query \"other-2\""))
     );
     assert_eq!(
-        ruled.write("mine", update(other, "mine-2")).await,
+        acl_server.write("mine", update(other, "mine-2")).await,
         Err(refused("write on query \"other\""))
     );
-    assert!(ruled.write("mine", update(mine, "mine-2")).await.is_ok());
+    assert!(acl_server.write("mine", update(mine, "mine-2")).await.is_ok());
     assert_eq!(
-        ruled.write("mine", Command::QueryDelete(other)).await,
+        acl_server.write("mine", Command::QueryDelete(other)).await,
         Err(refused("write on query \"other\""))
     );
     let nothing = Uuid::from_u128(7);
-    let error = ruled.write("mine", Command::QueryDelete(nothing)).await;
+    let error = acl_server.write("mine", Command::QueryDelete(nothing)).await;
     let text = error.unwrap_err().to_string();
     assert!(text.starts_with("Cannot modify non-existent"), "{text}");
 
-    let get = |token: &'static str, id| ruled.read(token, QueryGet { id });
+    let get = |token: &'static str, id| acl_server.read(token, QueryGet { id });
     let seen = get("mine", mine).await.unwrap().unwrap();
     assert_eq!(seen.token, *"<hidden>");
     assert_eq!(get("root", mine).await.unwrap().unwrap().token, *"a-secret");
     assert_eq!(get("mine", other).await.unwrap().unwrap_err(), refused("read on query \"other\""));
     assert!(get("", unnamed).await.unwrap().is_ok());
-    let listed = |token: &'static str| ruled.read(token, QueryList);
+    let listed = |token: &'static str| acl_server.read(token, QueryList);
     assert_eq!(listed("root").await.unwrap().len(), 3);
     assert_eq!(listed("see").await.unwrap().len(), 2);
     assert_eq!(listed("mine").await.unwrap().len(), 1);
     assert_eq!(listed("").await.unwrap().len(), 0);
     assert!(
-        (ruled.write("", Command::QueryDelete(unnamed)).await).is_ok(),
-        "whoever knows the id may"
+        (acl_server.write("", Command::QueryDelete(unnamed)).await).is_ok(),
+        "the id is enough to delete an unnamed query"
     );
 }
 
@@ -600,42 +609,42 @@ async fn a_query_finds_what_its_own_token_may_see() {
         ("web", r#"service "web" { policy = "read" } query "" { policy = "write" }"#),
         ("none", r#"query "" { policy = "write" }"#),
     ];
-    let ruled = Ruled::start(false, &tokens).await;
+    let acl_server = AclServer::start(false, &tokens).await;
     for (at, name) in [("n1", "web"), ("n2", "WEB"), ("n3", "db")] {
         let registration = with_service(node(at), "s", name);
-        assert!(ruled.write("root", register(registration)).await.is_ok());
+        assert!(acl_server.write("root", register(registration)).await.is_ok());
     }
     let named =
         |name: &str, token: &str| new_query(PreparedQuery { token: text(token), ..query(name) });
     for (name, token) in [("open", ""), ("ours", "web"), ("shut", "none"), ("lost", "gone")] {
-        assert!(ruled.write("none", named(name, token)).await.is_ok());
+        assert!(acl_server.write("none", named(name, token)).await.is_ok());
     }
-    // Before how many are wanted is counted, what may not be seen is left out: of one it is always the one that may.
+    // ACL filtering precedes the limit, so a limit of 1 always yields the visible instance.
     for seed in 0..5 {
-        for (portion, limit) in [
-            (Portion::Whole, 1),
-            (Portion::Whole, 0),
-            (Portion::Places { shown: Shown::Ports, translates_wan: false }, 1),
+        for (detail, limit) in [
+            (ResultDetail::Full, 1),
+            (ResultDetail::Full, 0),
+            (ResultDetail::Endpoints { record_type: RecordType::Srv, translate_wan: false }, 1),
         ] {
-            let execution = Execution {
+            let options = ExecuteOptions {
                 datacenter: text("dc1"),
                 source: QuerySource { datacenter: text("dc1"), ..QuerySource::default() },
                 limit,
-                portion,
+                detail,
                 seed,
             };
             let found = async |token: &str, name: &str| {
-                let (query, execution) = (text(name), execution.clone());
-                let executed = ruled.read(token, QueryExecute { query, execution }).await?;
-                let Executed { found, datacenter, failovers, .. } = executed.unwrap();
+                let (query, options) = (text(name), options.clone());
+                let executed = acl_server.read(token, QueryExecute { query, options }).await?;
+                let QueryResult { instances, datacenter, failovers, .. } = executed.unwrap();
                 assert_eq!((&*datacenter, failovers), (&b"dc1"[..], 0));
-                let is_empty = found.is_empty();
-                let names: Vec<String> = match found {
-                    FoundInstances::Whole(all) => {
+                let is_empty = instances.is_empty();
+                let names: Vec<String> = match instances {
+                    QueryInstances::Full(all) => {
                         all.iter().map(|it| it.service.name.to_string()).collect()
                     }
-                    FoundInstances::Places(places) => {
-                        places.picked.iter().map(|it| it.service.name.to_string()).collect()
+                    QueryInstances::Endpoints(places) => {
+                        places.endpoints.iter().map(|it| it.service.name.to_string()).collect()
                     }
                 };
                 assert_eq!(is_empty, names.is_empty());
@@ -644,7 +653,7 @@ async fn a_query_finds_what_its_own_token_may_see() {
             assert_eq!(found("web", "open").await.unwrap(), ["web"]);
             assert!(found("none", "open").await.unwrap().is_empty());
             assert!(found("", "open").await.unwrap().is_empty());
-            // Whoever asks, even with a token that there isn't.
+            // The query's token overrides the caller's, even an unknown one.
             for token in ["web", "none", "", "gone"] {
                 assert_eq!(found(token, "ours").await.unwrap(), ["web"]);
                 assert!(found(token, "shut").await.unwrap().is_empty());
@@ -655,7 +664,7 @@ async fn a_query_finds_what_its_own_token_may_see() {
     }
     let explain = |token: &'static str| {
         let query = text("ours");
-        ruled.read(token, QueryExplain { query })
+        acl_server.read(token, QueryExplain { query })
     };
     let denied = explain("").await.unwrap().unwrap_err();
     assert_eq!(denied, refused("read on query \"ours\""));
@@ -665,23 +674,23 @@ async fn a_query_finds_what_its_own_token_may_see() {
 
 #[tokio::test(start_paused = true)]
 async fn with_version_8_a_query_without_a_name_belongs_to_a_session() {
-    let ruled = Ruled::start(true, &[]).await;
-    let error = ruled.write("root", new_query(query(""))).await.unwrap_err();
+    let acl_server = AclServer::start(true, &[]).await;
+    let error = acl_server.write("root", new_query(query(""))).await.unwrap_err();
     assert_eq!(error.to_string(), "Invalid prepared query: Must be bound to a session");
-    assert!(ruled.write("root", new_query(query("q"))).await.is_ok());
+    assert!(acl_server.write("root", new_query(query("q"))).await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_operators_ask() {
+async fn operator_keyring_and_event_rules() {
     let tokens = [
         ("see", r#"operator = "read" keyring = "read" event "" { policy = "read" }"#),
         ("do", r#"operator = "write" keyring = "write""#),
         ("event", r#"event "deploy" { policy = "write" }"#),
         ("none", ""),
     ];
-    // Where everything is allowed by default, a rule to read still doesn't allow to write.
+    // A read rule denies writes even if the default policy is allow.
     for default_policy in [DefaultPolicy::Allow, DefaultPolicy::Deny] {
-        let ruled = Ruled::start_as(settings(default_policy, false), &tokens).await;
+        let acl_server = AclServer::start_as(settings(default_policy, false), &tokens).await;
         let by_default = default_policy == DefaultPolicy::Allow;
         let list = || Operation::Keyring(KeyringVerb::List);
         let change = || Operation::Keyring(KeyringVerb::Use("key".to_owned()));
@@ -691,9 +700,9 @@ async fn what_operators_ask() {
         };
         let operator = |access| refused(&format!("{access} on the operator"));
         let reading =
-            Error::invalid("Reading keyring denied by ACLs: this needs read on the keyring");
+            Error::invalid("Reading keyring denied by ACLs: requires read on the keyring");
         let modifying =
-            Error::invalid("Modifying keyring denied due to ACLs: this needs write on the keyring");
+            Error::invalid("Modifying keyring denied due to ACLs: requires write on the keyring");
         for (token, operation, denied) in [
             ("see", Operation::RaftConfiguration, None),
             ("see", remove(), Some(operator("write"))),
@@ -711,7 +720,7 @@ async fn what_operators_ask() {
             ("unknown", Operation::RaftConfiguration, Some(Error::AclNotFound)),
         ] {
             let what = format!("{token} {operation:?} {default_policy:?}");
-            let outcome = ruled.operate(token, operation).await;
+            let outcome = acl_server.operate(token, operation).await;
             match denied {
                 Some(error) => assert_eq!(outcome, Err(error), "{what}"),
                 // Whether it succeeds then depends on other things.
@@ -725,44 +734,44 @@ async fn what_operators_ask() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_management_is_above_rules() {
+async fn rules_cannot_grant_management() {
     let all = r#"
         key "" { policy = "write" } service "" { policy = "write" } event "" { policy = "write" }
         query "" { policy = "write" } node "" { policy = "write" } session "" { policy = "write" }
         agent "" { policy = "write" } keyring = "write" operator = "write"
     "#;
     for default_policy in [DefaultPolicy::Allow, DefaultPolicy::Deny] {
-        let ruled = Ruled::start_as(settings(default_policy, true), &[("all", all)]).await;
-        let management = || Error::PermissionDeniedBecause("this needs a management token".into());
+        let acl_server = AclServer::start_as(settings(default_policy, true), &[("all", all)]).await;
+        let management = || Error::PermissionDeniedBecause("requires a management token".into());
         for who in ["", "all"] {
-            assert_eq!(ruled.read(who, AclList).await.unwrap_err(), management());
+            assert_eq!(acl_server.read(who, AclList).await.unwrap_err(), management());
             let set = Command::AclSet(Box::new(token("new", "")));
-            assert_eq!(ruled.write(who, set).await, Err(management()));
+            assert_eq!(acl_server.write(who, set).await, Err(management()));
             let delete = Command::AclDelete(TokenId(text("all")));
-            assert_eq!(ruled.write(who, delete).await, Err(management()));
+            assert_eq!(acl_server.write(who, delete).await, Err(management()));
             let save = SaveOptions { token: text(who), ..SaveOptions::default() };
-            assert_eq!(ruled.0.cluster.save(save).await.unwrap_err(), management());
+            assert_eq!(acl_server.0.cluster.save(save).await.unwrap_err(), management());
             let restore = RestoreOptions { token: text(who), ..RestoreOptions::default() };
             let archive = crate::setup::stream(Vec::new());
-            let error = ruled.0.cluster.restore(restore, archive).await.unwrap_err();
+            let error = acl_server.0.cluster.restore(restore, archive).await.unwrap_err();
             assert_eq!(error, management());
-            // Whoever knows an id may see its token.
-            let info = ruled.read(who, AclInfo { id: text("all") }).await.unwrap();
+            // Knowing a token's id is enough to read it.
+            let info = acl_server.read(who, AclInfo { id: text("all") }).await.unwrap();
             assert_eq!(info.unwrap().rules, *all);
         }
         let mut manager = token("manager", r#"key "" { policy = "deny" }"#);
         manager.kind = text("management");
-        let made = ruled.write("root", Command::AclSet(Box::new(manager))).await;
+        let made = acl_server.write("root", Command::AclSet(Box::new(manager))).await;
         assert!(made.is_ok());
-        // Its rules are of no account.
-        assert!(ruled.write("manager", set("a", "1")).await.is_ok());
-        assert!(ruled.read("manager", AclList).await.is_ok());
+        // A management token's rules are ignored.
+        assert!(acl_server.write("manager", set("a", "1")).await.is_ok());
+        assert!(acl_server.read("manager", AclList).await.is_ok());
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn rules_that_cannot_be_compiled_are_refused() {
-    let ruled = Ruled::start(false, &[]).await;
+    let acl_server = AclServer::start(false, &[]).await;
     for (rules, why) in [
         (
             r#"key "x" { policy = "nope" }"#,
@@ -773,84 +782,85 @@ async fn rules_that_cannot_be_compiled_are_refused() {
         for kind in ["client", "management"] {
             let mut token = token("t", rules);
             token.kind = text(kind);
-            let error = ruled.write("root", Command::AclSet(Box::new(token))).await.unwrap_err();
+            let error =
+                acl_server.write("root", Command::AclSet(Box::new(token))).await.unwrap_err();
             assert_eq!(error.to_string(), format!("ACL rule compilation failed: {why}"));
         }
     }
     let mut other = token("t", "");
     other.kind = text("other");
-    let error = ruled.write("root", Command::AclSet(Box::new(other))).await;
+    let error = acl_server.write("root", Command::AclSet(Box::new(other))).await;
     assert_eq!(error.unwrap_err().to_string(), "Invalid ACL Type");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_that_changes_counts_at_once() {
-    let ruled = Ruled::start(false, &[("t", r#"key "" { policy = "write" }"#)]).await;
-    assert!(ruled.write("t", set("a", "1")).await.is_ok());
+async fn token_changes_apply_at_once() {
+    let acl_server = AclServer::start(false, &[("t", r#"key "" { policy = "write" }"#)]).await;
+    assert!(acl_server.write("t", set("a", "1")).await.is_ok());
     let lesser = token("t", r#"key "" { policy = "read" }"#);
-    ruled.write("root", Command::AclSet(Box::new(lesser))).await.unwrap();
-    assert_eq!(ruled.write("t", set("a", "1")).await, Err(refused("write on key \"a\"")));
-    ruled.write("root", Command::AclDelete(TokenId(text("t")))).await.unwrap();
-    assert_eq!(ruled.write("t", set("a", "1")).await, Err(Error::AclNotFound));
-    // So does the one of nobody.
-    assert!(ruled.write("", set("a", "1")).await.is_err());
-    let nobody = token("anonymous", r#"key "a" { policy = "write" }"#);
-    ruled.write("root", Command::AclSet(Box::new(nobody))).await.unwrap();
-    assert!(ruled.write("", set("a", "1")).await.is_ok());
+    acl_server.write("root", Command::AclSet(Box::new(lesser))).await.unwrap();
+    assert_eq!(acl_server.write("t", set("a", "1")).await, Err(refused("write on key \"a\"")));
+    acl_server.write("root", Command::AclDelete(TokenId(text("t")))).await.unwrap();
+    assert_eq!(acl_server.write("t", set("a", "1")).await, Err(Error::AclNotFound));
+    // Changes to the anonymous token also apply at once.
+    assert!(acl_server.write("", set("a", "1")).await.is_err());
+    let anonymous = token("anonymous", r#"key "a" { policy = "write" }"#);
+    acl_server.write("root", Command::AclSet(Box::new(anonymous))).await.unwrap();
+    assert!(acl_server.write("", set("a", "1")).await.is_ok());
 }
 
-fn granted(operated: Result<Operated, Error>) -> Resolved {
-    match operated {
-        Ok(Operated::Policy(resolved)) => *resolved,
+fn granted(result: Result<OperationResponse, Error>) -> ResolvedToken {
+    match result {
+        Ok(OperationResponse::Policy(resolved)) => *resolved,
         other => panic!("{other:?}"),
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_query_that_is_missing_is_missing_whatever_the_token_is() {
-    let ruled = Ruled::start(false, &[]).await;
+    let acl_server = AclServer::start(false, &[]).await;
     let query = PreparedQuery {
         name: text("there"),
         service: QueryService { service: text("web"), ..QueryService::default() },
         ..PreparedQuery::default()
     };
     let create = QuerySet { query, create: true };
-    let created = ruled.write("root", Command::QuerySet(Box::new(create))).await;
-    let Ok(Reply::Id(there)) = created else {
+    let created = acl_server.write("root", Command::QuerySet(Box::new(create))).await;
+    let Ok(CommandResponse::Id(there)) = created else {
         panic!("{created:?}");
     };
     for token in ["deny", "gone"] {
-        let ask = async |name: &str, id: Uuid| {
+        let read = async |name: &str, id: Uuid| {
             let query = text(name);
-            let execution = Execution {
+            let options = ExecuteOptions {
                 datacenter: text("dc1"),
                 source: QuerySource::default(),
                 limit: 0,
-                portion: Portion::Whole,
+                detail: ResultDetail::Full,
                 seed: 0,
             };
             let explain = QueryExplain { query: query.clone() };
-            let execute = QueryExecute { query, execution };
+            let execute = QueryExecute { query, options };
             [
-                ruled.read(token, QueryGet { id }).await.map(|it| it.err()),
-                ruled.read(token, explain).await.map(|it| it.err()),
-                ruled.read(token, execute).await.map(|it| it.err()),
+                acl_server.read(token, QueryGet { id }).await.map(|it| it.err()),
+                acl_server.read(token, explain).await.map(|it| it.err()),
+                acl_server.read(token, execute).await.map(|it| it.err()),
             ]
         };
         let missing = Error::NotFound("Query not found".to_owned());
-        for told in ask("missing", Uuid::from_u128(7)).await {
-            assert_eq!(told, Ok(Some(missing.clone())), "{token}");
+        for result in read("missing", Uuid::from_u128(7)).await {
+            assert_eq!(result, Ok(Some(missing.clone())), "{token}");
         }
-        for told in ask("there", model::parse_uuid(&there).unwrap()).await {
-            assert!(told.is_err(), "{token}: {told:?}");
+        for result in read("there", model::parse_uuid(&there).unwrap()).await {
+            assert!(result.is_err(), "{token}: {result:?}");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_agents_are_told_of_tokens() {
-    let ruled = Ruled::start(false, &[("t", r#"key "a" { policy = "read" }"#)]).await;
-    let resolve = |token: &'static str| ruled.operate(token, Operation::ResolveToken);
+async fn tokens_are_resolved_for_agents() {
+    let acl_server = AclServer::start(false, &[("t", r#"key "a" { policy = "read" }"#)]).await;
+    let resolve = |token: &'static str| acl_server.operate(token, Operation::ResolveToken);
     let Grant::Rules(policy) = granted(resolve("t").await).grant else {
         panic!("a client token has rules");
     };
@@ -862,47 +872,47 @@ async fn what_agents_are_told_of_tokens() {
     assert_eq!(granted(resolve("t").await).ttl, Duration::from_secs(30));
     let error = resolve("manage").await.unwrap_err();
     assert_eq!(error.to_string(), "Cannot resolve root ACL");
-    let open = Alone::start(config("one")).await;
-    let told = open.cluster.operate(Operation::ResolveToken, OperateOptions::default());
-    assert_eq!(granted(told.await).grant, Grant::Disabled);
+    let open = SingleServer::start(config("one")).await;
+    let result = open.cluster.operate(Operation::ResolveToken, OperateOptions::default());
+    assert_eq!(granted(result.await).grant, Grant::Disabled);
 }
 
 #[tokio::test(start_paused = true)]
-async fn elsewhere_the_down_policy_decides_while_nobody_can_be_asked() {
+async fn the_down_policy_applies_without_the_acl_datacenter() {
     for (down_policy, may) in
         [(DownPolicy::Allow, true), (DownPolicy::Deny, false), (DownPolicy::ExtendCache, false)]
     {
         let mut settings = settings(DefaultPolicy::Allow, false);
         settings.acl.datacenter = "far".to_owned();
         settings.acl.down_policy = down_policy;
-        let alone = Ruled(Alone::start(settings).await);
+        let single = AclServer(SingleServer::start(settings).await);
         for token in ["", "root", "x"] {
-            let written = alone.write(token, set("a", "1")).await;
+            let written = single.write(token, set("a", "1")).await;
             assert_eq!(written.is_ok(), may, "{down_policy:?} {token:?}: {written:?}");
-            let listed = alone.read(token, AclList).await;
-            assert!(listed.is_err(), "nobody is above the rules then");
+            let listed = single.read(token, AclList).await;
+            assert!(listed.is_err(), "the down policy never grants management");
         }
-        // No tokens are made where they aren't decided about.
-        let master = alone.read("", AclInfo { id: text("root") }).await.unwrap();
+        // The master token is created only in the ACL datacenter.
+        let master = single.read("", AclInfo { id: text("root") }).await.unwrap();
         assert_eq!(master, None);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_asks_about_tokens_that_it_does_not_know_yet() {
-    let mut trio = Trio::nobody(1);
+    let mut env = TestServers::empty(1);
     for id in 1..=3 {
         let config = Config { acl: settings(DefaultPolicy::Deny, false).acl, ..server_config(id) };
-        trio.run_by(config, id, Start::Join).await;
+        env.run_with_config(config, id, BootstrapMode::Join).await;
     }
     let voters = (1..=3).map(peer).collect();
-    let first = &trio.servers[&1];
+    let first = &env.servers[&1];
     first.consensus().bootstrap(voters).await.unwrap();
-    let leader = trio.leader().await;
+    let leader = env.leader().await;
     let follower = (1..=3).find(|id| *id != leader).unwrap();
     let as_root = || WriteOptions { token: text("root"), ..WriteOptions::default() };
-    let at = |id| trio.servers[&id].cluster();
-    tokio::time::timeout(SOON, async {
+    let at = |id| env.servers[&id].cluster();
+    tokio::time::timeout(ELECTION_WAIT, async {
         while at(leader).write(set("a", "1"), as_root()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -915,25 +925,25 @@ async fn a_follower_asks_about_tokens_that_it_does_not_know_yet() {
         ..ReadOptions::default()
     };
     let get = || KvGet { key: text("a") };
-    tokio::time::timeout(SOON, async {
-        while !matches!(at(follower).read(get(), stale("root")).await, Ok(read) if read.answer.is_some()) {
+    tokio::time::timeout(ELECTION_WAIT, async {
+        while !matches!(at(follower).read(get(), stale("root")).await, Ok(read) if read.response.is_some()) {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     })
     .await
     .unwrap();
-    // Its log is held up, but not what the servers ask each other.
-    trio.network.cut(leader, follower);
+    // Block replication to the follower, but not RPCs.
+    env.network.cut(leader, follower);
     let new = Command::AclSet(Box::new(token("new", r#"key "" { policy = "read" }"#)));
     at(leader).write(new, as_root()).await.unwrap();
-    let answered = at(follower).read(get(), stale("new")).await.unwrap();
-    assert!(answered.answer.is_some());
+    let reply = at(follower).read(get(), stale("new")).await.unwrap();
+    assert!(reply.response.is_some());
     let error = at(follower).read(get(), stale("none")).await.unwrap_err();
     assert_eq!(error, Error::AclNotFound);
-    // Nor does it go in circles where nobody leads.
-    trio.wires.set_quality(1.0, Duration::from_millis(1));
-    let began = tokio::time::Instant::now();
+    // The lookup fails quickly if the leader is unreachable.
+    env.rpc_network.set_quality(1.0, Duration::from_millis(1));
+    let started = tokio::time::Instant::now();
     let error = at(follower).read(get(), stale("new")).await.unwrap_err();
     assert_eq!(error, Error::AclNotFound);
-    assert!(began.elapsed() < Duration::from_secs(5));
+    assert!(started.elapsed() < Duration::from_secs(5));
 }

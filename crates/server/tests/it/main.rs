@@ -1,18 +1,18 @@
-//! A server seen from above: through its `Cluster`, on a disk in memory.
+//! Tests of servers through their `Cluster` handle, on in-memory disks.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod access;
-mod calls;
 mod events;
 mod forwarding;
 mod members;
-mod parts;
+mod partial_restores;
 mod pipelines;
 mod restores;
+mod rpc_network;
+mod servers;
 mod sessions;
 mod setup;
 mod simulation;
 mod snapshots;
 mod suite;
-mod trio;

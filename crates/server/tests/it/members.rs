@@ -1,181 +1,181 @@
-//! Servers that find each other through gossip: how a cluster comes to be, grows, heals and shrinks.
+//! Cluster membership through gossip: bootstrap, join, failure, leave and recovery.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use consensus::NodeId;
-use gossip::{Event, Gossip, sim::Weather};
+use gossip::{Event, Gossip, sim::LinkConditions};
 use model::{
-    CatalogNode, CatalogNodes, Check, Command, Coordinate, CoordinateNodes, Error, HealthNode,
-    KeyringVerb, KvGet, Level, Node, NodeCoordinate, Operated, Operation, PASSING, Registration,
-    SERF_HEALTH, Text,
+    CatalogNode, CatalogNodes, Check, Command, Coordinate, CoordinateNodes, Error, FeatureLevel,
+    HealthNode, KeyringVerb, KvGet, Node, NodeCoordinate, Operation, OperationResponse, PASSING,
+    Registration, SERF_HEALTH, Text,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rpc::{Consistency, SaveOptions};
-use server::{Finding, Start};
+use server::{BootstrapMode, GossipContext};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::servers::{ELECTION_WAIT, TestServers, log_config, peer, pool_address, server_config};
 use crate::setup::set;
-use crate::trio::{SOON, Trio, log_config, peer, pool_address, server_config};
 
-const EXPECT: Start = Start::Expect(3);
+const EXPECT: BootstrapMode = BootstrapMode::Expect(3);
 
 fn name(id: NodeId) -> Text {
     Text::from(peer(id).name)
 }
 
-/// What the catalog says of a node's `serfHealth`, as this server knows it.
-async fn health(trio: &Trio, asked: NodeId, node: &Text) -> Option<Text> {
-    let question = HealthNode { node: node.clone() };
-    let found = trio.ask(asked, question, Consistency::Default).await.ok()?;
-    let mut checks = found.answer.into_iter();
+/// Reads a node's `serfHealth` status through the given server.
+async fn health(env: &TestServers, via: NodeId, node: &Text) -> Option<Text> {
+    let request = HealthNode { node: node.clone() };
+    let found = env.read(via, request, Consistency::Default).await.ok()?;
+    let mut checks = found.response.into_iter();
     let check = checks.find(|check| check.check_id == SERF_HEALTH)?;
     Some(check.status.clone())
 }
 
-/// Waits until the catalog says this of a node.
-async fn until_health(trio: &Trio, asked: NodeId, node: &Text, wanted: Option<&str>) {
+/// Waits until a node's `serfHealth` has the wanted status.
+async fn until_health(env: &TestServers, via: NodeId, node: &Text, wanted: Option<&str>) {
     let wanted = wanted.map(Text::from);
     let became = async {
-        while health(trio, asked, node).await != wanted {
+        while health(env, via, node).await != wanted {
             sleep(Duration::from_millis(20)).await;
         }
     };
     assert!(
-        timeout(SOON * 6, became).await.is_ok(),
+        timeout(ELECTION_WAIT * 6, became).await.is_ok(),
         "{node:?} is {:?}, not {wanted:?}",
-        health(trio, asked, node).await
+        health(env, via, node).await
     );
 }
 
-async fn has_service(trio: &Trio, asked: NodeId, node: &Text) -> bool {
-    let question = CatalogNode { node: node.clone() };
-    let found = trio.ask(asked, question, Consistency::Default).await.unwrap();
-    let row = found.answer.unwrap();
+async fn has_service(env: &TestServers, via: NodeId, node: &Text) -> bool {
+    let request = CatalogNode { node: node.clone() };
+    let found = env.read(via, request, Consistency::Default).await.unwrap();
+    let row = found.response.unwrap();
     row.services.iter().any(|service| service.id == "consul" && service.port == 8300)
 }
 
 #[tokio::test(start_paused = true)]
 async fn servers_that_expect_each_other_become_a_cluster() {
-    let began = Instant::now();
-    let trio = Trio::expecting(3).await;
-    assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
+    let started = Instant::now();
+    let env = TestServers::expecting(3).await;
+    assert!(started.elapsed() < Duration::from_secs(20), "{:?}", started.elapsed());
     for id in 1..=3 {
-        until_health(&trio, id, &name(id), Some(PASSING)).await;
-        assert!(has_service(&trio, id, &name(id)).await);
+        until_health(&env, id, &name(id), Some(PASSING)).await;
+        assert!(has_service(&env, id, &name(id)).await);
     }
-    let told = trio.operate(2, Operation::RaftConfiguration, false).await;
-    let Ok(Operated::RaftConfiguration(told)) = told else {
-        panic!("{told:?}");
+    let result = env.operate(2, Operation::RaftConfiguration, false).await;
+    let Ok(OperationResponse::RaftConfiguration(result)) = result else {
+        panic!("{result:?}");
     };
     // As in the original, whose log begins with the entry that holds the members.
-    assert_eq!(told.index, 1);
-    let mut names: Vec<String> = told.servers.into_iter().map(|server| server.node).collect();
+    assert_eq!(result.index, 1);
+    let mut names: Vec<String> = result.servers.into_iter().map(|server| server.node).collect();
     names.sort();
     assert_eq!(names, ["server-1", "server-2", "server-3"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_server_is_taken_in_and_votes() {
-    let mut trio = Trio::expecting(3).await;
-    trio.write(1, set("k", "v")).await.unwrap();
-    for (id, start) in [(4, Start::Join), (5, EXPECT), (6, Start::Bootstrap)] {
-        if start == Start::Bootstrap {
-            // It made a cluster of its own and is left alone.
-            trio.run_as(id, start).await;
-            trio.join(id).await;
+async fn a_new_server_becomes_a_voter() {
+    let mut env = TestServers::expecting(3).await;
+    env.write(1, set("k", "v")).await.unwrap();
+    for (id, start) in [(4, BootstrapMode::Join), (5, EXPECT), (6, BootstrapMode::Bootstrap)] {
+        if start == BootstrapMode::Bootstrap {
+            // The server bootstraps its own cluster and is not added.
+            env.run_as(id, start).await;
+            env.join(id).await;
             sleep(Duration::from_secs(15)).await;
-            let status = trio.servers[&id].consensus().status();
+            let status = env.servers[&id].consensus().status();
             assert_eq!(status.voters, [peer(id)]);
-            let status = trio.servers[&1].consensus().status();
+            let status = env.servers[&1].consensus().status();
             assert_eq!(status.voters.len(), 5);
         } else {
-            trio.run_as(id, start).await;
-            trio.join(id).await;
-            trio.voters(id).await;
-            until_health(&trio, 1, &name(id), Some(PASSING)).await;
-            holds_k(&trio, id, Consistency::Stale).await;
+            env.run_as(id, start).await;
+            env.join(id).await;
+            env.voters(id).await;
+            until_health(&env, 1, &name(id), Some(PASSING)).await;
+            assert_has_key(&env, id, Consistency::Stale).await;
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_fails_is_critical_until_it_is_back() {
-    let mut trio = Trio::expecting(3).await;
-    let follower = trio.follower().await;
-    let leader = trio.leader().await;
-    until_health(&trio, leader, &name(follower), Some(PASSING)).await;
-    trio.kill(follower).await;
-    until_health(&trio, leader, &name(follower), Some("critical")).await;
-    assert!(has_service(&trio, leader, &name(follower)).await);
-    assert_eq!(trio.servers[&leader].consensus().status().voters.len(), 3);
-    trio.run(follower).await;
-    trio.join(follower).await;
-    until_health(&trio, leader, &name(follower), Some(PASSING)).await;
+    let mut env = TestServers::expecting(3).await;
+    let follower = env.follower().await;
+    let leader = env.leader().await;
+    until_health(&env, leader, &name(follower), Some(PASSING)).await;
+    env.kill(follower).await;
+    until_health(&env, leader, &name(follower), Some("critical")).await;
+    assert!(has_service(&env, leader, &name(follower)).await);
+    assert_eq!(env.servers[&leader].consensus().status().voters.len(), 3);
+    env.run(follower).await;
+    env.join(follower).await;
+    until_health(&env, leader, &name(follower), Some(PASSING)).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_leaves_is_taken_out() {
-    let mut trio = Trio::expecting(3).await;
-    let (leader, follower) = (trio.leader().await, trio.follower().await);
-    until_health(&trio, leader, &name(follower), Some(PASSING)).await;
-    let began = Instant::now();
-    trio.servers[&follower].leave().await;
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
-    trio.kill(follower).await;
-    trio.voters(2).await;
-    until_health(&trio, leader, &name(follower), None).await;
+async fn a_leaving_server_is_removed() {
+    let mut env = TestServers::expecting(3).await;
+    let (leader, follower) = (env.leader().await, env.follower().await);
+    until_health(&env, leader, &name(follower), Some(PASSING)).await;
+    let started = Instant::now();
+    env.servers[&follower].leave().await;
+    assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
+    env.kill(follower).await;
+    env.voters(2).await;
+    until_health(&env, leader, &name(follower), None).await;
     // The leader as well.
-    trio.servers[&leader].leave().await;
-    trio.kill(leader).await;
-    trio.voters(1).await;
-    let last = trio.leader().await;
-    until_health(&trio, last, &name(leader), None).await;
-    trio.write(last, set("k", "v")).await.unwrap();
-    let began = Instant::now();
-    trio.servers[&last].leave().await;
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+    env.servers[&leader].leave().await;
+    env.kill(leader).await;
+    env.voters(1).await;
+    let last = env.leader().await;
+    until_health(&env, last, &name(leader), None).await;
+    env.write(last, set("k", "v")).await.unwrap();
+    let started = Instant::now();
+    env.servers[&last].leave().await;
+    assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_leaves_is_taken_out_while_a_new_server_is_waited_for() {
-    let mut trio = Trio::expecting(3).await;
-    let (leader, follower) = (trio.leader().await, trio.follower().await);
-    // It answers when it is asked, but the log doesn't reach it.
+async fn a_lagging_learner_does_not_delay_a_removal() {
+    let mut env = TestServers::expecting(3).await;
+    let (leader, follower) = (env.leader().await, env.follower().await);
+    // The new server responds to RPCs but receives no Raft messages.
     for id in 1..=3 {
-        trio.network.cut(id, 4);
+        env.network.cut(id, 4);
     }
-    trio.run(4).await;
-    trio.join(4).await;
+    env.run(4).await;
+    env.join(4).await;
     let is_waited_for = || {
-        let status = trio.servers[&leader].consensus().status();
+        let status = env.servers[&leader].consensus().status();
         status.learners.iter().any(|peer| peer.id == 4)
     };
-    trio.wait_until("it is waited for", is_waited_for).await;
+    env.wait_until("the new server is a learner", is_waited_for).await;
     sleep(Duration::from_secs(2)).await;
-    let began = Instant::now();
-    trio.servers[&follower].leave().await;
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
-    let status = trio.servers[&leader].consensus().status();
+    let started = Instant::now();
+    env.servers[&follower].leave().await;
+    assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
+    let status = env.servers[&leader].consensus().status();
     assert!(status.voters.iter().all(|peer| peer.id != follower));
-    trio.kill(follower).await;
-    trio.network.heal();
-    trio.voters(3).await;
+    env.kill(follower).await;
+    env.network.heal();
+    env.voters(3).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_lost_its_disk_takes_its_own_place() {
-    let mut trio = Trio::expecting(3).await;
-    let follower = trio.follower().await;
-    trio.write(follower, set("k", "v")).await.unwrap();
-    trio.kill(follower).await;
-    trio.wipe(follower);
-    trio.run(follower).await;
-    trio.join(follower).await;
-    let id = trio.id(follower);
+async fn a_wiped_server_replaces_its_old_id() {
+    let mut env = TestServers::expecting(3).await;
+    let follower = env.follower().await;
+    env.write(follower, set("k", "v")).await.unwrap();
+    env.kill(follower).await;
+    env.wipe(follower);
+    env.run(follower).await;
+    env.join(follower).await;
+    let id = env.id(follower);
     let is_voter = || {
-        let leader = trio.servers.values().find(|server| server.status().is_leader);
+        let leader = env.servers.values().find(|server| server.status().is_leader);
         leader.is_some_and(|leader| {
             let status = leader.consensus().status();
             let mut ids: Vec<NodeId> = status.voters.iter().map(|peer| peer.id).collect();
@@ -183,234 +183,237 @@ async fn one_that_lost_its_disk_takes_its_own_place() {
             ids.len() == 3 && ids.contains(&id) && !ids.contains(&follower)
         })
     };
-    trio.wait_until("it has its place again", is_voter).await;
-    trio.voters(3).await;
-    holds_k(&trio, follower, Consistency::Stale).await;
+    env.wait_until("the new id has replaced the old one", is_voter).await;
+    env.voters(3).await;
+    assert_has_key(&env, follower, Consistency::Stale).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_lost_its_disk_and_bootstraps_again_mixes_nothing() {
-    let mut trio = Trio::pool(1);
-    for (id, start) in [(1, Start::Bootstrap), (2, Start::Join), (3, Start::Join)] {
-        trio.run_as(id, start).await;
-        trio.join(id).await;
-        trio.voters(id).await;
+async fn a_wiped_server_that_bootstraps_stays_separate() {
+    let mut env = TestServers::pool(1);
+    for (id, start) in
+        [(1, BootstrapMode::Bootstrap), (2, BootstrapMode::Join), (3, BootstrapMode::Join)]
+    {
+        env.run_as(id, start).await;
+        env.join(id).await;
+        env.voters(id).await;
     }
     for number in 0..20 {
         let key = format!("k/{number}");
-        trio.write(2, set(&key, "acknowledged")).await.unwrap();
+        env.write(2, set(&key, "acknowledged")).await.unwrap();
     }
-    trio.kill(1).await;
-    trio.wipe(1);
-    trio.leader().await;
-    trio.run_as(1, Start::Bootstrap).await;
-    let alone = trio.id(1);
-    trio.join(1).await;
+    env.kill(1).await;
+    env.wipe(1);
+    env.leader().await;
+    env.run_as(1, BootstrapMode::Bootstrap).await;
+    let single = env.id(1);
+    env.join(1).await;
     for _ in 0..30 {
         sleep(Duration::from_secs(3)).await;
-        let status = trio.servers[&1].consensus().status();
+        let status = env.servers[&1].consensus().status();
         let ids: Vec<NodeId> = status.voters.iter().map(|peer| peer.id).collect();
-        assert_eq!((ids, status.learners), (vec![alone], Vec::new()));
+        assert_eq!((ids, status.learners), (vec![single], Vec::new()));
     }
     for id in [2, 3] {
-        let status = trio.servers[&id].consensus().status();
+        let status = env.servers[&id].consensus().status();
         let mut ids: Vec<NodeId> = status.voters.iter().map(|peer| peer.id).collect();
         ids.sort_unstable();
         assert_eq!((ids, status.learners), (vec![1, 2, 3], Vec::new()));
         for number in 0..20 {
             let key = Text::from(format!("k/{number}"));
-            let found = trio.ask(id, KvGet { key }, Consistency::Consistent).await;
-            assert!(found.unwrap().answer.is_some(), "{number}");
+            let found = env.read(id, KvGet { key }, Consistency::Consistent).await;
+            assert!(found.unwrap().response.is_some(), "{number}");
         }
     }
-    // With an empty directory, and not told to bootstrap, it takes its place.
-    trio.kill(1).await;
-    trio.wipe(1);
-    trio.run(1).await;
-    trio.join(1).await;
-    trio.voters(3).await;
+    // With an empty data directory and no bootstrap mode, it replaces its old id.
+    env.kill(1).await;
+    env.wipe(1);
+    env.run(1).await;
+    env.join(1).await;
+    env.voters(3).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_bootstraps_looks_for_a_cluster_first() {
-    let patience = Duration::from_secs(5);
-    let start = Start::BootstrapUnlessFound(patience);
-    let mut trio = Trio::pool(1);
-    let began = Instant::now();
-    trio.run_as(1, start).await;
-    trio.leader().await;
-    assert!(began.elapsed() >= patience, "it waits for others");
+async fn bootstrap_looks_for_an_existing_cluster_first() {
+    let discovery_timeout = Duration::from_secs(5);
+    let start = BootstrapMode::BootstrapUnlessFound(discovery_timeout);
+    let mut env = TestServers::pool(1);
+    let started = Instant::now();
+    env.run_as(1, start).await;
+    env.leader().await;
+    assert!(started.elapsed() >= discovery_timeout, "it waits for others");
     for id in [2, 3] {
-        trio.run(id).await;
-        trio.join(id).await;
-        trio.voters(id).await;
+        env.run(id).await;
+        env.join(id).await;
+        env.voters(id).await;
     }
-    trio.write(2, set("k", "acknowledged")).await.unwrap();
-    trio.kill(1).await;
-    trio.wipe(1);
-    trio.leader().await;
-    trio.run_as(1, start).await;
+    env.write(2, set("k", "acknowledged")).await.unwrap();
+    env.kill(1).await;
+    env.wipe(1);
+    env.leader().await;
+    env.run_as(1, start).await;
     sleep(Duration::from_secs(1)).await;
-    trio.join(1).await;
-    // It makes no cluster of its own, but takes its place in the one that there is.
-    trio.voters(3).await;
-    holds_k(&trio, 1, Consistency::Default).await;
-    // A restart has nothing to look for.
-    let began = Instant::now();
+    env.join(1).await;
+    // It rejoins the existing cluster instead of bootstrapping.
+    env.voters(3).await;
+    assert_has_key(&env, 1, Consistency::Default).await;
+    // Servers with a log do not wait for discovery.
+    let started = Instant::now();
     for id in 1..=3 {
-        trio.kill(id).await;
+        env.kill(id).await;
     }
     for id in 1..=3 {
-        trio.run_as(id, start).await;
-        trio.join(id).await;
+        env.run_as(id, start).await;
+        env.join(id).await;
     }
-    trio.leader().await;
-    assert!(began.elapsed() < patience, "{:?}", began.elapsed());
+    env.leader().await;
+    assert!(started.elapsed() < discovery_timeout, "{:?}", started.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_is_forced_to_leave_is_taken_out() {
-    let mut trio = Trio::expecting(3).await;
-    let (leader, follower) = (trio.leader().await, trio.follower().await);
-    trio.kill(follower).await;
-    until_health(&trio, leader, &name(follower), Some("critical")).await;
-    trio.pool[&leader].force_leave(&peer(follower).name).await;
-    trio.voters(2).await;
-    until_health(&trio, leader, &name(follower), None).await;
+async fn force_leave_removes_a_server() {
+    let mut env = TestServers::expecting(3).await;
+    let (leader, follower) = (env.leader().await, env.follower().await);
+    env.kill(follower).await;
+    until_health(&env, leader, &name(follower), Some("critical")).await;
+    env.pool[&leader].force_leave(&peer(follower).name).await;
+    env.voters(2).await;
+    until_health(&env, leader, &name(follower), None).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_has_another_name_stays_when_its_old_one_is_forced_to_leave() {
-    let mut trio = Trio::expecting(3).await;
-    let (leader, follower) = (trio.leader().await, trio.follower().await);
-    trio.kill(follower).await;
-    until_health(&trio, leader, &name(follower), Some("critical")).await;
+async fn force_leave_of_an_old_name_keeps_the_server() {
+    let mut env = TestServers::expecting(3).await;
+    let (leader, follower) = (env.leader().await, env.follower().await);
+    env.kill(follower).await;
+    until_health(&env, leader, &name(follower), Some("critical")).await;
     let config = server::Config { node_name: "alpha".to_owned(), ..server_config(follower) };
-    trio.run_by(config, follower, Start::Join).await;
-    trio.join(follower).await;
+    env.run_with_config(config, follower, BootstrapMode::Join).await;
+    env.join(follower).await;
     let has_its_name = || {
-        let status = trio.servers[&leader].consensus().status();
+        let status = env.servers[&leader].consensus().status();
         let mut voters = status.voters.iter();
         voters.any(|peer| peer.id == follower && peer.name == "alpha")
     };
-    trio.wait_until("its name is known", has_its_name).await;
-    trio.pool[&leader].force_leave(&peer(follower).name).await;
-    until_health(&trio, leader, &name(follower), None).await;
+    env.wait_until("its name is known", has_its_name).await;
+    env.pool[&leader].force_leave(&peer(follower).name).await;
+    until_health(&env, leader, &name(follower), None).await;
     sleep(Duration::from_secs(65)).await;
     assert!(has_its_name());
-    trio.voters(3).await;
+    env.voters(3).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_that_elect_themselves_stay_two() {
-    let mut trio = Trio::pool(1);
+async fn two_bootstrap_servers_stay_separate() {
+    let mut env = TestServers::pool(1);
     for id in [1, 2] {
-        trio.run_as(id, Start::Bootstrap).await;
+        env.run_as(id, BootstrapMode::Bootstrap).await;
     }
-    trio.join(2).await;
+    env.join(2).await;
     sleep(Duration::from_secs(65)).await;
     for id in [1, 2] {
-        assert_eq!(trio.servers[&id].consensus().status().voters, [peer(id)]);
+        assert_eq!(env.servers[&id].consensus().status().voters, [peer(id)]);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn conflicting_expectations_make_no_cluster() {
-    let mut trio = Trio::pool(1);
+    let mut env = TestServers::pool(1);
     for (id, expected) in [(1, 3), (2, 3), (3, 3), (4, 5)] {
-        trio.run_as(id, Start::Expect(expected)).await;
+        env.run_as(id, BootstrapMode::Expect(expected)).await;
         if id != 3 {
-            trio.join(id).await;
+            env.join(id).await;
         }
     }
-    trio.join(3).await;
+    env.join(3).await;
     sleep(Duration::from_secs(60)).await;
-    for server in trio.servers.values() {
+    for server in env.servers.values() {
         assert!(!server.consensus().initialized().await);
     }
-    trio.kill(4).await;
-    trio.voters(3).await;
+    env.kill(4).await;
+    env.voters(3).await;
 }
 
-/// Servers come one after the other, some of them more than are expected, while packets and calls get lost; whatever each of them sees at which time, they become one cluster.
-async fn come_together(seed: u64) {
-    let mut chance = StdRng::seed_from_u64(seed);
-    let mut trio = Trio::pool(seed);
-    let net = trio.net.clone().unwrap();
-    net.weather(Weather {
+/// Starts the expected number of servers or more, in random order on a lossy network, and checks
+/// that they form one cluster.
+async fn bootstrap_under_faults(seed: u64) {
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut env = TestServers::pool(seed);
+    let net = env.net.clone().unwrap();
+    net.set_conditions(LinkConditions {
         loss: 0.25,
-        repetition: 0.05,
+        duplication: 0.05,
         delay_min: Duration::from_micros(200),
         delay_max: Duration::from_millis(150),
     });
-    trio.wires.set_quality(0.15, Duration::from_millis(150));
-    trio.network.set_quality(0.1, 0.05, Duration::from_millis(60));
-    let count = chance.random_range(3..=5);
+    env.rpc_network.set_quality(0.15, Duration::from_millis(150));
+    env.network.set_quality(0.1, 0.05, Duration::from_millis(60));
+    let count = rng.random_range(3..=5);
     let mut order: Vec<NodeId> = (1..=count).collect();
-    for place in 0..order.len() {
-        let other = chance.random_range(place..order.len());
-        order.swap(place, other);
+    for index in 0..order.len() {
+        let other = rng.random_range(index..order.len());
+        order.swap(index, other);
     }
     for id in order {
-        trio.run_as(id, EXPECT).await;
-        trio.join(id).await;
-        sleep(Duration::from_millis(chance.random_range(0..1_500))).await;
-        if chance.random_bool(0.2) {
-            let unlucky = chance.random_range(1..=count);
-            if trio.servers.contains_key(&unlucky) {
-                trio.kill(unlucky).await;
-                sleep(Duration::from_millis(chance.random_range(0..3_000))).await;
-                trio.run_as(unlucky, EXPECT).await;
-                trio.join(unlucky).await;
+        env.run_as(id, EXPECT).await;
+        env.join(id).await;
+        sleep(Duration::from_millis(rng.random_range(0..1_500))).await;
+        if rng.random_bool(0.2) {
+            let unlucky = rng.random_range(1..=count);
+            if env.servers.contains_key(&unlucky) {
+                env.kill(unlucky).await;
+                sleep(Duration::from_millis(rng.random_range(0..3_000))).await;
+                env.run_as(unlucky, EXPECT).await;
+                env.join(unlucky).await;
             }
         }
     }
     sleep(Duration::from_secs(20)).await;
     net.heal();
-    net.weather(Weather::FAIR);
-    trio.wires.heal();
-    trio.network.heal();
+    net.set_conditions(LinkConditions::LAN);
+    env.rpc_network.heal();
+    env.network.heal();
     for id in 1..=count {
-        trio.join(id).await;
+        env.join(id).await;
     }
-    trio.voters(count).await;
-    trio.write(1, set("k", "v")).await.unwrap();
+    env.voters(count).await;
+    env.write(1, set("k", "v")).await.unwrap();
     for id in 1..=count {
-        holds_k(&trio, id, Consistency::Default).await;
+        assert_has_key(&env, id, Consistency::Default).await;
     }
     for id in 1..=count {
-        trio.kill(id).await;
+        env.kill(id).await;
     }
 }
 
 #[test]
-fn whatever_they_see_they_become_one_cluster() {
+fn bootstrap_forms_one_cluster_under_faults() {
     let seeds = std::env::var("SIM_SEEDS").ok();
     let seeds = seeds.as_deref().and_then(|text| text.split_once(".."));
     let (from, to) =
         seeds.map_or((1, 7), |(from, to)| (from.parse().unwrap(), to.parse().unwrap()));
-    each_seed(from..to, come_together);
+    each_seed(from..to, bootstrap_under_faults);
 }
 
-/// Lives through this once for each seed, on paused time.
-fn each_seed(seeds: std::ops::Range<u64>, life: impl AsyncFn(u64)) {
+/// Runs a scenario once per seed, on paused time.
+fn each_seed(seeds: std::ops::Range<u64>, scenario: impl AsyncFn(u64)) {
     for seed in seeds {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .build()
             .unwrap();
-        let lived = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            runtime.block_on(Box::pin(life(seed)));
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            runtime.block_on(Box::pin(scenario(seed)));
         }));
-        assert!(lived.is_ok(), "seed {seed}");
+        assert!(outcome.is_ok(), "seed {seed}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_restore_strangers_leave_the_catalog() {
-    let trio = Trio::expecting(3).await;
-    let leader = trio.leader().await;
+async fn unknown_members_are_deregistered_after_a_restore() {
+    let env = TestServers::expecting(3).await;
+    let leader = env.leader().await;
     let stranger = |name: &str, checks: Vec<Check>| {
         Command::Register(Box::new(Registration {
             node: Node {
@@ -428,47 +431,47 @@ async fn after_a_restore_strangers_leave_the_catalog() {
         status: Text::from(PASSING),
         ..Check::default()
     };
-    trio.write(1, stranger("Stranger", vec![check])).await.unwrap();
-    trio.write(1, stranger("external", Vec::new())).await.unwrap();
-    let cluster = trio.cluster(leader);
+    env.write(1, stranger("Stranger", vec![check])).await.unwrap();
+    env.write(1, stranger("external", Vec::new())).await.unwrap();
+    let cluster = env.cluster(leader);
     let mut save = cluster.save(SaveOptions::default()).await.unwrap();
     let mut archive = Vec::new();
     while let Some(piece) = save.archive.next().await {
         archive.extend_from_slice(&piece.unwrap());
     }
-    let began = Instant::now();
-    trio.restore(1, archive).await.unwrap();
-    until_health(&trio, 1, &Text::from("Stranger"), None).await;
-    assert!(began.elapsed() < Duration::from_secs(75), "{:?}", began.elapsed());
-    let nodes = trio.ask(1, CatalogNodes, Consistency::Default).await.unwrap();
-    let names: Vec<Text> = nodes.answer.iter().map(|node| node.name.clone()).collect();
+    let started = Instant::now();
+    env.restore(1, archive).await.unwrap();
+    until_health(&env, 1, &Text::from("Stranger"), None).await;
+    assert!(started.elapsed() < Duration::from_secs(75), "{:?}", started.elapsed());
+    let nodes = env.read(1, CatalogNodes, Consistency::Default).await.unwrap();
+    let names: Vec<Text> = nodes.response.iter().map(|node| node.name.clone()).collect();
     let expected = [Text::from("external"), name(1), name(2), name(3)];
     assert_eq!(names, expected);
 }
 
 #[tokio::test(start_paused = true)]
 async fn coordinates_reach_the_state_through_any_server() {
-    let trio = Trio::expecting(3).await;
-    let follower = trio.follower().await;
-    until_health(&trio, follower, &name(1), Some(PASSING)).await;
+    let env = TestServers::expecting(3).await;
+    let follower = env.follower().await;
+    until_health(&env, follower, &name(1), Some(PASSING)).await;
     let update = Operation::UpdateCoordinate(Box::new(NodeCoordinate {
         node: name(1),
         coord: Coordinate { vec: vec![0.5; 8], error: 1.0, adjustment: 0.0, height: 1e-5 },
     }));
-    trio.operate(follower, update, false).await.unwrap();
+    env.operate(follower, update, false).await.unwrap();
     sleep(Duration::from_secs(6)).await;
-    let found = trio.ask(1, CoordinateNodes, Consistency::Default).await;
-    assert_eq!(found.unwrap().answer.len(), 1);
+    let found = env.read(1, CoordinateNodes, Consistency::Default).await;
+    assert_eq!(found.unwrap().response.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_is_announced() {
-    let mut trio = Trio::expecting(3).await;
-    let (leader, follower) = (trio.leader().await, trio.follower().await);
-    let mut events = trio.pool[&follower].subscribe();
-    trio.kill(leader).await;
-    let next = trio.leader().await;
-    let told = async {
+    let mut env = TestServers::expecting(3).await;
+    let (leader, follower) = (env.leader().await, env.follower().await);
+    let mut events = env.pool[&follower].subscribe();
+    env.kill(leader).await;
+    let next = env.leader().await;
+    let result = async {
         loop {
             if let Some(Event::User(event)) = events.next().await
                 && event.name == "consul:new-leader"
@@ -477,16 +480,16 @@ async fn a_new_leader_is_announced() {
             }
         }
     };
-    let payload = timeout(SOON, told).await.unwrap();
+    let payload = timeout(ELECTION_WAIT, result).await.unwrap();
     assert_eq!(payload, peer(next).name.as_bytes());
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_are_asked_for_in_the_pool() {
-    let trio = Trio::expecting(3).await;
-    let told = trio.operate(1, Operation::Keyring(KeyringVerb::List), false).await;
-    let Ok(Operated::Keyring(pools)) = told else {
-        panic!("{told:?}");
+async fn keyring_queries_reach_all_members() {
+    let env = TestServers::expecting(3).await;
+    let result = env.operate(1, Operation::Keyring(KeyringVerb::List), false).await;
+    let Ok(OperationResponse::Keyring(pools)) = result else {
+        panic!("{result:?}");
     };
     let [pool] = &pools[..] else {
         panic!("{pools:?}");
@@ -498,66 +501,67 @@ async fn keys_are_asked_for_in_the_pool() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_moved_is_found_at_its_new_address() {
-    let mut trio = Trio::expecting(3).await;
-    let follower = trio.follower().await;
-    trio.kill(follower).await;
-    // The same disk and name behind another address, which the pool's network knows by its number.
+async fn a_changed_address_reaches_the_raft_configuration() {
+    let mut env = TestServers::expecting(3).await;
+    let follower = env.follower().await;
+    env.kill(follower).await;
+    // Restart with the same disk and name but a different RPC port.
     let config = server::Config { server_port: 8399, ..server_config(follower) };
-    trio.run_by(config, follower, Start::Join).await;
-    trio.join(follower).await;
+    env.run_with_config(config, follower, BootstrapMode::Join).await;
+    env.join(follower).await;
     let wanted = format!("{}:8399", pool_address(follower).ip());
     let is_there = || {
-        trio.servers.values().all(|server| {
+        env.servers.values().all(|server| {
             let status = server.consensus().status();
             status.voters.iter().any(|peer| peer.address == wanted)
         })
     };
-    trio.wait_until("its address is known", is_there).await;
+    env.wait_until("its address is known", is_there).await;
 }
 
-/// Servers are killed, some or all at a time, and come back at any address that is free, also at one that another had before. What was acknowledged stays, and they become one cluster again.
-async fn move_about(seed: u64) {
-    let mut chance = StdRng::seed_from_u64(seed);
-    let mut trio = Trio::expecting(3).await;
+/// Restarts servers at random free addresses, including each other's old ones. Checks that they
+/// form one cluster again and keep all acknowledged writes.
+async fn restart_at_random_addresses(seed: u64) {
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut env = TestServers::expecting(3).await;
     let mut acknowledged = Vec::new();
     let mut hosts = [1, 2, 3];
     for round in 0..5 {
         let key = format!("k/{round}");
-        if trio.write(1, set(&key, "v")).await.is_ok() {
+        if env.write(1, set(&key, "v")).await.is_ok() {
             acknowledged.push(key);
         }
-        let moving: Vec<usize> = match chance.random_range(0..3) {
+        let moving: Vec<usize> = match rng.random_range(0..3) {
             0 => vec![0, 1, 2],
-            _ => vec![chance.random_range(0..3)],
+            _ => vec![rng.random_range(0..3)],
         };
-        for place in &moving {
-            trio.kill(*place as u64 + 1).await;
-            hosts[*place] = 0;
+        for index in &moving {
+            env.kill(*index as u64 + 1).await;
+            hosts[*index] = 0;
         }
-        for place in moving {
+        for index in moving {
             let mut free: Vec<u8> = (1..=5).filter(|host| !hosts.contains(host)).collect();
-            hosts[place] = free.swap_remove(chance.random_range(0..free.len()));
-            let (id, at) = (place as u64 + 1, format!("10.0.0.{}:8300", hosts[place]));
-            trio.run_by(config_at(id, &at), id, EXPECT).await;
-            trio.join(id).await;
-            sleep(Duration::from_millis(chance.random_range(0..1_500))).await;
+            hosts[index] = free.swap_remove(rng.random_range(0..free.len()));
+            let (id, at) = (index as u64 + 1, format!("10.0.0.{}:8300", hosts[index]));
+            env.run_with_config(config_at(id, &at), id, EXPECT).await;
+            env.join(id).await;
+            sleep(Duration::from_millis(rng.random_range(0..1_500))).await;
         }
     }
-    trio.voters(3).await;
-    let places = hosts.map(|host| format!("10.0.0.{host}:8300"));
-    let places = (1..).zip(places.iter().map(String::as_str));
-    are_known_at(&trio, &places.collect::<Vec<_>>()).await;
+    env.voters(3).await;
+    let addresses = hosts.map(|host| format!("10.0.0.{host}:8300"));
+    let addresses = (1..).zip(addresses.iter().map(String::as_str));
+    wait_for_addresses(&env, &addresses.collect::<Vec<_>>()).await;
     for key in acknowledged {
-        let question = KvGet { key: Text::from(key.as_str()) };
-        let found = trio.ask(1, question, Consistency::Consistent).await;
-        assert!(found.unwrap().answer.is_some(), "{key} is lost");
+        let request = KvGet { key: Text::from(key.as_str()) };
+        let found = env.read(1, request, Consistency::Consistent).await;
+        assert!(found.unwrap().response.is_some(), "{key} is lost");
     }
 }
 
 #[test]
-fn wherever_they_come_back_they_stay_one_cluster() {
-    each_seed(1..5, move_about);
+fn the_cluster_survives_random_address_changes() {
+    each_seed(1..5, restart_at_random_addresses);
 }
 
 /// The settings of a server that is at this address.
@@ -566,26 +570,27 @@ fn config_at(id: NodeId, at: &str) -> server::Config {
     server::Config { advertise_address: at.ip(), server_port: at.port(), ..server_config(id) }
 }
 
-/// Waits until every server knows each member at this address, and shows it to an operator.
-async fn are_known_at(trio: &Trio, places: &[(NodeId, &str)]) {
+/// Waits until every server's Raft configuration lists the members at these addresses.
+async fn wait_for_addresses(env: &TestServers, addresses: &[(NodeId, &str)]) {
     let is_known = |server: &server::Server| {
         let voters = server.consensus().status().voters;
-        voters.len() == places.len()
-            && places.iter().all(|(id, at)| {
+        voters.len() == addresses.len()
+            && addresses.iter().all(|(id, at)| {
                 let mut voters = voters.iter();
                 voters.any(|peer| (peer.id, peer.address.as_str()) == (*id, *at))
             })
     };
-    trio.wait_until("all are known where they are", || trio.servers.values().all(is_known)).await;
-    let told = trio.operate(1, Operation::RaftConfiguration, false).await;
-    let Ok(Operated::RaftConfiguration(told)) = told else {
-        panic!("{told:?}");
+    env.wait_until("all addresses are up to date", || env.servers.values().all(is_known)).await;
+    let result = env.operate(1, Operation::RaftConfiguration, false).await;
+    let Ok(OperationResponse::RaftConfiguration(result)) = result else {
+        panic!("{result:?}");
     };
-    for (id, at) in places {
+    for (id, at) in addresses {
         let name = peer(*id).name;
-        let mut servers = told.servers.iter();
-        let is_told = servers.any(|server| (&server.node, server.address.as_str()) == (&name, *at));
-        assert!(is_told, "{name} at {at}: {told:?}");
+        let mut servers = result.servers.iter();
+        let is_listed =
+            servers.any(|server| (&server.node, server.address.as_str()) == (&name, *at));
+        assert!(is_listed, "{name} at {at}: {result:?}");
     }
 }
 
@@ -604,186 +609,186 @@ async fn servers_that_come_back_at_other_addresses_elect_a_leader() {
         &["[fd00::1]:8300", "[fd00::2]:8300", "[fd00::3]:8300"],
         &["10.0.1.1:8300"],
     ];
-    for places in cases {
-        let places: Vec<(NodeId, &str)> = (1..).zip(places.iter().copied()).collect();
-        let count = places.len() as u64;
-        let mut trio = Trio::expecting(count).await;
-        trio.write(1, set("k", "v")).await.unwrap();
+    for addresses in cases {
+        let addresses: Vec<(NodeId, &str)> = (1..).zip(addresses.iter().copied()).collect();
+        let count = addresses.len() as u64;
+        let mut env = TestServers::expecting(count).await;
+        env.write(1, set("k", "v")).await.unwrap();
         for id in 1..=count {
-            trio.kill(id).await;
+            env.kill(id).await;
         }
-        for (id, at) in &places {
-            let start = Start::Expect(places.len());
-            trio.run_by(config_at(*id, at), *id, start).await;
-            trio.join(*id).await;
+        for (id, at) in &addresses {
+            let start = BootstrapMode::Expect(addresses.len());
+            env.run_with_config(config_at(*id, at), *id, start).await;
+            env.join(*id).await;
         }
-        trio.voters(count).await;
-        are_known_at(&trio, &places).await;
+        env.voters(count).await;
+        wait_for_addresses(&env, &addresses).await;
         for id in 1..=count {
-            holds_k(&trio, id, Consistency::Default).await;
-            trio.write(id, set("k", "w")).await.unwrap();
+            assert_has_key(&env, id, Consistency::Default).await;
+            env.write(id, set("k", "w")).await.unwrap();
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_rolling_restart_leads_to_new_addresses() {
-    let mut trio = Trio::expecting(3).await;
-    trio.write(1, set("k", "v")).await.unwrap();
-    let mut places = vec![(1, "10.0.0.1:8300"), (2, "10.0.0.2:8300"), (3, "10.0.0.3:8300")];
-    for (place, at) in ["10.0.1.1:8300", "10.0.1.2:8300", "10.0.1.3:8300"].into_iter().enumerate() {
-        let id = places[place].0;
-        places[place].1 = at;
-        trio.kill(id).await;
-        trio.run_by(config_at(id, at), id, EXPECT).await;
-        trio.join(id).await;
-        trio.voters(3).await;
-        are_known_at(&trio, &places).await;
-        holds_k(&trio, id, Consistency::Default).await;
+    let mut env = TestServers::expecting(3).await;
+    env.write(1, set("k", "v")).await.unwrap();
+    let mut addresses = vec![(1, "10.0.0.1:8300"), (2, "10.0.0.2:8300"), (3, "10.0.0.3:8300")];
+    for (index, at) in ["10.0.1.1:8300", "10.0.1.2:8300", "10.0.1.3:8300"].into_iter().enumerate() {
+        let id = addresses[index].0;
+        addresses[index].1 = at;
+        env.kill(id).await;
+        env.run_with_config(config_at(id, at), id, EXPECT).await;
+        env.join(id).await;
+        env.voters(3).await;
+        wait_for_addresses(&env, &addresses).await;
+        assert_has_key(&env, id, Consistency::Default).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_operator_names_who_is_left_when_a_majority_is_lost() {
-    let mut trio = Trio::expecting(3).await;
-    trio.write(1, set("k", "v")).await.unwrap();
+async fn peers_json_recovers_from_quorum_loss() {
+    let mut env = TestServers::expecting(3).await;
+    env.write(1, set("k", "v")).await.unwrap();
     for id in 1..=3 {
-        trio.kill(id).await;
+        env.kill(id).await;
     }
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("peers.json");
     std::fs::write(&path, r#"["10.0.0.1:8300"]"#).unwrap();
-    let disk = std::sync::Arc::new(trio.disks[&1].attach());
+    let disk = std::sync::Arc::new(env.disks[&1].attach());
     let named = server::recover(&path, &log_config(1), disk).await.unwrap();
     assert_eq!(named, Some(vec!["10.0.0.1:8300".to_owned()]));
     assert!(!path.exists(), "it is done once");
-    trio.run(1).await;
-    trio.voters(1).await;
-    holds_k(&trio, 1, Consistency::Default).await;
+    env.run(1).await;
+    env.voters(1).await;
+    assert_has_key(&env, 1, Consistency::Default).await;
     // Others come back with empty disks.
-    trio.wipe(2);
-    trio.run(2).await;
-    trio.join(2).await;
-    trio.voters(2).await;
+    env.wipe(2);
+    env.run(2).await;
+    env.join(2).await;
+    env.voters(2).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_operator_names_servers_that_are_at_other_addresses() {
+async fn peers_json_handles_changed_addresses() {
     let cases: &[(&[&str], &[&str])] = &[
-        // Where they are today.
+        // The file lists the current addresses.
         (&["10.0.1.1:8300", "10.0.1.2:8300"], &["10.0.1.1:8300", "10.0.1.2:8300"]),
         (
             &["10.0.1.1:8300", "10.0.1.2:8300", "10.0.1.3:8300"],
             &["10.0.1.3:8300", "10.0.1.2:8300", "10.0.1.1:8300"],
         ),
         (&["10.0.1.1:8300"], &["10.0.1.1:8300"]),
-        // Where the log knows them.
+        // The file lists the addresses in the log.
         (&["10.0.1.1:8300", "10.0.1.2:8300"], &["10.0.0.1:8300", "10.0.0.2:8300"]),
         // One has the address of the server that is lost.
         (&["10.0.0.1:8300", "10.0.0.3:8300"], &["10.0.0.1:8300", "10.0.0.3:8300"]),
     ];
-    for (places, listed) in cases {
-        let mut trio = Trio::expecting(3).await;
-        trio.write(1, set("k", "v")).await.unwrap();
+    for (addresses, listed) in cases {
+        let mut env = TestServers::expecting(3).await;
+        env.write(1, set("k", "v")).await.unwrap();
         for id in 1..=3 {
-            trio.kill(id).await;
+            env.kill(id).await;
         }
-        let places: Vec<(NodeId, &str)> = (1..).zip(places.iter().copied()).collect();
-        for (id, at) in &places {
-            trio.start_gossip(&config_at(*id, at), *id).await;
+        let addresses: Vec<(NodeId, &str)> = (1..).zip(addresses.iter().copied()).collect();
+        for (id, at) in &addresses {
+            env.start_gossip(&config_at(*id, at), *id).await;
         }
         let folder = tempfile::tempdir().unwrap();
-        let recovered = places.iter().map(async |(id, at)| {
+        let recovered = addresses.iter().map(async |(id, at)| {
             let path = folder.path().join(format!("{id}.json"));
             std::fs::write(&path, serde_json::to_string(listed).unwrap()).unwrap();
             let config = config_at(*id, at);
             let log = consensus::Config { address: config.raft_address(), ..log_config(*id) };
-            let finding = Finding { gossip: &trio.pool[id], config: &config, start: EXPECT };
-            let disk = std::sync::Arc::new(trio.disks[id].attach());
-            server::recover_and_find(&path, &log, disk, finding).await
+            let context = GossipContext { gossip: &env.pool[id], config: &config, start: EXPECT };
+            let disk = std::sync::Arc::new(env.disks[id].attach());
+            server::recover_with_gossip(&path, &log, disk, context).await
         });
         for named in futures::future::join_all(recovered).await {
             assert_eq!(named.unwrap().unwrap(), *listed);
         }
-        for (id, at) in &places {
-            trio.run_in_pool(config_at(*id, at), *id, EXPECT).await;
-            trio.join(*id).await;
+        for (id, at) in &addresses {
+            env.run_in_pool(config_at(*id, at), *id, EXPECT).await;
+            env.join(*id).await;
         }
-        trio.voters(places.len() as u64).await;
-        are_known_at(&trio, &places).await;
-        holds_k(&trio, 1, Consistency::Default).await;
+        env.voters(addresses.len() as u64).await;
+        wait_for_addresses(&env, &addresses).await;
+        assert_has_key(&env, 1, Consistency::Default).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_frozen_leader_without_a_successor_does_not_hold_requests_for_ever() {
-    let mut trio = Trio::expecting(3).await;
-    let (leader, follower) = (trio.leader().await, trio.follower().await);
+    let mut env = TestServers::expecting(3).await;
+    let (leader, follower) = (env.leader().await, env.follower().await);
     let other = (1..=3).find(|id| *id != leader && *id != follower).unwrap();
-    trio.kill(other).await;
+    env.kill(other).await;
     // Calls reach it and are never answered.
-    trio.network.cut(leader, follower);
-    trio.network.cut(follower, leader);
-    let began = Instant::now();
+    env.network.cut(leader, follower);
+    env.network.cut(follower, leader);
+    let started = Instant::now();
     let key = KvGet { key: Text::from("k") };
-    let found = trio.ask(follower, key, Consistency::Consistent).await;
+    let found = env.read(follower, key, Consistency::Consistent).await;
     assert!(found.is_err());
-    let written = trio.write(follower, set("k", "v")).await;
+    let written = env.write(follower, set("k", "v")).await;
     assert!(written.is_err(), "{written:?}");
-    assert!(began.elapsed() < Duration::from_secs(40), "{:?}", began.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(40), "{:?}", started.elapsed());
 }
 
-/// The key that was written for this is there as this server sees it.
-async fn holds_k(trio: &Trio, id: NodeId, consistency: Consistency) {
+/// Asserts that a read through this server finds the key `k`.
+async fn assert_has_key(env: &TestServers, id: NodeId, consistency: Consistency) {
     let key = KvGet { key: Text::from("k") };
-    let found = trio.ask(id, key, consistency).await.unwrap();
-    assert!(found.answer.is_some(), "server {id} lost it");
+    let found = env.read(id, key, consistency).await.unwrap();
+    assert!(found.response.is_some(), "server {id} lost it");
 }
 
-/// Tells another level in the tags of a server, as one of another release does.
-async fn as_of_level(trio: &Trio, id: NodeId, level: Option<&str>) {
-    let gossip = &trio.pool[&id];
+/// Makes a server advertise another feature level, as a different release would.
+async fn advertise_level(env: &TestServers, id: NodeId, level: Option<&str>) {
+    let gossip = &env.pool[&id];
     let mut tags = gossip.local().tags;
-    tags.remove(Level::TAG);
-    tags.extend(level.map(|level| (Level::TAG.to_owned(), level.to_owned())));
+    tags.remove(FeatureLevel::TAG);
+    tags.extend(level.map(|level| (FeatureLevel::TAG.to_owned(), level.to_owned())));
     gossip.set_tags(tags.clone()).unwrap();
     let name = peer(id).name;
-    let told = |gossip: &Gossip| {
+    let has_tags = |gossip: &Gossip| {
         let mut members = gossip.members().into_iter();
         members.any(|member| member.name == name && member.tags == tags)
     };
-    let all = || trio.pool.values().all(told);
-    trio.wait_until("all know of its level", all).await;
+    let all = || env.pool.values().all(has_tags);
+    env.wait_until("all know of its level", all).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_an_older_server_lacks_waits_for_it() {
-    let mut trio = Trio::expecting(3).await;
-    let leader = trio.leader().await;
-    let follower = trio.follower().await;
+async fn new_features_require_all_servers_to_be_upgraded() {
+    let mut env = TestServers::expecting(3).await;
+    let leader = env.leader().await;
+    let follower = env.follower().await;
     let transfer = |address| Operation::TransferLeader(address);
-    as_of_level(&trio, follower, None).await;
+    advertise_level(&env, follower, None).await;
     let refused =
         format!("this needs all servers on release 0.1.0; {} is older", peer(follower).name);
-    for asked in 1..=3 {
-        let told = trio.operate(asked, transfer(None), false).await;
-        assert_eq!(told.unwrap_err().to_string(), refused, "asked {asked}");
+    for via in 1..=3 {
+        let result = env.operate(via, transfer(None), false).await;
+        assert_eq!(result.unwrap_err().to_string(), refused, "asked {via}");
     }
-    // It comes back as it was.
-    trio.kill(follower).await;
-    until_health(&trio, leader, &name(follower), Some("critical")).await;
-    let told = trio.operate(leader, transfer(None), false).await;
-    assert_eq!(told.unwrap_err().to_string(), refused);
-    // With the program of today.
-    trio.run(follower).await;
-    trio.join(follower).await;
-    until_health(&trio, leader, &name(follower), Some(PASSING)).await;
-    as_of_level(&trio, follower, Some("3")).await;
+    // A failed server still counts, because it may return with the same version.
+    env.kill(follower).await;
+    until_health(&env, leader, &name(follower), Some("critical")).await;
+    let result = env.operate(leader, transfer(None), false).await;
+    assert_eq!(result.unwrap_err().to_string(), refused);
+    // The server returns upgraded.
+    env.run(follower).await;
+    env.join(follower).await;
+    until_health(&env, leader, &name(follower), Some(PASSING)).await;
+    advertise_level(&env, follower, Some("3")).await;
     let address = peer(follower).address;
-    let told = trio.operate(follower, transfer(Some(address)), false).await;
-    assert_eq!(told, Ok(Operated::Nothing));
-    assert_eq!(trio.leader().await, follower);
+    let result = env.operate(follower, transfer(Some(address)), false).await;
+    assert_eq!(result, Ok(OperationResponse::Nothing));
+    assert_eq!(env.leader().await, follower);
     let absent = transfer(Some("10.0.0.9:8300".to_owned()));
-    let told = trio.operate(leader, absent, false).await.unwrap_err();
-    assert!(matches!(told.kind(), Error::NotFound(_)), "{told}");
+    let result = env.operate(leader, absent, false).await.unwrap_err();
+    assert!(matches!(result.kind(), Error::NotFound(_)), "{result}");
 }

@@ -1,19 +1,19 @@
-//! A server that is alone, in memory, on paused time.
+//! A single in-memory server for tests.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::MemoryDisk;
-use model::{Ask, Command, Error, Index, KvOp, KvVerb, Reply, Text};
+use model::{Command, CommandResponse, Error, Index, KvOp, KvVerb, Text, TypedRead};
 use rpc::{
-    Answered, ByteStream, Cluster, ReadOptions, RestoreOptions, Restored, SaveOptions,
+    ByteStream, Cluster, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions, WithMeta,
     WriteOptions, byte_stream,
 };
-use server::{Config, NoPeers, Parts, Server, Start, SystemClock, WallClock};
+use server::{BootstrapMode, Config, Dependencies, NoPeers, Server, SystemClock, WallClock};
 
-/// A server and the way to ask it.
-pub(crate) struct Alone {
+/// A server and its request handle.
+pub(crate) struct SingleServer {
     pub(crate) server: Server,
     pub(crate) cluster: Cluster,
 }
@@ -28,68 +28,69 @@ pub(crate) fn config(node: &str) -> Config {
         server_port: 8300,
         acl: server::Acl::default(),
         session_ttl_min: Duration::from_secs(10),
-        hold_max: Config::HOLD_MAX,
+        rpc_hold_timeout: Config::RPC_HOLD_TIMEOUT,
         scratch_dir: std::env::temp_dir(),
         compress_threads: 1,
-        checking: server::Checking::OnAThread,
+        snapshot_execution: server::SnapshotExecution::OnAThread,
         seed: 7,
     }
 }
 
-impl Alone {
+impl SingleServer {
     pub(crate) async fn start(config: Config) -> Self {
-        Self::start_by(config, Arc::new(SystemClock)).await
+        Self::start_with_clock(config, Arc::new(SystemClock)).await
     }
 
-    /// The same by another clock on the wall.
-    pub(crate) async fn start_by(config: Config, clock: Arc<dyn WallClock>) -> Self {
-        let alone = Self::begin(config, clock).await;
-        alone.server.wait_for_leader(Duration::from_secs(60)).await.unwrap();
-        alone
+    /// Starts a server with the given wall clock and waits until it leads.
+    pub(crate) async fn start_with_clock(config: Config, clock: Arc<dyn WallClock>) -> Self {
+        let single = Self::begin(config, clock).await;
+        single.server.wait_for_leader(Duration::from_secs(60)).await.unwrap();
+        single
     }
 
-    /// The same, which may not lead yet.
+    /// Starts a server without waiting for its election.
     pub(crate) async fn begin(config: Config, clock: Arc<dyn WallClock>) -> Self {
         let log = consensus::Config {
             id: 1,
             address: config.raft_address(),
             ..consensus::Config::default()
         };
-        let parts = Parts {
+        let dependencies = Dependencies {
             disk: Arc::new(MemoryDisk::new()),
             transport: Arc::new(NoPeers),
-            calls: Arc::new(rpc::NoCalls),
+            calls: Arc::new(rpc::DisconnectedClient),
             clock,
             gossip: None,
         };
-        let server = Server::start(config, log, parts, Start::Bootstrap).await.unwrap();
+        let server =
+            Server::start(config, log, dependencies, BootstrapMode::Bootstrap).await.unwrap();
         let cluster = server.cluster();
         Self { server, cluster }
     }
 
-    pub(crate) async fn ask<Q: Ask>(&self, question: Q) -> Answered<Q::Answer> {
-        self.cluster.read(question, ReadOptions::default()).await.unwrap()
+    pub(crate) async fn read<Q: TypedRead>(&self, request: Q) -> WithMeta<Q::Response> {
+        self.cluster.read(request, ReadOptions::default()).await.unwrap()
     }
 
-    pub(crate) async fn wait<Q: Ask>(
+    pub(crate) async fn wait<Q: TypedRead>(
         &self,
-        question: Q,
+        request: Q,
         index: Index,
         wait: Duration,
-    ) -> Answered<Q::Answer> {
+    ) -> WithMeta<Q::Response> {
         let options = ReadOptions { index, wait, ..ReadOptions::default() };
-        self.cluster.read(question, options).await.unwrap()
+        self.cluster.read(request, options).await.unwrap()
     }
 
-    pub(crate) async fn write(&self, command: Command) -> Result<Reply, Error> {
+    pub(crate) async fn write(&self, command: Command) -> Result<CommandResponse, Error> {
         self.cluster.write(command, WriteOptions::default()).await
     }
 
     pub(crate) async fn put(&self, key: &str, value: &str) {
-        assert_eq!(self.write(set(key, value)).await, Ok(Reply::Applied(true)));
+        assert_eq!(self.write(set(key, value)).await, Ok(CommandResponse::Applied(true)));
     }
 
-    pub(crate) async fn restore(&self, archive: &[u8]) -> Result<Restored, Error> {
+    pub(crate) async fn restore(&self, archive: &[u8]) -> Result<RestoreSummary, Error> {
         self.cluster.restore(RestoreOptions::default(), stream(archive.to_vec())).await
     }
 
@@ -125,13 +126,14 @@ pub(crate) fn stream(bytes: Vec<u8>) -> ByteStream {
     stream
 }
 
-/// A file of the fixtures.
+/// Reads a snapshot fixture.
 pub(crate) fn fixture(name: &str) -> Vec<u8> {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/snapshots/");
     std::fs::read(format!("{path}{name}")).unwrap()
 }
 
-/// A snapshot of so many keys `gen/…`, whose values are so long and all say which generation they are of.
+/// Builds a snapshot with `keys` keys under `gen/`. Each value repeats the generation number
+/// `length` times.
 pub(crate) fn generation(generation: usize, keys: usize, length: usize) -> Vec<u8> {
     use wire::msgpack::Encoder;
     let mut state = Vec::new();

@@ -1,6 +1,6 @@
-//! Whole servers from a seed: writes, restores and crashes, and what must be true whatever happens.
+//! Seeded simulation of servers under writes, restores and crashes.
 //!
-//! `SIM_SEEDS=from..to` in the environment says which seeds; a failure names the one that shows it again.
+//! `SIM_SEEDS=from..to` selects the seeds. A failure prints the seed that reproduces it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -8,78 +8,78 @@ use std::time::Duration;
 
 use consensus::sim::{DiskFault, SimNetwork, Storage, Trace};
 use consensus::{NodeId, Peer};
-use model::{Error, Index, KvList, Reply, Text};
+use model::{CommandResponse, Error, Index, KvList, Text};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rpc::{Cluster, Consistency, ReadOptions, RestoreOptions, WriteOptions};
-use server::{Checking, Parts, Server, Start, WallClock};
+use server::{BootstrapMode, Dependencies, Server, SnapshotExecution, WallClock};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::calls::Wires;
+use crate::rpc_network::RpcNetwork;
+use crate::servers::{address, log_config, peer};
 use crate::setup::{self, set, stream};
-use crate::trio::{address, log_config, peer};
 
-/// How long things go wrong, on the simulated clock.
-const TROUBLE: Duration = Duration::from_secs(4);
+/// How long faults are injected, in simulated time.
+const FAULT_DURATION: Duration = Duration::from_secs(4);
 
-/// How long the servers may take to be whole again afterwards.
+/// How long the servers may take to recover afterwards.
 const RECOVERY_MAX: Duration = Duration::from_secs(120);
 
 /// How long a client waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Writers at the same time.
+/// The number of concurrent writers.
 const WRITERS: u64 = 3;
 
 /// Generations of state that are restored, and the keys that each of them has.
 const GENERATIONS: usize = 3;
 const GENERATION_KEYS: usize = 40;
 
-/// The clock on the wall of one server: off by its own amount, and it jumps.
-struct CrookedClock {
+/// A wall clock with a random offset on each reading.
+struct SkewedClock {
     begun: Instant,
-    chance: Mutex<StdRng>,
+    rng: Mutex<StdRng>,
 }
 
-impl WallClock for CrookedClock {
+impl WallClock for SkewedClock {
     fn now_ms(&self) -> u64 {
-        let off = self.chance.lock().unwrap().random_range(0..5_000);
+        let off = self.rng.lock().unwrap().random_range(0..5_000);
         1_700_000_000_000 + u64::try_from(self.begun.elapsed().as_millis()).unwrap() + off
     }
 }
 
-struct Place {
+struct Host {
     id: NodeId,
     storage: Storage,
     server: Option<Server>,
 }
 
-/// What the clients know and have seen.
+/// The state that the clients share, including their history.
 #[derive(Default)]
 struct World {
     clusters: BTreeMap<NodeId, Cluster>,
-    /// How many servers were started so far, and which start each running server was.
+    /// The number of server starts so far, which numbers each server's incarnation.
     starts: u64,
-    lives: BTreeMap<NodeId, u64>,
+    incarnations: BTreeMap<NodeId, u64>,
     writes: Vec<Write>,
     /// When each restore began and ended; one whose outcome is unknown may still happen later.
     restores: Vec<(Instant, Instant)>,
     restored: u64,
-    ends: bool,
+    is_stopping: bool,
 }
 
 /// A write that was acknowledged.
 struct Write {
     key: String,
     count: u64,
-    began: Instant,
+    started: Instant,
     ended: Instant,
 }
 
 type Shared = Arc<Mutex<World>>;
 
-/// What a life was like.
+/// The summary of one run.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Report {
     hash: (u64, u64),
@@ -94,120 +94,124 @@ fn run(seed: u64, servers: u64) -> Report {
         .start_paused(true)
         .build()
         .unwrap();
-    runtime.block_on(Box::pin(live(seed, servers)))
+    runtime.block_on(Box::pin(simulate(seed, servers)))
 }
 
-struct Life {
-    what: String,
-    chance: StdRng,
+struct Simulation {
+    label: String,
+    rng: StdRng,
     trace: Trace,
     network: SimNetwork,
-    wires: Wires,
+    rpc_network: RpcNetwork,
     begun: Instant,
-    places: Vec<Place>,
+    hosts: Vec<Host>,
     world: Shared,
     crashes: u64,
 }
 
-async fn live(seed: u64, servers: u64) -> Report {
-    let mut chance = StdRng::seed_from_u64(seed);
+async fn simulate(seed: u64, servers: u64) -> Report {
+    let mut rng = StdRng::seed_from_u64(seed);
     let trace = Trace::begin();
-    let places = (1..=servers).map(|id| Place {
+    let hosts = (1..=servers).map(|id| Host {
         id,
-        storage: Storage::new(&format!("disk {id}"), chance.random(), trace.clone()),
+        storage: Storage::new(&format!("disk {id}"), rng.random(), trace.clone()),
         server: None,
     });
-    let places = places.collect();
-    let mut life = Life {
-        what: format!("seed {seed}, {servers} servers"),
-        network: SimNetwork::new(chance.random(), trace.clone()),
-        wires: Wires::new(chance.random()),
-        chance,
+    let hosts = hosts.collect();
+    let mut simulation = Simulation {
+        label: format!("seed {seed}, {servers} servers"),
+        network: SimNetwork::new(rng.random(), trace.clone()),
+        rpc_network: RpcNetwork::new(rng.random()),
+        rng,
         trace,
         begun: Instant::now(),
-        places,
+        hosts,
         world: Shared::default(),
         crashes: 0,
     };
-    for place in 0..life.places.len() {
-        life.start(place).await;
+    for host in 0..simulation.hosts.len() {
+        simulation.start(host).await;
     }
-    let voters: Vec<Peer> = life.places.iter().map(|place| peer(place.id)).collect();
-    life.places[0].server.as_ref().unwrap().consensus().bootstrap(voters).await.unwrap();
+    let voters: Vec<Peer> = simulation.hosts.iter().map(|host| peer(host.id)).collect();
+    simulation.hosts[0].server.as_ref().unwrap().consensus().bootstrap(voters).await.unwrap();
 
     let mut clients = JoinSet::new();
     for number in 0..WRITERS {
-        clients.spawn(write_on(
+        clients.spawn(run_writer(
             number,
-            Arc::clone(&life.world),
-            StdRng::seed_from_u64(life.chance.random()),
+            Arc::clone(&simulation.world),
+            StdRng::seed_from_u64(simulation.rng.random()),
         ));
     }
-    clients.spawn(restore_on(Arc::clone(&life.world), StdRng::seed_from_u64(life.chance.random())));
-    for place in &life.places {
-        let what = life.what.clone();
-        let chance = StdRng::seed_from_u64(life.chance.random());
-        clients.spawn(read_on(place.id, what, Arc::clone(&life.world), chance));
+    clients.spawn(run_restorer(
+        Arc::clone(&simulation.world),
+        StdRng::seed_from_u64(simulation.rng.random()),
+    ));
+    for host in &simulation.hosts {
+        let label = simulation.label.clone();
+        let rng = StdRng::seed_from_u64(simulation.rng.random());
+        clients.spawn(run_reader(host.id, label, Arc::clone(&simulation.world), rng));
     }
-    life.trouble().await;
-    life.mend().await;
-    life.world.lock().unwrap().ends = true;
+    simulation.inject_faults().await;
+    simulation.end_faults().await;
+    simulation.world.lock().unwrap().is_stopping = true;
     while let Some(ended) = clients.join_next().await {
-        ended.unwrap_or_else(|error| panic!("{}: {error}", life.what));
+        ended.unwrap_or_else(|error| panic!("{}: {error}", simulation.label));
     }
-    let settled = timeout(RECOVERY_MAX, life.settle()).await;
+    let settled = timeout(RECOVERY_MAX, simulation.settle()).await;
     let Ok(state) = settled else {
-        panic!("{}: the servers do not recover: {}", life.what, life.describe())
+        panic!("{}: the servers do not recover: {}", simulation.label, simulation.describe())
     };
-    life.check(&state);
-    life.end().await
+    simulation.check(&state);
+    simulation.end().await
 }
 
-impl Life {
-    async fn start(&mut self, place: usize) {
-        let id = self.places[place].id;
-        let log = consensus::Config { seed: self.chance.random(), ..log_config(id) };
+impl Simulation {
+    async fn start(&mut self, host: usize) {
+        let id = self.hosts[host].id;
+        let log = consensus::Config { seed: self.rng.random(), ..log_config(id) };
         let config = server::Config {
-            seed: self.chance.random(),
-            checking: Checking::InPlace,
-            hold_max: Duration::from_millis(100),
+            seed: self.rng.random(),
+            snapshot_execution: SnapshotExecution::InPlace,
+            rpc_hold_timeout: Duration::from_millis(100),
             ..setup::config(&peer(id).name)
         };
-        let clock = CrookedClock {
+        let clock = SkewedClock {
             begun: self.begun,
-            chance: Mutex::new(StdRng::seed_from_u64(self.chance.random())),
+            rng: Mutex::new(StdRng::seed_from_u64(self.rng.random())),
         };
-        let parts = Parts {
-            disk: Arc::new(self.places[place].storage.attach()),
+        let dependencies = Dependencies {
+            disk: Arc::new(self.hosts[host].storage.attach()),
             transport: Arc::new(self.network.transport(id)),
-            calls: Arc::new(self.wires.calls(address(id))),
+            calls: Arc::new(self.rpc_network.client(address(id))),
             clock: Arc::new(clock),
             gossip: None,
         };
-        let server = Server::start(config, log, parts, Start::Join)
+        let server = Server::start(config, log, dependencies, BootstrapMode::Join)
             .await
-            .unwrap_or_else(|error| panic!("{}: server {id} cannot start: {error}", self.what));
+            .unwrap_or_else(|error| panic!("{}: server {id} cannot start: {error}", self.label));
         self.network.connect(server.consensus());
-        self.wires.connect(address(id), server.serve());
+        self.rpc_network.connect(address(id), server.serve());
         let mut world = self.world.lock().unwrap();
         world.starts += 1;
-        let life = world.starts;
-        world.lives.insert(id, life);
+        let incarnation = world.starts;
+        world.incarnations.insert(id, incarnation);
         world.clusters.insert(id, server.cluster());
         drop(world);
-        self.places[place].server = Some(server);
+        self.hosts[host].server = Some(server);
     }
 
-    async fn crash(&mut self, place: usize) {
-        // Logs that lose their ends at more than one server at once may leave no majority that knows what was promised.
-        let others_are_whole = self.places.iter().enumerate().all(|(other, at)| {
-            other == place
+    async fn crash(&mut self, host: usize) {
+        // If several servers lose their log tails at once, no quorum may hold the committed
+        // entries.
+        let others_are_whole = self.hosts.iter().enumerate().all(|(other, at)| {
+            other == host
                 || at.server.as_ref().is_some_and(|server| !server.consensus().status().tail_lost)
         });
-        let Place { id, storage, server } = &mut self.places[place];
+        let Host { id, storage, server } = &mut self.hosts[host];
         storage.crash(others_are_whole);
         self.network.disconnect(*id);
-        self.wires.disconnect(address(*id));
+        self.rpc_network.disconnect(address(*id));
         self.world.lock().unwrap().clusters.remove(id);
         if let Some(server) = server.take() {
             server.shutdown().await;
@@ -215,42 +219,42 @@ impl Life {
         self.crashes += 1;
     }
 
-    async fn trouble(&mut self) {
-        let end = Instant::now() + TROUBLE;
+    async fn inject_faults(&mut self) {
+        let end = Instant::now() + FAULT_DURATION;
         while Instant::now() < end {
-            sleep(Duration::from_millis(self.chance.random_range(30..300))).await;
-            let place = self.chance.random_range(0..self.places.len());
-            match self.chance.random_range(0..8) {
+            sleep(Duration::from_millis(self.rng.random_range(30..300))).await;
+            let host = self.rng.random_range(0..self.hosts.len());
+            match self.rng.random_range(0..8) {
                 0..=2 => {
-                    self.crash(place).await;
-                    sleep(Duration::from_millis(self.chance.random_range(1..300))).await;
-                    self.start(place).await;
+                    self.crash(host).await;
+                    sleep(Duration::from_millis(self.rng.random_range(1..300))).await;
+                    self.start(host).await;
                 }
                 3 => {
-                    let id = self.places[place].id;
-                    for other in &self.places {
+                    let id = self.hosts[host].id;
+                    for other in &self.hosts {
                         self.network.cut(other.id, id);
                         self.network.cut(id, other.id);
-                        self.wires.cut(address(other.id), address(id));
-                        self.wires.cut(address(id), address(other.id));
+                        self.rpc_network.cut(address(other.id), address(id));
+                        self.rpc_network.cut(address(id), address(other.id));
                     }
                 }
                 4 => {
-                    let loss = self.chance.random_range(0.0..0.2);
-                    let delay = Duration::from_millis(self.chance.random_range(1..60));
+                    let loss = self.rng.random_range(0.0..0.2);
+                    let delay = Duration::from_millis(self.rng.random_range(1..60));
                     self.network.set_quality(loss, 0.05, delay);
-                    self.wires.set_quality(loss, delay);
+                    self.rpc_network.set_quality(loss, delay);
                 }
                 5 => {
-                    let delay = Duration::from_millis(self.chance.random_range(0..20));
-                    self.places[place].storage.set_sync_delay_max(delay);
+                    let delay = Duration::from_millis(self.rng.random_range(0..20));
+                    self.hosts[host].storage.set_sync_delay_max(delay);
                 }
                 6 => {
-                    self.places[place].storage.set_fault(DiskFault::SyncFails);
-                    sleep(Duration::from_millis(self.chance.random_range(1..100))).await;
-                    self.crash(place).await;
-                    self.places[place].storage.set_fault(DiskFault::None);
-                    self.start(place).await;
+                    self.hosts[host].storage.set_fault(DiskFault::SyncFails);
+                    sleep(Duration::from_millis(self.rng.random_range(1..100))).await;
+                    self.crash(host).await;
+                    self.hosts[host].storage.set_fault(DiskFault::None);
+                    self.start(host).await;
                 }
                 _ => self.heal(),
             }
@@ -259,16 +263,16 @@ impl Life {
 
     fn heal(&self) {
         self.network.heal();
-        self.wires.heal();
+        self.rpc_network.heal();
     }
 
-    async fn mend(&mut self) {
+    async fn end_faults(&mut self) {
         self.heal();
-        // Writers go on for a while without trouble, so that something stays that no restore came after.
+        // Let the writers continue, so that some writes follow the last restore.
         sleep(Duration::from_secs(2)).await;
     }
 
-    /// Waits until a write has reached all servers, and says what all of them then hold.
+    /// Waits until the servers converge after a final write, and returns their state.
     async fn settle(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
         let clusters: Vec<Cluster> =
             self.world.lock().unwrap().clusters.values().cloned().collect();
@@ -277,7 +281,7 @@ impl Life {
             let mut written = false;
             for cluster in &clusters {
                 let write = cluster.write(set("the-end", "x"), WriteOptions::default());
-                written |= matches!(timeout(PATIENCE, write).await, Ok(Ok(_)));
+                written |= matches!(timeout(REQUEST_TIMEOUT, write).await, Ok(Ok(_)));
             }
             if !written {
                 continue;
@@ -302,12 +306,12 @@ impl Life {
     }
 
     fn check(&self, state: &[(Vec<u8>, Vec<u8>)]) {
-        one_generation(&self.what, state);
+        one_generation(&self.label, state);
         let world = self.world.lock().unwrap();
         let last_restore = world.restores.iter().map(|(_, ended)| *ended).max();
         for write in &world.writes {
-            // A restore that was under way when the write was, or began later, may have replaced it.
-            if last_restore.is_some_and(|ended| ended >= write.began) {
+            // A concurrent or later restore may have overwritten the write.
+            if last_restore.is_some_and(|ended| ended >= write.started) {
                 continue;
             }
             let found = state.iter().find(|(key, _)| key == write.key.as_bytes());
@@ -316,7 +320,7 @@ impl Life {
             assert!(
                 count >= write.count,
                 "{}: {} was acknowledged as {} at {:?} and is {count}",
-                self.what,
+                self.label,
                 write.key,
                 write.count,
                 write.ended - self.begun
@@ -325,16 +329,15 @@ impl Life {
     }
 
     fn describe(&self) -> String {
-        let status =
-            |place: &Place| place.server.as_ref().map(|server| server.consensus().status());
-        self.places.iter().map(|place| format!("{}: {:?}; ", place.id, status(place))).collect()
+        let status = |host: &Host| host.server.as_ref().map(|server| server.consensus().status());
+        self.hosts.iter().map(|host| format!("{}: {:?}; ", host.id, status(host))).collect()
     }
 
     async fn end(mut self) -> Report {
-        for place in &mut self.places {
-            self.network.disconnect(place.id);
-            self.wires.disconnect(address(place.id));
-            if let Some(server) = place.server.take() {
+        for host in &mut self.hosts {
+            self.network.disconnect(host.id);
+            self.rpc_network.disconnect(address(host.id));
+            if let Some(server) = host.server.take() {
                 server.shutdown().await;
             }
         }
@@ -348,108 +351,108 @@ impl Life {
     }
 }
 
-/// Whatever a server holds, it holds the keys of one generation, or of none.
-fn one_generation(what: &str, state: &[(Vec<u8>, Vec<u8>)]) {
+/// Asserts that the state holds one complete generation or none.
+fn one_generation(label: &str, state: &[(Vec<u8>, Vec<u8>)]) {
     let of_generations: Vec<&(Vec<u8>, Vec<u8>)> =
         state.iter().filter(|(key, _)| key.starts_with(b"gen/")).collect();
     let Some((_, first)) = of_generations.first() else {
         return;
     };
-    assert_eq!(of_generations.len(), GENERATION_KEYS, "{what}: part of a restore");
-    assert!(of_generations.iter().all(|(_, value)| value == first), "{what}: a mix of restores");
+    assert_eq!(of_generations.len(), GENERATION_KEYS, "{label}: part of a restore");
+    assert!(of_generations.iter().all(|(_, value)| value == first), "{label}: a mix of restores");
 }
 
 async fn everything(cluster: &Cluster) -> (Index, Vec<model::KvEntry>) {
     let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
     let found = cluster.read(KvList { prefix: Text::default() }, options).await.unwrap();
-    (found.meta.index, found.answer)
+    (found.meta.index, found.response)
 }
 
-/// Some server that is up.
-fn any(world: &Shared, chance: &mut StdRng) -> Option<Cluster> {
-    let draw: usize = chance.random_range(0..64);
+/// Picks a random running server.
+fn any(world: &Shared, rng: &mut StdRng) -> Option<Cluster> {
+    let draw: usize = rng.random_range(0..64);
     let world = world.lock().unwrap();
     let count = world.clusters.len().max(1);
     world.clusters.values().nth(draw % count).cloned()
 }
 
-fn ends(world: &Shared) -> bool {
-    world.lock().unwrap().ends
+fn is_stopping(world: &Shared) -> bool {
+    world.lock().unwrap().is_stopping
 }
 
-/// Counts up its own keys, and notes what was acknowledged.
-async fn write_on(number: u64, world: Shared, mut chance: StdRng) {
+/// Writes increasing counters to this writer's keys and records the acknowledged writes.
+async fn run_writer(number: u64, world: Shared, mut rng: StdRng) {
     for count in 1.. {
-        sleep(Duration::from_millis(chance.random_range(1..80))).await;
-        if ends(&world) {
+        sleep(Duration::from_millis(rng.random_range(1..80))).await;
+        if is_stopping(&world) {
             return;
         }
-        let Some(cluster) = any(&world, &mut chance) else {
+        let Some(cluster) = any(&world, &mut rng) else {
             continue;
         };
         let key = format!("writer/{number}/{}", count % 3);
-        let began = Instant::now();
+        let started = Instant::now();
         let write = cluster.write(set(&key, &count.to_string()), WriteOptions::default());
-        let answer = timeout(PATIENCE, write).await;
+        let answer = timeout(REQUEST_TIMEOUT, write).await;
         if let Ok(Ok(reply)) = answer {
-            assert_eq!(reply, Reply::Applied(true));
-            world.lock().unwrap().writes.push(Write { key, count, began, ended: Instant::now() });
+            assert_eq!(reply, CommandResponse::Applied(true));
+            world.lock().unwrap().writes.push(Write { key, count, started, ended: Instant::now() });
         }
-        // One whose outcome is unknown may still happen, but only with a count that is larger than those before it.
+        // A write with an unknown outcome may still apply, but its count exceeds all earlier ones.
     }
 }
 
-/// Restores now and then, and not any more when the trouble is over.
-async fn restore_on(world: Shared, mut chance: StdRng) {
+/// Restores random generations until fault injection ends.
+async fn run_restorer(world: Shared, mut rng: StdRng) {
     let archives: Vec<Vec<u8>> = (0..GENERATIONS).map(archive).collect();
-    let end = Instant::now() + TROUBLE;
+    let end = Instant::now() + FAULT_DURATION;
     while Instant::now() < end {
-        sleep(Duration::from_millis(chance.random_range(100..900))).await;
-        let archive = archives[chance.random_range(0..GENERATIONS)].clone();
-        let Some(cluster) = any(&world, &mut chance) else {
+        sleep(Duration::from_millis(rng.random_range(100..900))).await;
+        let archive = archives[rng.random_range(0..GENERATIONS)].clone();
+        let Some(cluster) = any(&world, &mut rng) else {
             continue;
         };
-        let began = Instant::now();
+        let started = Instant::now();
         let restore = cluster.restore(RestoreOptions::default(), stream(archive));
-        let done = timeout(PATIENCE, restore).await;
+        let done = timeout(REQUEST_TIMEOUT, restore).await;
         let mut world = world.lock().unwrap();
         match done {
             Ok(Ok(_)) => {
                 world.restored += 1;
-                world.restores.push((began, Instant::now()));
+                world.restores.push((started, Instant::now()));
             }
             Ok(Err(Error::NoLeader)) => {}
             // It may have been committed, or may yet be.
             Ok(Err(_)) | Err(_) => {
-                world.restores.push((began, Instant::now() + Duration::from_secs(1)))
+                world.restores.push((started, Instant::now() + Duration::from_secs(1)))
             }
         }
     }
 }
 
-/// Reads everything that one server holds, again and again: never a mix, and never an index that goes back.
-async fn read_on(id: NodeId, what: String, world: Shared, mut chance: StdRng) {
+/// Polls one server and asserts that generations never mix and the index never decreases.
+async fn run_reader(id: NodeId, label: String, world: Shared, mut rng: StdRng) {
     let mut last = 0;
-    let mut last_life = 0;
-    while !ends(&world) {
-        sleep(Duration::from_millis(chance.random_range(5..60))).await;
+    let mut last_incarnation = 0;
+    while !is_stopping(&world) {
+        sleep(Duration::from_millis(rng.random_range(5..60))).await;
         let running = {
             let world = world.lock().unwrap();
-            world.clusters.get(&id).cloned().zip(world.lives.get(&id).copied())
+            world.clusters.get(&id).cloned().zip(world.incarnations.get(&id).copied())
         };
-        let Some((cluster, life)) = running else {
+        let Some((cluster, incarnation)) = running else {
             continue;
         };
         let (index, entries) = everything(&cluster).await;
         let state: Vec<(Vec<u8>, Vec<u8>)> =
             entries.iter().map(|entry| (entry.key().to_vec(), entry.value().to_vec())).collect();
-        one_generation(&what, &state);
+        one_generation(&label, &state);
         // A server that was started again may be behind where it was.
         assert!(
-            index >= last || life != last_life,
-            "{what}: server {id} went back from {last} to {index}"
+            index >= last || incarnation != last_incarnation,
+            "{label}: server {id} went back from {last} to {index}"
         );
-        (last, last_life) = (index, life);
+        (last, last_incarnation) = (index, incarnation);
     }
 }
 
@@ -484,17 +487,17 @@ fn run_seeds(servers: u64) {
 }
 
 #[test]
-fn one_server_keeps_its_promises() {
+fn invariants_hold_with_one_server() {
     run_seeds(1);
 }
 
 #[test]
-fn three_servers_keep_their_promises() {
+fn invariants_hold_with_three_servers() {
     run_seeds(3);
 }
 
 #[test]
-fn a_seed_run_twice_is_the_same_to_the_bit() {
+fn runs_are_deterministic() {
     for servers in [1, 3] {
         let seed = seeds().start;
         assert_eq!(run(seed, servers), run(seed, servers), "seed {seed}, {servers} servers");

@@ -1,11 +1,11 @@
-//! The suite of every `Cluster`, for a server in this process.
+//! Runs the shared `Cluster` test suite against an in-process server.
 
 use rpc::Cluster;
-use testkit::{Subject, cluster_suite};
+use testkit::{TestCluster, cluster_suite};
 
-use crate::setup::{Alone, config};
+use crate::setup::{SingleServer, config};
 
-impl Subject for Alone {
+impl TestCluster for SingleServer {
     fn cluster(&self) -> Cluster {
         self.cluster.clone()
     }
@@ -13,7 +13,7 @@ impl Subject for Alone {
 
 #[tokio::test]
 async fn a_server_in_this_process_passes() {
-    let alone = Alone::start(config("a")).await;
-    cluster_suite(&alone).await;
-    alone.server.shutdown().await;
+    let single = SingleServer::start(config("a")).await;
+    cluster_suite(&single).await;
+    single.server.shutdown().await;
 }

@@ -1,12 +1,12 @@
-//! Tokens in their old form (type 4).
+//! Records of legacy ACL tokens (type 4).
 
 use model::AclToken;
 use wire::msgpack::{Decoder, Encoder};
 
-use super::parts::text;
-use super::refusal::{Fault, Refusal};
+use super::fields::text;
+use super::invalid_record::{InvalidRecord, RowError};
 
-/// In the order in which the original declares them.
+/// The fields, in the order of the original's declaration.
 const FIELDS: [&str; 6] = ["ID", "Name", "Type", "Rules", "CreateIndex", "ModifyIndex"];
 
 pub(super) fn encode(out: &mut Vec<u8>, token: &AclToken) {
@@ -20,7 +20,7 @@ pub(super) fn encode(out: &mut Vec<u8>, token: &AclToken) {
     out.raw(b"Type").raw(&token.kind);
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Result<AclToken, Refusal> {
+pub(super) fn decode(bytes: &[u8]) -> Result<AclToken, InvalidRecord> {
     let mut token = AclToken::default();
     let mut decoder = Decoder::new(bytes);
     decoder.fields(&FIELDS, |value, field| {
@@ -32,11 +32,11 @@ pub(super) fn decode(bytes: &[u8]) -> Result<AclToken, Refusal> {
             4 => token.create_index = value.uint()?,
             _ => token.modify_index = value.uint()?,
         }
-        Ok::<_, Refusal>(())
+        Ok::<_, InvalidRecord>(())
     })?;
     decoder.finish()?;
     if token.id.is_empty() {
-        return Err(Refusal::Row { step: "failed restoring acl", fault: Fault::NoKey });
+        return Err(InvalidRecord::Row { step: "failed restoring acl", fault: RowError::NoKey });
     }
     Ok(token)
 }

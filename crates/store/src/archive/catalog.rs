@@ -1,13 +1,13 @@
-//! Nodes, services and checks (type 0): the original writes one record for each, and repeats the node in all of them.
+//! Records of nodes, services and checks (type 0). The original writes one record for each, which also contains the node.
 
 use model::{Check, Node, Registration, Service};
 use wire::msgpack::{Decoder, Encoder};
 
+use super::fields::{list, pairs, put_pairs, put_texts, text, texts};
 use super::health;
-use super::parts::{list, pairs, put_pairs, put_texts, text, texts};
-use super::refusal::{Fault, Refusal};
+use super::invalid_record::{InvalidRecord, RowError};
 
-/// In the order in which the original declares them, then what came later.
+/// The fields, in the order of the original's declaration, then those of newer releases.
 const FIELDS: [&str; 10] = [
     "Datacenter",
     "Node",
@@ -32,9 +32,9 @@ const SERVICE_FIELDS: [&str; 9] = [
     "Meta",
 ];
 
-/// A node, with a service or a check of it, or alone.
+/// Encodes a node, alone or with a service or a check.
 ///
-/// What later releases added is written where it was set, so that the original finds nothing new in its own data.
+/// Fields of newer releases are only written if they are set, so that the original gets its own data back unchanged.
 pub(super) fn encode(
     out: &mut Vec<u8>,
     node: &Node,
@@ -92,11 +92,11 @@ fn put_service(out: &mut Encoder<'_>, service: &Service) {
     put_texts(out, service.tags.as_deref());
 }
 
-/// A node with what came with it; whether checks find their service is for the caller, who knows what came before.
-pub(super) fn decode(bytes: &[u8]) -> Result<Registration, Refusal> {
+/// Decodes a node with its service and checks. The caller validates references to earlier records.
+pub(super) fn decode(bytes: &[u8]) -> Result<Registration, InvalidRecord> {
     let mut registration = Registration::default();
     let Registration { node, service, checks } = &mut registration;
-    // The original takes the single check first, whatever the order of the keys.
+    // Like the original, put the single check first, independent of the order of the fields.
     let mut single = None;
     let mut decoder = Decoder::new(bytes);
     decoder.fields(&FIELDS, |value, field| {
@@ -114,16 +114,16 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Registration, Refusal> {
             }
             8 => node.id = text(value)?,
             9 => node.meta = pairs(value, "NodeMeta")?.unwrap_or_default(),
-            // The datacenter is ours whatever it was called, and a token has done its work.
+            // The datacenter and the token of the request are not needed.
             _ => value.skip()?,
         }
-        Ok::<_, Refusal>(())
+        Ok::<_, InvalidRecord>(())
     })?;
     decoder.finish()?;
     if let Some(single) = single {
         checks.insert(0, single);
     }
-    let no_key = |step| Refusal::Row { step, fault: Fault::NoKey };
+    let no_key = |step| InvalidRecord::Row { step, fault: RowError::NoKey };
     if node.name.is_empty() {
         return Err(no_key("failed inserting node"));
     }
@@ -133,7 +133,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Registration, Refusal> {
     Ok(registration)
 }
 
-fn decode_service(value: &mut Decoder<'_>) -> Result<Option<Service>, Refusal> {
+fn decode_service(value: &mut Decoder<'_>) -> Result<Option<Service>, InvalidRecord> {
     let mut service = Service::default();
     let present = value.fields(&SERVICE_FIELDS, |value, field| {
         match field {
@@ -147,7 +147,7 @@ fn decode_service(value: &mut Decoder<'_>) -> Result<Option<Service>, Refusal> {
             7 => service.modify_index = value.uint()?,
             _ => service.meta = pairs(value, "Meta")?.unwrap_or_default(),
         }
-        Ok::<_, Refusal>(())
+        Ok::<_, InvalidRecord>(())
     })?;
     Ok(present.then_some(service))
 }

@@ -1,12 +1,12 @@
-//! Coordinates of nodes (type 6): a list, of which the original writes one element per record.
+//! Records of network coordinates (type 6): a list, to which the original writes one element per record.
 
 use model::{Coordinate, NodeCoordinate, Text};
 use wire::msgpack::{Decoder, Encoder};
 
-use super::parts::{list, text};
-use super::refusal::{Fault, Refusal};
+use super::fields::{list, text};
+use super::invalid_record::{InvalidRecord, RowError};
 
-/// In the order in which the original declares them.
+/// The fields, in the order of the original's declaration.
 const UPDATE_FIELDS: [&str; 2] = ["Node", "Coord"];
 const COORDINATE_FIELDS: [&str; 4] = ["Vec", "Error", "Adjustment", "Height"];
 
@@ -24,14 +24,14 @@ pub(super) fn encode(out: &mut Vec<u8>, node: &[u8], coordinate: &Coordinate) {
     out.raw(b"Node").raw(node);
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Result<Vec<NodeCoordinate>, Refusal> {
+pub(super) fn decode(bytes: &[u8]) -> Result<Vec<NodeCoordinate>, InvalidRecord> {
     let mut decoder = Decoder::new(bytes);
     let batch = list(&mut decoder, "the batch", update)?.unwrap_or_default();
     decoder.finish()?;
     Ok(batch)
 }
 
-fn update(value: &mut Decoder<'_>) -> Result<NodeCoordinate, Refusal> {
+fn update(value: &mut Decoder<'_>) -> Result<NodeCoordinate, InvalidRecord> {
     let mut node = Text::default();
     let mut coord = Coordinate::default();
     value.fields(&UPDATE_FIELDS, |value, field| {
@@ -39,15 +39,18 @@ fn update(value: &mut Decoder<'_>) -> Result<NodeCoordinate, Refusal> {
             0 => node = text(value)?,
             _ => coord = coordinate(value)?,
         }
-        Ok::<_, Refusal>(())
+        Ok::<_, InvalidRecord>(())
     })?;
     if node.is_empty() {
-        return Err(Refusal::Row { step: "failed restoring coordinate", fault: Fault::NoKey });
+        return Err(InvalidRecord::Row {
+            step: "failed restoring coordinate",
+            fault: RowError::NoKey,
+        });
     }
     Ok(NodeCoordinate { node, coord })
 }
 
-fn coordinate(value: &mut Decoder<'_>) -> Result<Coordinate, Refusal> {
+fn coordinate(value: &mut Decoder<'_>) -> Result<Coordinate, InvalidRecord> {
     let mut coordinate = Coordinate::default();
     value.fields(&COORDINATE_FIELDS, |value, field| {
         match field {
@@ -58,7 +61,7 @@ fn coordinate(value: &mut Decoder<'_>) -> Result<Coordinate, Refusal> {
             2 => coordinate.adjustment = value.f64()?,
             _ => coordinate.height = value.f64()?,
         }
-        Ok::<_, Refusal>(())
+        Ok::<_, InvalidRecord>(())
     })?;
     Ok(coordinate)
 }

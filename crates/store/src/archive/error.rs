@@ -1,52 +1,52 @@
-//! What is wrong with a state, and where.
+//! The error of loading the state of a snapshot.
 
 use std::fmt;
 use std::io;
 
-use wire::msgpack::{DecodeError, Place, RecordError};
+use wire::msgpack::{DecodeError, Location, RecordError};
 
+use super::invalid_record::InvalidRecord;
 use super::kind::TypeName;
-use super::refusal::Refusal;
 
-/// Why a state can't be loaded. The text names the record.
+/// The error of loading the state of a snapshot. The text contains the record's position.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// The source failed; nothing is said about the state.
-    #[error("reading the state: {0}")]
+    /// The source failed.
+    #[error("failed to read the state: {0}")]
     Io(#[from] io::Error),
-    /// The header is none.
+    /// The header is invalid.
     #[error("{0} (in the header)")]
     Header(String),
-    /// A record is cut off, too long or no MessagePack.
+    /// A record is truncated, too long or not valid MessagePack.
     #[error("{problem} ({position})")]
-    Cut {
-        /// What is wrong with it.
+    Malformed {
+        /// The problem.
         problem: &'static str,
-        /// Which record.
-        position: Position,
+        /// The record's position.
+        position: RecordPosition,
     },
-    /// A record is whole, but can't be taken.
-    #[error("{refusal} ({position})")]
-    Refused {
-        /// What is wrong with it.
-        refusal: Refusal,
-        /// Which record.
-        position: Position,
+    /// A record has invalid content.
+    #[error("{error} ({position})")]
+    Invalid {
+        /// The problem.
+        error: InvalidRecord,
+        /// The record's position.
+        position: RecordPosition,
     },
 }
 
-/// Which record it is.
+/// The position of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Position {
-    /// Counted from 1; the header is no record.
+pub struct RecordPosition {
+    /// The record's number, counted from 1 without the header.
     pub number: u64,
-    /// Its type byte.
+    /// The type byte.
     pub kind: u8,
-    /// Where its type byte stands, from the start of what was read.
+    /// The offset of the type byte, in bytes from the start of the data.
     pub offset: u64,
 }
 
-impl fmt::Display for Position {
+impl fmt::Display for RecordPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { number, kind, offset } = self;
         write!(f, "record {number}, type {}, at byte {offset}", TypeName(*kind))
@@ -58,13 +58,13 @@ impl From<RecordError> for StateError {
         let (problem, place) = match error {
             RecordError::Io(error) => return Self::Io(error),
             RecordError::Eof { place } => ("unexpected EOF", place),
-            RecordError::Unassigned { place } => ("no MessagePack value", place),
+            RecordError::Unassigned { place } => ("invalid MessagePack value", place),
             RecordError::TooLong { place } => ("object too large", place),
         };
         match place {
-            Place::Header => Self::Header(problem.to_owned()),
-            Place::Record { number, kind, offset } => {
-                Self::Cut { problem, position: Position { number, kind, offset } }
+            Location::Header => Self::Header(problem.to_owned()),
+            Location::Record { number, kind, offset } => {
+                Self::Malformed { problem, position: RecordPosition { number, kind, offset } }
             }
         }
     }

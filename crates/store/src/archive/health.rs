@@ -1,12 +1,12 @@
-//! Checks, as they stand inside of a node's record.
+//! Checks, which are part of a node's record.
 
 use model::{CRITICAL, Check, Text};
 use wire::msgpack::{Decoder, Encoder};
 
-use super::parts::text;
-use super::refusal::{Fault, Refusal};
+use super::fields::text;
+use super::invalid_record::{InvalidRecord, RowError};
 
-/// In the order in which the original declares them.
+/// The fields, in the order of the original's declaration.
 const FIELDS: [&str; 10] = [
     "Node",
     "CheckID",
@@ -20,9 +20,9 @@ const FIELDS: [&str; 10] = [
     "ModifyIndex",
 ];
 
-/// A check without an id.
-pub(super) const NO_CHECK: Refusal =
-    Refusal::Row { step: "failed inserting check", fault: Fault::NoKey };
+/// The error of a check without an id.
+pub(super) const NO_CHECK: InvalidRecord =
+    InvalidRecord::Row { step: "failed inserting check", fault: RowError::NoKey };
 
 pub(super) fn put_check(out: &mut Encoder<'_>, check: &Check) {
     out.map_len(10);
@@ -38,7 +38,7 @@ pub(super) fn put_check(out: &mut Encoder<'_>, check: &Check) {
     out.raw(b"Status").raw(&check.status);
 }
 
-pub(super) fn decode_check(value: &mut Decoder<'_>) -> Result<Option<Check>, Refusal> {
+pub(super) fn decode_check(value: &mut Decoder<'_>) -> Result<Option<Check>, InvalidRecord> {
     let mut check = Check::default();
     let present = value.fields(&FIELDS, |value, field| {
         match field {
@@ -53,7 +53,7 @@ pub(super) fn decode_check(value: &mut Decoder<'_>) -> Result<Option<Check>, Ref
             8 => check.create_index = value.uint()?,
             _ => check.modify_index = value.uint()?,
         }
-        Ok::<_, Refusal>(())
+        Ok::<_, InvalidRecord>(())
     })?;
     if !present {
         return Ok(None);

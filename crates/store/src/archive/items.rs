@@ -1,19 +1,19 @@
-//! What records speak of, one thing at a time: for whoever compares snapshots or proves that one was kept whole.
+//! The items of a snapshot, one by one, for comparing and verifying snapshots.
 
 use model::{
     AclToken, Check, KvParts, Node, NodeCoordinate, PreparedQuery, Registration, Service, Session,
     Text,
 };
 
-use super::kind::Kind;
-use super::refusal::Refusal;
-use super::rules::{Record, Rules};
+use super::invalid_record::InvalidRecord;
+use super::kind::RecordKind;
+use super::validator::{Record, RecordValidator};
 use super::{acl, catalog, coordinate, query, session};
 use crate::view::View;
 
-/// A kind of thing that a snapshot holds. Deletions that are remembered are none.
+/// The kind of an item. Tombstones are not items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Subject {
+pub enum ItemKind {
     /// A node.
     Node,
     /// A service on a node.
@@ -28,12 +28,12 @@ pub enum Subject {
     Token,
     /// A prepared query.
     Query,
-    /// Where a node is in the network.
+    /// The network coordinate of a node.
     Coordinate,
 }
 
-impl Subject {
-    /// All of them, in the order in which people are told.
+impl ItemKind {
+    /// All kinds, in the order in which they are shown.
     pub const ALL: [Self; 8] = [
         Self::Node,
         Self::Service,
@@ -45,7 +45,7 @@ impl Subject {
         Self::Coordinate,
     ];
 
-    /// What several are called.
+    /// Returns the plural for messages.
     pub fn plural(self) -> &'static str {
         match self {
             Self::Node => "nodes",
@@ -60,58 +60,58 @@ impl Subject {
     }
 }
 
-/// One thing of a snapshot.
+/// An item of a snapshot.
 ///
-/// A record that names a node together with a service is two of them, so a node comes again and again.
+/// A record with a node and a service contains two items, so the same node occurs several times.
 #[derive(Debug, Clone, Copy)]
 pub struct Item<'a> {
-    /// What it is.
-    pub subject: Subject,
-    /// What tells it from others of its kind; of a token that is the secret itself.
+    /// The item's kind.
+    pub kind: ItemKind,
+    /// The unique identity among items of its kind. For a token, this is the secret.
     pub identity: &'a [u8],
-    /// What people know it by; never a secret.
+    /// The name to show; never a secret.
     pub name: &'a [u8],
-    /// All that it says, but for the indexes, in a form that is the same whoever wrote the record.
+    /// All fields except the indexes, in a canonical encoding that doesn't depend on the record's writer.
     pub content: &'a [u8],
 }
 
-/// Reads records, and judges them as a restore does.
+/// Reads the items of records, which it validates like a restore.
 #[derive(Debug, Default)]
-pub struct Items {
-    rules: Rules,
-    teller: Teller,
+pub struct ItemReader {
+    rules: RecordValidator,
+    visitor: ItemVisitor,
 }
 
-impl Items {
-    /// Takes the next record apart.
+impl ItemReader {
+    /// Calls `each` with the items of the next record.
     ///
     /// # Errors
-    /// [`Refusal`] if a restore would refuse it.
+    /// [`InvalidRecord`] if a restore would reject it.
     pub fn read(
         &mut self,
         kind: u8,
         object: &[u8],
         each: &mut impl FnMut(Item<'_>),
-    ) -> Result<(), Refusal> {
-        let record = self.rules.take(kind, object)?;
-        self.teller.tell_record(&record, each);
+    ) -> Result<(), InvalidRecord> {
+        let record = self.rules.validate(kind, object)?;
+        self.visitor.visit_record(&record, each);
         Ok(())
     }
 }
 
-/// Tells what records and states hold. All it keeps is room, so that a million keys don't ask for a million pieces of memory.
+/// Visits the items of records and states. It only holds buffers, so that a million keys don't need a million allocations.
 #[derive(Debug, Default)]
-pub struct Teller {
+pub struct ItemVisitor {
     identity: Vec<u8>,
     content: Vec<u8>,
 }
 
-impl Teller {
-    /// Tells what a record speaks of.
-    pub fn tell_record(&mut self, record: &Record<'_>, each: &mut impl FnMut(Item<'_>)) {
+impl ItemVisitor {
+    /// Calls `each` with the items of a record.
+    pub fn visit_record(&mut self, record: &Record<'_>, each: &mut impl FnMut(Item<'_>)) {
         match record {
             Record::Register(Registration { node, service, checks }) => {
-                let lower = node.name.lower();
+                let lower = node.name.to_lowercase();
                 self.node(&lower, node, each);
                 if let Some(service) = service {
                     self.service(&lower, service, each);
@@ -133,11 +133,11 @@ impl Teller {
         }
     }
 
-    /// Tells what a state holds, each thing once.
-    pub fn tell_view(&mut self, view: &View, each: &mut impl FnMut(Item<'_>)) {
+    /// Calls `each` with the items of a state, each once.
+    pub fn visit_view(&mut self, view: &View, each: &mut impl FnMut(Item<'_>)) {
         let state = view.state();
         for node in state.catalog.nodes() {
-            let lower = node.name.lower();
+            let lower = node.name.to_lowercase();
             self.node(&lower, node, each);
             for (_, service) in state.catalog.services_of(&lower) {
                 self.service(&lower, service, each);
@@ -164,14 +164,14 @@ impl Teller {
     }
 
     fn node(&mut self, lower: &[u8], node: &Node, each: &mut impl FnMut(Item<'_>)) {
-        // It is written without its indexes.
+        // The encoding of a node contains no indexes.
         let content = self.content(|out| catalog::encode(out, node, None, None));
-        each(Item { subject: Subject::Node, identity: lower, name: lower, content });
+        each(Item { kind: ItemKind::Node, identity: lower, name: lower, content });
     }
 
     fn service(&mut self, node: &[u8], service: &Service, each: &mut impl FnMut(Item<'_>)) {
         let without_indexes = Service { create_index: 0, modify_index: 0, ..service.clone() };
-        self.on_node(Subject::Service, node, &service.id.lower(), each, |out| {
+        self.on_node(ItemKind::Service, node, &service.id.to_lowercase(), each, |out| {
             catalog::encode(out, &Node::default(), Some(&without_indexes), None);
         });
     }
@@ -180,33 +180,33 @@ impl Teller {
         let without_indexes = Check {
             create_index: 0,
             modify_index: 0,
-            // The store fills it in, whatever the record says.
+            // The store sets the service name, so the record's one doesn't matter.
             service_name: Text::default(),
             ..check.clone()
         };
-        let (node, id) = (check.node.lower(), check.check_id.lower());
-        self.on_node(Subject::Check, &node, &id, each, |out| {
+        let (node, id) = (check.node.to_lowercase(), check.check_id.to_lowercase());
+        self.on_node(ItemKind::Check, &node, &id, each, |out| {
             catalog::encode(out, &Node::default(), None, Some(&without_indexes));
         });
     }
 
-    /// Something that is told from others by its node and its id.
+    /// Visits an item that is identified by its node and its id.
     fn on_node(
         &mut self,
-        subject: Subject,
+        subject: ItemKind,
         node: &[u8],
         id: &[u8],
         each: &mut impl FnMut(Item<'_>),
         fill: impl FnOnce(&mut Vec<u8>),
     ) {
         let Self { identity, content } = self;
-        // Names may hold slashes, so the name of the two together doesn't tell where the one ends.
+        // Names may contain slashes, so the length is needed to tell where the node's name ends.
         let node_len = node.len().to_be_bytes();
         identity.clear();
         identity.extend([&node_len, node, b"/", id].into_iter().flatten());
         content.clear();
         fill(content);
-        each(Item { subject, identity, name: &identity[node_len.len()..], content });
+        each(Item { kind: subject, identity, name: &identity[node_len.len()..], content });
     }
 
     fn key(&mut self, entry: &KvParts<'_>, each: &mut impl FnMut(Item<'_>)) {
@@ -217,7 +217,7 @@ impl Teller {
             out.extend(session.unwrap_or_default().as_bytes());
             out.extend(*value);
         });
-        each(Item { subject: Subject::Key, identity: key, name: key, content });
+        each(Item { kind: ItemKind::Key, identity: key, name: key, content });
     }
 
     fn session(&mut self, row: &Session, each: &mut impl FnMut(Item<'_>)) {
@@ -225,7 +225,7 @@ impl Teller {
         let id = row.id.to_string();
         let content = self.content(|out| session::encode(out, &without_indexes));
         each(Item {
-            subject: Subject::Session,
+            kind: ItemKind::Session,
             identity: id.as_bytes(),
             name: name_or(&row.name, id.as_bytes()),
             content,
@@ -236,7 +236,7 @@ impl Teller {
         let without_indexes = AclToken { create_index: 0, modify_index: 0, ..row.clone() };
         let content = self.content(|out| acl::encode(out, &without_indexes));
         each(Item {
-            subject: Subject::Token,
+            kind: ItemKind::Token,
             identity: &row.id,
             name: name_or(&row.name, b"(no name)"),
             content,
@@ -248,7 +248,7 @@ impl Teller {
         let id = row.id.to_string();
         let content = self.content(|out| query::encode(out, &without_indexes));
         each(Item {
-            subject: Subject::Query,
+            kind: ItemKind::Query,
             identity: id.as_bytes(),
             name: name_or(&row.name, id.as_bytes()),
             content,
@@ -256,12 +256,12 @@ impl Teller {
     }
 
     fn coordinate(&mut self, row: &NodeCoordinate, each: &mut impl FnMut(Item<'_>)) {
-        let lower = row.node.lower();
+        let lower = row.node.to_lowercase();
         let content = self.content(|out| coordinate::encode(out, &lower, &row.coord));
-        each(Item { subject: Subject::Coordinate, identity: &lower, name: &lower, content });
+        each(Item { kind: ItemKind::Coordinate, identity: &lower, name: &lower, content });
     }
 
-    /// All that a thing says, in the room for it.
+    /// Encodes the content of an item into the buffer.
     fn content(&mut self, fill: impl FnOnce(&mut Vec<u8>)) -> &[u8] {
         self.content.clear();
         fill(&mut self.content);
@@ -269,12 +269,12 @@ impl Teller {
     }
 }
 
-/// What people know a thing by; not all have a name.
+/// Returns the name, or the alternative if it is empty.
 fn name_or<'a>(name: &'a Text, otherwise: &'a [u8]) -> &'a [u8] {
     if name.is_empty() { otherwise } else { name }
 }
 
-/// Whether records of this type are taken apart at all; others are of later releases.
+/// Returns whether records of this type are supported. The others are of newer releases.
 pub fn is_known(kind: u8) -> bool {
-    Kind::from_byte(kind).is_some()
+    RecordKind::from_byte(kind).is_some()
 }

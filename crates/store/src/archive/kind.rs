@@ -1,28 +1,28 @@
-//! The type bytes of records: which we have a table for, which only later releases write, which are in no snapshot.
+//! The types of records: those that this program restores, and those of newer releases.
 
 use std::fmt;
 
-/// A record that we have a table for.
+/// The type of a record that this program can restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Kind {
+pub enum RecordKind {
     /// A node, alone or with a service or checks.
     Register,
     /// A key with its value.
     Kvs,
     /// A session.
     Session,
-    /// A token in its old form.
+    /// A legacy ACL token.
     Acl,
-    /// That a key was deleted.
+    /// The tombstone of a deleted key.
     Tombstone,
-    /// Coordinates of nodes.
+    /// Network coordinates of nodes.
     Coordinates,
     /// A prepared query.
     Query,
 }
 
-impl Kind {
-    /// Its byte.
+impl RecordKind {
+    /// Returns the type byte.
     pub const fn byte(self) -> u8 {
         match self {
             Self::Register => 0,
@@ -35,7 +35,7 @@ impl Kind {
         }
     }
 
-    /// From its byte; `None` for what we have no table for.
+    /// Returns the type for a type byte; `None` if this program can't restore such records.
     pub const fn from_byte(byte: u8) -> Option<Self> {
         match byte {
             0 => Some(Self::Register),
@@ -50,13 +50,13 @@ impl Kind {
     }
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for RecordKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         TypeName(self.byte()).fmt(f)
     }
 }
 
-/// A type byte, shown by its name: `KVS`, or `Unknown(99)` where there is none.
+/// A type byte that is displayed as its name: `KVS`, or `Unknown(99)` if it has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TypeName(pub u8);
 
@@ -69,7 +69,7 @@ impl fmt::Display for TypeName {
     }
 }
 
-/// The name of a type byte, as `inspect` of later releases shows it.
+/// Returns the name of a type byte, as `consul snapshot inspect` of newer releases shows it.
 pub const fn type_name(byte: u8) -> Option<&'static str> {
     Some(match byte {
         0 => "Register",
@@ -120,10 +120,10 @@ pub const fn type_name(byte: u8) -> Option<&'static str> {
     })
 }
 
-/// Whether only releases after 0.7.1 know this type; such records may be skipped on request.
+/// Returns whether the type was introduced after 0.7.1. Such records can be skipped on request.
 ///
-/// Bytes from 128 on carry a flag of the log that means nothing in a snapshot, and the original refuses them too.
-pub const fn is_later(byte: u8) -> bool {
+/// Bytes from 128 have a flag that is only used in the log. Like the original, a restore rejects them.
+pub const fn is_newer(byte: u8) -> bool {
     byte >= 9 && type_name(byte).is_some()
 }
 
@@ -132,15 +132,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_and_names() {
+    fn type_bytes_and_names() {
         for byte in 0..=u8::MAX {
-            match Kind::from_byte(byte) {
+            match RecordKind::from_byte(byte) {
                 Some(kind) => {
                     assert_eq!(kind.byte(), byte);
                     assert_eq!(kind.to_string(), type_name(byte).unwrap());
-                    assert!(!is_later(byte));
+                    assert!(!is_newer(byte));
                 }
-                None => assert_eq!(is_later(byte), (9..=43).contains(&byte), "{byte}"),
+                None => assert_eq!(is_newer(byte), (9..=43).contains(&byte), "{byte}"),
             }
         }
         assert_eq!(TypeName(99).to_string(), "Unknown(99)");

@@ -1,12 +1,12 @@
-//! Keys with their values (type 2), and tombstones, which are written in the same shape (type 5).
+//! Records of keys (type 2), and of tombstones (type 5), which have the same format.
 
 use model::{Index, KvParts};
 use wire::msgpack::{Decoder, Encoder};
 
-use super::parts::put_uuid;
-use super::refusal::{Fault, Refusal, reference_uuid};
+use super::fields::put_uuid;
+use super::invalid_record::{InvalidRecord, RowError, reference_uuid};
 
-/// In the order in which the original declares them.
+/// The fields, in the order of the original's declaration.
 const FIELDS: [&str; 7] =
     ["LockIndex", "Key", "Flags", "Value", "Session", "CreateIndex", "ModifyIndex"];
 
@@ -32,17 +32,17 @@ pub(super) fn encode_tombstone(out: &mut Vec<u8>, key: &[u8], index: Index) {
     encode(out, &KvParts { key, modify_index: index, ..KvParts::default() });
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Result<KvParts<'_>, Refusal> {
+pub(super) fn decode(bytes: &[u8]) -> Result<KvParts<'_>, InvalidRecord> {
     decode_as(bytes, "failed inserting kvs entry")
 }
 
-/// The key that was deleted, and when.
-pub(super) fn decode_tombstone(bytes: &[u8]) -> Result<(&[u8], Index), Refusal> {
+/// Decodes the deleted key and the index of its deletion.
+pub(super) fn decode_tombstone(bytes: &[u8]) -> Result<(&[u8], Index), InvalidRecord> {
     let entry = decode_as(bytes, "failed restoring tombstone")?;
     Ok((entry.key, entry.modify_index))
 }
 
-fn decode_as<'a>(bytes: &'a [u8], step: &'static str) -> Result<KvParts<'a>, Refusal> {
+fn decode_as<'a>(bytes: &'a [u8], step: &'static str) -> Result<KvParts<'a>, InvalidRecord> {
     let mut entry = KvParts::default();
     let mut session: &[u8] = b"";
     let mut decoder = Decoder::new(bytes);
@@ -56,12 +56,12 @@ fn decode_as<'a>(bytes: &'a [u8], step: &'static str) -> Result<KvParts<'a>, Ref
             5 => entry.create_index = value.uint()?,
             _ => entry.modify_index = value.uint()?,
         }
-        Ok::<_, Refusal>(())
+        Ok::<_, InvalidRecord>(())
     })?;
     decoder.finish()?;
-    let refuse = |fault| Refusal::Row { step, fault };
+    let refuse = |fault| InvalidRecord::Row { step, fault };
     if entry.key.is_empty() {
-        return Err(refuse(Fault::NoKey));
+        return Err(refuse(RowError::NoKey));
     }
     entry.session = reference_uuid("session", session).map_err(refuse)?;
     Ok(entry)

@@ -1,80 +1,80 @@
-//! Records into a state, by the index rules of a restore.
+//! Loading records into a state, with the indexes of a restore.
 
 use model::{Check, Error, Index, KvEntry, Node, Registration, RestorePart, Service, Text};
 use wire::msgpack::Decoder;
 
-use super::error::{Position, StateError};
-use super::refusal::Refusal;
-use super::rules::{Record, Rules};
-use crate::apply::Change;
+use super::error::{RecordPosition, StateError};
+use super::invalid_record::InvalidRecord;
+use super::validator::{Record, RecordValidator};
+use crate::apply::Applier;
 use crate::changes::Changes;
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::catalog::CatalogRows;
 use crate::tables::lock_delay::LockDelays;
 use crate::view::View;
-use crate::watch::Touched;
+use crate::watch::ChangeSet;
 
-/// Builds a fresh state out of records.
+/// Builds a new state from records.
 ///
-/// The original registers the catalog anew, so nodes, services, checks and the table of coordinates all get the index of the header.
-/// Everything else keeps the indexes it was written with, and its table has the highest of them.
+/// As in the original, nodes, services, checks and the table of coordinates get the index of the header.
+/// All other rows keep their indexes, and their table gets the highest of them.
 #[derive(Debug)]
 pub struct Loader {
     last_index: Index,
     state: State,
-    /// Put into the state at the end, all at once.
+    /// The rows of the catalog, which are added to the state at the end.
     catalog: CatalogRows,
-    rules: Rules,
-    /// Records and bytes so far, for messages.
+    rules: RecordValidator,
+    /// The number of records and bytes so far, for error messages.
     number: u64,
     offset: u64,
 }
 
 impl Loader {
-    /// Begins with nothing; `last_index` is what the header says.
+    /// Creates an empty loader. `last_index` is the index in the header.
     pub fn new(last_index: Index) -> Self {
         Self {
             last_index,
             state: State::default(),
             catalog: CatalogRows::default(),
-            rules: Rules::default(),
+            rules: RecordValidator::default(),
             number: 0,
             offset: 0,
         }
     }
 
-    /// Takes one record.
+    /// Loads one record.
     ///
     /// # Errors
-    /// [`StateError`] names it. What was taken before stays, so the loader is to be dropped.
+    /// [`StateError`] with the record's position. The loader must not be used afterwards.
     pub fn add(&mut self, kind: u8, object: &[u8]) -> Result<(), StateError> {
-        self.add_shown(kind, object, |_| {})
+        self.add_with(kind, object, |_| {})
     }
 
-    /// The same, and shows the record to who wants to know what came in.
+    /// Loads one record, and calls `show` with it.
     ///
     /// # Errors
     /// As [`Loader::add`].
-    pub fn add_shown(
+    pub fn add_with(
         &mut self,
         kind: u8,
         object: &[u8],
         show: impl FnOnce(&Record<'_>),
     ) -> Result<(), StateError> {
         self.number += 1;
-        let position = Position { number: self.number, kind, offset: self.offset };
+        let position = RecordPosition { number: self.number, kind, offset: self.offset };
         self.offset += 1 + object.len() as u64;
         let record = self
             .rules
-            .take(kind, object)
-            .map_err(|refusal| StateError::Refused { refusal, position })?;
+            .validate(kind, object)
+            .map_err(|refusal| StateError::Invalid { error: refusal, position })?;
         show(&record);
         self.insert(record);
         Ok(())
     }
 
-    /// Takes several records that stand one behind the other, as a chunk of a restore has them.
+    /// Loads the concatenated records of a chunk.
     ///
     /// # Errors
     /// As [`Loader::add`].
@@ -83,9 +83,9 @@ impl Loader {
             let mut object = Decoder::new(rest);
             if let Err(error) = object.skip() {
                 let position =
-                    Position { number: self.number + 1, kind: *kind, offset: self.offset };
-                let refusal = Refusal::Decode(error);
-                return Err(StateError::Refused { refusal, position });
+                    RecordPosition { number: self.number + 1, kind: *kind, offset: self.offset };
+                let refusal = InvalidRecord::Decode(error);
+                return Err(StateError::Invalid { error: refusal, position });
             }
             let (object, rest) = rest.split_at(object.position());
             self.add(*kind, object)?;
@@ -127,7 +127,7 @@ impl Loader {
         }
     }
 
-    /// A node with what came with it; the rules have seen to it that each check finds what it names.
+    /// Loads a node with its service and checks, whose references have been validated.
     fn register(&mut self, registration: Registration) {
         let Self { state, catalog, last_index, .. } = self;
         let index = *last_index;
@@ -140,8 +140,8 @@ impl Loader {
             state.indexes.raise(Table::Services, index);
         }
         for check in registration.checks {
-            let (node, id) = (check.node.lower(), check.check_id.lower());
-            let service = catalog.service(&node, &check.service_id.lower());
+            let (node, id) = (check.node.to_lowercase(), check.check_id.to_lowercase());
+            let service = catalog.service(&node, &check.service_id.to_lowercase());
             let check = Check {
                 service_name: service.map_or(check.service_name, |it| it.name.clone()),
                 create_index: index,
@@ -152,40 +152,40 @@ impl Loader {
             catalog.insert_check(check);
             state.indexes.raise(Table::Checks, index);
             if is_critical {
-                // Only those that were loaded already, as the original does: it writes sessions after checks.
-                Change::new(state, index, &mut Touched::default(), &mut Vec::new())
-                    .end_sessions_of_check(&node, &id);
+                // Like the original, this affects only sessions that are already loaded. The original writes sessions after checks.
+                Applier::new(state, index, &mut ChangeSet::default(), &mut Vec::new())
+                    .destroy_sessions_of_check(&node, &id);
             }
         }
     }
 
-    /// The state as something to read, for who only wants to see what became of the records.
+    /// Returns the loaded state as a view.
     pub fn into_view(self) -> View {
         View::new(0, self.finish())
     }
 
-    /// The state that another one would be if this part were restored over it, for who wants to see that before.
+    /// Returns a preview of `live` after a partial restore of the loaded records.
     ///
-    /// What was loaded must be just the part, as [`Chunks::of_part`](super::Chunks::of_part) gives it.
+    /// Only the records of the part must have been loaded, as [`Chunks::of_part`](super::Chunks::of_part) returns them.
     ///
     /// # Errors
-    /// Why it would be refused.
-    pub fn onto(self, live: &View, part: &RestorePart) -> Result<View, Error> {
+    /// The error with which the restore would fail.
+    pub fn restore_onto(self, live: &View, part: &RestorePart) -> Result<View, Error> {
         let mut state = live.state().clone();
         let newest = state.indexes.newest().max(live.index());
-        let (mut touched, mut effects) = (Touched::default(), Vec::new());
-        Change::new(&mut state, newest + 1, &mut touched, &mut effects)
+        let (mut touched, mut effects) = (ChangeSet::default(), Vec::new());
+        Applier::new(&mut state, newest + 1, &mut touched, &mut effects)
             .restore_part(&self.finish(), part)?;
         Ok(View::new(0, state))
     }
 
-    /// The state, at no position of any log yet.
+    /// Returns the loaded state, without a log position.
     pub(crate) fn finish(self) -> State {
         let mut state = self.state;
         state.catalog = self.catalog.build();
-        // A critical check that came after its session has ended it; no delay comes of that, since there is no clock here.
+        // Critical checks may have destroyed sessions while loading. There is no clock here, so this causes no lock-delay.
         state.lock_delays = LockDelays::default();
-        // Whoever waits from before a restore is woken by its floor, so what loading touched need not be remembered.
+        // The restore's index wakes all blocking queries, so changes during loading are not needed.
         state.changes = Changes::default();
         state
     }

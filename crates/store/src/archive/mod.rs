@@ -1,13 +1,13 @@
-//! The state as the original writes it into a snapshot, and back.
+//! The state in the original's snapshot format.
 //!
-//! A header object, then records: a type byte and one object each, in the old MessagePack dialect.
-//! This is the encoding for people: it is what a real cluster restores, and it loses what only we keep (deadlines, last changes, catalog indexes).
-//! What must come back exactly is in a [checkpoint](crate::checkpoint).
+//! It consists of a header object and records, each a type byte and an object in the old MessagePack dialect.
+//! The original can restore these snapshots. They don't contain data that only this program keeps: deadlines, last changes, and indexes of the catalog.
+//! The exact state is in a [checkpoint](crate::checkpoint).
 //!
-//! Saving is [`size`], then [`write()`], over the same frozen view.
-//! Restoring is [`verify`] over the file, then [`Chunks`] over it again, and on every server a [`Loader`] that the chunks go to.
-//! Of a part they are [`verify_part`] and [`Chunks::of_part`], and what was loaded is written over what there is.
-//! A new kind of record is a file here with its `encode` and `decode`, a variant of [`Kind`], and what the compiler then asks for.
+//! To save a snapshot, call [`size`], then [`write()`], with the same view.
+//! To restore one, call [`verify`] on the file, then split it into [`Chunks`], which a [`Loader`] on every server reads.
+//! For a partial restore these are [`verify_part`] and [`Chunks::of_part`], and the loaded part is merged into the current state.
+//! A new type of record is a file here with `encode` and `decode`, and a variant of [`RecordKind`]; the compiler then reports what else it needs.
 
 use std::io::{self, Write};
 
@@ -22,41 +22,41 @@ mod acl;
 mod catalog;
 mod coordinate;
 mod error;
+mod fields;
 mod health;
+mod invalid_record;
 mod items;
 mod kind;
 mod kv;
 mod loader;
 mod part;
-mod parts;
 mod query;
-mod refusal;
-mod rules;
 mod session;
+mod validator;
 mod verify;
 
-pub use error::{Position, StateError};
-pub use items::{Item, Items, Subject, Teller, is_known};
-pub use kind::{Kind, TypeName, is_later, type_name};
+pub use error::{RecordPosition, StateError};
+pub use invalid_record::{InvalidRecord, RowError, UuidError};
+pub use items::{Item, ItemKind, ItemReader, ItemVisitor, is_known};
+pub use kind::{RecordKind, TypeName, is_newer, type_name};
 pub use loader::Loader;
-pub use refusal::{BadUuid, Fault, Refusal};
-pub(crate) use rules::INDEX_MAX;
-pub use rules::{Record, Rules};
-pub use verify::{Chunks, Tally, Unknown, Verified, load, verify, verify_part};
+pub(crate) use validator::INDEX_MAX;
+pub use validator::{Record, RecordValidator};
+pub use verify::{Chunks, RecordStats, UnknownRecords, Verified, load, verify, verify_part};
 
-/// How much is gathered before it is written.
+/// The size at which the write buffer is flushed, in bytes.
 const WRITE_SIZE: usize = 64 << 10;
 
-/// Writes header and records; how many bytes that were.
+/// Writes the header and all records. Returns the number of bytes.
 ///
-/// It holds one record and a little more in memory, whatever the size of the state.
+/// Memory use doesn't depend on the size of the state.
 ///
 /// # Errors
-/// What `out` says.
+/// The errors of `out`.
 pub fn write(view: &View, out: &mut impl Write) -> io::Result<u64> {
     let mut written = 0;
     let mut gathered = Vec::with_capacity(2 * WRITE_SIZE);
-    each(view.state(), |encode| {
+    for_each_record(view.state(), |encode| {
         encode(&mut gathered);
         if gathered.len() >= WRITE_SIZE {
             out.write_all(&gathered)?;
@@ -69,11 +69,11 @@ pub fn write(view: &View, out: &mut impl Write) -> io::Result<u64> {
     Ok(written + gathered.len() as u64)
 }
 
-/// How many bytes [`write()`] will write: the archive's metadata and tar header say so before the first of them.
+/// Returns the number of bytes that [`write()`] will write, which the archive's metadata and tar header contain.
 pub fn size(view: &View) -> u64 {
     let mut size = 0;
     let mut record = Vec::new();
-    let counted = each(view.state(), |encode| {
+    let counted = for_each_record(view.state(), |encode| {
         encode(&mut record);
         size += record.len() as u64;
         record.clear();
@@ -84,44 +84,50 @@ pub fn size(view: &View) -> u64 {
     }
 }
 
-/// Gives out the header and every record, in the order in which the original writes them, each as what appends its bytes.
-fn each<E>(
+/// Calls `emit` for the header and every record, in the original's order, with a function that encodes it.
+fn for_each_record<E>(
     state: &State,
     mut emit: impl FnMut(&dyn Fn(&mut Vec<u8>)) -> Result<(), E>,
 ) -> Result<(), E> {
     emit(&|out| encode_header(out, state.indexes.max(&Table::ALL)))?;
     for node in state.catalog.nodes() {
-        let lower = node.name.lower();
-        emit(&|out| catalog::encode(begin(out, Kind::Register), node, None, None))?;
+        let lower = node.name.to_lowercase();
+        emit(&|out| catalog::encode(begin(out, RecordKind::Register), node, None, None))?;
         for (_, service) in state.catalog.services_of(&lower) {
-            emit(&|out| catalog::encode(begin(out, Kind::Register), node, Some(service), None))?;
+            emit(&|out| {
+                catalog::encode(begin(out, RecordKind::Register), node, Some(service), None)
+            })?;
         }
         for check in state.catalog.checks_of(&lower) {
-            emit(&|out| catalog::encode(begin(out, Kind::Register), node, None, Some(check)))?;
+            emit(&|out| {
+                catalog::encode(begin(out, RecordKind::Register), node, None, Some(check))
+            })?;
         }
     }
     for row in state.coordinates.iter() {
-        emit(&|out| coordinate::encode(begin(out, Kind::Coordinates), &row.node, &row.coord))?;
+        emit(&|out| {
+            coordinate::encode(begin(out, RecordKind::Coordinates), &row.node, &row.coord)
+        })?;
     }
     for row in state.sessions.iter() {
-        emit(&|out| session::encode(begin(out, Kind::Session), row))?;
+        emit(&|out| session::encode(begin(out, RecordKind::Session), row))?;
     }
     for row in state.acls.iter() {
-        emit(&|out| acl::encode(begin(out, Kind::Acl), row))?;
+        emit(&|out| acl::encode(begin(out, RecordKind::Acl), row))?;
     }
     for row in state.kv.iter() {
-        emit(&|out| kv::encode(begin(out, Kind::Kvs), &row.parts()))?;
+        emit(&|out| kv::encode(begin(out, RecordKind::Kvs), &row.parts()))?;
     }
     for (key, index) in state.tombstones.iter() {
-        emit(&|out| kv::encode_tombstone(begin(out, Kind::Tombstone), key, index))?;
+        emit(&|out| kv::encode_tombstone(begin(out, RecordKind::Tombstone), key, index))?;
     }
     for row in state.queries.iter() {
-        emit(&|out| query::encode(begin(out, Kind::Query), row))?;
+        emit(&|out| query::encode(begin(out, RecordKind::Query), row))?;
     }
     Ok(())
 }
 
-fn begin(out: &mut Vec<u8>, kind: Kind) -> &mut Vec<u8> {
+fn begin(out: &mut Vec<u8>, kind: RecordKind) -> &mut Vec<u8> {
     out.push(kind.byte());
     out
 }
@@ -130,7 +136,7 @@ fn encode_header(out: &mut Vec<u8>, last_index: Index) {
     Encoder::new(out).map_len(1).raw(b"LastIndex").uint(last_index);
 }
 
-/// The highest index of any table, from the header object.
+/// Decodes the header, which contains the highest index of any table.
 fn decode_header(bytes: &[u8]) -> Result<Index, DecodeError> {
     let mut last_index = 0;
     let mut decoder = Decoder::new(bytes);
@@ -142,10 +148,10 @@ fn decode_header(bytes: &[u8]) -> Result<Index, DecodeError> {
     Ok(last_index)
 }
 
-/// The key and its value out of the object of a [`Kind::Kvs`] record, borrowed from it.
+/// Decodes the object of a [`RecordKind::Kvs`] record.
 ///
 /// # Errors
-/// [`Refusal`] if it is none.
-pub fn key_value(object: &[u8]) -> Result<KvParts<'_>, Refusal> {
+/// [`InvalidRecord`] if it is invalid.
+pub fn key_value(object: &[u8]) -> Result<KvParts<'_>, InvalidRecord> {
     kv::decode(object)
 }

@@ -1,41 +1,41 @@
-//! Which records of an archive a part of it is made of, and how they look in their new place.
+//! Selecting and converting the records of a partial restore.
 
 use model::{KvParts, RestorePart, Section};
 
-use super::kind::Kind;
+use super::invalid_record::{InvalidRecord, RowError};
+use super::kind::RecordKind;
 use super::kv;
-use super::refusal::{Fault, Refusal};
 
-/// The section that records of a kind belong to. Deletions that are remembered belong to none: those that a part makes
-/// are remembered anew, and those of the snapshot were others.
-fn section(kind: Kind) -> Option<Section> {
+/// Returns the section of a record type. Tombstones belong to none: a partial restore creates its own, and those of the
+/// snapshot don't apply to the current state.
+fn section(kind: RecordKind) -> Option<Section> {
     match kind {
-        Kind::Register | Kind::Coordinates => Some(Section::Catalog),
-        Kind::Session => Some(Section::Sessions),
-        Kind::Acl => Some(Section::Acl),
-        Kind::Kvs => Some(Section::Kv),
-        Kind::Query => Some(Section::Queries),
-        Kind::Tombstone => None,
+        RecordKind::Register | RecordKind::Coordinates => Some(Section::Catalog),
+        RecordKind::Session => Some(Section::Sessions),
+        RecordKind::Acl => Some(Section::Acl),
+        RecordKind::Kvs => Some(Section::Kv),
+        RecordKind::Query => Some(Section::Queries),
+        RecordKind::Tombstone => None,
     }
 }
 
-/// The object of a record as the part has it; `None` if the record is none of it.
+/// Returns the object of a record, with a changed key prefix if the part has one; `None` if the part doesn't include it.
 ///
-/// What has to be written anew for that is written into `room`.
-pub(super) fn pick<'r>(
+/// A changed object is encoded into `room`.
+pub(super) fn convert_record<'r>(
     part: &RestorePart,
-    kind: Kind,
+    kind: RecordKind,
     object: &'r [u8],
     room: &'r mut Vec<u8>,
-) -> Result<Option<&'r [u8]>, Refusal> {
-    if !section(kind).is_some_and(|section| part.has(section)) {
+) -> Result<Option<&'r [u8]>, InvalidRecord> {
+    if !section(kind).is_some_and(|section| part.includes(section)) {
         return Ok(None);
     }
-    if kind != Kind::Kvs || part.prefixes().is_empty() {
+    if kind != RecordKind::Kvs || part.prefixes().is_empty() {
         return Ok(Some(object));
     }
     let entry = kv::decode(object)?;
-    if !part.takes_key(entry.key) {
+    if !part.includes_key(entry.key) {
         return Ok(None);
     }
     let (Some(into), [prefix]) = (part.into_prefix(), part.prefixes()) else {
@@ -44,10 +44,13 @@ pub(super) fn pick<'r>(
     let rest = entry.key.get(prefix.len()..).unwrap_or_default();
     let key = [into, rest].concat();
     if key.is_empty() {
-        return Err(Refusal::Row { step: "failed inserting kvs entry", fault: Fault::NoKey });
+        return Err(InvalidRecord::Row {
+            step: "failed inserting kvs entry",
+            fault: RowError::NoKey,
+        });
     }
     room.clear();
-    // Its lock was on the key that it was.
+    // The lock belongs to the original key.
     let moved = KvParts { key: &key, session: None, ..entry };
     kv::encode(room, &moved);
     Ok(Some(room))

@@ -1,16 +1,16 @@
-//! Prepared queries (type 7).
+//! Records of prepared queries (type 7).
 
 use model::{Error, PreparedQuery, QueryService, QueryTemplate, Text};
 use wire::msgpack::{Decoder, Encoder};
 
-use super::parts::{pairs, put_pairs, put_texts, put_uuid, text, texts};
-use super::refusal::{Refusal, key_uuid, reference_uuid};
+use super::fields::{pairs, put_pairs, put_texts, put_uuid, text, texts};
+use super::invalid_record::{InvalidRecord, key_uuid, reference_uuid};
 use crate::template::check_template;
 
-/// In the order in which the original declares them.
+/// The fields, in the order of the original's declaration.
 const FIELDS: [&str; 9] =
     ["ID", "Name", "Session", "Token", "Template", "Service", "DNS", "CreateIndex", "ModifyIndex"];
-/// The last one came with 0.7.3.
+/// The last field was introduced in 0.7.3.
 const SERVICE_FIELDS: [&str; 6] =
     ["Service", "Failover", "OnlyPassing", "Near", "Tags", "NodeMeta"];
 const FAILOVER_FIELDS: [&str; 2] = ["NearestN", "Datacenters"];
@@ -53,7 +53,7 @@ fn encode_service(out: &mut Encoder<'_>, service: &QueryService) {
     put_texts(out, service.tags.as_deref());
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Result<PreparedQuery, Refusal> {
+pub(super) fn decode(bytes: &[u8]) -> Result<PreparedQuery, InvalidRecord> {
     let mut query = PreparedQuery::default();
     let mut id: &[u8] = b"";
     let mut session: &[u8] = b"";
@@ -70,35 +70,35 @@ pub(super) fn decode(bytes: &[u8]) -> Result<PreparedQuery, Refusal> {
             7 => query.create_index = value.uint()?,
             _ => query.modify_index = value.uint()?,
         }
-        Ok::<_, Refusal>(())
+        Ok::<_, InvalidRecord>(())
     })?;
     decoder.finish()?;
-    // The original compiles before it inserts. What is only too large for us is kept, and fails when it is executed.
+    // Like the original, reject invalid templates. One that only exceeds our size limits is kept, and fails when it is executed.
     match check_template(&query) {
-        Err(error) if !error.is_too_much() => {
-            return Err(Refusal::Other(Error::from(error).to_string()));
+        Err(error) if !error.is_too_large() => {
+            return Err(InvalidRecord::Other(Error::from(error).to_string()));
         }
         Ok(()) | Err(_) => {}
     }
-    let refuse = |fault| Refusal::Row { step: "failed restoring prepared query", fault };
+    let refuse = |fault| InvalidRecord::Row { step: "failed restoring prepared query", fault };
     query.id = key_uuid(id).map_err(refuse)?;
     query.session = reference_uuid("session", session).map_err(refuse)?;
     Ok(query)
 }
 
-fn template(value: &mut Decoder<'_>) -> Result<QueryTemplate, Refusal> {
+fn template(value: &mut Decoder<'_>) -> Result<QueryTemplate, InvalidRecord> {
     let mut template = QueryTemplate::default();
     value.fields(&TEMPLATE_FIELDS, |value, field| {
         match field {
             0 => template.kind = text(value)?,
             _ => template.regexp = text(value)?,
         }
-        Ok::<_, Refusal>(())
+        Ok::<_, InvalidRecord>(())
     })?;
     Ok(template)
 }
 
-fn service(value: &mut Decoder<'_>) -> Result<QueryService, Refusal> {
+fn service(value: &mut Decoder<'_>) -> Result<QueryService, InvalidRecord> {
     let mut service = QueryService::default();
     value.fields(&SERVICE_FIELDS, |value, field| {
         match field {
@@ -109,7 +109,7 @@ fn service(value: &mut Decoder<'_>) -> Result<QueryService, Refusal> {
                         0 => service.nearest_n = value.int()?,
                         _ => service.datacenters = texts(value, "Datacenters")?,
                     }
-                    Ok::<_, Refusal>(())
+                    Ok::<_, InvalidRecord>(())
                 })?;
             }
             2 => service.only_passing = value.bool()?,
@@ -117,16 +117,16 @@ fn service(value: &mut Decoder<'_>) -> Result<QueryService, Refusal> {
             4 => service.tags = texts(value, "Tags")?,
             _ => service.node_meta = pairs(value, "NodeMeta")?.unwrap_or_default(),
         }
-        Ok::<_, Refusal>(())
+        Ok::<_, InvalidRecord>(())
     })?;
     Ok(service)
 }
 
-fn dns_ttl(value: &mut Decoder<'_>) -> Result<Text, Refusal> {
+fn dns_ttl(value: &mut Decoder<'_>) -> Result<Text, InvalidRecord> {
     let mut ttl = Text::default();
     value.fields(&["TTL"], |value, _| {
         ttl = text(value)?;
-        Ok::<_, Refusal>(())
+        Ok::<_, InvalidRecord>(())
     })?;
     Ok(ttl)
 }
@@ -137,7 +137,7 @@ mod tests {
 
     use super::*;
     use crate::view::{Read, View};
-    use crate::watch::Watch;
+    use crate::watch::WatchSet;
 
     fn template(regexp: &str, service: &str) -> PreparedQuery {
         PreparedQuery {
@@ -152,18 +152,18 @@ mod tests {
         }
     }
 
-    fn restored(query: &PreparedQuery) -> Result<PreparedQuery, Refusal> {
+    fn restored(query: &PreparedQuery) -> Result<PreparedQuery, InvalidRecord> {
         let mut bytes = Vec::new();
         encode(&mut bytes, query);
         decode(&bytes)
     }
 
     #[test]
-    fn what_the_original_may_have_accepted_is_restored() {
+    fn restores_templates_that_exceed_the_limits() {
         let deep = format!("${{{}1{}}}", "(".repeat(60), ")".repeat(60));
         for (regexp, service, is_too_much) in [
             ("^t-(.*)$", "${match(1)}", false),
-            // Of few characters, and larger than anything that is compiled here.
+            // A short expression that compiles to a too large program.
             (r"\pL{1000}\pL{1000}\pL{1000}\pL{1000}", "web", true),
             (&format!("{}a{}", "(".repeat(300), ")".repeat(300)), "web", true),
             (&"a".repeat(70_000), "web", true),
@@ -174,13 +174,13 @@ mod tests {
             state.queries.insert(query);
             let view = View::new(1, state);
             let name = Text::from("t-web");
-            let explained = QueryExplain { query: name }.read(&view, &mut Watch::off());
-            assert_eq!(explained.answer.is_err(), is_too_much, "{regexp:.40}");
+            let explained = QueryExplain { query: name }.read(&view, &mut WatchSet::disabled());
+            assert_eq!(explained.response.is_err(), is_too_much, "{regexp:.40}");
         }
     }
 
     #[test]
-    fn what_the_original_refuses_is_not() {
+    fn rejects_invalid_templates() {
         for (regexp, service) in [("(", "web"), ("a**", "web"), ("", "${"), ("", "${no}")] {
             assert!(restored(&template(regexp, service)).is_err(), "{regexp} {service}");
         }

@@ -1,12 +1,12 @@
-//! Sessions (type 3).
+//! Records of sessions (type 3).
 
 use model::{Behavior, Session, Text};
 use wire::msgpack::{Decoder, Encoder};
 
-use super::parts::{list, put_texts, put_uuid, text, texts};
-use super::refusal::{Fault, Refusal, key_uuid};
+use super::fields::{list, put_texts, put_uuid, text, texts};
+use super::invalid_record::{InvalidRecord, RowError, key_uuid};
 
-/// In the order in which the original declares them, then what later releases have instead of `Checks`.
+/// The fields, in the order of the original's declaration, then those that replace `Checks` in newer releases.
 const FIELDS: [&str; 11] = [
     "ID",
     "Name",
@@ -37,7 +37,7 @@ pub(super) fn encode(out: &mut Vec<u8>, session: &Session) {
     out.raw(b"TTL").raw(&session.ttl);
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Result<Session, Refusal> {
+pub(super) fn decode(bytes: &[u8]) -> Result<Session, InvalidRecord> {
     let mut session = Session::default();
     let mut id: &[u8] = b"";
     let mut behavior: &[u8] = b"";
@@ -58,7 +58,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Session, Refusal> {
             _ => later_checks
                 .extend(list(value, "ServiceChecks", service_check)?.unwrap_or_default()),
         }
-        Ok::<_, Refusal>(())
+        Ok::<_, InvalidRecord>(())
     })?;
     decoder.finish()?;
     for check in later_checks {
@@ -67,24 +67,28 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Session, Refusal> {
         }
     }
 
-    let refuse = |fault| Refusal::Row { step: "failed inserting session", fault };
+    let refuse = |fault| InvalidRecord::Row { step: "failed inserting session", fault };
     session.id = key_uuid(id).map_err(refuse)?;
-    session.behavior = Behavior::parse(behavior)
-        .ok_or_else(|| refuse(Fault::Behavior(String::from_utf8_lossy(behavior).into_owned())))?;
+    session.behavior = Behavior::parse(behavior).ok_or_else(|| {
+        refuse(RowError::Behavior(String::from_utf8_lossy(behavior).into_owned()))
+    })?;
     let unnamed = |check: &Text| check.is_empty();
     let bound = !session.checks.is_empty();
     if bound && (session.node.is_empty() || session.checks.iter().any(unnamed)) {
-        return Err(Refusal::Row { step: "failed inserting session check", fault: Fault::NoKey });
+        return Err(InvalidRecord::Row {
+            step: "failed inserting session check",
+            fault: RowError::NoKey,
+        });
     }
     Ok(session)
 }
 
-/// What later releases write for a check of a service: its id, and a namespace that we have no notion of.
-fn service_check(value: &mut Decoder<'_>) -> Result<Text, Refusal> {
+/// Decodes a service check of newer releases: its id, and a namespace, which is ignored.
+fn service_check(value: &mut Decoder<'_>) -> Result<Text, InvalidRecord> {
     let mut id = Text::default();
     value.fields(&["ID"], |value, _| {
         id = text(value)?;
-        Ok::<_, Refusal>(())
+        Ok::<_, InvalidRecord>(())
     })?;
     Ok(id)
 }

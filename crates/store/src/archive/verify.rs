@@ -1,4 +1,4 @@
-//! Two passes over the state of an archive before anything is touched: is every record sound, and then the same records in chunks.
+//! Verifying the state of a snapshot before a restore, and splitting it into chunks.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -8,72 +8,72 @@ use sha2::{Digest, Sha256};
 use wire::msgpack::{Record, RecordReader};
 
 use super::decode_header;
-use super::error::{Position, StateError};
-use super::kind::{Kind, is_later};
+use super::error::{RecordPosition, StateError};
+use super::invalid_record::{InvalidRecord, RowError};
+use super::kind::{RecordKind, is_newer};
 use super::loader::Loader;
-use super::part::pick;
-use super::refusal::{Fault, Refusal};
-use super::rules::{INDEX_MAX, Rules};
+use super::part::convert_record;
+use super::validator::{INDEX_MAX, RecordValidator};
 
-/// What to do with records of types that only later releases know.
+/// The treatment of records whose type was introduced in newer releases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unknown {
-    /// The first one is an error.
+pub enum UnknownRecords {
+    /// Fails at the first one.
     Refuse,
-    /// They are left out, and counted.
+    /// Skips and counts them.
     Skip,
 }
 
-/// So many records, so many bytes, their type bytes included.
+/// The number and total size of records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Tally {
-    /// How many records.
+pub struct RecordStats {
+    /// The number of records.
     pub count: u64,
-    /// How many bytes.
+    /// The total size in bytes, including type bytes.
     pub bytes: u64,
 }
 
-impl Tally {
+impl RecordStats {
     fn add(&mut self, bytes: usize) {
         self.count += 1;
         self.bytes += bytes as u64;
     }
 }
 
-/// A state that can be loaded, and what is in it.
+/// The result of a successful verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verified {
-    /// The highest index of any table, as the header says.
+    /// The highest index of any table, from the header.
     pub last_index: Index,
-    /// Bytes of the header.
+    /// The size of the header, in bytes.
     pub header_bytes: u64,
-    /// What will be loaded, the chosen part if not everything is.
-    pub records: BTreeMap<Kind, Tally>,
-    /// What was skipped, by type byte.
-    pub skipped: BTreeMap<u8, Tally>,
-    /// How many chunks [`Chunks`] will give.
+    /// The records that will be restored, by type.
+    pub records: BTreeMap<RecordKind, RecordStats>,
+    /// The skipped records, by type byte.
+    pub skipped: BTreeMap<u8, RecordStats>,
+    /// The number of chunks that [`Chunks`] will return.
     pub chunks: u32,
-    /// SHA-256 over the records of all chunks.
+    /// The SHA-256 hash of the records of all chunks.
     pub hash: [u8; 32],
 }
 
-/// Reads every record and refuses what a [`Loader`](super::Loader) would refuse.
+/// Validates all records like a [`Loader`](super::Loader).
 ///
-/// It holds one record at a time, and the names of nodes, services and queries.
+/// It keeps one record at a time in memory, and the names of nodes, services and queries.
 ///
 /// # Errors
-/// [`StateError`] names the first record that can't be taken.
-pub fn verify(state: impl Read, unknown: Unknown) -> Result<Verified, StateError> {
+/// [`StateError`] with the position of the first invalid record.
+pub fn verify(state: impl Read, unknown: UnknownRecords) -> Result<Verified, StateError> {
     verify_part(state, unknown, None)
 }
 
-/// The same where only a part will be loaded. What is wrong anywhere in the state is refused all the same.
+/// Validates all records for a partial restore. Invalid records outside of the part are errors, too.
 ///
 /// # Errors
 /// As [`verify`].
 pub fn verify_part(
     state: impl Read,
-    unknown: Unknown,
+    unknown: UnknownRecords,
     part: Option<&RestorePart>,
 ) -> Result<Verified, StateError> {
     let mut reader = RecordReader::open(state)?;
@@ -88,40 +88,40 @@ pub fn verify_part(
     };
     if verified.last_index > INDEX_MAX {
         let index = verified.last_index;
-        return Err(StateError::Header(format!("{}", Fault::Index(index))));
+        return Err(StateError::Header(format!("{}", RowError::Index(index))));
     }
-    let mut rules = Rules::default();
+    let mut rules = RecordValidator::default();
     let mut hash = Sha256::new();
-    let mut packing = Packing::default();
+    let mut packing = ChunkSplitter::default();
     let mut room = Vec::new();
     while let Some(record) = reader.next_record()? {
         let len = 1 + record.bytes.len();
-        let Some(kind) = Kind::from_byte(record.kind) else {
-            if unknown == Unknown::Refuse || !is_later(record.kind) {
-                return Err(refused(&record, Refusal::Unrecognized(record.kind)));
+        let Some(kind) = RecordKind::from_byte(record.kind) else {
+            if unknown == UnknownRecords::Refuse || !is_newer(record.kind) {
+                return Err(refused(&record, InvalidRecord::Unrecognized(record.kind)));
             }
             verified.skipped.entry(record.kind).or_default().add(len);
             continue;
         };
         if len > RESTORE_RECORD_MAX {
-            return Err(refused(&record, Refusal::TooLarge(len)));
+            return Err(refused(&record, InvalidRecord::TooLarge(len)));
         }
-        rules.take(record.kind, record.bytes).map_err(|refusal| refused(&record, refusal))?;
+        rules.validate(record.kind, record.bytes).map_err(|refusal| refused(&record, refusal))?;
         let Some(object) = (match part {
             None => Some(record.bytes),
-            Some(part) => pick(part, kind, record.bytes, &mut room)
+            Some(part) => convert_record(part, kind, record.bytes, &mut room)
                 .map_err(|refusal| refused(&record, refusal))?,
         }) else {
             continue;
         };
         let len = 1 + object.len();
         if len > RESTORE_RECORD_MAX {
-            return Err(refused(&record, Refusal::TooLarge(len)));
+            return Err(refused(&record, InvalidRecord::TooLarge(len)));
         }
         verified.records.entry(kind).or_default().add(len);
         hash.update([record.kind]);
         hash.update(object);
-        if packing.begins_chunk(len) {
+        if packing.starts_chunk(len) {
             verified.chunks = verified.chunks.saturating_add(1);
         }
     }
@@ -129,23 +129,23 @@ pub fn verify_part(
     Ok(verified)
 }
 
-/// Loads a part of a state, or all of it, and refuses what [`verify_part`] would refuse.
+/// Loads a state, or a part of it, and validates all records like [`verify_part`].
 ///
 /// # Errors
 /// As [`verify`].
 pub fn load(
     state: impl Read,
-    unknown: Unknown,
+    unknown: UnknownRecords,
     part: Option<&RestorePart>,
 ) -> Result<Loader, StateError> {
     let mut reader = RecordReader::open(state)?;
     let mut loader = Loader::new(decode_header(reader.header())?.min(INDEX_MAX));
-    let mut rules = Rules::default();
+    let mut rules = RecordValidator::default();
     let mut room = Vec::new();
     while let Some(record) = reader.next_record()? {
-        let Some(kind) = Kind::from_byte(record.kind) else {
-            if unknown == Unknown::Refuse || !is_later(record.kind) {
-                return Err(refused(&record, Refusal::Unrecognized(record.kind)));
+        let Some(kind) = RecordKind::from_byte(record.kind) else {
+            if unknown == UnknownRecords::Refuse || !is_newer(record.kind) {
+                return Err(refused(&record, InvalidRecord::Unrecognized(record.kind)));
             }
             continue;
         };
@@ -153,29 +153,30 @@ pub fn load(
             loader.add(record.kind, record.bytes)?;
             continue;
         };
-        // What is not loaded is judged all the same.
+        // Validate records outside of the part, too.
         rules
-            .take(record.kind, record.bytes)
-            .and_then(|_| pick(part, kind, record.bytes, &mut room))
+            .validate(record.kind, record.bytes)
+            .and_then(|_| convert_record(part, kind, record.bytes, &mut room))
             .map_err(|refusal| refused(&record, refusal))?
             .map_or(Ok(()), |object| loader.add(record.kind, object))?;
     }
     Ok(loader)
 }
 
-fn refused(record: &Record<'_>, refusal: Refusal) -> StateError {
-    let position = Position { number: record.number, kind: record.kind, offset: record.offset };
-    StateError::Refused { refusal, position }
+fn refused(record: &Record<'_>, refusal: InvalidRecord) -> StateError {
+    let position =
+        RecordPosition { number: record.number, kind: record.kind, offset: record.offset };
+    StateError::Invalid { error: refusal, position }
 }
 
-/// Where one chunk ends and the next begins: as many whole records as fit, and a record that fits into none alone.
+/// Decides where a new chunk starts. A chunk contains as many whole records as fit, or a single larger one.
 #[derive(Debug, Default)]
-struct Packing {
+struct ChunkSplitter {
     chunk_len: usize,
 }
 
-impl Packing {
-    fn begins_chunk(&mut self, record_len: usize) -> bool {
+impl ChunkSplitter {
+    fn starts_chunk(&mut self, record_len: usize) -> bool {
         let begins = self.chunk_len == 0 || self.chunk_len + record_len > RESTORE_CHUNK_MAX;
         if begins {
             self.chunk_len = 0;
@@ -185,28 +186,28 @@ impl Packing {
     }
 }
 
-/// The records of a state in chunks of at most [`RESTORE_CHUNK_MAX`] bytes, or of one record that is larger.
+/// Splits the records of a state into chunks of at most [`RESTORE_CHUNK_MAX`] bytes, or of a single larger record.
 ///
-/// It gives the bytes over which [`verify`] made its hash, so run that first: what it would skip is left out here, and nothing is judged.
+/// The chunks contain exactly the bytes that [`verify`] has hashed. Call that first, since this skips unknown records and validates nothing.
 #[derive(Debug)]
 pub struct Chunks<R> {
     reader: RecordReader<R>,
     part: Option<RestorePart>,
-    packing: Packing,
+    splitter: ChunkSplitter,
     /// The first record of the next chunk.
-    begun: Vec<u8>,
+    next: Vec<u8>,
 }
 
 impl<R: Read> Chunks<R> {
-    /// Reads the header.
+    /// Creates the reader, and reads the header.
     ///
     /// # Errors
-    /// [`StateError`] if there is none.
+    /// [`StateError`] if the header is invalid.
     pub fn open(state: R) -> Result<Self, StateError> {
         Self::of_part(state, None)
     }
 
-    /// The same for a part, if it isn't everything, as given to [`verify_part`].
+    /// Creates the reader for a partial restore, with the part that [`verify_part`] got.
     ///
     /// # Errors
     /// As [`Chunks::open`].
@@ -214,34 +215,34 @@ impl<R: Read> Chunks<R> {
         Ok(Self {
             reader: RecordReader::open(state)?,
             part,
-            packing: Packing::default(),
-            begun: Vec::new(),
+            splitter: ChunkSplitter::default(),
+            next: Vec::new(),
         })
     }
 
-    /// The next chunk; `None` when there are no more.
+    /// Returns the next chunk; `None` at the end.
     ///
     /// # Errors
-    /// [`StateError`] where the state can't be cut into records.
+    /// [`StateError`] if the data can't be split into records.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, StateError> {
-        let mut chunk = std::mem::take(&mut self.begun);
+        let mut chunk = std::mem::take(&mut self.next);
         let mut room = Vec::new();
         while let Some(record) = self.reader.next_record()? {
-            let Some(kind) = Kind::from_byte(record.kind) else {
+            let Some(kind) = RecordKind::from_byte(record.kind) else {
                 continue;
             };
             let Some(object) = (match &self.part {
                 None => Some(record.bytes),
-                Some(part) => pick(part, kind, record.bytes, &mut room)
+                Some(part) => convert_record(part, kind, record.bytes, &mut room)
                     .map_err(|refusal| refused(&record, refusal))?,
             }) else {
                 continue;
             };
-            let begins = self.packing.begins_chunk(1 + object.len());
-            let into = if begins && !chunk.is_empty() { &mut self.begun } else { &mut chunk };
+            let begins = self.splitter.starts_chunk(1 + object.len());
+            let into = if begins && !chunk.is_empty() { &mut self.next } else { &mut chunk };
             into.push(record.kind);
             into.extend_from_slice(object);
-            if !self.begun.is_empty() {
+            if !self.next.is_empty() {
                 break;
             }
         }

@@ -1,81 +1,81 @@
-//! Checks.
+//! Reads of health checks.
 
 use std::sync::Arc;
 
 use model::{Check, HealthChecks, HealthNode, HealthService, HealthState, Text};
 
-use crate::changes::{Kind, Subject};
+use crate::changes::{ChangeKey, ChangeKind};
 use crate::reads::catalog::has_tag;
 use crate::tables::Table;
-use crate::view::{Found, Read, View};
-use crate::watch::Watch;
+use crate::view::{IndexedResponse, Read, View};
+use crate::watch::WatchSet;
 
-/// The state that stands for all states.
+/// The value of the parameter that selects all states.
 const ANY: &str = "any";
 
 impl Read for HealthNode {
-    fn read(&self, view: &View, watch: &mut Watch) -> Found<Self::Answer> {
-        let node = self.node.lower();
+    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
+        let node = self.node.to_lowercase();
         let checks = view.state().catalog.checks_of(&node).cloned().collect();
-        of_checks(view, watch, Kind::NodeChecks, &node, checks)
+        response_for_checks(view, watch, ChangeKind::NodeChecks, &node, checks)
     }
 }
 
 impl Read for HealthChecks {
-    fn read(&self, view: &View, watch: &mut Watch) -> Found<Self::Answer> {
-        let name = self.service.lower();
+    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
+        let name = self.service.to_lowercase();
         let catalog = &view.state().catalog;
         let checks = catalog.checks_of_service(&name).cloned().collect();
-        of_checks(view, watch, Kind::ServiceChecks, &name, checks)
+        response_for_checks(view, watch, ChangeKind::ServiceChecks, &name, checks)
     }
 }
 
 impl Read for HealthState {
-    fn read(&self, view: &View, watch: &mut Watch) -> Found<Self::Answer> {
+    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
         let catalog = &view.state().catalog;
         if self.state == ANY {
             let checks = catalog.checks_by_status().cloned().collect();
-            return Found::of_tables(view, watch, &[Table::Checks], checks);
+            return IndexedResponse::for_tables(view, watch, &[Table::Checks], checks);
         }
         let checks = catalog.checks_in(&self.state).cloned().collect();
-        of_checks(view, watch, Kind::Status, &self.state, checks)
+        response_for_checks(view, watch, ChangeKind::Status, &self.state, checks)
     }
 }
 
-fn of_checks(
+fn response_for_checks(
     view: &View,
-    watch: &mut Watch,
-    kind: Kind,
+    watch: &mut WatchSet,
+    kind: ChangeKind,
     name: &Text,
     checks: Vec<Arc<Check>>,
-) -> Found<Vec<Arc<Check>>> {
+) -> IndexedResponse<Vec<Arc<Check>>> {
     let header = view.state().indexes.get(Table::Checks);
-    Found::of_name(view, watch, &Subject::new(kind, name), header, checks)
+    IndexedResponse::for_name(view, watch, &ChangeKey::new(kind, name), header, checks)
 }
 
 impl Read for HealthService {
-    fn read(&self, view: &View, watch: &mut Watch) -> Found<Self::Answer> {
+    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
         let state = view.state();
-        let name = self.service.lower();
-        let tag = self.tag.as_ref().map(Text::lower);
+        let name = self.service.to_lowercase();
+        let tag = self.tag.as_ref().map(Text::to_lowercase);
         let mut changed = 0;
         let mut instances = Vec::new();
         for row in state.catalog.instances_of(&name) {
-            // What is filtered out counts as well: it may have been filtered in before it changed.
+            // Instances that don't match count as well, since they may have matched before the change.
             changed = row.changed.max(changed);
             let instance = row.instance;
-            let is_well = || instance.checks.iter().all(|check| check.is_passing());
-            if has_tag(&instance.service, tag.as_ref()) && (!self.passing_only || is_well()) {
+            let is_passing = || instance.checks.iter().all(|check| check.is_passing());
+            if has_tag(&instance.service, tag.as_ref()) && (!self.passing_only || is_passing()) {
                 instances.push(instance);
             }
         }
-        let lost = Subject::new(Kind::Health, &name);
+        let lost = ChangeKey::new(ChangeKind::Health, &name);
         watch.subject(&lost);
         let changed = changed.max(state.changes.get(&lost).unwrap_or(0));
         let header = state.indexes.max(&[Table::Nodes, Table::Services, Table::Checks]);
-        let subject = Subject::new(Kind::Instances, &name);
-        let mut found = Found::of_name(view, watch, &subject, header, instances);
-        found.changed = found.changed.max(changed);
+        let subject = ChangeKey::new(ChangeKind::Instances, &name);
+        let mut found = IndexedResponse::for_name(view, watch, &subject, header, instances);
+        found.last_change = found.last_change.max(changed);
         found
     }
 }

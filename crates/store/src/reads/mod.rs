@@ -1,67 +1,68 @@
-//! How questions are answered, by subject.
+//! The execution of read requests, by subject.
 //!
-//! Each answer has two indexes: what the header says, as the original computes it (often that of a whole table), and when exactly what was asked about last changed, which decides whether a waiting client is told.
-//! A new question is an `impl Read` in the file of its subject.
+//! Each response has two indexes: that of the header, which is computed as in the original (often from a whole table), and that of the last change of exactly what was read, which decides whether a blocking query returns.
+//! A new read request is an `impl Read` in the file of its subject.
 
 use model::Index;
 
-use crate::changes::{Kind, Subject};
+use crate::changes::{ChangeKey, ChangeKind};
 use crate::tables::Table;
-use crate::view::{Found, View};
-use crate::watch::Watch;
+use crate::view::{IndexedResponse, View};
+use crate::watch::WatchSet;
 
 mod acl;
 mod catalog;
 mod coordinate;
 mod health;
+mod key_path;
 mod kv;
 mod lookup;
-mod named;
 mod query;
 mod session;
 mod txn;
 
-impl<A> Found<A> {
-    /// The answer to a question about whole tables.
-    fn of_tables(view: &View, watch: &mut Watch, tables: &[Table], answer: A) -> Self {
+impl<A> IndexedResponse<A> {
+    /// Creates a response that depends on whole tables.
+    fn for_tables(view: &View, watch: &mut WatchSet, tables: &[Table], response: A) -> Self {
         for table in tables {
             watch.table(*table);
         }
         let index = view.state().indexes.max(tables);
-        Self::new(view, answer, index, index)
+        Self::new(view, response, index, index)
     }
 
-    /// The answer to a question about a name, whose last change is noted under it whether it exists or not.
-    fn of_name(
+    /// Creates a response that depends on an object whose changes are recorded by name, even if it doesn't exist.
+    fn for_name(
         view: &View,
-        watch: &mut Watch,
-        subject: &Subject,
+        watch: &mut WatchSet,
+        subject: &ChangeKey,
         header: Index,
-        answer: A,
+        response: A,
     ) -> Self {
         watch.subject(subject);
         match view.state().changes.get(subject) {
-            Some(changed) => Self::new(view, answer, header, changed),
-            None => Self::new_forgetful(view, answer, header, 0),
+            Some(changed) => Self::new(view, response, header, changed),
+            None => Self::new_with_reaped(view, response, header, 0),
         }
     }
 
-    /// The answer to a question about one row that says itself when it was written; only its deletion is noted.
-    fn of_row(
+    /// Creates a response that depends on one row. An existing row contains the index of its last change; only deletions
+    /// are recorded.
+    fn for_row(
         view: &View,
-        watch: &mut Watch,
-        (kind, id): (Kind, &[u8]),
+        watch: &mut WatchSet,
+        (kind, id): (ChangeKind, &[u8]),
         table: Table,
-        (answer, modified): (A, Option<Index>),
+        (response, modified): (A, Option<Index>),
     ) -> Self {
-        let subject = Subject::new(kind, id);
+        let subject = ChangeKey::new(kind, id);
         let header = view.state().indexes.get(table);
         match modified {
             Some(modified) => {
                 watch.subject(&subject);
-                Self::new(view, answer, header, modified)
+                Self::new(view, response, header, modified)
             }
-            None => Self::of_name(view, watch, &subject, header, answer),
+            None => Self::for_name(view, watch, &subject, header, response),
         }
     }
 }

@@ -1,43 +1,43 @@
-//! Sessions.
+//! Reads of sessions.
 
 use std::sync::Arc;
 
-use model::{Session, SessionInfo, SessionList, SessionNode, SessionStanding};
+use model::{Session, SessionInfo, SessionList, SessionNode, SessionStatus};
 
-use crate::changes::{Kind, Subject};
+use crate::changes::{ChangeKey, ChangeKind};
 use crate::tables::Table;
-use crate::view::{Found, Read, View};
-use crate::watch::Watch;
+use crate::view::{IndexedResponse, Read, View};
+use crate::watch::WatchSet;
 
 impl Read for SessionInfo {
-    fn read(&self, view: &View, watch: &mut Watch) -> Found<Self::Answer> {
+    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
         let session = view.state().sessions.get(self.id).cloned();
         let modified = session.as_ref().map(|session| session.modify_index);
-        // Who leads knows how long it has, which is no part of the state.
-        let session = session.map(|session| SessionStanding { session, left: None });
-        let about = (Kind::Session, &self.id.as_bytes()[..]);
-        Found::of_row(view, watch, about, Table::Sessions, (session, modified))
+        // The remaining time is not part of the state. The leader sets it.
+        let session = session.map(|session| SessionStatus { session, expires_in: None });
+        let row = (ChangeKind::Session, &self.id.as_bytes()[..]);
+        IndexedResponse::for_row(view, watch, row, Table::Sessions, (session, modified))
     }
 }
 
 impl Read for SessionList {
-    fn read(&self, view: &View, watch: &mut Watch) -> Found<Self::Answer> {
+    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
         let sessions = view.state().sessions.iter().cloned().collect();
-        Found::of_tables(view, watch, &[Table::Sessions], sessions)
+        IndexedResponse::for_tables(view, watch, &[Table::Sessions], sessions)
     }
 }
 
 impl Read for SessionNode {
-    fn read(&self, view: &View, watch: &mut Watch) -> Found<Self::Answer> {
+    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
         let state = view.state();
-        let node = self.node.lower();
+        let node = self.node.to_lowercase();
         let sessions: Vec<Arc<Session>> = state
             .sessions
             .of_node(&node)
             .filter_map(|id| state.sessions.get(id).cloned())
             .collect();
-        let subject = Subject::new(Kind::NodeSessions, &node);
+        let subject = ChangeKey::new(ChangeKind::NodeSessions, &node);
         let header = state.indexes.get(Table::Sessions);
-        Found::of_name(view, watch, &subject, header, sessions)
+        IndexedResponse::for_name(view, watch, &subject, header, sessions)
     }
 }

@@ -1,20 +1,20 @@
-//! A part of a snapshot written over what there is: one entry of the log, and the same rules as if each row of it were
-//! written or removed by itself.
+//! Partial restores: merges a part of a snapshot into the current state in a single log entry. The same rules apply as if
+//! each row were written or deleted by its own command.
 //!
-//! What a row must find there is restored before it: the catalog, then sessions, then keys with their locks and queries.
-//! A row that says what is there already is not touched, so nobody who waits for it is woken.
+//! Rows are restored before those that depend on them: first the catalog, then sessions, then keys with their locks, then
+//! queries. Unchanged rows are not written, so that their watchers are not woken.
 
 use model::{Error, RestoreMode, RestorePart, Section};
 
-use crate::apply::{Change, Effect};
+use crate::apply::{Applier, Effect};
 use crate::state::State;
 
-impl Change<'_> {
-    /// Writes what was loaded of a part. After an error the state is of no use, so it has to be a copy.
+impl Applier<'_> {
+    /// Merges the loaded part into the state. After an error the state is inconsistent, so it has to be a copy.
     pub(crate) fn restore_part(&mut self, loaded: &State, part: &RestorePart) -> Result<(), Error> {
         let mode = part.mode();
         for section in Section::ALL {
-            if !part.has(section) {
+            if !part.includes(section) {
                 continue;
             }
             match section {
@@ -28,17 +28,17 @@ impl Change<'_> {
                 Section::Queries => self.restore_queries(&loaded.queries, mode)?,
             }
         }
-        // A leader sees to members, sessions and its own tokens, so it has to look at them anew.
+        // The leader manages members, session timers and its own tokens, so it has to check them again.
         let is_its_duty = [Section::Catalog, Section::Sessions, Section::Acl];
-        if is_its_duty.into_iter().any(|section| part.has(section)) {
-            self.effect(Effect::StateReplaced);
+        if is_its_duty.into_iter().any(|section| part.includes(section)) {
+            self.push_effect(Effect::StateReplaced);
         }
         Ok(())
     }
 }
 
-/// Whether what the snapshot lacks goes.
-pub(crate) fn replaces(mode: RestoreMode) -> bool {
+/// Returns whether rows that the snapshot doesn't contain are deleted.
+pub(crate) fn deletes_missing(mode: RestoreMode) -> bool {
     match mode {
         RestoreMode::Replace => true,
         RestoreMode::Merge => false,

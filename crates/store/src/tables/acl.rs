@@ -1,28 +1,28 @@
-//! Tokens.
+//! The table of ACL tokens.
 
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use model::{
-    ANONYMOUS, AclToken, ApplyResult, CLIENT, Error, MANAGEMENT, Reply, RestoreMode, Text,
+    ANONYMOUS, AclToken, ApplyResult, CLIENT, CommandResponse, Error, MANAGEMENT, RestoreMode, Text,
 };
 use sha2::{Digest as _, Sha256};
 
-use crate::apply::Change;
-use crate::changes::Kind;
-use crate::restore::replaces;
+use crate::apply::Applier;
+use crate::changes::ChangeKind;
+use crate::restore::deletes_missing;
 use crate::tables::Table;
 
-/// Tokens, by id.
+/// The tokens, by id.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Acls {
     rows: OrdMap<Text, Arc<AclToken>>,
-    /// The same by the digest of the id. What somebody brings is only ever looked for here: a search among the ids
-    /// themselves takes longer the more of a secret was guessed, and one among digests tells nothing.
+    /// The tokens by the hash of their id, for all lookups of ids from requests. The time of a lookup by the id itself would
+    /// reveal how much of a secret was guessed correctly.
     by_digest: OrdMap<Digest, Arc<AclToken>>,
 }
 
-/// SHA-256 of a token's id.
+/// The SHA-256 hash of a token's id.
 type Digest = [u8; 32];
 
 fn digest(id: &[u8]) -> Digest {
@@ -30,35 +30,35 @@ fn digest(id: &[u8]) -> Digest {
 }
 
 impl Acls {
-    /// Puts a token in its place.
+    /// Inserts or replaces a token.
     pub(crate) fn insert(&mut self, token: AclToken) {
         let token = Arc::new(token);
         self.by_digest.insert(digest(&token.id), Arc::clone(&token));
         self.rows.insert(token.id.clone(), token);
     }
 
-    /// Takes a token away.
+    /// Removes a token.
     pub(crate) fn remove(&mut self, id: &[u8]) -> Option<Arc<AclToken>> {
         self.by_digest.remove(&digest(id))?;
         self.rows.remove(id)
     }
 
-    /// The token of this id.
+    /// Returns the token with this id.
     pub(crate) fn get(&self, id: &[u8]) -> Option<&Arc<AclToken>> {
         self.by_digest.get(&digest(id))
     }
 
-    /// All of them, by id.
+    /// Returns all tokens, sorted by id.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<AclToken>> {
         self.rows.values()
     }
 }
 
-/// Ids that mean a policy rather than a token.
+/// Reserved ids, which stand for built-in policies.
 const ROOTS: [&str; 3] = ["allow", "deny", "manage"];
 
-impl Change<'_> {
-    /// Writes a token.
+impl Applier<'_> {
+    /// Creates or replaces a token.
     pub(crate) fn set_token(&mut self, mut token: AclToken) -> ApplyResult {
         if token.id.is_empty() {
             return Err(Error::invalid("ACL ID must be set"));
@@ -73,18 +73,18 @@ impl Change<'_> {
         token.create_index = before.map_or(self.index, |token| token.create_index);
         let id = token.id.clone();
         self.put_token(token);
-        Ok(Reply::Id(id))
+        Ok(CommandResponse::Id(id))
     }
 
-    /// Writes the tokens that a snapshot has and removes those it lacks, if it replaces.
+    /// Writes the tokens of a snapshot. With [`RestoreMode::Replace`], deletes the others.
     ///
-    /// The anonymous one is always there, and goes no more than when somebody wants to delete it.
+    /// The anonymous token can't be deleted, so it always stays.
     pub(crate) fn restore_tokens(&mut self, loaded: &Acls, mode: RestoreMode) {
-        if replaces(mode) {
+        if deletes_missing(mode) {
             let rows = self.state.acls.iter().map(|token| token.id.clone());
-            let doomed: Vec<Text> =
+            let removed: Vec<Text> =
                 rows.filter(|id| *id != ANONYMOUS && loaded.get(id).is_none()).collect();
-            for id in doomed {
+            for id in removed {
                 self.remove_token(&id);
             }
         }
@@ -105,24 +105,24 @@ impl Change<'_> {
         token.modify_index = self.index;
         let id = token.id.clone();
         self.state.acls.insert(token);
-        self.wrote(Table::Acls);
-        self.wake(Kind::Acl, &id);
+        self.touch_table(Table::Acls);
+        self.notify(ChangeKind::Acl, &id);
     }
 
-    /// Removes a token, if it is there.
+    /// Deletes a token if it exists.
     pub(crate) fn delete_token(&mut self, id: &Text) -> ApplyResult {
         if *id == ANONYMOUS {
             return Err(Error::PermissionDeniedBecause("Cannot delete anonymous token".to_owned()));
         }
         self.remove_token(id);
-        Ok(Reply::Nothing)
+        Ok(CommandResponse::Nothing)
     }
 
     fn remove_token(&mut self, id: &Text) {
         if self.state.acls.remove(id).is_some() {
-            self.wrote(Table::Acls);
-            self.note(Kind::Acl, id);
-            self.deleted();
+            self.touch_table(Table::Acls);
+            self.record_change(ChangeKind::Acl, id);
+            self.record_deletion();
         }
     }
 }

@@ -1,16 +1,16 @@
-//! Nodes, their services, and the checks of both.
+//! The tables of the catalog: nodes, services and checks.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use imbl::{OrdMap, OrdSet, Vector};
 use model::{
-    CRITICAL, Check, Deregister, Deregistration, Error, Index, Instance, Node, Registration,
+    CRITICAL, Check, DeregisterTarget, Deregistration, Error, Index, Instance, Node, Registration,
     Service, Text,
 };
 
-use crate::apply::Change;
-use crate::changes::Kind;
+use crate::apply::Applier;
+use crate::changes::ChangeKind;
 use crate::tables::Table;
 
 mod part;
@@ -18,76 +18,76 @@ mod rows;
 
 pub(crate) use rows::CatalogRows;
 
-/// (lower-cased node, lower-cased id): the key of a service or a check.
+/// The key of a service or a check: lower-case node name and lower-case id.
 type Key = (Text, Text);
 
-/// (what it is listed under, lower-cased node, lower-cased id).
-type Listed = (Text, Text, Text);
+/// The key of a secondary index: the indexed value, lower-case node name and lower-case id.
+type IndexKey = (Text, Text, Text);
 
-/// How many services a node may have for all of their instances to be replaced whenever the node is written.
+/// The maximum number of services on a node for which a change of the node updates all their instances.
 ///
-/// Every registration writes its node, so on a node with thousands of services that would be most of the work; there, whoever asks looks the node up.
-const CROWD: usize = 64;
+/// Every registration writes its node, so with thousands of services the updates would take most of the time. On such nodes, reads look up the current node instead.
+const EAGER_SERVICES_MAX: usize = 64;
 
-/// An instance with the latest change of anything in it.
+/// An instance with the index of its last change, including those of its node and checks.
 #[derive(Debug, Clone)]
 pub(crate) struct InstanceRow {
     pub(crate) instance: Arc<Instance>,
     pub(crate) changed: Index,
-    /// Whether the node in it may be an older one, because there are too many on that node.
-    is_lazy: bool,
-    /// Where it is among the candidates of its service, if it is one.
-    seat: Option<usize>,
+    /// Whether the instance may contain an outdated node, because the node has more than [`EAGER_SERVICES_MAX`] services.
+    may_have_stale_node: bool,
+    /// The instance's position in the list of its service's healthy instances.
+    healthy_index: Option<usize>,
 }
 
-/// An instance none of whose checks is critical.
+/// An instance without critical checks.
 #[derive(Debug, Clone)]
-pub(crate) struct Candidate {
+pub(crate) struct HealthyInstance {
     pub(crate) instance: Arc<Instance>,
-    /// Whether all of its checks pass.
+    /// Whether all its checks are passing.
     pub(crate) is_passing: bool,
-    /// As in its row.
+    /// See [`InstanceRow`].
     is_lazy: bool,
 }
 
-/// Nodes, services and checks, and the instances that they make up.
+/// The nodes, services and checks, and the service instances that are built from them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Catalog {
     nodes: OrdMap<Text, Arc<Node>>,
     services: OrdMap<Key, Arc<Service>>,
     checks: OrdMap<Key, Arc<Check>>,
-    /// By lower-cased service name; replaced whenever node, service or one of the checks is.
-    instances: OrdMap<Listed, InstanceRow>,
-    /// By lower-cased service name, in no particular order: whoever wants a few of many picks them by number.
+    /// The instances by lower-case service name. They are replaced when the node, the service or a check changes.
+    instances: OrdMap<IndexKey, InstanceRow>,
+    /// The healthy instances by lower-case service name, in no particular order, for random selection by position.
     ///
-    /// The order depends on how the state came to be, so two servers may have different ones; nothing may follow from it but which ones are picked.
-    candidates: OrdMap<Text, Vector<Candidate>>,
-    /// Checks by status, as it is spelled.
-    by_status: OrdSet<Listed>,
-    /// Checks by lower-cased service name, if they have one.
-    by_service: OrdSet<Listed>,
-    /// Whether instances and candidates are left as they are until [`Catalog::settled`]; never so between two entries.
+    /// The order depends on the history of the state and may differ between servers. So it must not influence anything but the random selection.
+    healthy: OrdMap<Text, Vector<HealthyInstance>>,
+    /// The checks by exact status.
+    by_status: OrdSet<IndexKey>,
+    /// The checks of services by lower-case service name.
+    by_service: OrdSet<IndexKey>,
+    /// Whether instances are not updated until [`Catalog::with_instances`] is called. Always false between log entries.
     is_deferred: bool,
 }
 
 impl Catalog {
-    /// From here on only rows are kept: who writes most of them makes instances of them once, and not at each.
-    pub(crate) fn defer(&mut self) {
+    /// Stops updating instances, so that a bulk change builds them only once.
+    pub(crate) fn defer_instances(&mut self) {
         self.is_deferred = true;
     }
 
-    /// The same rows with their instances.
-    pub(crate) fn settled(self) -> Self {
+    /// Rebuilds all instances from the rows.
+    pub(crate) fn with_instances(self) -> Self {
         let rows = CatalogRows::from(self);
         rows.build()
     }
 
-    /// Puts a node in its place; what was there before comes back.
+    /// Inserts a node. Returns the one that it replaces.
     pub(crate) fn insert_node(&mut self, node: Node) -> Option<Arc<Node>> {
-        let key = node.name.lower();
+        let key = node.name.to_lowercase();
         let node = Arc::new(node);
         let before = self.nodes.insert(key.clone(), Arc::clone(&node));
-        if self.crowd(&key) <= CROWD {
+        if self.service_count(&key) <= EAGER_SERVICES_MAX {
             self.update_instances(&key, |row| {
                 *row = row.with_node(&node);
             });
@@ -95,43 +95,47 @@ impl Catalog {
         before
     }
 
-    /// Puts a service of a node in its place; what was there before comes back.
+    /// Inserts a service on a node. Returns the one that it replaces.
     ///
-    /// The node must be there already, else the service has no instance.
+    /// The node must exist, otherwise no instance is created.
     pub(crate) fn insert_service(&mut self, node: &Text, service: Service) -> Option<Arc<Service>> {
-        let key = (node.lower(), service.id.lower());
-        let name = service.name.lower();
+        let key = (node.to_lowercase(), service.id.to_lowercase());
+        let name = service.name.to_lowercase();
         let before = self.services.insert(key.clone(), Arc::new(service));
         if let Some(before) = &before {
-            let old_name = before.name.lower();
+            let old_name = before.name.to_lowercase();
             if old_name != name {
                 self.remove_instance(&(old_name, key.0.clone(), key.1.clone()));
             }
         }
         self.rebuild(&key.0, Some(&key.1));
-        if before.is_none() && self.crowd(&key.0) == CROWD + 1 {
-            self.update_instances(&key.0, |row| row.is_lazy = true);
+        if before.is_none() && self.service_count(&key.0) == EAGER_SERVICES_MAX + 1 {
+            self.update_instances(&key.0, |row| row.may_have_stale_node = true);
         }
         before
     }
 
-    /// Puts a check in its place; what was there before comes back.
+    /// Inserts a check. Returns the one that it replaces.
     ///
-    /// Its node and service must be there already.
+    /// Its node and service must exist.
     pub(crate) fn insert_check(&mut self, check: Check) -> Option<Arc<Check>> {
-        let key = (check.node.lower(), check.check_id.lower());
+        let key = (check.node.to_lowercase(), check.check_id.to_lowercase());
         let before = self.checks.get(&key).cloned();
         if let Some(before) = &before {
-            self.unlist(&key, before);
+            self.unindex_check(&key, before);
         }
         self.by_status.insert((check.status.clone(), key.0.clone(), key.1.clone()));
         if !check.service_name.is_empty() {
-            self.by_service.insert((check.service_name.lower(), key.0.clone(), key.1.clone()));
+            self.by_service.insert((
+                check.service_name.to_lowercase(),
+                key.0.clone(),
+                key.1.clone(),
+            ));
         }
-        let service = check.service_id.lower();
+        let service = check.service_id.to_lowercase();
         self.checks.insert(key.clone(), Arc::new(check));
         if let Some(before) = &before {
-            let old_service = before.service_id.lower();
+            let old_service = before.service_id.to_lowercase();
             if old_service != service {
                 self.rebuild_for(&key.0, &old_service);
             }
@@ -140,23 +144,23 @@ impl Catalog {
         before
     }
 
-    /// Takes a node away. Its services and checks must be gone already.
+    /// Removes a node. Its services and checks must have been removed before.
     pub(crate) fn remove_node(&mut self, node_lower: &Text) -> Option<Arc<Node>> {
         self.nodes.remove(node_lower)
     }
 
-    /// Takes a service away. Its checks must be gone already.
+    /// Removes a service. Its checks must have been removed before.
     pub(crate) fn remove_service(
         &mut self,
         node_lower: &Text,
         id_lower: &Text,
     ) -> Option<Arc<Service>> {
         let service = self.services.remove(&(node_lower.clone(), id_lower.clone()))?;
-        self.remove_instance(&(service.name.lower(), node_lower.clone(), id_lower.clone()));
+        self.remove_instance(&(service.name.to_lowercase(), node_lower.clone(), id_lower.clone()));
         Some(service)
     }
 
-    /// Takes a check away.
+    /// Removes a check.
     pub(crate) fn remove_check(
         &mut self,
         node_lower: &Text,
@@ -164,25 +168,29 @@ impl Catalog {
     ) -> Option<Arc<Check>> {
         let key = (node_lower.clone(), id_lower.clone());
         let check = self.checks.remove(&key)?;
-        self.unlist(&key, &check);
-        self.rebuild_for(node_lower, &check.service_id.lower());
+        self.unindex_check(&key, &check);
+        self.rebuild_for(node_lower, &check.service_id.to_lowercase());
         Some(check)
     }
 
-    fn unlist(&mut self, key: &Key, check: &Check) {
+    fn unindex_check(&mut self, key: &Key, check: &Check) {
         self.by_status.remove(&(check.status.clone(), key.0.clone(), key.1.clone()));
         if !check.service_name.is_empty() {
-            self.by_service.remove(&(check.service_name.lower(), key.0.clone(), key.1.clone()));
+            self.by_service.remove(&(
+                check.service_name.to_lowercase(),
+                key.0.clone(),
+                key.1.clone(),
+            ));
         }
     }
 
-    /// Replaces the instances that show checks of this service, or of the node if there is none.
+    /// Rebuilds the instances that a check of this service affects; all on the node if the service is empty.
     fn rebuild_for(&mut self, node_lower: &Text, service_lower: &Text) {
         let one = (!service_lower.is_empty()).then_some(service_lower);
         self.rebuild(node_lower, one);
     }
 
-    /// Replaces one instance of a node, or all.
+    /// Rebuilds one instance on a node, or all.
     fn rebuild(&mut self, node_lower: &Text, only: Option<&Text>) {
         if self.is_deferred {
             return;
@@ -204,113 +212,115 @@ impl Catalog {
         if affected.is_empty() {
             return;
         }
-        let is_lazy = self.crowd(node_lower) > CROWD;
+        let is_lazy = self.service_count(node_lower) > EAGER_SERVICES_MAX;
         let checks: Vec<Arc<Check>> = self.checks_of(node_lower).cloned().collect();
         for (id, service) in affected {
             let shown = checks
                 .iter()
-                .filter(|check| check.service_id.is_empty() || has_lower(&check.service_id, &id))
+                .filter(|check| check.service_id.is_empty() || eq_lowercase(&check.service_id, &id))
                 .cloned()
                 .collect();
-            let place = (service.name.lower(), node_lower.clone(), id);
+            let index_key = (service.name.to_lowercase(), node_lower.clone(), id);
             let mut row = InstanceRow::new(Arc::clone(&node), service, shown);
-            row.is_lazy = is_lazy;
-            self.insert_instance(place, row);
+            row.may_have_stale_node = is_lazy;
+            self.insert_instance(index_key, row);
         }
     }
 
-    /// Puts an instance in its place, and among the candidates if it is well enough.
-    fn insert_instance(&mut self, place: Listed, mut row: InstanceRow) {
-        let seat = self.instances.get(&place).and_then(|before| before.seat);
-        row.seat = match (seat, row.candidate()) {
+    /// Inserts an instance, and updates the list of healthy instances.
+    fn insert_instance(&mut self, index_key: IndexKey, mut row: InstanceRow) {
+        let seat = self.instances.get(&index_key).and_then(|before| before.healthy_index);
+        row.healthy_index = match (seat, row.healthy_instance()) {
             (Some(seat), Some(candidate)) => {
-                if let Some(seats) = self.candidates.get_mut(&place.0) {
+                if let Some(seats) = self.healthy.get_mut(&index_key.0) {
                     seats.set(seat, candidate);
                 }
                 Some(seat)
             }
             (Some(seat), None) => {
-                self.leave(&place.0, seat);
+                self.remove_healthy(&index_key.0, seat);
                 None
             }
             (None, Some(candidate)) => {
-                let seats = self.candidates.entry(place.0.clone()).or_default();
+                let seats = self.healthy.entry(index_key.0.clone()).or_default();
                 seats.push_back(candidate);
                 Some(seats.len() - 1)
             }
             (None, None) => None,
         };
-        self.instances.insert(place, row);
+        self.instances.insert(index_key, row);
     }
 
-    /// Takes an instance away.
-    fn remove_instance(&mut self, place: &Listed) {
+    /// Removes an instance.
+    fn remove_instance(&mut self, index_key: &IndexKey) {
         if self.is_deferred {
             return;
         }
-        if let Some(InstanceRow { seat: Some(seat), .. }) = self.instances.remove(place) {
-            self.leave(&place.0, seat);
+        if let Some(InstanceRow { healthy_index: Some(seat), .. }) =
+            self.instances.remove(index_key)
+        {
+            self.remove_healthy(&index_key.0, seat);
         }
     }
 
-    /// Takes a candidate from its seat, which the last one gets.
-    fn leave(&mut self, name: &Text, seat: usize) {
-        let Some(seats) = self.candidates.get_mut(name) else {
+    /// Removes a healthy instance from its list by moving the last one to its position.
+    fn remove_healthy(&mut self, name: &Text, seat: usize) {
+        let Some(seats) = self.healthy.get_mut(name) else {
             return;
         };
         let Some(last) = seats.pop_back() else {
             return;
         };
         if seats.is_empty() {
-            self.candidates.remove(name);
+            self.healthy.remove(name);
         } else if seat < seats.len() {
             let Instance { node, service, .. } = &*last.instance;
-            let moved = (name.clone(), node.name.lower(), service.id.lower());
+            let moved = (name.clone(), node.name.to_lowercase(), service.id.to_lowercase());
             seats.set(seat, last);
             if let Some(row) = self.instances.get_mut(&moved) {
-                row.seat = Some(seat);
+                row.healthy_index = Some(seat);
             }
         }
     }
 
-    /// How many services a node has, not counted far beyond [`CROWD`].
-    fn crowd(&self, node_lower: &Text) -> usize {
-        self.services_of(node_lower).take(CROWD + 2).count()
+    /// How many services a node has, not counted far beyond [`EAGER_SERVICES_MAX`].
+    fn service_count(&self, node_lower: &Text) -> usize {
+        self.services_of(node_lower).take(EAGER_SERVICES_MAX + 2).count()
     }
 
-    /// Changes the rows of all instances of a node.
+    /// Updates the rows of all instances on a node.
     fn update_instances(&mut self, node_lower: &Text, change: impl Fn(&mut InstanceRow)) {
         if self.is_deferred {
             return;
         }
-        let places: Vec<Listed> = self
+        let places: Vec<IndexKey> = self
             .services_of(node_lower)
-            .map(|(id, service)| (service.name.lower(), node_lower.clone(), id.clone()))
+            .map(|(id, service)| (service.name.to_lowercase(), node_lower.clone(), id.clone()))
             .collect();
-        for place in places {
-            if let Some(mut row) = self.instances.get(&place).cloned() {
+        for index_key in places {
+            if let Some(mut row) = self.instances.get(&index_key).cloned() {
                 change(&mut row);
-                self.insert_instance(place, row);
+                self.insert_instance(index_key, row);
             }
         }
     }
 
-    /// The node of this lower-cased name.
+    /// Returns the node with this lower-case name.
     pub(crate) fn node(&self, lower: &Text) -> Option<&Arc<Node>> {
         self.nodes.get(lower)
     }
 
-    /// All nodes, by lower-cased name.
+    /// Returns all nodes, sorted by lower-case name.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes.values()
     }
 
-    /// The service of these lower-cased names.
+    /// Returns the service with this lower-case node name and id.
     pub(crate) fn service(&self, node_lower: &Text, id_lower: &Text) -> Option<&Arc<Service>> {
         self.services.get(&(node_lower.clone(), id_lower.clone()))
     }
 
-    /// The services of a node with their lower-cased ids, in that order.
+    /// Returns the services on a node with their lower-case ids, sorted by id.
     pub(crate) fn services_of(
         &self,
         node_lower: &Text,
@@ -321,17 +331,17 @@ impl Catalog {
             .map(|((_, id), service)| (id, service))
     }
 
-    /// All services with the lower-cased names of their nodes, by node and id.
+    /// Returns all services with the lower-case names of their nodes, sorted by node and id.
     pub(crate) fn services(&self) -> impl Iterator<Item = (&Text, &Arc<Service>)> {
         self.services.iter().map(|((node, _), service)| (node, service))
     }
 
-    /// The check of these lower-cased names.
+    /// Returns the check with this lower-case node name and id.
     pub(crate) fn check(&self, node_lower: &Text, id_lower: &Text) -> Option<&Arc<Check>> {
         self.checks.get(&(node_lower.clone(), id_lower.clone()))
     }
 
-    /// The checks of a node and its services, by lower-cased id.
+    /// Returns the checks of a node and its services, sorted by lower-case id.
     pub(crate) fn checks_of(&self, node_lower: &Text) -> impl Iterator<Item = &Arc<Check>> {
         self.checks
             .range((node_lower.clone(), Text::default())..)
@@ -339,43 +349,43 @@ impl Catalog {
             .map(|(_, check)| check)
     }
 
-    /// All checks, by node and id.
+    /// Returns all checks, sorted by node and id.
     pub(crate) fn checks(&self) -> impl Iterator<Item = &Arc<Check>> {
         self.checks.values()
     }
 
-    /// All checks, by status first.
+    /// Returns all checks, sorted by status, node and id.
     pub(crate) fn checks_by_status(&self) -> impl Iterator<Item = &Arc<Check>> {
-        self.by_status.iter().map(|place| self.listed(place))
+        self.by_status.iter().map(|index_key| self.indexed_check(index_key))
     }
 
-    /// The checks of a status, by node and id.
+    /// Returns the checks with a status, sorted by node and id.
     pub(crate) fn checks_in(&self, status: &Text) -> impl Iterator<Item = &Arc<Check>> {
         self.by_status
             .range((status.clone(), Text::default(), Text::default())..)
             .take_while(move |(of, _, _)| of == status)
-            .map(|place| self.listed(place))
+            .map(|index_key| self.indexed_check(index_key))
     }
 
-    /// The checks of all services of a lower-cased name, by node and id.
+    /// Returns the checks of the services with a lower-case name, sorted by node and id.
     pub(crate) fn checks_of_service(&self, name_lower: &Text) -> impl Iterator<Item = &Arc<Check>> {
         self.by_service
             .range((name_lower.clone(), Text::default(), Text::default())..)
             .take_while(move |(of, _, _)| of == name_lower)
-            .map(|place| self.listed(place))
+            .map(|index_key| self.indexed_check(index_key))
     }
 
-    fn listed(&self, (_, node, id): &Listed) -> &Arc<Check> {
+    fn indexed_check(&self, (_, node, id): &IndexKey) -> &Arc<Check> {
         self.check(node, id).expect("the lists of checks hold only checks that exist")
     }
 
-    /// The instances of a service of a lower-cased name, by node and id.
+    /// Returns the instances of the service with a lower-case name, sorted by node and id.
     pub(crate) fn instances_of(&self, name_lower: &Text) -> impl Iterator<Item = InstanceRow> {
         self.instances
             .range((name_lower.clone(), Text::default(), Text::default())..)
             .take_while(move |((name, _, _), _)| name == name_lower)
             .map(|((_, node, _), row)| {
-                let newer = row.is_lazy.then(|| self.nodes.get(node)).flatten();
+                let newer = row.may_have_stale_node.then(|| self.nodes.get(node)).flatten();
                 match newer {
                     Some(node) if !Arc::ptr_eq(node, &row.instance.node) => row.with_node(node),
                     _ => row.clone(),
@@ -383,28 +393,35 @@ impl Catalog {
             })
     }
 
-    /// The instances of a service of a lower-cased name that are well enough, in no particular order.
-    pub(crate) fn candidates_of(&self, name_lower: &Text) -> Option<&Vector<Candidate>> {
-        self.candidates.get(name_lower)
+    /// Returns the healthy instances of the service with a lower-case name, in no particular order.
+    pub(crate) fn healthy_instances_of(
+        &self,
+        name_lower: &Text,
+    ) -> Option<&Vector<HealthyInstance>> {
+        self.healthy.get(name_lower)
     }
 
-    /// The node that a candidate is on, as it was last written.
-    pub(crate) fn node_of<'a>(&'a self, candidate: &'a Candidate) -> &'a Arc<Node> {
+    /// Returns the current version of a healthy instance's node.
+    pub(crate) fn node_of<'a>(&'a self, candidate: &'a HealthyInstance) -> &'a Arc<Node> {
         let node = &candidate.instance.node;
-        if candidate.is_lazy { self.nodes.get(&node.name.lower()).unwrap_or(node) } else { node }
+        if candidate.is_lazy {
+            self.nodes.get(&node.name.to_lowercase()).unwrap_or(node)
+        } else {
+            node
+        }
     }
 
-    /// A candidate with its node as it was last written.
-    pub(crate) fn instance_of(&self, candidate: &Candidate) -> Arc<Instance> {
+    /// Returns a healthy instance with the current version of its node.
+    pub(crate) fn instance_of(&self, candidate: &HealthyInstance) -> Arc<Instance> {
         let node = self.node_of(candidate);
         if Arc::ptr_eq(node, &candidate.instance.node) {
             Arc::clone(&candidate.instance)
         } else {
-            candidate.instance.on(node)
+            candidate.instance.with_node(node)
         }
     }
 
-    /// The services of all instances, by lower-cased service name, node and id.
+    /// Returns the services of all instances, sorted by lower-case service name, node and id.
     pub(crate) fn services_by_name(&self) -> impl Iterator<Item = &Arc<Service>> {
         self.instances.values().map(|row| &row.instance.service)
     }
@@ -419,38 +436,38 @@ impl InstanceRow {
             .max()
             .unwrap_or(0);
         let instance = Arc::new(Instance { node, service, checks, rendered: OnceLock::new() });
-        Self { instance, changed, is_lazy: false, seat: None }
+        Self { instance, changed, may_have_stale_node: false, healthy_index: None }
     }
 
-    /// As a candidate, unless a check is critical.
-    fn candidate(&self) -> Option<Candidate> {
+    /// Returns the entry for the list of healthy instances, unless a check is critical.
+    fn healthy_instance(&self) -> Option<HealthyInstance> {
         let checks = &self.instance.checks;
         let is_critical = checks.iter().any(|check| check.is_critical());
-        (!is_critical).then(|| Candidate {
+        (!is_critical).then(|| HealthyInstance {
             instance: Arc::clone(&self.instance),
             is_passing: checks.iter().all(|check| check.is_passing()),
-            is_lazy: self.is_lazy,
+            is_lazy: self.may_have_stale_node,
         })
     }
 
-    /// The same on another version of its node.
+    /// Returns a copy with an updated node.
     fn with_node(&self, node: &Arc<Node>) -> Self {
         let Instance { service, checks, .. } = &*self.instance;
         Self::new(Arc::clone(node), Arc::clone(service), checks.clone())
     }
 }
 
-/// Whether this is the lower-cased form of a text, without building that where it is plain to see.
-pub(crate) fn has_lower(text: &Text, lower: &Text) -> bool {
-    if text.is_ascii() { text.eq_ignore_ascii_case(lower) } else { text.lower() == *lower }
+/// Returns whether `lower` is the lower-case form of a text. It doesn't allocate for ASCII texts.
+pub(crate) fn eq_lowercase(text: &Text, lower: &Text) -> bool {
+    if text.is_ascii() { text.eq_ignore_ascii_case(lower) } else { text.to_lowercase() == *lower }
 }
 
-impl Change<'_> {
-    /// Writes a node, and with it a service and checks: all or nothing.
+impl Applier<'_> {
+    /// Registers a node, and with it a service and checks, atomically.
     pub(crate) fn register(&mut self, registration: &Registration) -> Result<(), Error> {
         self.check_registration(registration)?;
         self.write_node(&registration.node);
-        let node = registration.node.name.lower();
+        let node = registration.node.name.to_lowercase();
         if let Some(service) = &registration.service {
             self.write_service(&node, service);
         }
@@ -460,7 +477,7 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// Whether all of it can be written; nothing is, before that is known.
+    /// Checks that the whole registration is valid, before anything is written.
     fn check_registration(&self, registration: &Registration) -> Result<(), Error> {
         let Registration { node, service, checks } = registration;
         if node.name.is_empty() {
@@ -469,17 +486,17 @@ impl Change<'_> {
         if service.as_ref().is_some_and(|service| service.id.is_empty()) {
             return Err(Error::invalid("failed inserting service: missing primary index"));
         }
-        let node = node.name.lower();
-        let service = service.as_ref().map(|service| service.id.lower());
+        let node = node.name.to_lowercase();
+        let service = service.as_ref().map(|service| service.id.to_lowercase());
         for check in checks {
             if check.check_id.is_empty() {
                 return Err(Error::invalid("failed inserting check: missing primary index"));
             }
-            let check_node = node_of(registration, check).lower();
+            let check_node = node_of(registration, check).to_lowercase();
             if check_node != node && self.state.catalog.node(&check_node).is_none() {
                 return Err(Error::invalid("Missing node registration"));
             }
-            let wanted = check.service_id.lower();
+            let wanted = check.service_id.to_lowercase();
             let comes_along = check_node == node && service.as_ref() == Some(&wanted);
             if !wanted.is_empty()
                 && !comes_along
@@ -492,55 +509,55 @@ impl Change<'_> {
     }
 
     fn write_node(&mut self, node: &Node) {
-        let key = node.name.lower();
+        let key = node.name.to_lowercase();
         let before = self.state.catalog.node(&key).cloned();
         let node = Node {
             create_index: before.as_ref().map_or(self.index, |node| node.create_index),
             modify_index: self.index,
             ..node.clone()
         };
-        // Every registration writes the node's row, and most of them leave it as it was; only its own index moves then.
+        // Every registration writes the node. Most of them don't change it, apart from its modify index.
         let is_same = before.is_some_and(|before| {
             let mut as_before = node.clone();
             as_before.modify_index = before.modify_index;
             as_before == *before
         });
         self.state.catalog.insert_node(node);
-        self.wrote(Table::Nodes);
-        self.note(Kind::Node, &key);
-        self.wake_health_of_node(&key);
+        self.touch_table(Table::Nodes);
+        self.record_change(ChangeKind::Node, &key);
+        self.notify_node_health(&key);
         if !is_same {
             for name in self.service_names_on(&key) {
-                self.note(Kind::Instances, &name);
+                self.record_change(ChangeKind::Instances, &name);
             }
         }
     }
 
     fn write_service(&mut self, node_lower: &Text, service: &Service) {
-        let id = service.id.lower();
+        let id = service.id.to_lowercase();
         let before = self.state.catalog.service(node_lower, &id).cloned();
         let service = Service {
             create_index: before.as_ref().map_or(self.index, |service| service.create_index),
             modify_index: self.index,
             ..service.clone()
         };
-        let name = service.name.lower();
+        let name = service.name.to_lowercase();
         self.state.catalog.insert_service(node_lower, service);
-        self.wrote(Table::Services);
-        self.note(Kind::Node, node_lower);
-        self.note(Kind::Instances, &name);
-        if let Some(old_name) = before.map(|service| service.name.lower())
+        self.touch_table(Table::Services);
+        self.record_change(ChangeKind::Node, node_lower);
+        self.record_change(ChangeKind::Instances, &name);
+        if let Some(old_name) = before.map(|service| service.name.to_lowercase())
             && old_name != name
         {
-            self.note(Kind::Instances, &old_name);
-            self.deleted();
+            self.record_change(ChangeKind::Instances, &old_name);
+            self.record_deletion();
         }
     }
 
     fn write_check(&mut self, registration: &Registration, check: &Check) {
         let node = node_of(registration, check);
-        let node_lower = node.lower();
-        let id = check.check_id.lower();
+        let node_lower = node.to_lowercase();
+        let id = check.check_id.to_lowercase();
         let before = self.state.catalog.check(&node_lower, &id).cloned();
         let mut check = Check {
             node: node.clone(),
@@ -551,73 +568,75 @@ impl Change<'_> {
         if check.status.is_empty() {
             check.status = Text::from(CRITICAL);
         }
-        if let Some(service) = self.state.catalog.service(&node_lower, &check.service_id.lower()) {
+        if let Some(service) =
+            self.state.catalog.service(&node_lower, &check.service_id.to_lowercase())
+        {
             check.service_name = service.name.clone();
         }
         if let Some(before) = &before {
-            self.note_check(&node_lower, before);
-            if before.service_id.lower() != check.service_id.lower() {
-                self.note_check_gone(&node_lower, before);
+            self.record_check_change(&node_lower, before);
+            if before.service_id.to_lowercase() != check.service_id.to_lowercase() {
+                self.record_check_removal(&node_lower, before);
             }
         }
-        self.note_check(&node_lower, &check);
+        self.record_check_change(&node_lower, &check);
         let is_critical = check.is_critical();
         self.state.catalog.insert_check(check);
-        self.wrote(Table::Checks);
+        self.touch_table(Table::Checks);
         if is_critical {
-            // Whenever it is written critical, not only when it turns so: a session may have been made in between.
-            self.end_sessions_of_check(&node_lower, &id);
+            // Do this on every write of a critical check, not only when its status changes: a session may have been created in between.
+            self.destroy_sessions_of_check(&node_lower, &id);
         }
     }
 
-    /// Notes what is concerned by a check that is written or goes.
-    fn note_check(&mut self, node_lower: &Text, check: &Check) {
-        self.note(Kind::NodeChecks, node_lower);
-        self.note(Kind::Status, &check.status);
+    /// Records the changes that follow from writing or removing a check.
+    fn record_check_change(&mut self, node_lower: &Text, check: &Check) {
+        self.record_change(ChangeKind::NodeChecks, node_lower);
+        self.record_change(ChangeKind::Status, &check.status);
         if !check.service_name.is_empty() {
-            self.note(Kind::ServiceChecks, &check.service_name.lower());
+            self.record_change(ChangeKind::ServiceChecks, &check.service_name.to_lowercase());
         }
-        match self.service_checked(node_lower, check) {
-            Some(name) => self.wake(Kind::Health, &name),
-            None => self.wake_health_of_node(node_lower),
+        match self.checked_service(node_lower, check) {
+            Some(name) => self.notify(ChangeKind::Health, &name),
+            None => self.notify_node_health(node_lower),
         }
     }
 
-    /// Notes that services have lost a check: nothing that they show is as new as that.
-    fn note_check_gone(&mut self, node_lower: &Text, check: &Check) {
-        self.deleted();
-        match self.service_checked(node_lower, check) {
-            Some(name) => self.note(Kind::Health, &name),
+    /// Records that services have lost a check, since none of their remaining rows has that index.
+    fn record_check_removal(&mut self, node_lower: &Text, check: &Check) {
+        self.record_deletion();
+        match self.checked_service(node_lower, check) {
+            Some(name) => self.record_change(ChangeKind::Health, &name),
             None if check.service_id.is_empty() => {
                 for name in self.service_names_on(node_lower) {
-                    self.note(Kind::Health, &name);
+                    self.record_change(ChangeKind::Health, &name);
                 }
             }
             None => {}
         }
     }
 
-    /// The lower-cased name of the service that a check is about, if it is about one.
-    fn service_checked(&self, node_lower: &Text, check: &Check) -> Option<Text> {
-        let service = self.state.catalog.service(node_lower, &check.service_id.lower())?;
-        Some(service.name.lower())
+    /// Returns the lower-case name of the checked service; `None` for a check of the node.
+    fn checked_service(&self, node_lower: &Text, check: &Check) -> Option<Text> {
+        let service = self.state.catalog.service(node_lower, &check.service_id.to_lowercase())?;
+        Some(service.name.to_lowercase())
     }
 
     fn service_names_on(&self, node_lower: &Text) -> BTreeSet<Text> {
         self.state
             .catalog
             .services_of(node_lower)
-            .map(|(_, service)| service.name.lower())
+            .map(|(_, service)| service.name.to_lowercase())
             .collect()
     }
 
-    /// Removes a service, a check or a node, if it is there, with all that hangs on it.
+    /// Deregisters a service, a check or a node, if it exists, with everything that depends on it.
     pub(crate) fn deregister(&mut self, deregistration: &Deregistration) {
-        let node = deregistration.node.lower();
-        match &deregistration.what {
-            Deregister::Service(id) => self.remove_service(&node, &id.lower()),
-            Deregister::Check(id) => self.remove_check(&node, &id.lower()),
-            Deregister::Node => self.remove_node(&node),
+        let node = deregistration.node.to_lowercase();
+        match &deregistration.target {
+            DeregisterTarget::Service(id) => self.remove_service(&node, &id.to_lowercase()),
+            DeregisterTarget::Check(id) => self.remove_check(&node, &id.to_lowercase()),
+            DeregisterTarget::Node => self.remove_node(&node),
         }
     }
 
@@ -630,19 +649,23 @@ impl Change<'_> {
         for id in services {
             self.remove_service(node_lower, &id);
         }
-        let checks: Vec<Text> =
-            self.state.catalog.checks_of(node_lower).map(|check| check.check_id.lower()).collect();
+        let checks: Vec<Text> = self
+            .state
+            .catalog
+            .checks_of(node_lower)
+            .map(|check| check.check_id.to_lowercase())
+            .collect();
         for id in checks {
             self.remove_check(node_lower, &id);
         }
-        self.end_sessions_of_node(node_lower);
+        self.destroy_sessions_of_node(node_lower);
         if self.state.coordinates.remove(node_lower) {
-            self.wrote(Table::Coordinates);
+            self.touch_table(Table::Coordinates);
         }
         self.state.catalog.remove_node(node_lower);
-        self.wrote(Table::Nodes);
-        self.note(Kind::Node, node_lower);
-        self.deleted();
+        self.touch_table(Table::Nodes);
+        self.record_change(ChangeKind::Node, node_lower);
+        self.record_deletion();
     }
 
     fn remove_service(&mut self, node_lower: &Text, id_lower: &Text) {
@@ -653,34 +676,34 @@ impl Change<'_> {
             .state
             .catalog
             .checks_of(node_lower)
-            .filter(|check| check.service_id.lower() == *id_lower)
-            .map(|check| check.check_id.lower())
+            .filter(|check| check.service_id.to_lowercase() == *id_lower)
+            .map(|check| check.check_id.to_lowercase())
             .collect();
         for id in checks {
             self.remove_check(node_lower, &id);
         }
         self.state.catalog.remove_service(node_lower, id_lower);
-        self.wrote(Table::Services);
-        // The original moves this one even if the service had no checks.
-        self.wrote(Table::Checks);
-        self.note(Kind::Node, node_lower);
-        self.note(Kind::Instances, &service.name.lower());
-        self.deleted();
+        self.touch_table(Table::Services);
+        // The original updates this table's index even if the service had no checks.
+        self.touch_table(Table::Checks);
+        self.record_change(ChangeKind::Node, node_lower);
+        self.record_change(ChangeKind::Instances, &service.name.to_lowercase());
+        self.record_deletion();
     }
 
     fn remove_check(&mut self, node_lower: &Text, id_lower: &Text) {
         let Some(check) = self.state.catalog.check(node_lower, id_lower).cloned() else {
             return;
         };
-        self.note_check(node_lower, &check);
-        self.note_check_gone(node_lower, &check);
+        self.record_check_change(node_lower, &check);
+        self.record_check_removal(node_lower, &check);
         self.state.catalog.remove_check(node_lower, id_lower);
-        self.wrote(Table::Checks);
-        self.end_sessions_of_check(node_lower, id_lower);
+        self.touch_table(Table::Checks);
+        self.destroy_sessions_of_check(node_lower, id_lower);
     }
 }
 
-/// The node that a check is on: its own word, or else the node that is registered.
+/// Returns the name of a check's node, which defaults to the registered node.
 fn node_of<'a>(registration: &'a Registration, check: &'a Check) -> &'a Text {
     if check.node.is_empty() { &registration.node.name } else { &check.node }
 }

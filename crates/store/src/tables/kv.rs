@@ -1,12 +1,12 @@
-//! Keys and values.
+//! The table of keys and values.
 
 use imbl::OrdSet;
 use model::{
-    ApplyResult, Error, KvEntry, KvOp, KvParts, KvVerb, Reply, Text, TxnError, TxnOutcome,
-    TxnResult, Uuid, go_quoted,
+    ApplyResult, CommandResponse, Error, KvEntry, KvOp, KvParts, KvVerb, Text, TxnError,
+    TxnOutcome, TxnResult, Uuid, go_quoted,
 };
 
-use crate::apply::Change;
+use crate::apply::Applier;
 use crate::state::State;
 use crate::tables::Table;
 
@@ -15,16 +15,16 @@ use rows::Rows;
 mod part;
 mod rows;
 
-/// All keys, by key, and which of them each session holds.
+/// The entries by key, and the locked keys by session.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Kv {
     rows: Rows,
-    /// (session, key) of every locked key.
-    held: OrdSet<(Uuid, Text)>,
+    /// The locked keys, as (session, key).
+    locked: OrdSet<(Uuid, Text)>,
 }
 
 impl Kv {
-    /// Puts an entry in its place; what was there before comes back.
+    /// Inserts an entry. Returns the one that it replaces.
     pub(crate) fn insert(&mut self, entry: KvEntry) -> Option<KvEntry> {
         let session = entry.session();
         let locked = session.map(|id| (id, Text::from(entry.key())));
@@ -33,95 +33,95 @@ impl Kv {
             && Some(before) != session
             && let Some(old) = &old
         {
-            self.held.remove(&(before, Text::from(old.key())));
+            self.locked.remove(&(before, Text::from(old.key())));
         }
         if let Some(locked) = locked {
-            self.held.insert(locked);
+            self.locked.insert(locked);
         }
         old
     }
 
-    /// Takes an entry away.
+    /// Removes an entry.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<KvEntry> {
         let entry = self.rows.remove(key)?;
         if let Some(session) = entry.session() {
-            self.held.remove(&(session, Text::from(entry.key())));
+            self.locked.remove(&(session, Text::from(entry.key())));
         }
         Some(entry)
     }
 
-    /// The entry of this key.
+    /// Returns the entry with this key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&KvEntry> {
         self.rows.get(key)
     }
 
-    /// How many there are.
+    /// Returns the number of entries.
     pub(crate) fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// All entries, by key.
+    /// Returns all entries, sorted by key.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &KvEntry> {
         self.rows.iter()
     }
 
-    /// The entries whose keys begin so, by key.
-    pub(crate) fn under<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a KvEntry> {
+    /// Returns the entries with this key prefix, sorted by key.
+    pub(crate) fn with_prefix<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a KvEntry> {
         self.rows.from(prefix).take_while(move |entry| entry.key().starts_with(prefix))
     }
 
-    /// The keys that this session holds, by key.
-    pub(crate) fn held_by(&self, session: Uuid) -> impl Iterator<Item = &Text> {
-        self.held
+    /// Returns the keys that a session has locked, sorted.
+    pub(crate) fn locked_by(&self, session: Uuid) -> impl Iterator<Item = &Text> {
+        self.locked
             .range((session, Text::default())..)
             .take_while(move |(id, _)| *id == session)
             .map(|(_, key)| key)
     }
 }
 
-/// What a single operation comes to.
-enum Done {
-    /// It was done, and this is the entry now (none after a deletion).
-    Yes(Option<KvEntry>),
-    /// Its condition did not hold.
-    No,
+/// The outcome of a single operation.
+enum OpOutcome {
+    /// The operation was applied, with the resulting entry (`None` after a deletion).
+    Applied(Option<KvEntry>),
+    /// The operation's condition did not hold.
+    ConditionFailed,
 }
 
-impl Change<'_> {
-    /// One operation on a key.
+impl Applier<'_> {
+    /// Executes one operation on a key.
     pub(crate) fn kv(&mut self, op: &KvOp) -> ApplyResult {
         if !op.verb.is_write() {
-            return Err(Error::invalid("reading a key is not a command"));
+            return Err(Error::invalid("read operation in a write command"));
         }
-        if is_keyless(op) {
+        if lacks_key(op) {
             return Err(Error::invalid("Must provide key"));
         }
-        if self.is_delayed(op) {
-            return Ok(Reply::Applied(false));
+        if self.is_lock_delayed(op) {
+            return Ok(CommandResponse::Applied(false));
         }
         match self.write_key(op).map_err(Error::Invalid)? {
-            Done::Yes(_) => Ok(Reply::Applied(true)),
-            Done::No => Ok(Reply::Applied(false)),
+            OpOutcome::Applied(_) => Ok(CommandResponse::Applied(true)),
+            OpOutcome::ConditionFailed => Ok(CommandResponse::Applied(false)),
         }
     }
 
-    /// Several operations, all or none; each sees what those before it did.
+    /// Executes several operations atomically. Each sees the changes of the previous ones.
     pub(crate) fn txn(&mut self, ops: &[KvOp]) -> TxnOutcome {
         let mut outcome = TxnOutcome::default();
         for (op_index, op) in ops.iter().enumerate() {
-            if is_keyless(op) {
-                fail(&mut outcome, op_index, "Must provide key".to_owned());
-            } else if self.is_delayed(op) {
+            if lacks_key(op) {
+                push_error(&mut outcome, op_index, "Must provide key".to_owned());
+            } else if self.is_lock_delayed(op) {
                 let key = go_quoted(&op.key);
                 let what = format!("failed to lock key {key} due to lock delay");
-                fail(&mut outcome, op_index, what);
+                push_error(&mut outcome, op_index, what);
             }
         }
         if !outcome.errors.is_empty() {
-            // The original looks at all operations before it tries the first, and then says only this.
+            // Like the original, report only these errors if there are any, and execute nothing.
             return outcome;
         }
-        // Keeping the tables as they were shares them, and what is shared is copied when it is written: bulk loads, which cannot fail, go without.
+        // Keep the old tables for a rollback. Shared tables are copied on write, so transactions that can't fail, like bulk loads, skip this.
         let before = ops.iter().any(|op| can_fail(&op.verb)).then(|| {
             let State { kv, tombstones, indexes, .. } = &*self.state;
             (kv.clone(), tombstones.clone(), *indexes)
@@ -135,7 +135,7 @@ impl Change<'_> {
             };
             match done {
                 Ok(results) => outcome.results.extend(results),
-                Err(what) => fail(&mut outcome, op_index, what),
+                Err(what) => push_error(&mut outcome, op_index, what),
             }
         }
         if !outcome.errors.is_empty() {
@@ -145,44 +145,44 @@ impl Change<'_> {
                 self.state.tombstones = tombstones;
                 self.state.indexes = indexes;
             }
-            self.back_to(mark);
+            self.rollback_to(mark);
         }
         outcome
     }
 
     fn write_in_txn(&mut self, op: &KvOp) -> Result<Vec<TxnResult>, String> {
         match self.write_key(op)? {
-            Done::Yes(None) => Ok(Vec::new()),
-            Done::Yes(Some(entry)) => Ok(vec![TxnResult { entry, with_value: false }]),
-            Done::No => Err(refusal(op)),
+            OpOutcome::Applied(None) => Ok(Vec::new()),
+            OpOutcome::Applied(Some(entry)) => Ok(vec![TxnResult { entry, with_value: false }]),
+            OpOutcome::ConditionFailed => Err(condition_error(op)),
         }
     }
 
-    /// Whether it wants to lock a key that may not be locked yet.
-    fn is_delayed(&self, op: &KvOp) -> bool {
+    /// Returns whether the operation locks a key that has a lock-delay.
+    fn is_lock_delayed(&self, op: &KvOp) -> bool {
         matches!(op.verb, KvVerb::Lock(_)) && self.state.lock_delays.contains(&op.key)
     }
 
-    fn write_key(&mut self, op: &KvOp) -> Result<Done, String> {
+    fn write_key(&mut self, op: &KvOp) -> Result<OpOutcome, String> {
         let existing = self.state.kv.get(&op.key).map(KvEntry::parts);
         let modified = existing.map_or(0, |entry| entry.modify_index);
         let holder = existing.and_then(|entry| entry.session);
         let lock_index = existing.map_or(0, |entry| entry.lock_index);
-        // What is kept of an entry when it is written; the rest comes with the operation.
+        // The fields that a write keeps; the others come from the operation.
         let kept = KvParts {
             session: holder,
             create_index: existing.map_or(self.index, |entry| entry.create_index),
             ..KvParts::default()
         };
         match &op.verb {
-            // An absent key has the index 0.
-            KvVerb::Cas(index) if *index != modified => Ok(Done::No),
-            // The original stores the lock index that came with a plain write, which is 0, even while the key is locked.
+            // A key that doesn't exist has index 0.
+            KvVerb::Cas(index) if *index != modified => Ok(OpOutcome::ConditionFailed),
+            // Like the original, a plain write resets the lock index to 0, even while the key is locked.
             KvVerb::Set | KvVerb::Cas(_) => Ok(self.put(op, kept)),
             KvVerb::Lock(session) => {
                 let session = self.session_to_lock_with(session)?;
                 let lock_index = match holder {
-                    Some(other) if other != session => return Ok(Done::No),
+                    Some(other) if other != session => return Ok(OpOutcome::ConditionFailed),
                     Some(_) => lock_index,
                     None => lock_index.saturating_add(1),
                 };
@@ -194,28 +194,30 @@ impl Change<'_> {
                     return Err("missing session".to_owned());
                 }
                 if holder.is_none() || holder != model::parse_uuid(session) {
-                    return Ok(Done::No);
+                    return Ok(OpOutcome::ConditionFailed);
                 }
                 let unlocked = KvParts { session: None, lock_index, ..kept };
                 Ok(self.put(op, unlocked))
             }
-            KvVerb::DeleteCas(index) if existing.is_some() && *index != modified => Ok(Done::No),
+            KvVerb::DeleteCas(index) if existing.is_some() && *index != modified => {
+                Ok(OpOutcome::ConditionFailed)
+            }
             KvVerb::Delete | KvVerb::DeleteCas(_) => {
                 self.delete_key(&op.key);
-                Ok(Done::Yes(None))
+                Ok(OpOutcome::Applied(None))
             }
             KvVerb::DeleteTree => {
                 self.delete_tree(&op.key);
-                Ok(Done::Yes(None))
+                Ok(OpOutcome::Applied(None))
             }
-            // Whoever calls has kept these apart.
+            // The callers handle reads separately.
             KvVerb::Get | KvVerb::GetTree | KvVerb::CheckIndex(_) | KvVerb::CheckSession(_) => {
-                Ok(Done::No)
+                Ok(OpOutcome::ConditionFailed)
             }
         }
     }
 
-    /// The session that a lock names, which must exist.
+    /// Parses the session id of a lock operation. The session must exist.
     fn session_to_lock_with(&self, typed: &Text) -> Result<Uuid, String> {
         if typed.is_empty() {
             return Err("missing session".to_owned());
@@ -229,8 +231,8 @@ impl Change<'_> {
         Ok(id)
     }
 
-    /// Writes the key, value and flags of an operation, and the rest as it is given.
-    fn put(&mut self, op: &KvOp, rest: KvParts<'_>) -> Done {
+    /// Writes an entry with the key, value and flags of an operation, and the other fields from `rest`.
+    fn put(&mut self, op: &KvOp, rest: KvParts<'_>) -> OpOutcome {
         let entry = KvEntry::new(&KvParts {
             key: &op.key,
             value: &op.value,
@@ -239,52 +241,52 @@ impl Change<'_> {
             ..rest
         });
         self.put_entry(entry.clone());
-        Done::Yes(Some(entry))
+        OpOutcome::Applied(Some(entry))
     }
 
     fn put_entry(&mut self, entry: KvEntry) {
         self.state.kv.insert(entry.clone());
-        self.wrote(Table::Kvs);
-        self.wake_key(entry);
+        self.touch_table(Table::Kvs);
+        self.notify_key(entry);
     }
 
-    /// Removes a key, if it is there, and remembers that.
+    /// Deletes a key if it exists, and leaves a tombstone.
     pub(crate) fn delete_key(&mut self, key: &Text) {
         let Some(entry) = self.state.kv.remove(key) else {
             return;
         };
         self.state.tombstones.insert(key.clone(), self.index);
         self.wrote_deletions();
-        self.wake_key(entry);
+        self.notify_key(entry);
     }
 
     fn delete_tree(&mut self, prefix: &Text) {
-        let doomed: Vec<Text> =
-            self.state.kv.under(prefix).map(|entry| Text::from(entry.key())).collect();
-        if doomed.is_empty() {
+        let removed: Vec<Text> =
+            self.state.kv.with_prefix(prefix).map(|entry| Text::from(entry.key())).collect();
+        if removed.is_empty() {
             return;
         }
-        if doomed.len() == self.state.kv.len() {
+        if removed.len() == self.state.kv.len() {
             self.state.kv = Kv::default();
         } else {
-            for key in &doomed {
+            for key in &removed {
                 self.state.kv.remove(key);
             }
         }
-        for key in doomed {
+        for key in removed {
             self.state.tombstones.insert(key, self.index);
         }
         self.wrote_deletions();
-        self.wake_tree(prefix.clone());
+        self.notify_prefix(prefix.clone());
     }
 
     fn wrote_deletions(&mut self) {
-        self.wrote(Table::Kvs);
-        self.wrote(Table::Tombstones);
-        self.deleted();
+        self.touch_table(Table::Kvs);
+        self.touch_table(Table::Tombstones);
+        self.record_deletion();
     }
 
-    /// Unlocks a key whose session has ended; all else stays.
+    /// Releases the lock of a key whose session was destroyed.
     pub(crate) fn release_key(&mut self, key: &[u8]) {
         let Some(entry) = self.state.kv.get(key).cloned() else {
             return;
@@ -297,16 +299,16 @@ impl Change<'_> {
     }
 }
 
-fn fail(outcome: &mut TxnOutcome, op_index: usize, what: String) {
+fn push_error(outcome: &mut TxnOutcome, op_index: usize, what: String) {
     outcome.errors.push(TxnError { op_index, what });
 }
 
-/// Whether it lacks the key that it needs: only a deletion may mean all keys.
-fn is_keyless(op: &KvOp) -> bool {
+/// Returns whether a required key is missing. Only the deletion of a tree may have an empty one, for all keys.
+fn lacks_key(op: &KvOp) -> bool {
     op.key.is_empty() && op.verb != KvVerb::DeleteTree
 }
 
-/// Whether it may fail inside a transaction.
+/// Returns whether the operation can fail in a transaction.
 fn can_fail(verb: &KvVerb) -> bool {
     match verb {
         KvVerb::Set | KvVerb::Delete | KvVerb::DeleteTree | KvVerb::GetTree => false,
@@ -320,8 +322,8 @@ fn can_fail(verb: &KvVerb) -> bool {
     }
 }
 
-/// Why a write of a transaction was not done, as the original says it.
-fn refusal(op: &KvOp) -> String {
+/// Returns the original's error text for a write in a transaction whose condition did not hold.
+fn condition_error(op: &KvOp) -> String {
     let key = go_quoted(&op.key);
     match op.verb {
         KvVerb::Cas(_) => format!("failed to set key {key}, index is stale"),
@@ -340,12 +342,12 @@ fn refusal(op: &KvOp) -> String {
     }
 }
 
-/// Several operations that only read.
+/// Executes a read-only transaction.
 pub(crate) fn read_only_txn(kv: &Kv, ops: &[KvOp]) -> TxnOutcome {
     let mut outcome = TxnOutcome::default();
     for (op_index, op) in ops.iter().enumerate() {
-        if is_keyless(op) {
-            fail(&mut outcome, op_index, "Must provide key".to_owned());
+        if lacks_key(op) {
+            push_error(&mut outcome, op_index, "Must provide key".to_owned());
         }
     }
     if !outcome.errors.is_empty() {
@@ -354,7 +356,7 @@ pub(crate) fn read_only_txn(kv: &Kv, ops: &[KvOp]) -> TxnOutcome {
     for (op_index, op) in ops.iter().enumerate() {
         match read_in_txn(kv, op) {
             Ok(results) => outcome.results.extend(results),
-            Err(what) => fail(&mut outcome, op_index, what),
+            Err(what) => push_error(&mut outcome, op_index, what),
         }
     }
     if !outcome.errors.is_empty() {
@@ -363,14 +365,14 @@ pub(crate) fn read_only_txn(kv: &Kv, ops: &[KvOp]) -> TxnOutcome {
     outcome
 }
 
-/// An operation of a transaction that only reads.
+/// Executes a read operation of a transaction.
 fn read_in_txn(kv: &Kv, op: &KvOp) -> Result<Vec<TxnResult>, String> {
     let key = || go_quoted(&op.key);
     let entry = kv.get(&op.key);
     let (entry, with_value) = match &op.verb {
         KvVerb::GetTree => {
             return Ok(kv
-                .under(&op.key)
+                .with_prefix(&op.key)
                 .map(|entry| TxnResult { entry: entry.clone(), with_value: true })
                 .collect());
         }
@@ -410,7 +412,9 @@ fn read_in_txn(kv: &Kv, op: &KvOp) -> Result<Vec<TxnResult>, String> {
         | KvVerb::Unlock(_)
         | KvVerb::Delete
         | KvVerb::DeleteTree
-        | KvVerb::DeleteCas(_) => return Err(format!("key {} is written by a read", key())),
+        | KvVerb::DeleteCas(_) => {
+            return Err(format!("write operation on key {} in a read-only transaction", key()));
+        }
     };
     Ok(vec![TxnResult { entry: entry.clone(), with_value }])
 }

@@ -1,7 +1,7 @@
-//! The tables, in the order in which they are listed, saved and read about.
+//! The tables of the state.
 //!
-//! A table holds rows and the indexes over them and keeps the two in step; what a command does to several tables is in the `apply` part of the file of its subject.
-//! A new table is a file here, a field of [`State`](crate::state::State), and a line in [`Table`].
+//! A table consists of rows and the indexes over them. The commands on a table are in its file, in `impl Applier`, even if they change other tables, too.
+//! A new table is a file here, a field of [`State`](crate::state::State), and a variant of [`Table`].
 
 use model::Index;
 
@@ -14,7 +14,7 @@ pub(crate) mod query;
 pub(crate) mod session;
 pub(crate) mod tombstone;
 
-/// The tables that have an index of their own which users see.
+/// The tables whose last change the API shows as an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(crate) enum Table {
@@ -30,7 +30,7 @@ pub(crate) enum Table {
 }
 
 impl Table {
-    /// All of them; the position of each is its place in a checkpoint and must never change.
+    /// All tables. Their order is part of checkpoints and must never change.
     pub(crate) const ALL: [Self; 9] = [
         Self::Nodes,
         Self::Services,
@@ -44,28 +44,28 @@ impl Table {
     ];
 }
 
-/// When each table last changed.
+/// The index of the last change of each table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Indexes([Index; Table::ALL.len()]);
 
 impl Indexes {
-    /// When this table last changed; 0 for never.
+    /// Returns the index of the table's last change; 0 for never.
     pub(crate) fn get(&self, table: Table) -> Index {
         self.0[table as usize]
     }
 
-    /// Notes a change; an index never goes back.
+    /// Records a change. A lower index than the current one is ignored.
     pub(crate) fn raise(&mut self, table: Table, index: Index) {
         let slot = &mut self.0[table as usize];
         *slot = index.max(*slot);
     }
 
-    /// The latest change of any table.
+    /// Returns the index of the last change of any table.
     pub(crate) fn newest(&self) -> Index {
         self.max(&Table::ALL)
     }
 
-    /// The latest change of several tables.
+    /// Returns the index of the last change of these tables.
     pub(crate) fn max(&self, tables: &[Table]) -> Index {
         tables.iter().map(|table| self.get(*table)).max().unwrap_or(0)
     }

@@ -1,4 +1,4 @@
-//! Prepared queries.
+//! The table of prepared queries.
 
 use std::borrow::Cow;
 use std::ops::Bound;
@@ -6,47 +6,48 @@ use std::sync::{Arc, OnceLock};
 
 use imbl::{OrdMap, OrdSet};
 use model::{
-    ApplyResult, Error, PreparedQuery, QueryService, QuerySet, Reply, RestoreMode, Text, Uuid,
+    ApplyResult, CommandResponse, Error, PreparedQuery, QueryService, QuerySet, RestoreMode, Text,
+    Uuid,
 };
 
-use crate::apply::Change;
-use crate::changes::Kind;
-use crate::restore::replaces;
+use crate::apply::Applier;
+use crate::changes::ChangeKind;
+use crate::restore::deletes_missing;
 use crate::tables::Table;
 use crate::template::{Template, check_template};
 
-/// Queries by id, by name and by the session they end with.
+/// The queries by id, by name and by session.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Queries {
     rows: OrdMap<Uuid, Arc<Row>>,
-    /// Lower-cased name; those without one are not in it, unless they are templates (which then match every name).
+    /// The queries by lower-case name. Queries without a name are left out, unless they are templates, which match every name.
     by_name: OrdMap<Text, Uuid>,
-    /// The templates among them: each is for all names that begin with its own.
+    /// The templates in `by_name`. Each matches all names that start with its own.
     templates: OrdMap<Text, Uuid>,
-    /// (session, query).
+    /// The queries that are bound to a session, as (session, query).
     by_session: OrdSet<(Uuid, Uuid)>,
 }
 
-/// A query, and what it means if it is a template.
+/// A query with its compiled template.
 #[derive(Debug)]
 struct Row {
     query: Arc<PreparedQuery>,
-    /// Read when it is first asked for, so that a state with many templates is loaded as fast as any.
+    /// Compiled on first use, so that loading a state with many templates stays fast.
     template: OnceLock<Result<Template, Error>>,
 }
 
-/// A query as it stands for a name.
+/// A query that was resolved for a name.
 #[derive(Debug)]
-pub(crate) struct Resolved<'a> {
-    /// As it was defined.
+pub(crate) struct ResolvedQuery<'a> {
+    /// The definition.
     pub(crate) query: &'a Arc<PreparedQuery>,
-    /// What it asks, with everything filled in.
+    /// The service part, with template expressions evaluated.
     pub(crate) service: Cow<'a, QueryService>,
 }
 
-/// Under which name it is found, if under any.
+/// Returns the lower-case name under which the query can be found.
 fn name_lower(query: &PreparedQuery) -> Option<Text> {
-    query.is_ruled().then(|| query.name.lower())
+    query.is_acl_protected().then(|| query.name.to_lowercase())
 }
 
 fn is_template(query: &PreparedQuery) -> bool {
@@ -54,7 +55,7 @@ fn is_template(query: &PreparedQuery) -> bool {
 }
 
 impl Queries {
-    /// Puts a query in its place. The caller has seen to it that the name is free.
+    /// Inserts or replaces a query. Its name must be unused.
     pub(crate) fn insert(&mut self, query: PreparedQuery) {
         self.remove(query.id);
         if let Some(name) = name_lower(&query) {
@@ -70,7 +71,7 @@ impl Queries {
         self.rows.insert(row.query.id, Arc::new(row));
     }
 
-    /// Takes a query away.
+    /// Removes a query.
     pub(crate) fn remove(&mut self, id: Uuid) -> Option<Arc<PreparedQuery>> {
         let query = Arc::clone(&self.rows.remove(&id)?.query);
         if let Some(name) = name_lower(&query)
@@ -85,36 +86,36 @@ impl Queries {
         Some(query)
     }
 
-    /// The query of this id.
+    /// Returns the query with this id.
     pub(crate) fn get(&self, id: Uuid) -> Option<&Arc<PreparedQuery>> {
         self.rows.get(&id).map(|row| &row.query)
     }
 
-    /// The query of this name, without regard to case; of the empty name the template that matches all.
+    /// Returns the query with this name, ignoring case. The empty name belongs to the template that matches all names.
     pub(crate) fn by_name(&self, name: &Text) -> Option<&Arc<PreparedQuery>> {
-        self.get(*self.by_name.get(&name.lower())?)
+        self.get(*self.by_name.get(&name.to_lowercase())?)
     }
 
-    /// All of them, by id.
+    /// Returns all queries, sorted by id.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<PreparedQuery>> {
         self.rows.values().map(|row| &row.query)
     }
 
-    /// The query that an id or a name stands for, as it was defined.
+    /// Returns the definition of the query for an id or a name.
     pub(crate) fn find(&self, asked: &Text) -> Option<&Arc<PreparedQuery>> {
         self.row(asked).map(|row| &row.query)
     }
 
-    /// The same with what a template leaves open filled in.
+    /// Returns the query for an id or a name, with template expressions evaluated.
     ///
     /// # Errors
-    /// [`Error::NotFound`] if nothing has this id or name, and [`Error::Invalid`] if it is a template that can't be filled in from it.
-    pub(crate) fn resolve(&self, asked: &Text) -> Result<Resolved<'_>, Error> {
+    /// [`Error::NotFound`] if there is no such query, and [`Error::Invalid`] if a template can't be evaluated for the name.
+    pub(crate) fn resolve(&self, asked: &Text) -> Result<ResolvedQuery<'_>, Error> {
         let row = (self.row(asked)).ok_or_else(|| Error::NotFound("Query not found".to_owned()))?;
         let query = &row.query;
         if !is_template(query) {
             let service = Cow::Borrowed(&query.service);
-            return Ok(Resolved { query, service });
+            return Ok(ResolvedQuery { query, service });
         }
         if self.by_id(asked).is_some() {
             return Err(Error::invalid(
@@ -125,19 +126,19 @@ impl Queries {
         let template = row.template.get_or_init(compile).as_ref();
         let template = template.map_err(Error::clone)?;
         let service = Cow::Owned(template.render(asked)?);
-        Ok(Resolved { query, service })
+        Ok(ResolvedQuery { query, service })
     }
 
-    /// By id if it looks like one, else by name, else the template whose name is the longest beginning of this one.
+    /// Finds a query by id, then by name, then the template whose name is the longest prefix of the requested one.
     fn row(&self, asked: &Text) -> Option<&Arc<Row>> {
-        // The template without a name is for every name but none.
+        // The template with an empty name matches all names except the empty one.
         if asked.is_empty() {
             return None;
         }
         if let Some(row) = self.by_id(asked) {
             return Some(row);
         }
-        let name = asked.lower();
+        let name = asked.to_lowercase();
         let named = self.by_name.get(&name);
         self.rows.get(named.or_else(|| self.template_for(&name))?)
     }
@@ -146,7 +147,7 @@ impl Queries {
         self.rows.get(&model::parse_uuid(asked)?)
     }
 
-    /// Looks at no template that doesn't begin as the name does but at the last before each of those that could.
+    /// Finds the template whose name is the longest prefix of `name_lower`, with one lookup per candidate length.
     fn template_for(&self, name_lower: &Text) -> Option<&Uuid> {
         let mut beginning: &[u8] = name_lower;
         loop {
@@ -155,14 +156,14 @@ impl Queries {
             if beginning.starts_with(last) {
                 return Some(id);
             }
-            // It stands before the beginning and is none of it, so whatever begins it stands no farther than where they part.
+            // `last` sorts before the name but isn't a prefix of it. So a matching template is at most as long as their common prefix.
             let alike = beginning.iter().zip(last.iter());
             let shared = alike.take_while(|(one, other)| one == other).count();
             beginning = &beginning[..shared];
         }
     }
 
-    /// The queries that end with a session, by id.
+    /// Returns the ids of the queries that are bound to a session, sorted.
     pub(crate) fn of_session(&self, session: Uuid) -> impl Iterator<Item = Uuid> {
         self.by_session
             .range((session, Uuid::nil())..)
@@ -171,12 +172,12 @@ impl Queries {
     }
 }
 
-impl Change<'_> {
-    /// Creates a query, or replaces one that is there.
+impl Applier<'_> {
+    /// Creates or updates a query.
     pub(crate) fn set_query(&mut self, set: QuerySet) -> ApplyResult {
         let QuerySet { mut query, create } = set;
         if query.id.is_nil() {
-            return Err(Error::invalid("a query needs an id"));
+            return Err(Error::invalid("missing query id"));
         }
         let existing = self.state.queries.get(query.id);
         if existing.is_none() && !create {
@@ -186,21 +187,21 @@ impl Change<'_> {
         self.check_query(&query)?;
         let id = query.id;
         self.put_query(query);
-        Ok(Reply::Id(Text::from(id.to_string())))
+        Ok(CommandResponse::Id(Text::from(id.to_string())))
     }
 
-    /// Writes the queries that a snapshot has and removes those it lacks, if it replaces.
+    /// Writes the queries of a snapshot. With [`RestoreMode::Replace`], deletes the others.
     ///
-    /// A query that ends with its session has ended if there is none, so it is left out.
+    /// Queries that are bound to a session that doesn't exist are left out.
     pub(crate) fn restore_queries(
         &mut self,
         loaded: &Queries,
         mode: RestoreMode,
     ) -> Result<(), Error> {
-        if replaces(mode) {
+        if deletes_missing(mode) {
             let rows = self.state.queries.iter().map(|query| query.id);
-            let doomed: Vec<Uuid> = rows.filter(|id| loaded.get(*id).is_none()).collect();
-            for id in doomed {
+            let removed: Vec<Uuid> = rows.filter(|id| loaded.get(*id).is_none()).collect();
+            for id in removed {
                 self.remove_query(id);
             }
         }
@@ -220,7 +221,7 @@ impl Change<'_> {
                 changed.push(wanted);
             }
         }
-        // Names may have changed hands between them.
+        // Remove all changed queries first, since they may have exchanged names.
         for query in &changed {
             self.state.queries.remove(query.id);
         }
@@ -238,11 +239,11 @@ impl Change<'_> {
         query.modify_index = self.index;
         let id = query.id;
         self.state.queries.insert(query);
-        self.wrote(Table::Queries);
-        self.wake(Kind::Query, id.as_bytes());
+        self.touch_table(Table::Queries);
+        self.notify(ChangeKind::Query, id.as_bytes());
     }
 
-    /// Whether its name is free, its session exists and its template compiles.
+    /// Checks that the name is unused, the session exists and the template is valid.
     fn check_query(&self, query: &PreparedQuery) -> Result<(), Error> {
         let queries = &self.state.queries;
         let named = queries.by_name(&query.name).filter(|other| other.id != query.id);
@@ -269,22 +270,22 @@ impl Change<'_> {
         Ok(check_template(query)?)
     }
 
-    /// Removes a query, which must be there.
+    /// Deletes a query, which must exist.
     pub(crate) fn delete_query(&mut self, id: Uuid) -> ApplyResult {
         if !self.remove_query(id) {
             return Err(no_such_query(id));
         }
-        Ok(Reply::Nothing)
+        Ok(CommandResponse::Nothing)
     }
 
-    /// Removes a query; whether it was there.
+    /// Deletes a query. Returns whether it existed.
     pub(crate) fn remove_query(&mut self, id: Uuid) -> bool {
         if self.state.queries.remove(id).is_none() {
             return false;
         }
-        self.wrote(Table::Queries);
-        self.note(Kind::Query, id.as_bytes());
-        self.deleted();
+        self.touch_table(Table::Queries);
+        self.record_change(ChangeKind::Query, id.as_bytes());
+        self.record_deletion();
         true
     }
 }

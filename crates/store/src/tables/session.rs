@@ -1,63 +1,63 @@
-//! Sessions, and what they are bound to.
+//! The table of sessions.
 
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use model::{
-    ApplyResult, Behavior, Error, LOCK_DELAY_MAX, Reply, RestoreMode, Session, Text, Uuid,
-    go_quoted,
+    ApplyResult, Behavior, CommandResponse, Error, LOCK_DELAY_MAX, RestoreMode, Session, Text,
+    Uuid, go_quoted,
 };
 
-use crate::apply::{Change, Effect};
-use crate::changes::Kind;
-use crate::restore::replaces;
+use crate::apply::{Applier, Effect};
+use crate::changes::ChangeKind;
+use crate::restore::deletes_missing;
 use crate::tables::Table;
 use crate::tables::lock_delay::Delay;
 
-/// Sessions by id, by node and by the checks that end them.
+/// The sessions by id, by node and by check.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sessions {
     rows: OrdMap<Uuid, Arc<Session>>,
-    /// (lower-cased node, session).
+    /// The sessions by node, as (lower-case node name, session).
     by_node: OrdSet<(Text, Uuid)>,
-    /// (lower-cased node, lower-cased check id, session).
+    /// The sessions by check, as (lower-case node name, lower-case check id, session).
     by_check: OrdSet<(Text, Text, Uuid)>,
 }
 
 impl Sessions {
-    /// Puts a session in its place, indexes and all.
+    /// Inserts or replaces a session.
     pub(crate) fn insert(&mut self, session: Session) {
         self.remove(session.id);
-        let node = session.node.lower();
+        let node = session.node.to_lowercase();
         for check in &session.checks {
-            self.by_check.insert((node.clone(), check.lower(), session.id));
+            self.by_check.insert((node.clone(), check.to_lowercase(), session.id));
         }
         self.by_node.insert((node, session.id));
         self.rows.insert(session.id, Arc::new(session));
     }
 
-    /// Takes a session away.
+    /// Removes a session.
     pub(crate) fn remove(&mut self, id: Uuid) -> Option<Arc<Session>> {
         let session = self.rows.remove(&id)?;
-        let node = session.node.lower();
+        let node = session.node.to_lowercase();
         for check in &session.checks {
-            self.by_check.remove(&(node.clone(), check.lower(), id));
+            self.by_check.remove(&(node.clone(), check.to_lowercase(), id));
         }
         self.by_node.remove(&(node, id));
         Some(session)
     }
 
-    /// The session of this id.
+    /// Returns the session with this id.
     pub(crate) fn get(&self, id: Uuid) -> Option<&Arc<Session>> {
         self.rows.get(&id)
     }
 
-    /// All of them, by id.
+    /// Returns all sessions, sorted by id.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Session>> {
         self.rows.values()
     }
 
-    /// The sessions of a node, by id.
+    /// Returns the ids of a node's sessions, sorted.
     pub(crate) fn of_node(&self, node_lower: &Text) -> impl Iterator<Item = Uuid> {
         self.by_node
             .range((node_lower.clone(), Uuid::nil())..)
@@ -65,7 +65,7 @@ impl Sessions {
             .map(|(_, id)| *id)
     }
 
-    /// The sessions that a check ends, by id.
+    /// Returns the ids of the sessions that are bound to a check, sorted.
     pub(crate) fn of_check(
         &self,
         node_lower: &Text,
@@ -78,24 +78,24 @@ impl Sessions {
     }
 }
 
-impl Change<'_> {
+impl Applier<'_> {
     /// Creates a session.
     pub(crate) fn create_session(&mut self, mut session: Session) -> ApplyResult {
         if session.id.is_nil() {
-            return Err(Error::invalid("a session needs an id"));
+            return Err(Error::invalid("missing session id"));
         }
         if self.state.sessions.get(session.id).is_some() {
-            return Err(Error::invalid(format!("session {} exists", session.id)));
+            return Err(Error::invalid(format!("session {} already exists", session.id)));
         }
         if session.node.is_empty() {
             return Err(Error::invalid("Must provide Node"));
         }
-        let node = session.node.lower();
+        let node = session.node.to_lowercase();
         if self.state.catalog.node(&node).is_none() {
             return Err(Error::invalid("Missing node registration"));
         }
         for id in &session.checks {
-            let Some(check) = self.state.catalog.check(&node, &id.lower()) else {
+            let Some(check) = self.state.catalog.check(&node, &id.to_lowercase()) else {
                 return Err(Error::invalid(format!("Missing check '{id}' registration")));
             };
             if check.is_critical() {
@@ -106,29 +106,31 @@ impl Change<'_> {
         session.modify_index = self.index;
         let id = session.id;
         self.state.sessions.insert(session);
-        self.wrote(Table::Sessions);
-        self.wake(Kind::Session, id.as_bytes());
-        self.note(Kind::NodeSessions, &node);
-        self.effect(Effect::SessionCreated { id });
-        Ok(Reply::Id(Text::from(id.to_string())))
+        self.touch_table(Table::Sessions);
+        self.notify(ChangeKind::Session, id.as_bytes());
+        self.record_change(ChangeKind::NodeSessions, &node);
+        self.push_effect(Effect::SessionCreated { id });
+        Ok(CommandResponse::Id(Text::from(id.to_string())))
     }
 
-    /// Ends a session with all that hangs on it: its keys are released or removed and cannot be locked for a while, its queries go.
-    pub(crate) fn end_session(&mut self, id: Uuid) {
+    /// Destroys a session: releases or deletes its keys, starts their lock-delay, and deletes its prepared queries.
+    pub(crate) fn destroy_session(&mut self, id: Uuid) {
         let Some(session) = self.state.sessions.remove(id) else {
             return;
         };
-        self.wrote(Table::Sessions);
-        self.note(Kind::Session, id.as_bytes());
-        self.note(Kind::NodeSessions, &session.node.lower());
-        self.effect(Effect::SessionEnded { id });
-        self.deleted();
+        self.touch_table(Table::Sessions);
+        self.record_change(ChangeKind::Session, id.as_bytes());
+        self.record_change(ChangeKind::NodeSessions, &session.node.to_lowercase());
+        self.push_effect(Effect::SessionDestroyed { id });
+        self.record_deletion();
 
-        let keys: Vec<Text> = self.state.kv.held_by(id).cloned().collect();
-        let delay = delay_ms(&session)
-            .map(|span_ms| Delay::Waiting { since: self.state.log_index, span_ms });
+        let keys: Vec<Text> = self.state.kv.locked_by(id).cloned().collect();
+        let delay = lock_delay_ms(&session).map(|span_ms| Delay::Pending {
+            log_index: self.state.log_index,
+            duration_ms: span_ms,
+        });
         if delay.is_some() && !keys.is_empty() {
-            self.effect(Effect::KeysDelayed);
+            self.push_effect(Effect::LockDelaysPending);
         }
         for key in keys {
             match session.behavior {
@@ -146,19 +148,19 @@ impl Change<'_> {
         }
     }
 
-    /// Writes the sessions that a snapshot has and ends those it lacks, if it replaces.
+    /// Creates the sessions of a snapshot. With [`RestoreMode::Replace`], destroys the others.
     ///
-    /// A session needs its node and its checks, as when it was created: without them nothing would ever end it.
+    /// The node and checks of a session must exist, as for a new session. Otherwise nothing would ever destroy it.
     pub(crate) fn restore_sessions(
         &mut self,
         loaded: &Sessions,
         mode: RestoreMode,
     ) -> Result<(), Error> {
-        if replaces(mode) {
+        if deletes_missing(mode) {
             let rows = self.state.sessions.iter().map(|session| session.id);
-            let doomed: Vec<Uuid> = rows.filter(|id| loaded.get(*id).is_none()).collect();
-            for id in doomed {
-                self.end_session(id);
+            let removed: Vec<Uuid> = rows.filter(|id| loaded.get(*id).is_none()).collect();
+            for id in removed {
+                self.destroy_session(id);
             }
         }
         for session in loaded.iter() {
@@ -172,8 +174,8 @@ impl Change<'_> {
                 if as_before == **before {
                     continue;
                 }
-                // One that was bound to something else was another one.
-                self.end_session(id);
+                // A session with other properties is a different one, so the current one is destroyed.
+                self.destroy_session(id);
             }
             let created = self.create_session((**session).clone());
             created.map_err(|why| {
@@ -186,32 +188,32 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// Ends a session whose time is up, if no other leader has begun since that was found.
+    /// Destroys a session whose TTL has expired, unless a new term has started since.
     pub(crate) fn expire_session(&mut self, id: Uuid, term: u64) {
         if self.state.term == term {
-            self.end_session(id);
+            self.destroy_session(id);
         }
     }
 
-    /// Ends the sessions that are bound to a check.
-    pub(crate) fn end_sessions_of_check(&mut self, node_lower: &Text, check_lower: &Text) {
+    /// Destroys the sessions that are bound to a check.
+    pub(crate) fn destroy_sessions_of_check(&mut self, node_lower: &Text, check_lower: &Text) {
         let bound: Vec<Uuid> = self.state.sessions.of_check(node_lower, check_lower).collect();
         for id in bound {
-            self.end_session(id);
+            self.destroy_session(id);
         }
     }
 
-    /// Ends the sessions of a node that goes.
-    pub(crate) fn end_sessions_of_node(&mut self, node_lower: &Text) {
+    /// Destroys the sessions of a node that is deregistered.
+    pub(crate) fn destroy_sessions_of_node(&mut self, node_lower: &Text) {
         let bound: Vec<Uuid> = self.state.sessions.of_node(node_lower).collect();
         for id in bound {
-            self.end_session(id);
+            self.destroy_session(id);
         }
     }
 }
 
-/// How long the keys of a session stay locked away, in milliseconds; `None` if not at all.
-fn delay_ms(session: &Session) -> Option<u64> {
+/// Returns the effective lock-delay of a session, in milliseconds; `None` if it has none.
+fn lock_delay_ms(session: &Session) -> Option<u64> {
     let delay = u64::try_from(session.lock_delay.min(LOCK_DELAY_MAX.0)).ok()?;
     (delay > 0).then(|| delay.div_ceil(1_000_000))
 }

@@ -1,25 +1,25 @@
-//! The language between `${` and `}`.
+//! The expression language between `${` and `}`.
 
 use model::Text;
 
-/// How deeply expressions may be nested.
+/// The maximum nesting depth of expressions.
 const NESTING_MAX: usize = 50;
 
 const NESTING: &str = "expression nests too deeply";
 
-/// A text, cut into what stands as it is and what is filled in.
+/// A text with expressions, split into segments.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Parts(Vec<Part>);
+pub(crate) struct Interpolated(Vec<Segment>);
 
 #[derive(Debug, Clone, PartialEq)]
-enum Part {
-    Plain(Vec<u8>),
-    Filled(Expression),
+enum Segment {
+    Literal(Vec<u8>),
+    Expression(Expression),
 }
 
 #[derive(Debug, Clone, PartialEq)]
 enum Expression {
-    Text(Parts),
+    Text(Interpolated),
     Int(i64),
     Float(f64),
     Variable(String),
@@ -37,35 +37,35 @@ enum Operator {
     Remainder,
 }
 
-/// What expressions may ask about.
+/// The values of the variables in expressions.
 #[derive(Debug)]
-pub(super) struct Facts<'a> {
+pub(super) struct NameVariables<'a> {
     pub(super) full: &'a [u8],
     pub(super) prefix: &'a [u8],
     pub(super) suffix: &'a [u8],
-    /// What the groups of the regular expression found; the first is the whole.
+    /// The groups of the regular expression's match; the first is the whole match.
     pub(super) groups: &'a [&'a [u8]],
 }
 
-/// Why a text can't be read.
+/// The error of parsing a text.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("1:{column}: {problem}")]
-pub(crate) struct Malformed {
-    /// In bytes, from 1.
+pub(crate) struct SyntaxError {
+    /// The column in bytes, counted from 1.
     column: usize,
     problem: &'static str,
 }
 
-impl Malformed {
-    /// Whether it may be sound, only nested more deeply than what is read here.
-    pub(super) fn is_too_much(&self) -> bool {
+impl SyntaxError {
+    /// Returns whether the text exceeds the nesting limit. It may be valid otherwise.
+    pub(super) fn is_too_large(&self) -> bool {
         self.problem == NESTING
     }
 }
 
-/// Why a text can't be filled in.
+/// The error of evaluating a text.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Unknown {
+pub(crate) enum EvalError {
     #[error("unknown variable accessed: {0}")]
     Variable(String),
     #[error("unknown function called: {0}")]
@@ -80,99 +80,99 @@ pub(crate) enum Unknown {
     NotText,
 }
 
-/// Reads a text.
-pub(super) fn parse(text: &[u8]) -> Result<Parts, Malformed> {
-    let mut reader = Reader { bytes: text, at: 0, depth: 0 };
-    let parts = reader.parts(false)?;
+/// Parses a text.
+pub(super) fn parse(text: &[u8]) -> Result<Interpolated, SyntaxError> {
+    let mut reader = Parser { bytes: text, position: 0, depth: 0 };
+    let parts = reader.interpolated(false)?;
     Ok(parts)
 }
 
-struct Reader<'a> {
+struct Parser<'a> {
     bytes: &'a [u8],
-    at: usize,
+    position: usize,
     depth: usize,
 }
 
-impl Reader<'_> {
+impl Parser<'_> {
     fn rest(&self) -> &[u8] {
-        &self.bytes[self.at..]
+        &self.bytes[self.position..]
     }
 
-    fn malformed(&self, problem: &'static str) -> Malformed {
-        Malformed { column: self.at + 1, problem }
+    fn error(&self, problem: &'static str) -> SyntaxError {
+        SyntaxError { column: self.position + 1, problem }
     }
 
-    /// Up to the end, or up to the closing quote, which is taken.
-    fn parts(&mut self, quoted: bool) -> Result<Parts, Malformed> {
+    /// Parses segments up to the end, or up to and including the closing quote.
+    fn interpolated(&mut self, quoted: bool) -> Result<Interpolated, SyntaxError> {
         let mut parts = Vec::new();
         let mut plain = Vec::new();
         loop {
             match *self.rest() {
-                [] if quoted => return Err(self.malformed("expected closing quote")),
+                [] if quoted => return Err(self.error("expected closing quote")),
                 [] => break,
                 [b'"', ..] if quoted => {
-                    self.at += 1;
+                    self.position += 1;
                     break;
                 }
                 [b'$', b'$', ..] => {
                     plain.push(b'$');
-                    self.at += 2;
+                    self.position += 2;
                 }
                 [b'$', b'{', ..] => {
                     if !plain.is_empty() {
-                        parts.push(Part::Plain(std::mem::take(&mut plain)));
+                        parts.push(Segment::Literal(std::mem::take(&mut plain)));
                     }
-                    self.at += 2;
+                    self.position += 2;
                     let expression = self.expression()?;
                     self.expect(b'}', "expected \"}\"")?;
-                    parts.push(Part::Filled(expression));
+                    parts.push(Segment::Expression(expression));
                 }
-                // Others stand for themselves, backslash included.
+                // Other escape sequences are literal, including the backslash.
                 [b'\\', escaped @ (b'n' | b'\\' | b'"'), ..] if quoted => {
                     plain.push(if escaped == b'n' { b'\n' } else { escaped });
-                    self.at += 2;
+                    self.position += 2;
                 }
                 [byte, ..] => {
                     plain.push(byte);
-                    self.at += 1;
+                    self.position += 1;
                 }
             }
         }
         if !plain.is_empty() {
-            parts.push(Part::Plain(plain));
+            parts.push(Segment::Literal(plain));
         }
-        Ok(Parts(parts))
+        Ok(Interpolated(parts))
     }
 
     fn skip_blanks(&mut self) {
         while self.rest().first().is_some_and(u8::is_ascii_whitespace) {
-            self.at += 1;
+            self.position += 1;
         }
     }
 
-    fn take(&mut self, byte: u8) -> bool {
+    fn consume(&mut self, byte: u8) -> bool {
         self.skip_blanks();
         let there = self.rest().first() == Some(&byte);
-        self.at += usize::from(there);
+        self.position += usize::from(there);
         there
     }
 
-    fn expect(&mut self, byte: u8, problem: &'static str) -> Result<(), Malformed> {
-        if self.take(byte) { Ok(()) } else { Err(self.malformed(problem)) }
+    fn expect(&mut self, byte: u8, problem: &'static str) -> Result<(), SyntaxError> {
+        if self.consume(byte) { Ok(()) } else { Err(self.error(problem)) }
     }
 
-    fn expression(&mut self) -> Result<Expression, Malformed> {
+    fn expression(&mut self) -> Result<Expression, SyntaxError> {
         self.depth += 1;
         if self.depth > NESTING_MAX {
-            return Err(self.malformed(NESTING));
+            return Err(self.error(NESTING));
         }
         let sum = self.sum();
         self.depth -= 1;
         sum
     }
 
-    /// From the left to the right, whatever the signs are: the original knows no multiplication before addition.
-    fn sum(&mut self) -> Result<Expression, Malformed> {
+    /// Parses arithmetic from left to right: as in the original, all operators have the same precedence.
+    fn sum(&mut self) -> Result<Expression, SyntaxError> {
         const OPERATORS: [(u8, Operator); 5] = [
             (b'+', Operator::Add),
             (b'-', Operator::Subtract),
@@ -182,48 +182,48 @@ impl Reader<'_> {
         ];
         let first = self.term()?;
         let mut others = Vec::new();
-        while let Some((_, operator)) = OPERATORS.iter().find(|(sign, _)| self.take(*sign)) {
+        while let Some((_, operator)) = OPERATORS.iter().find(|(sign, _)| self.consume(*sign)) {
             others.push((*operator, self.term()?));
         }
         Ok(if others.is_empty() { first } else { Expression::Arithmetic(Box::new(first), others) })
     }
 
-    fn term(&mut self) -> Result<Expression, Malformed> {
+    fn term(&mut self) -> Result<Expression, SyntaxError> {
         self.skip_blanks();
         match *self.rest() {
             [b'"', ..] => {
                 self.nested(|reader| {
                     let mut texts = Vec::new();
-                    // Several that follow each other are one.
-                    while reader.take(b'"') {
-                        texts.append(&mut reader.parts(true)?.0);
+                    // Adjacent strings are concatenated.
+                    while reader.consume(b'"') {
+                        texts.append(&mut reader.interpolated(true)?.0);
                     }
-                    Ok(Expression::Text(Parts(texts)))
+                    Ok(Expression::Text(Interpolated(texts)))
                 })
             }
             [b'(', ..] => {
-                self.at += 1;
+                self.position += 1;
                 let inner = self.expression()?;
                 self.expect(b')', "expected \")\"")?;
                 Ok(inner)
             }
             [b'-', ..] => {
-                self.at += 1;
+                self.position += 1;
                 self.nested(|reader| Ok(Expression::Negative(Box::new(reader.term()?))))
             }
             [first, ..] if first.is_ascii_digit() => self.number(),
             [first, ..] if is_letter(first) => {
                 let name = self.name();
-                if !self.take(b'(') {
+                if !self.consume(b'(') {
                     return Ok(Expression::Variable(name));
                 }
                 let mut arguments = Vec::new();
-                // A comma in front of the first one is passed over.
-                let _ = self.take(b',');
-                if !self.take(b')') {
+                // A comma before the first argument is ignored.
+                let _ = self.consume(b',');
+                if !self.consume(b')') {
                     loop {
                         arguments.push(self.expression()?);
-                        if !self.take(b',') {
+                        if !self.consume(b',') {
                             break;
                         }
                     }
@@ -231,52 +231,52 @@ impl Reader<'_> {
                 }
                 Ok(Expression::Call(name, arguments))
             }
-            _ => Err(self.malformed("expected expression")),
+            _ => Err(self.error("expected expression")),
         }
     }
 
     fn nested(
         &mut self,
-        inner: impl Fn(&mut Self) -> Result<Expression, Malformed>,
-    ) -> Result<Expression, Malformed> {
+        inner: impl Fn(&mut Self) -> Result<Expression, SyntaxError>,
+    ) -> Result<Expression, SyntaxError> {
         self.depth += 1;
         if self.depth > NESTING_MAX {
-            return Err(self.malformed(NESTING));
+            return Err(self.error(NESTING));
         }
         let expression = inner(self);
         self.depth -= 1;
         expression
     }
 
-    fn number(&mut self) -> Result<Expression, Malformed> {
+    fn number(&mut self) -> Result<Expression, SyntaxError> {
         let part = |byte: &u8| byte.is_ascii_digit() || *byte == b'.';
         let len = self.rest().iter().take_while(|byte| part(byte)).count();
         let digits = String::from_utf8_lossy(&self.rest()[..len]).into_owned();
         let number = if digits.contains('.') {
             digits.parse().ok().map(Expression::Float)
         } else {
-            // A zero in front makes it octal.
+            // A leading zero means octal.
             let base = if digits.starts_with('0') { 8 } else { 10 };
             i64::from_str_radix(&digits, base).ok().map(Expression::Int)
         };
-        let number = number.ok_or_else(|| self.malformed("invalid number"))?;
-        self.at += len;
+        let number = number.ok_or_else(|| self.error("invalid number"))?;
+        self.position += len;
         Ok(number)
     }
 
-    /// A minus within a name belongs to the name: subtraction needs blanks around it.
+    /// Parses a name, which may contain a minus. So subtraction after a name needs a space.
     fn name(&mut self) -> String {
         let part = |byte: u8| {
             is_letter(byte) || byte.is_ascii_digit() || matches!(byte, b'.' | b'_' | b'-')
         };
         let len = self.rest().iter().take_while(|byte| part(**byte)).count();
         let name = String::from_utf8_lossy(&self.rest()[..len]).into_owned();
-        self.at += len;
+        self.position += len;
         name
     }
 }
 
-/// Letters outside of ASCII count, without a closer look.
+/// Returns whether a byte is an ASCII letter or part of any non-ASCII character.
 fn is_letter(byte: u8) -> bool {
     byte.is_ascii_alphabetic() || !byte.is_ascii()
 }
@@ -287,25 +287,25 @@ enum Value {
     Float(f64),
 }
 
-impl Parts {
-    /// The text with everything filled in.
-    pub(super) fn fill(&self, facts: &Facts<'_>) -> Result<Text, Unknown> {
-        // Alone, an expression keeps its own kind, and only a text will do.
-        if let [Part::Filled(only)] = self.0.as_slice() {
+impl Interpolated {
+    /// Evaluates all expressions and returns the resulting text.
+    pub(super) fn evaluate(&self, facts: &NameVariables<'_>) -> Result<Text, EvalError> {
+        // A single expression keeps its type, and the result must be a string.
+        if let [Segment::Expression(only)] = self.0.as_slice() {
             return match only.evaluate(facts)? {
                 Value::Text(text) => Ok(Text::from(text)),
-                Value::Int(_) | Value::Float(_) => Err(Unknown::NotText),
+                Value::Int(_) | Value::Float(_) => Err(EvalError::NotText),
             };
         }
         Ok(Text::from(self.join(facts)?))
     }
 
-    fn join(&self, facts: &Facts<'_>) -> Result<Vec<u8>, Unknown> {
+    fn join(&self, facts: &NameVariables<'_>) -> Result<Vec<u8>, EvalError> {
         let mut text = Vec::new();
         for part in &self.0 {
             match part {
-                Part::Plain(plain) => text.extend_from_slice(plain),
-                Part::Filled(expression) => {
+                Segment::Literal(plain) => text.extend_from_slice(plain),
+                Segment::Expression(expression) => {
                     text.extend_from_slice(&expression.evaluate(facts)?.into_text());
                 }
             }
@@ -315,7 +315,7 @@ impl Parts {
 }
 
 impl Expression {
-    fn evaluate(&self, facts: &Facts<'_>) -> Result<Value, Unknown> {
+    fn evaluate(&self, facts: &NameVariables<'_>) -> Result<Value, EvalError> {
         Ok(match self {
             Self::Text(parts) => Value::Text(parts.join(facts)?),
             Self::Int(number) => Value::Int(*number),
@@ -325,19 +325,19 @@ impl Expression {
                     "name.full" => facts.full,
                     "name.prefix" => facts.prefix,
                     "name.suffix" => facts.suffix,
-                    _ => return Err(Unknown::Variable(name.clone())),
+                    _ => return Err(EvalError::Variable(name.clone())),
                 }
                 .to_vec(),
             ),
             Self::Call(name, arguments) => {
                 if name != "match" {
-                    return Err(Unknown::Function(name.clone()));
+                    return Err(EvalError::Function(name.clone()));
                 }
                 let [which] = arguments.as_slice() else {
-                    return Err(Unknown::Arguments(arguments.len()));
+                    return Err(EvalError::Arguments(arguments.len()));
                 };
                 let which = which.evaluate(facts)?.into_int()?;
-                // A group that isn't there is empty: a template must not fail when it is asked.
+                // A missing group is empty, so that a template doesn't fail for some names.
                 let group = usize::try_from(which)
                     .ok()
                     .and_then(|which| facts.groups.get(which))
@@ -362,11 +362,11 @@ impl Expression {
 }
 
 impl Operator {
-    fn apply(self, left: Value, right: Value) -> Result<Value, Unknown> {
+    fn apply(self, left: Value, right: Value) -> Result<Value, EvalError> {
         if let (Value::Int(left), Value::Int(right)) = (&left, &right) {
             let (left, right) = (*left, *right);
             if right == 0 && matches!(self, Self::Divide | Self::Remainder) {
-                return Err(Unknown::DivideByZero);
+                return Err(EvalError::DivideByZero);
             }
             return Ok(Value::Int(match self {
                 Self::Add => left.wrapping_add(right),
@@ -396,8 +396,8 @@ impl Value {
         }
     }
 
-    /// A text that spells a number counts as one.
-    fn into_number(self) -> Result<Self, Unknown> {
+    /// Converts a string that contains a number.
+    fn into_number(self) -> Result<Self, EvalError> {
         let Self::Text(text) = self else {
             return Ok(self);
         };
@@ -407,26 +407,26 @@ impl Value {
         }
         match text.parse() {
             Ok(number) => Ok(Self::Float(number)),
-            Err(_) => Err(Unknown::Number(text.into_owned())),
+            Err(_) => Err(EvalError::Number(text.into_owned())),
         }
     }
 
-    fn into_int(self) -> Result<i64, Unknown> {
+    fn into_int(self) -> Result<i64, EvalError> {
         match self.into_number()? {
             Self::Int(number) => Ok(number),
-            // Towards zero, and what is out of range to its end.
-            #[expect(clippy::cast_possible_truncation, reason = "that is what is meant")]
+            // Rounds towards zero and saturates.
+            #[expect(clippy::cast_possible_truncation, reason = "truncation is intended")]
             Self::Float(number) => Ok(number as i64),
-            Self::Text(text) => Err(Unknown::Number(String::from_utf8_lossy(&text).into_owned())),
+            Self::Text(text) => Err(EvalError::Number(String::from_utf8_lossy(&text).into_owned())),
         }
     }
 
-    fn into_float(self) -> Result<f64, Unknown> {
+    fn into_float(self) -> Result<f64, EvalError> {
         match self.into_number()? {
-            #[expect(clippy::cast_precision_loss, reason = "that is what is meant")]
+            #[expect(clippy::cast_precision_loss, reason = "the loss of precision is accepted")]
             Self::Int(number) => Ok(number as f64),
             Self::Float(number) => Ok(number),
-            Self::Text(text) => Err(Unknown::Number(String::from_utf8_lossy(&text).into_owned())),
+            Self::Text(text) => Err(EvalError::Number(String::from_utf8_lossy(&text).into_owned())),
         }
     }
 }

@@ -12,7 +12,7 @@ fn query(name: &str, regexp: &str, service: &str) -> PreparedQuery {
 }
 
 #[test]
-fn fills_in() {
+fn evaluates_expressions() {
     for (regexp, text, name, expected) in [
         ("", "plain", "geo-x", "plain"),
         ("", "${name.full}", "geo-x", "geo-x"),
@@ -48,7 +48,7 @@ fn fills_in() {
 }
 
 #[test]
-fn fills_in_every_text() {
+fn evaluates_every_text() {
     let mut query = query("", "^(.*)$", "a-${match(1)}");
     let text = Text::from("b-${match(1)}");
     query.service.near = text.clone();
@@ -64,7 +64,7 @@ fn fills_in_every_text() {
 }
 
 #[test]
-fn refuses() {
+fn rejects_invalid_templates() {
     let mut unknown_kind = query("x", "", "y");
     unknown_kind.template.kind = Text::from("nope");
     let mut bad_tag = query("x", "", "y");
@@ -101,7 +101,7 @@ fn refuses() {
 }
 
 #[test]
-fn is_bounded() {
+fn rejects_deep_nesting() {
     for (open, close) in [("(", ")"), ("-", ""), ("\"${", "}\""), ("match(", ")")] {
         let text = format!("${{{}1{}}}", open.repeat(10_000), close.repeat(10_000));
         assert!(check_template(&query("x", "", &text)).is_err(), "{open}");
@@ -109,7 +109,7 @@ fn is_bounded() {
 }
 
 #[test]
-fn queries_that_are_none_pass() {
+fn accepts_queries_without_template() {
     let mut query = query("x", "(", "${");
     query.template.kind = Text::default();
     check_template(&query).unwrap();

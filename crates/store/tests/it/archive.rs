@@ -1,4 +1,4 @@
-//! Real snapshots, in and out: what the original wrote comes back, by the index rules of a restore, in the dialect that it reads.
+//! Round trips of the original's snapshots: restore index rules and its msgpack dialect.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use model::{Command, KvList, RestoreBegin, RestoreChunk, RestoreCommit, Text, Uuid};
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
-use store::archive::{self, Chunks, Kind, Loader, StateError, Unknown, Verified};
-use store::{Read, Store, View, Watch};
+use store::archive::{self, Chunks, Loader, RecordKind, StateError, UnknownRecords, Verified};
+use store::{Read, Store, View, WatchSet};
 
 use crate::decode::{Decoded, decode_state};
 
@@ -32,16 +32,16 @@ pub(crate) fn fixture(name: &str) -> Vec<u8> {
 pub(crate) fn restore(
     store: &mut Store,
     state: &[u8],
-    unknown: Unknown,
+    unknown: UnknownRecords,
 ) -> Result<Verified, StateError> {
     restore_at(store, state, unknown, 0)
 }
 
-/// The same where the archive's metadata names an index too.
+/// Like [`restore`], with the index from the archive's metadata.
 fn restore_at(
     store: &mut Store,
     state: &[u8],
-    unknown: Unknown,
+    unknown: UnknownRecords,
     snapshot_index: u64,
 ) -> Result<Verified, StateError> {
     let verified = archive::verify(state, unknown)?;
@@ -50,7 +50,7 @@ fn restore_at(
     let mut log_index = store.freeze().log_index();
     let mut apply = |store: &mut Store, command| {
         log_index += 1;
-        let entry = model::Entry { at_ms: 1, command };
+        let entry = model::LogEntry { at_ms: 1, command };
         store.apply(log_index, 1, entry).result.unwrap();
     };
     apply(
@@ -82,7 +82,7 @@ pub(crate) fn restored(state: &[u8]) -> View {
 
 pub(crate) fn restored_at(state: &[u8], snapshot_index: u64) -> View {
     let mut store = Store::new();
-    restore_at(&mut store, state, Unknown::Skip, snapshot_index).unwrap();
+    restore_at(&mut store, state, UnknownRecords::Skip, snapshot_index).unwrap();
     store.freeze()
 }
 
@@ -94,19 +94,19 @@ pub(crate) fn written(view: &View) -> Vec<u8> {
     state
 }
 
-/// The records that are to come out where these went in.
+/// Returns the records that a save should produce after restoring `state`.
 fn after_restore(state: &[u8]) -> (u64, Vec<Decoded>) {
     let (header, records) = decode_state(state);
     let last_index = header["LastIndex"].as_u64().unwrap();
     let expected = records
         .into_iter()
-        .filter(|record| Kind::from_byte(record.kind).is_some())
+        .filter(|record| RecordKind::from_byte(record.kind).is_some())
         .map(|mut record| {
-            if record.kind == Kind::Register.byte() {
+            if record.kind == RecordKind::Register.byte() {
                 let row = record.object.as_object_mut().unwrap();
                 register_after_restore(row, last_index);
             }
-            if record.kind == Kind::Query.byte() {
+            if record.kind == RecordKind::Query.byte() {
                 let row = record.object.as_object_mut().unwrap();
                 let service = row["Service"].as_object_mut().unwrap();
                 keep(
@@ -174,7 +174,7 @@ fn register_after_restore(row: &mut Map<String, Value>, last_index: u64) {
     }
 }
 
-/// Of a later release's fields we know some, and write them where they are set.
+/// Keeps the fields in `always`, and the later releases' fields in `if_set` unless they are empty.
 fn keep(row: &mut Map<String, Value>, always: &[&str], if_set: &[&str]) {
     for field in always {
         assert!(row.contains_key(*field), "{field}");
@@ -186,7 +186,7 @@ fn keep(row: &mut Map<String, Value>, always: &[&str], if_set: &[&str]) {
 }
 
 #[test]
-fn real_snapshots_come_back() {
+fn real_snapshots_round_trip() {
     for name in
         ["empty.snap", "full-0.7.1.snap", "three-servers.snap", "large-10k.snap", "from-1.4.0.snap"]
     {
@@ -194,20 +194,20 @@ fn real_snapshots_come_back() {
         let ours = written(&restored(&original));
         let (last_index, expected) = after_restore(&original);
         let (header, records) = decode_state(&ours);
-        // The header names the highest index of any table, and tables may have lost theirs to the rule.
+        // The header holds the highest table index, which a restore may lower.
         assert!(header["LastIndex"].as_u64().unwrap() <= last_index, "{name}");
         assert_eq!(records.len(), expected.len(), "{name}");
         for (ours, theirs) in records.iter().zip(&expected) {
             assert_eq!(ours, theirs, "{name}");
         }
-        // Nothing is left to change.
+        // A second round trip changes nothing.
         assert_eq!(written(&restored(&ours)), ours, "{name}");
     }
 }
 
-/// Old-dialect strings, sorted keys: byte for byte what the original wrote, but for what a restore changes.
+/// Records that a restore leaves unchanged match the original's bytes: raw strings, sorted keys.
 #[test]
-fn the_dialect_is_the_original_s() {
+fn the_encoding_matches_the_original() {
     let original = fixture("full-0.7.1.snap");
     let ours = written(&restored(&original));
     let (_, theirs) = decode_state(&original);
@@ -262,12 +262,12 @@ fn rounded(value: Value) -> Value {
 #[test]
 fn later_types_are_refused_or_skipped_and_counted() {
     let state = fixture("from-1.4.0.snap");
-    let error = archive::verify(&state[..], Unknown::Refuse).unwrap_err();
+    let error = archive::verify(&state[..], UnknownRecords::Refuse).unwrap_err();
     assert_eq!(
         error.to_string(),
         "Unrecognized msg type: [17] (record 12, type ACLToken, at byte 4641)"
     );
-    let verified = archive::verify(&state[..], Unknown::Skip).unwrap();
+    let verified = archive::verify(&state[..], UnknownRecords::Skip).unwrap();
     let skipped: BTreeMap<String, u64> = verified
         .skipped
         .iter()
@@ -291,13 +291,13 @@ fn later_types_are_refused_or_skipped_and_counted() {
 
 fn keys(view: &View) -> Vec<String> {
     let list = KvList { prefix: Text::default() };
-    let entries = list.read(view, &mut Watch::default()).answer;
+    let entries = list.read(view, &mut WatchSet::default()).response;
     entries.iter().map(|entry| String::from_utf8_lossy(entry.key()).into_owned()).collect()
 }
 
-/// Every small archive beside the fixtures, as far as its state is concerned.
+/// Each edge-case fixture is accepted or rejected as observed on Consul 0.7.1.
 #[test]
-fn edges_go_as_observed() {
+fn edge_cases_match_the_original() {
     let observed = fs::read_to_string(fixtures().join("edge/observed-0.7.1.json")).unwrap();
     let observed: BTreeMap<String, Value> = serde_json::from_str(&observed).unwrap();
     let mut seen = BTreeMap::new();
@@ -307,31 +307,31 @@ fn edges_go_as_observed() {
         let unpacked = wire::archive::unpack(fs::File::open(path).unwrap(), &mut state);
         let group = name.split('-').next().unwrap().to_owned();
         if unpacked.is_err() {
-            // The container is refused: no matter of ours, but it must be one that is to be.
+            // The container is not this crate's concern, but its rejection must be expected.
             let on_purpose = ["accept-cut-gzip-trailer", "accept-junk-after-gzip"];
             assert!(group == "reject" || on_purpose.contains(&name.as_str()), "{name}");
             continue;
         }
         *seen.entry(group.clone()).or_insert(0) += 1;
         let mut store = Store::new();
-        let result = restore(&mut store, &state, Unknown::Refuse);
+        let result = restore(&mut store, &state, UnknownRecords::Refuse);
         if group == "crash" {
             let error = result.unwrap_err().to_string();
             assert!(keys(&store.freeze()).is_empty());
-            let (_, said) = observed["panic"][0]
+            let (_, message) = observed["panic"][0]
                 .as_str()
                 .unwrap()
                 .rsplit_once("failed to restore snapshot ")
                 .unwrap();
-            let (_, said) = said.split_once(": ").unwrap();
+            let (_, message) = message.split_once(": ").unwrap();
             let expected = match name.as_str() {
-                // The position says what the text of the original doesn't.
+                // Our errors add the position, which the original's lack.
                 "crash-state-empty" => "unexpected EOF (in the header)",
                 "crash-state-truncated" | "crash-trailing-byte" => "unexpected EOF (record ",
                 "crash-value-is-array" => {
                     "failed decoding: expected an unsigned integer, found an array (0x91) at byte "
                 }
-                _ => said,
+                _ => message,
             };
             assert!(error.starts_with(expected), "{name}: {error}");
             assert!(error.contains("record ") || name == "crash-state-empty", "{name}: {error}");
@@ -348,8 +348,8 @@ fn edges_go_as_observed() {
     assert!(seen["crash"] >= 11 && seen["accept"] >= 17, "{seen:?}");
 }
 
-/// A record by hand: what the original takes, though it never writes it.
-fn records(records: &[(Kind, Value)]) -> Vec<u8> {
+/// Builds a state from records, including forms that the original reads but never writes.
+fn records(records: &[(RecordKind, Value)]) -> Vec<u8> {
     let mut state = Vec::new();
     crate::decode::encode(&mut state, &json!({"LastIndex": 9}));
     for (kind, object) in records {
@@ -360,7 +360,7 @@ fn records(records: &[(Kind, Value)]) -> Vec<u8> {
 }
 
 #[test]
-fn takes_what_the_original_takes() {
+fn accepts_the_records_that_the_original_accepts() {
     let node = json!({"Node": "N", "Address": "a"});
     let combined = json!({
         "Node": "N", "Address": "a",
@@ -371,46 +371,49 @@ fn takes_what_the_original_takes() {
     let as_array = json!([3, "by-place", 7, "value", "", 4, 5]);
     let session = "00000000-0000-0000-0000-00000000000a";
     let state = records(&[
-        (Kind::Kvs, as_array),
-        (Kind::Kvs, json!({"Key": "held", "Session": session, "ModifyIndex": 6, "Value": "v"})),
+        (RecordKind::Kvs, as_array),
         (
-            Kind::Session,
+            RecordKind::Kvs,
+            json!({"Key": "held", "Session": session, "ModifyIndex": 6, "Value": "v"}),
+        ),
+        (
+            RecordKind::Session,
             json!({"ID": session, "Node": "n", "Checks": ["c1"], "Behavior": "delete", "ModifyIndex": 5}),
         ),
-        (Kind::Tombstone, json!({"Key": "gone", "ModifyIndex": 7})),
+        (RecordKind::Tombstone, json!({"Key": "gone", "ModifyIndex": 7})),
         (
-            Kind::Coordinates,
+            RecordKind::Coordinates,
             json!([{"Node": "N", "Coord": {"Vec": [1.5]}}, {"Node": "other", "Coord": null}]),
         ),
-        (Kind::Register, node),
-        (Kind::Register, combined),
+        (RecordKind::Register, node),
+        (RecordKind::Register, combined),
     ]);
     let (_, out) = decode_state(&written(&restored(&state)));
-    let of = |kind: Kind| -> Vec<&Value> {
+    let of = |kind: RecordKind| -> Vec<&Value> {
         out.iter()
             .filter(|record| record.kind == kind.byte())
             .map(|record| &record.object)
             .collect()
     };
-    let registers = of(Kind::Register);
+    let registers = of(RecordKind::Register);
     assert_eq!(registers.len(), 4);
     assert_eq!(registers[2]["Check"]["ServiceName"], "web");
     assert_eq!(registers[2]["Check"]["Status"], "critical");
     assert_eq!(registers[3]["Check"]["ModifyIndex"], 9);
     // The critical check came after the session, and ended it, and with it the key.
-    assert!(of(Kind::Session).is_empty());
-    let kvs = of(Kind::Kvs);
+    assert!(of(RecordKind::Session).is_empty());
+    let kvs = of(RecordKind::Kvs);
     assert_eq!(kvs.len(), 1);
     assert_eq!(
         *kvs[0],
         json!({"CreateIndex": 4, "Flags": 7, "Key": "by-place", "LockIndex": 3, "ModifyIndex": 5, "Session": "", "Value": "value"})
     );
-    assert_eq!(of(Kind::Tombstone).len(), 2);
-    assert_eq!(of(Kind::Coordinates).len(), 2);
+    assert_eq!(of(RecordKind::Tombstone).len(), 2);
+    assert_eq!(of(RecordKind::Coordinates).len(), 2);
 }
 
 #[test]
-fn takes_structs_by_place_and_what_came_later() {
+fn accepts_positional_structs_and_newer_fields() {
     let id = "00000000-0000-0000-0000-00000000000a";
     let node =
         json!(["dc1", "N", "addr", {"lan": "l"}, ["S", "web", ["t"], "", 80, true, 3, 4], null]);
@@ -419,7 +422,7 @@ fn takes_structs_by_place_and_what_came_later() {
         "NodeChecks": ["serfHealth", "both"],
         "ServiceChecks": [{"ID": "service:1", "Namespace": "default"}],
     });
-    let state = records(&[(Kind::Register, node), (Kind::Session, later)]);
+    let state = records(&[(RecordKind::Register, node), (RecordKind::Session, later)]);
     let (_, out) = decode_state(&written(&restored(&state)));
     assert_eq!(out.len(), 3);
     assert_eq!(out[1].object["TaggedAddresses"], json!({"lan": "l"}));
@@ -432,127 +435,130 @@ fn takes_structs_by_place_and_what_came_later() {
 }
 
 #[test]
-fn refuses_with_the_record_named() {
+fn errors_name_the_invalid_record() {
     let uuid = "00000000-0000-0000-0000-00000000000a";
     let other = "00000000-0000-0000-0000-00000000000b";
     for (given, expected) in [
         (
-            vec![(Kind::Kvs, json!({}))],
+            vec![(RecordKind::Kvs, json!({}))],
             "failed inserting kvs entry: object missing primary index (record 1, type KVS, at byte 25)",
         ),
         (
-            vec![(Kind::Kvs, Value::Null)],
+            vec![(RecordKind::Kvs, Value::Null)],
             "failed inserting kvs entry: object missing primary index",
         ),
         (
-            vec![(Kind::Kvs, json!({"Key": "k", "Session": "x"}))],
+            vec![(RecordKind::Kvs, json!({"Key": "k", "Session": "x"}))],
             "failed inserting kvs entry: failed to build index 'session': UUID must be 36 characters",
         ),
         (
-            vec![(Kind::Kvs, json!({"Key": "k", "ModifyIndex": u64::MAX}))],
-            "failed inserting kvs entry: index 18446744073709551615 is beyond all that can be",
+            vec![(RecordKind::Kvs, json!({"Key": "k", "ModifyIndex": u64::MAX}))],
+            "failed inserting kvs entry: index 18446744073709551615 is too large",
         ),
         (
-            vec![(Kind::Kvs, json!({"Key": "k", "Flags": -1}))],
+            vec![(RecordKind::Kvs, json!({"Key": "k", "Flags": -1}))],
             "failed decoding: expected an unsigned integer, found -1",
         ),
         (
-            vec![(Kind::Kvs, json!({"Key": "k", "Flags": 1.5}))],
+            vec![(RecordKind::Kvs, json!({"Key": "k", "Flags": 1.5}))],
             "failed decoding: expected an unsigned integer, found a float",
         ),
         (
-            vec![(Kind::Tombstone, json!({}))],
+            vec![(RecordKind::Tombstone, json!({}))],
             "failed restoring tombstone: object missing primary index",
         ),
         (
-            vec![(Kind::Session, json!({}))],
+            vec![(RecordKind::Session, json!({}))],
             "failed inserting session: object missing primary index",
         ),
         (
-            vec![(Kind::Session, json!({"ID": uuid, "Behavior": "x"}))],
+            vec![(RecordKind::Session, json!({"ID": uuid, "Behavior": "x"}))],
             "failed inserting session: Invalid session behavior: x",
         ),
         (
-            vec![(Kind::Session, json!({"ID": uuid, "Checks": ["c"]}))],
+            vec![(RecordKind::Session, json!({"ID": uuid, "Checks": ["c"]}))],
             "failed inserting session check: object missing primary index",
         ),
         (
-            vec![(Kind::Acl, json!({"Name": "x"}))],
+            vec![(RecordKind::Acl, json!({"Name": "x"}))],
             "failed restoring acl: object missing primary index (record 1, type ACL, at byte 25)",
         ),
         (
-            vec![(Kind::Coordinates, json!([{"Coord": null}]))],
+            vec![(RecordKind::Coordinates, json!([{"Coord": null}]))],
             "failed restoring coordinate: object missing primary index",
         ),
         (
-            vec![(Kind::Query, json!({"ID": "x"}))],
+            vec![(RecordKind::Query, json!({"ID": "x"}))],
             "failed restoring prepared query: failed to build primary index: UUID must be 36 characters",
         ),
         (
-            vec![(Kind::Query, json!({"ID": uuid, "Template": {"Type": "x"}}))],
+            vec![(RecordKind::Query, json!({"ID": uuid, "Template": {"Type": "x"}}))],
             "failed compiling template: Bad Template.Type 'x' (record 1, type PreparedQuery, at byte 25)",
         ),
         (
             vec![
-                (Kind::Query, json!({"ID": uuid, "Name": "q"})),
-                (Kind::Query, json!({"ID": other, "Name": "Q"})),
+                (RecordKind::Query, json!({"ID": uuid, "Name": "q"})),
+                (RecordKind::Query, json!({"ID": other, "Name": "Q"})),
             ],
             "failed restoring prepared query: name 'Q' aliases an existing query name (record 2,",
         ),
         (
-            vec![(Kind::Register, json!({}))],
+            vec![(RecordKind::Register, json!({}))],
             "failed inserting node: object missing primary index (record 1, type Register, at byte 25)",
         ),
         (
-            vec![(Kind::Register, json!({"Node": "n", "Service": {}}))],
+            vec![(RecordKind::Register, json!({"Node": "n", "Service": {}}))],
             "failed inserting service: object missing primary index",
         ),
         (
-            vec![(Kind::Register, json!({"Node": "n", "Check": {"Node": "n"}}))],
+            vec![(RecordKind::Register, json!({"Node": "n", "Check": {"Node": "n"}}))],
             "failed inserting check: object missing primary index",
         ),
         (
-            vec![(Kind::Register, json!({"Node": "n", "Check": {"CheckID": "c", "Node": "m"}}))],
+            vec![(
+                RecordKind::Register,
+                json!({"Node": "n", "Check": {"CheckID": "c", "Node": "m"}}),
+            )],
             "failed inserting check: Missing node registration",
         ),
         (
             vec![(
-                Kind::Register,
+                RecordKind::Register,
                 json!({"Node": "n", "Check": {"CheckID": "c", "Node": "n", "ServiceID": "s"}}),
             )],
             "failed inserting check: Missing service registration",
         ),
         (
-            vec![(Kind::Register, json!({"Node": 7}))],
+            vec![(RecordKind::Register, json!({"Node": 7}))],
             "failed decoding: expected a string, found a signed integer",
         ),
     ] {
         let state = records(&given);
-        let error = archive::verify(&state[..], Unknown::Skip).unwrap_err();
+        let error = archive::verify(&state[..], UnknownRecords::Skip).unwrap_err();
         assert!(error.to_string().starts_with(expected), "{error}");
     }
     let huge = [&[6, 0xdd, 0, 1, 0, 1][..], &vec![0xc0; 65_537]].concat();
     let state = [records(&[]), huge].concat();
-    let error = archive::verify(&state[..], Unknown::Skip).unwrap_err();
+    let error = archive::verify(&state[..], UnknownRecords::Skip).unwrap_err();
     assert!(error.to_string().starts_with("failed decoding: more than 65536 items"), "{error}");
 }
 
 #[test]
 fn chunks_hold_whole_records() {
     let big = "x".repeat(700_000);
-    let mut given: Vec<(Kind, Value)> = Vec::new();
+    let mut given: Vec<(RecordKind, Value)> = Vec::new();
     for n in 0..6 {
-        given.push((Kind::Kvs, json!({"Key": format!("big{n}"), "Value": big})));
-        given.push((Kind::Kvs, json!({"Key": format!("small{n}"), "Value": "v"})));
+        given.push((RecordKind::Kvs, json!({"Key": format!("big{n}"), "Value": big})));
+        given.push((RecordKind::Kvs, json!({"Key": format!("small{n}"), "Value": "v"})));
     }
-    given.push((Kind::Kvs, json!({"Key": "huge", "Value": big.repeat(3)})));
-    given.push((Kind::Kvs, json!({"Key": "last"})));
+    given.push((RecordKind::Kvs, json!({"Key": "huge", "Value": big.repeat(3)})));
+    given.push((RecordKind::Kvs, json!({"Key": "last"})));
     let state = records(&given);
     let mut chunks = Chunks::open(&state[..]).unwrap();
     let mut all = Vec::new();
     let mut sizes = Vec::new();
     while let Some(chunk) = chunks.next_chunk().unwrap() {
-        // Each can be taken alone.
+        // Each chunk loads on its own.
         Loader::new(9).add_records(&chunk).unwrap();
         sizes.push(chunk.len());
         all.extend(chunk);
@@ -568,7 +574,7 @@ fn chunks_hold_whole_records() {
 fn mutated() -> impl Strategy<Value = Vec<u8>> {
     let sources = ["empty.snap", "full-0.7.1.snap", "from-1.4.0.snap"].map(|name| {
         let state = fixture(name);
-        // The large values teach nothing here.
+        // Large values add no coverage.
         state[..state.len().min(12_000)].to_vec()
     });
     let change = (any::<prop::sample::Index>(), any::<u8>());
@@ -592,19 +598,20 @@ fn mutated() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    /// What passes the verification loads; what does not is an error, never a panic.
+    /// A verified state loads, and an invalid one fails without a panic.
     #[test]
     fn verified_is_loadable(state in mutated()) {
         let mut store = Store::new();
-        if restore(&mut store, &state, Unknown::Skip).is_ok() {
+        if restore(&mut store, &state, UnknownRecords::Skip).is_ok() {
             let ours = written(&store.freeze());
-            // A header below its records is put right the first time, and the catalog then has that index.
+            // The first round trip raises a header index that is too low, which changes the
+            // catalog's indexes in the second.
             let again = written(&restored(&ours));
             prop_assert_eq!(&written(&restored(&again)), &again);
         }
     }
 
-    /// The loader judges as the verification does.
+    /// The loader and the verifier accept the same inputs.
     #[test]
     fn loader_and_verification_agree(state in mutated()) {
         let Ok(mut reader) = wire::msgpack::RecordReader::open(&state[..]) else {
@@ -622,7 +629,7 @@ proptest! {
                 break;
             }
         }
-        let verified = archive::verify(&state[..], Unknown::Refuse);
+        let verified = archive::verify(&state[..], UnknownRecords::Refuse);
         if let Err(StateError::Header(_)) = verified {
             return Ok(());
         }
@@ -630,8 +637,8 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_survived(bytes: Vec<u8>) {
-        let _ = archive::verify(&bytes[..], Unknown::Skip);
+    fn arbitrary_bytes_cause_no_panic(bytes: Vec<u8>) {
+        let _ = archive::verify(&bytes[..], UnknownRecords::Skip);
         let _ = Loader::new(1).add_records(&bytes);
     }
 }

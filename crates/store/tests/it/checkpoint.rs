@@ -1,4 +1,4 @@
-//! The state exactly as it is, out and in.
+//! Checkpoint round trips and corruption detection.
 
 use std::io;
 
@@ -22,7 +22,7 @@ pub(crate) fn installed(bytes: &[u8]) -> Result<Store, LoadError> {
 }
 
 #[test]
-fn out_and_in_changes_nothing() {
+fn checkpoints_round_trip() {
     let empty = checkpoint(&Store::new().freeze());
     assert_eq!(checkpoint(&installed(&empty).unwrap().freeze()), empty);
     for name in ["full-0.7.1.snap", "large-10k.snap", "from-1.4.0.snap"] {
@@ -30,7 +30,7 @@ fn out_and_in_changes_nothing() {
         let bytes = checkpoint(&view);
         let again = installed(&bytes).unwrap().freeze();
         assert_eq!(checkpoint(&again), bytes, "{name}");
-        assert_eq!(again.floor(), view.floor());
+        assert_eq!(again.restore_index(), view.restore_index());
         assert_eq!(again.log_index(), view.log_index());
         assert_eq!(again.key_count(), view.key_count());
     }
@@ -39,7 +39,7 @@ fn out_and_in_changes_nothing() {
 #[test]
 fn a_row_may_be_larger_than_a_frame() {
     let mut store = Store::new();
-    let entry = model::Entry {
+    let entry = model::LogEntry {
         at_ms: 1,
         command: Command::Kv(KvOp {
             verb: KvVerb::Set,
@@ -54,7 +54,7 @@ fn a_row_may_be_larger_than_a_frame() {
 }
 
 #[test]
-fn whatever_is_missing_or_flipped_is_noticed() {
+fn truncation_and_bit_flips_are_detected() {
     let bytes = checkpoint(&restored(&fixture("empty.snap")));
     for len in 0..bytes.len() {
         assert!(installed(&bytes[..len]).is_err(), "{len}");
@@ -70,7 +70,7 @@ fn whatever_is_missing_or_flipped_is_noticed() {
     assert!(installed(&twice).is_err());
 }
 
-/// Sound frames around something else.
+/// Wraps an arbitrary payload in a valid frame.
 fn framed(payload: &[u8]) -> Vec<u8> {
     let mut out = wire::frame::FrameWriter::new(Vec::new());
     out.write_frame(payload).unwrap();
@@ -78,33 +78,36 @@ fn framed(payload: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn says_what_is_wrong() {
+fn errors_describe_the_corruption() {
     let header = wire::compact::to_vec(&("consul checkpoint", 1)).unwrap();
     let later = wire::compact::to_vec(&("consul checkpoint", 2)).unwrap();
     let other = wire::compact::to_vec(&("something else", 1)).unwrap();
     for (bytes, expected) in [
-        (Vec::new(), "this is no checkpoint"),
-        (framed(b"text"), "this is no checkpoint"),
-        (framed(&other), "this is no checkpoint"),
-        (framed(&later), "the checkpoint has version 2, this program reads version 1"),
-        (framed(&header), "the checkpoint is torn: it ends after 0 records, and not with its last"),
+        (Vec::new(), "not a checkpoint"),
+        (framed(b"text"), "not a checkpoint"),
+        (framed(&other), "not a checkpoint"),
+        (framed(&later), "unsupported checkpoint version 2: expected 1"),
+        (framed(&header), "truncated checkpoint: missing end record after 0 records"),
         (
             framed(&[&header[..], &[200, 0]].concat()),
-            "the checkpoint is damaged: record 1 is of the unknown type 200",
+            "corrupt checkpoint: record 1 has the unknown type 200",
         ),
         (
             framed(&[&header[..], &[1, 0]].concat()),
-            "the checkpoint is damaged: record 1 of type 1: decoding a value: ",
+            "corrupt checkpoint: record 1 of type 1: decoding a value: ",
         ),
         (
             framed(&[&header[..], &[255, 1]].concat()),
-            "the checkpoint is torn: it ends after 0 records, and not with its last",
+            "truncated checkpoint: missing end record after 0 records",
         ),
         (
             framed(&header)[..9].to_vec(),
-            "reading the checkpoint: the frame at byte 0 is torn: its end is missing",
+            "failed to read checkpoint: the frame at byte 0 is torn: its end is missing",
         ),
-        (b"no frame at all".to_vec(), "reading the checkpoint: the frame at byte 0 is damaged: "),
+        (
+            b"no frame at all".to_vec(),
+            "failed to read checkpoint: the frame at byte 0 is damaged: ",
+        ),
     ] {
         let error = installed(&bytes).unwrap_err().to_string();
         assert!(error.starts_with(expected), "{error}");
@@ -138,14 +141,14 @@ fn errors_of_the_disk_are_passed_on() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_survived(bytes: Vec<u8>) {
+    fn arbitrary_bytes_cause_no_panic(bytes: Vec<u8>) {
         prop_assert!(installed(&bytes).is_err());
         prop_assert!(installed(&framed(&bytes)).is_err());
     }
 
-    /// Sound frames, a sound header, and behind it what nobody wrote.
+    /// Arbitrary records after a valid header cause no panic.
     #[test]
-    fn any_records_are_survived(records in prop::collection::vec((0_u8..13, any::<Vec<u8>>()), 0..8)) {
+    fn arbitrary_records_cause_no_panic(records in prop::collection::vec((0_u8..13, any::<Vec<u8>>()), 0..8)) {
         let mut payload = wire::compact::to_vec(&("consul checkpoint", 1)).unwrap();
         for (kind, bytes) in records {
             payload.push(kind);
@@ -154,9 +157,9 @@ proptest! {
         let _ = installed(&framed(&payload));
     }
 
-    /// No entry of the log panics its reader.
+    /// Decoding an arbitrary log entry causes no panic.
     #[test]
-    fn any_log_entry_is_survived(bytes: Vec<u8>) {
-        let _ = wire::compact::from_slice::<model::Entry>(&bytes);
+    fn arbitrary_log_entries_cause_no_panic(bytes: Vec<u8>) {
+        let _ = wire::compact::from_slice::<model::LogEntry>(&bytes);
     }
 }

@@ -1,4 +1,5 @@
-//! A second reader of the state of a snapshot, written without a look at the first: values as JSON, and where the dialect is left, a panic.
+//! An independent decoder of snapshot state into JSON. Panics on anything outside the original's
+//! msgpack dialect.
 
 use serde_json::{Map, Value, json};
 
@@ -120,14 +121,14 @@ fn map(rest: &mut &[u8], len: usize) -> Value {
     let mut map = Map::new();
     for _ in 0..len {
         let Value::String(key) = value(rest) else {
-            panic!("a key that is no text");
+            panic!("map key is not a string");
         };
         map.insert(key, value(rest));
     }
     Value::Object(map)
 }
 
-/// Writes a value in forms that the original takes too, longer than its own where there is a choice.
+/// Encodes a value in non-minimal forms that the original also accepts.
 pub(crate) fn encode(out: &mut Vec<u8>, value: &Value) {
     let len = |len: usize| u32::try_from(len).unwrap().to_be_bytes();
     match value {
@@ -146,7 +147,7 @@ pub(crate) fn encode(out: &mut Vec<u8>, value: &Value) {
             }
         }
         Value::String(text) => {
-            // The family of one length byte, which the original doesn't write but reads.
+            // `str 8`, which the original reads but does not write.
             if let Ok(len) = u8::try_from(text.len()) {
                 out.extend([0xd9, len]);
             } else {

@@ -1,4 +1,4 @@
-//! The store from outside.
+//! Tests of the store's public API.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 

@@ -1,9 +1,10 @@
-//! The store against a naive model of it: lists and maps, a page per subject, written from the contract without a look at the store.
+//! Property tests of the store against a naive model, written independently from the specification.
 //!
-//! Random commands go through both. After each, the replies, all rows, the indexes of the answers and the conditions of waiting must agree.
+//! Both apply random commands. After each one, the responses, rows, read indexes and wakeups of
+//! blocking queries must agree.
 
 use proptest::prelude::*;
-use store::{Found, Read, Store, Subscription, View, Watch};
+use store::{IndexedResponse, Read, Store, Subscription, View, WatchSet};
 
 use ::model::*;
 
@@ -111,11 +112,11 @@ fn registration() -> impl Strategy<Value = Registration> {
 
 fn deregistration() -> impl Strategy<Value = Deregistration> {
     let what = prop_oneof![
-        1 => Just(Deregister::Node),
-        2 => pick(&SERVICE_IDS).prop_map(Deregister::Service),
-        2 => pick(&CHECKS).prop_map(Deregister::Check),
+        1 => Just(DeregisterTarget::Node),
+        2 => pick(&SERVICE_IDS).prop_map(DeregisterTarget::Service),
+        2 => pick(&CHECKS).prop_map(DeregisterTarget::Check),
     ];
-    (pick(&NODES), what).prop_map(|(node, what)| Deregistration { node, what })
+    (pick(&NODES), what).prop_map(|(node, what)| Deregistration { node, target: what })
 }
 
 fn session() -> impl Strategy<Value = Session> {
@@ -196,16 +197,16 @@ fn command() -> impl Strategy<Value = Command> {
     ]
 }
 
-pub(crate) fn entries() -> impl Strategy<Value = Vec<Entry>> {
+pub(crate) fn entries() -> impl Strategy<Value = Vec<LogEntry>> {
     // The clock of one leader may be behind that of the last.
-    let entry = (0_u64..40_000, command()).prop_map(|(at_ms, command)| Entry { at_ms, command });
+    let entry = (0_u64..40_000, command()).prop_map(|(at_ms, command)| LogEntry { at_ms, command });
     prop::collection::vec(entry, 1..60)
 }
 
-/// Everything that can be asked about these names.
-pub(crate) fn questions() -> Vec<Question> {
+/// Returns read requests that cover the generated names.
+pub(crate) fn requests() -> Vec<ReadRequest> {
     let text = |name: &&str| Text::from(*name);
-    let mut all: Vec<Question> = vec![
+    let mut all: Vec<ReadRequest> = vec![
         CatalogNodes.into(),
         CatalogServices.into(),
         SessionList.into(),
@@ -231,7 +232,7 @@ pub(crate) fn questions() -> Vec<Question> {
         for tag in [None, Some(Text::from("TAG1"))] {
             all.push(CatalogService { service: service.clone(), tag: tag.clone() }.into());
             for only_passing in [false, true] {
-                all.push(everywhere(&service, tag.clone(), only_passing).into());
+                all.push(unlimited_lookup(&service, tag.clone(), only_passing).into());
             }
             for passing_only in [false, true] {
                 let (service, tag) = (service.clone(), tag.clone());
@@ -250,128 +251,134 @@ pub(crate) fn questions() -> Vec<Question> {
     all
 }
 
-/// All instances that a lookup could show.
-pub(crate) fn everywhere(service: &Text, tag: Option<Text>, only_passing: bool) -> ServiceLookup {
+/// Builds a service lookup without a limit.
+pub(crate) fn unlimited_lookup(
+    service: &Text,
+    tag: Option<Text>,
+    only_passing: bool,
+) -> ServiceLookup {
     ServiceLookup {
         service: service.clone(),
         tag,
         only_passing,
-        shown: Shown::Ports,
+        record_type: RecordType::Srv,
         prefer_wan: false,
         limit: usize::MAX,
         seed: 7,
     }
 }
 
-/// What a question was answered, as bytes to compare, and how it stands in time.
-struct Asked {
-    answer: Answer,
+/// The result of a read: the response, its comparable bytes, its indexes and its watch set.
+struct ReadResult {
+    response: ReadResponse,
     shown: Vec<u8>,
-    found: Found<()>,
-    watch: Watch,
+    found: IndexedResponse<()>,
+    watch: WatchSet,
 }
 
-fn ask(view: &View, question: &Question) -> Asked {
-    fn one<Q: Read>(view: &View, question: &Q) -> (Answer, Found<()>, Watch) {
-        let mut watch = Watch::on();
-        let found = question.read(view, &mut watch);
-        let mut answer = None;
-        let found = found.map(|it| answer = Some(Q::wrap(it)));
-        (answer.unwrap(), found, watch)
+fn run_read(view: &View, request: &ReadRequest) -> ReadResult {
+    fn one<Q: Read>(view: &View, request: &Q) -> (ReadResponse, IndexedResponse<()>, WatchSet) {
+        let mut watch = WatchSet::enabled();
+        let found = request.read(view, &mut watch);
+        let mut response = None;
+        let found = found.map(|it| response = Some(Q::into_response(it)));
+        (response.unwrap(), found, watch)
     }
     macro_rules! each {
         ($($name:ident)*) => {
-            match question { $(Question::$name(question) => one(view, question),)* }
+            match request { $(ReadRequest::$name(request) => one(view, request),)* }
         };
     }
-    let (answer, found, watch) = each!(
+    let (response, found, watch) = each!(
         KvGet KvList KvKeys TxnRead CatalogNodes CatalogServices CatalogService CatalogNode
         HealthNode HealthChecks HealthState HealthService SessionInfo SessionList SessionNode
-        AclInfo AclList QueryGet QueryList QueryExecute QueryElsewhere QueryExplain CoordinateNodes CoordinateLookup
+        AclInfo AclList QueryGet QueryList QueryExecute QueryExecuteRemote QueryExplain CoordinateNodes CoordinateLookup
         NodeLookup AddressLookup ServiceLookup
     );
-    let shown = if let Answer::CatalogService(instances) = &answer {
-        // Neither the node's own index nor any check is shown in it.
+    let shown = if let ReadResponse::CatalogService(instances) = &response {
+        // This response exposes neither the node's index nor its checks.
         let rows: Vec<_> =
             instances.iter().map(|it| (&it.node.name, &it.node.address, &*it.service)).collect();
         wire::compact::to_vec(&rows).unwrap()
-    } else if let Answer::ServiceLookup(placements) = &answer {
-        // Their order is left to chance, and which one stands for those that look the same.
-        let mut rows: Vec<_> = placements
-            .picked
+    } else if let ReadResponse::ServiceLookup(endpoints) = &response {
+        // The order is random, and so is the choice among duplicates.
+        let mut rows: Vec<_> = endpoints
+            .endpoints
             .iter()
             .map(|it| (&it.node.name, &it.node.address, &it.service.address, it.service.port))
             .collect();
         rows.sort_unstable();
-        wire::compact::to_vec(&(placements.is_any, rows)).unwrap()
+        wire::compact::to_vec(&(endpoints.has_healthy, rows)).unwrap()
     } else {
-        wire::compact::to_vec(&answer).unwrap()
+        wire::compact::to_vec(&response).unwrap()
     };
-    Asked { answer, shown, found, watch }
+    ReadResult { response, shown, found, watch }
 }
 
-/// Whether a command could have anything to do with a question; `false` only if it certainly has not.
-fn may_concern(command: &Command, question: &Question, before: &Naive, after: &Naive) -> bool {
+/// Whether a command may affect a read. `false` means that it certainly does not.
+fn may_concern(command: &Command, request: &ReadRequest, before: &Naive, after: &Naive) -> bool {
     let is_about_keys =
-        matches!(question, Question::KvGet(_) | Question::KvList(_) | Question::KvKeys(_));
+        matches!(request, ReadRequest::KvGet(_) | ReadRequest::KvList(_) | ReadRequest::KvKeys(_));
     let is_about_catalog = matches!(
-        question,
-        Question::CatalogNodes(_)
-            | Question::CatalogServices(_)
-            | Question::CatalogService(_)
-            | Question::CatalogNode(_)
-            | Question::HealthNode(_)
-            | Question::HealthChecks(_)
-            | Question::HealthState(_)
-            | Question::HealthService(_)
+        request,
+        ReadRequest::CatalogNodes(_)
+            | ReadRequest::CatalogServices(_)
+            | ReadRequest::CatalogService(_)
+            | ReadRequest::CatalogNode(_)
+            | ReadRequest::HealthNode(_)
+            | ReadRequest::HealthChecks(_)
+            | ReadRequest::HealthState(_)
+            | ReadRequest::HealthService(_)
     );
     match command {
-        Command::Kv(op) if op.verb != KvVerb::DeleteTree => match question {
-            Question::KvGet(get) => get.key == op.key,
-            Question::KvList(list) => op.key.starts_with(&list.prefix),
-            Question::KvKeys(keys) => op.key.starts_with(&keys.prefix),
+        Command::Kv(op) if op.verb != KvVerb::DeleteTree => match request {
+            ReadRequest::KvGet(get) => get.key == op.key,
+            ReadRequest::KvList(list) => op.key.starts_with(&list.prefix),
+            ReadRequest::KvKeys(keys) => op.key.starts_with(&keys.prefix),
             _ => false,
         },
         Command::Kv(_) | Command::Txn(_) => is_about_keys,
-        Command::AclSet(token) => match question {
-            Question::AclInfo(info) => info.id == token.id,
-            question => matches!(question, Question::AclList(_)),
+        Command::AclSet(token) => match request {
+            ReadRequest::AclInfo(info) => info.id == token.id,
+            request => matches!(request, ReadRequest::AclList(_)),
         },
-        Command::AclDelete(_) => matches!(question, Question::AclInfo(_) | Question::AclList(_)),
-        Command::QuerySet(set) => match question {
-            Question::QueryGet(get) => get.id == set.query.id,
-            question => matches!(question, Question::QueryList(_)),
+        Command::AclDelete(_) => {
+            matches!(request, ReadRequest::AclInfo(_) | ReadRequest::AclList(_))
+        }
+        Command::QuerySet(set) => match request {
+            ReadRequest::QueryGet(get) => get.id == set.query.id,
+            request => matches!(request, ReadRequest::QueryList(_)),
         },
         Command::QueryDelete(_) => {
-            matches!(question, Question::QueryGet(_) | Question::QueryList(_))
+            matches!(request, ReadRequest::QueryGet(_) | ReadRequest::QueryList(_))
         }
         Command::Coordinates(_) => {
-            matches!(question, Question::CoordinateNodes(_) | Question::CoordinateLookup(_))
+            matches!(request, ReadRequest::CoordinateNodes(_) | ReadRequest::CoordinateLookup(_))
         }
-        Command::SessionCreate(session) => match question {
-            Question::SessionInfo(info) => info.id == session.id,
-            Question::SessionNode(of) => of.node.lower() == session.node.lower(),
-            question => matches!(question, Question::SessionList(_)),
+        Command::SessionCreate(session) => match request {
+            ReadRequest::SessionInfo(info) => info.id == session.id,
+            ReadRequest::SessionNode(of) => of.node.to_lowercase() == session.node.to_lowercase(),
+            request => matches!(request, ReadRequest::SessionList(_)),
         },
         Command::SessionDestroy(_) | Command::SessionExpire { .. } => !is_about_catalog,
         Command::LockDelaysBegin(_) => false,
         Command::Register(registration) => {
-            let node = registration.node.name.lower();
+            let node = registration.node.name.to_lowercase();
             if registration
                 .checks
                 .iter()
-                .any(|check| !check.node.is_empty() && check.node.lower() != node)
+                .any(|check| !check.node.is_empty() && check.node.to_lowercase() != node)
             {
                 return true;
             }
             let is_there = |name: &Text| {
-                [before, after].iter().any(|model| model.has_instance(&node, &name.lower()))
+                [before, after].iter().any(|model| model.has_instance(&node, &name.to_lowercase()))
             };
-            match question {
-                Question::CatalogNode(of) => of.node.lower() == node,
-                Question::HealthNode(of) => of.node.lower() == node,
-                Question::CatalogService(of) => is_there(&of.service),
-                Question::HealthService(of) => is_there(&of.service),
+            match request {
+                ReadRequest::CatalogNode(of) => of.node.to_lowercase() == node,
+                ReadRequest::HealthNode(of) => of.node.to_lowercase() == node,
+                ReadRequest::CatalogService(of) => is_there(&of.service),
+                ReadRequest::HealthService(of) => is_there(&of.service),
                 _ => true,
             }
         }
@@ -383,14 +390,14 @@ fn may_concern(command: &Command, question: &Question, before: &Naive, after: &N
     }
 }
 
-/// What somebody was told who waits for the next answer.
-pub(crate) struct Waiting {
+/// A blocking query and its last result.
+pub(crate) struct BlockingQuery {
     shown: Vec<u8>,
     since: Index,
     subscription: Subscription,
 }
 
-impl Waiting {
+impl BlockingQuery {
     pub(crate) fn has_changed(&self) -> bool {
         self.subscription.has_changed()
     }
@@ -408,12 +415,12 @@ proptest! {
 
     #[test]
     fn store_and_model_agree(entries in entries()) {
-        let questions = questions();
+        let requests = requests();
         let mut store = Store::new();
-        let shared = store.shared();
+        let reader = store.reader();
         let mut model = Naive::default();
         let mut log_index = 0;
-        let mut waiting: Vec<Waiting> = Vec::new();
+        let mut waiting: Vec<BlockingQuery> = Vec::new();
         for entry in entries {
             // Entries without a command come in between.
             log_index += 1 + u64::from(log_index % 7 == 3);
@@ -423,12 +430,12 @@ proptest! {
             let applied = store.apply(log_index, 1, entry);
             prop_assert_eq!(applied.index, log_index);
             match (&applied.result, &expected) {
-                (Ok(Reply::Txn(reply)), Ok(Reply::Txn(expected))) => {
-                    // What the errors say is for the scripts.
-                    let places = |outcome: &TxnOutcome| -> Vec<usize> {
+                (Ok(CommandResponse::Txn(reply)), Ok(CommandResponse::Txn(expected))) => {
+                    // The transcripts cover the error texts.
+                    let positions = |outcome: &TxnOutcome| -> Vec<usize> {
                         outcome.errors.iter().map(|error| error.op_index).collect()
                     };
-                    prop_assert_eq!(places(reply), places(expected), "{:?}", command);
+                    prop_assert_eq!(positions(reply), positions(expected), "{:?}", command);
                     prop_assert_eq!(&reply.results, &expected.results, "{:?}", command);
                 }
                 (Ok(reply), Ok(expected)) => prop_assert_eq!(reply, expected, "{:?}", command),
@@ -437,23 +444,23 @@ proptest! {
             }
             check_rows(&model, &store)?;
             store.publish();
-            look(&questions, &shared.view(), &shared, &before, &model, &command, &mut waiting)?;
+            check_reads(&requests, &reader.view(), &reader, &before, &model, &command, &mut waiting)?;
         }
     }
 
-    /// How entries are gathered into batches, and whether a server starts anew in between, leaves no trace.
+    /// Neither batching nor a restart affects the resulting state.
     #[test]
     fn same_commands_same_bytes(entries in entries(), restart in any::<prop::sample::Index>()) {
         let mut straight = Store::new();
         let mut restarted = Store::new();
         let restart = restart.index(entries.len());
-        for (place, entry) in entries.iter().enumerate() {
-            let log_index = place as u64 + 1;
+        for (position, entry) in entries.iter().enumerate() {
+            let log_index = position as u64 + 1;
             let one = straight.apply(log_index, 1, entry.clone());
             let other = restarted.apply(log_index, 1, entry.clone());
             prop_assert_eq!(one, other);
             straight.publish();
-            if place == restart {
+            if position == restart {
                 let bytes = checkpoint(&restarted.freeze());
                 restarted = installed(&bytes).unwrap();
                 prop_assert_eq!(checkpoint(&restarted.freeze()), bytes);
@@ -462,48 +469,48 @@ proptest! {
         let (one, other) = (straight.freeze(), restarted.freeze());
         prop_assert_eq!(checkpoint(&one), checkpoint(&other));
         prop_assert_eq!(written(&one), written(&other));
-        // What follows from the rows was built again, and says the same.
+        // Rebuilt secondary indexes give the same results.
         let rebuilt = installed(&checkpoint(&one)).unwrap().freeze();
-        for question in questions() {
-            let expected = ask(&one, &question);
+        for request in requests() {
+            let expected = run_read(&one, &request);
             for view in [&other, &rebuilt] {
-                let asked = ask(view, &question);
-                prop_assert_eq!(&asked.shown, &expected.shown, "{:?}", question);
-                prop_assert_eq!(asked.found.index, expected.found.index);
-                prop_assert_eq!(asked.found.changed, expected.found.changed);
+                let actual = run_read(view, &request);
+                prop_assert_eq!(&actual.shown, &expected.shown, "{:?}", request);
+                prop_assert_eq!(actual.found.index, expected.found.index);
+                prop_assert_eq!(actual.found.last_change, expected.found.last_change);
             }
         }
     }
 
-    /// A snapshot of a restored snapshot is that snapshot, and the rows that keep their indexes keep them.
+    /// Save and restore reach a fixed point, and rows outside the catalog keep their indexes.
     #[test]
-    fn archive_out_and_in(entries in entries()) {
+    fn archives_round_trip(entries in entries()) {
         let mut store = Store::new();
-        for (place, entry) in entries.into_iter().enumerate() {
-            store.apply(place as u64 + 1, 1, entry);
+        for (position, entry) in entries.into_iter().enumerate() {
+            store.apply(position as u64 + 1, 1, entry);
         }
         let original = store.freeze();
         let out = written(&original);
         let back = restored_at(&out, original.index());
         let again = written(&back);
         prop_assert_eq!(&written(&restored(&again)), &again);
-        let kept: [Question; 5] = [
+        let kept: [ReadRequest; 5] = [
             KvList { prefix: Text::default() }.into(),
             SessionList.into(),
             AclList.into(),
             QueryList.into(),
             CoordinateNodes.into(),
         ];
-        for question in kept {
-            prop_assert_eq!(ask(&original, &question).shown, ask(&back, &question).shown);
+        for request in kept {
+            prop_assert_eq!(run_read(&original, &request).shown, run_read(&back, &request).shown);
         }
-        prop_assert!(back.floor() > original.index());
-        for question in questions() {
-            let found = ask(&back, &question).found;
-            let is_key = matches!(question, Question::KvGet(_));
-            prop_assert!(found.index >= back.floor() || is_key);
-            // Nobody sleeps through it, but for those who wait for a key by the index of its own body.
-            prop_assert!(found.is_news(original.index().max(1)) || is_key);
+        prop_assert!(back.restore_index() > original.index());
+        for request in requests() {
+            let found = run_read(&back, &request).found;
+            let is_key = matches!(request, ReadRequest::KvGet(_));
+            prop_assert!(found.index >= back.restore_index() || is_key);
+            // All blocking queries wake, except those on a single key, which keeps its own index.
+            prop_assert!(found.is_newer_than(original.index().max(1)) || is_key);
         }
     }
 }
@@ -512,7 +519,7 @@ proptest! {
     // Each case writes far more than the others do.
     #![proptest_config(ProptestConfig { cases: cases().cases / 5, ..cases() })]
 
-    /// On nodes with many services instances are kept in another way; it must not show.
+    /// Nodes with many services use a different representation, which must not be observable.
     #[test]
     fn a_crowded_node_is_like_any_other(services in 60_usize..70, entries in entries()) {
         let mut log_index = 0;
@@ -531,84 +538,84 @@ proptest! {
                 ..Check::default()
             };
             let registration = Registration { node, service: Some(service), checks: vec![check] };
-            Entry { at_ms: 0, command: Command::Register(Box::new(registration)) }
+            LogEntry { at_ms: 0, command: Command::Register(Box::new(registration)) }
         });
-        let mut apply = |stores: &mut [Store; 2], entry: Entry| {
+        let mut apply = |stores: &mut [Store; 2], entry: LogEntry| {
             log_index += 1;
             for store in stores {
                 store.apply(log_index, 1, entry.clone());
             }
         };
         crowd.for_each(|entry| apply(&mut stores, entry));
-        for (place, entry) in entries.into_iter().enumerate() {
-            if place % 10 == 0 {
+        for (position, entry) in entries.into_iter().enumerate() {
+            if position % 10 == 0 {
                 let bytes = checkpoint(&stores[1].freeze());
                 stores[1] = installed(&bytes).unwrap();
             }
             apply(&mut stores, entry);
             let [one, other] = stores.each_ref().map(|store| {
-                let question = HealthService { service: Text::from("web"), tag: None, passing_only: false };
-                ask(&store.freeze(), &question.into())
+                let request = HealthService { service: Text::from("web"), tag: None, passing_only: false };
+                run_read(&store.freeze(), &request.into())
             });
             prop_assert_eq!(one.shown, other.shown);
-            prop_assert_eq!(one.found.changed, other.found.changed);
+            prop_assert_eq!(one.found.last_change, other.found.last_change);
             let [one, other] = stores.each_ref().map(|store| {
-                let question = everywhere(&Text::from("web"), None, false);
-                ask(&store.freeze(), &question.into())
+                let request = unlimited_lookup(&Text::from("web"), None, false);
+                run_read(&store.freeze(), &request.into())
             });
             prop_assert_eq!(one.shown, other.shown);
         }
     }
 }
 
-/// All rows, side by side.
+/// Compares all rows of the store and the model.
 pub(crate) fn check_rows(model: &Naive, store: &Store) -> Result<(), TestCaseError> {
     let view = store.freeze();
-    model.check_rows(|question| ask(&view, &question).answer)
+    model.check_rows(|request| run_read(&view, &request).response)
 }
 
-/// Asks everything, and compares what was told and who was woken with what happened since it was asked last.
-pub(crate) fn look(
-    questions: &[Question],
+/// Runs all reads and checks their indexes and wakeups against the changes since the last call.
+pub(crate) fn check_reads(
+    requests: &[ReadRequest],
     view: &View,
-    shared: &store::Shared,
+    reader: &store::StoreReader,
     before: &Naive,
     after: &Naive,
     command: &Command,
-    waiting: &mut Vec<Waiting>,
+    waiting: &mut Vec<BlockingQuery>,
 ) -> Result<(), TestCaseError> {
-    let mut next = Vec::with_capacity(questions.len());
-    for (place, question) in questions.iter().enumerate() {
-        let asked = ask(view, question);
-        let index = asked.found.index;
-        after.check_index(question, index)?;
-        // Whoever has this answer waits.
-        prop_assert!(index == 0 || !asked.found.is_news(index), "{:?}", question);
-        if let Some(old) = waiting.get(place) {
-            let is_news = asked.found.is_news(old.since);
+    let mut next = Vec::with_capacity(requests.len());
+    for (position, request) in requests.iter().enumerate() {
+        let actual = run_read(view, request);
+        let index = actual.found.index;
+        after.check_index(request, index)?;
+        // A query at the returned index blocks.
+        prop_assert!(index == 0 || !actual.found.is_newer_than(index), "{:?}", request);
+        if let Some(old) = waiting.get(position) {
+            let is_newer = actual.found.is_newer_than(old.since);
             prop_assert!(
                 index >= old.since || index == 0,
                 "{:?} went back from {} to {index}",
-                question,
+                request,
                 old.since
             );
-            if asked.shown != old.shown {
-                prop_assert!(is_news, "{:?} missed {:?}", question, command);
+            if actual.shown != old.shown {
+                prop_assert!(is_newer, "{:?} missed {:?}", request, command);
                 prop_assert!(
                     old.subscription.has_changed(),
                     "{:?} slept through {:?}",
-                    question,
+                    request,
                     command
                 );
-            } else if old.since != 0 && index != 0 && !may_concern(command, question, before, after)
+            } else if old.since != 0 && index != 0 && !may_concern(command, request, before, after)
             {
-                prop_assert!(!is_news, "{:?} woken by {:?}", question, command);
+                prop_assert!(!is_newer, "{:?} woken by {:?}", request, command);
             }
         }
-        next.push(Waiting {
-            shown: asked.shown,
+        next.push(BlockingQuery {
+            shown: actual.shown,
             since: index,
-            subscription: shared.subscribe(view, &asked.watch),
+            subscription: reader.subscribe(view, &actual.watch),
         });
     }
     *waiting = next;

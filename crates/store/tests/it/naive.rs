@@ -1,4 +1,4 @@
-//! The naive model: what a store of this kind does, in the plainest words.
+//! The naive reference model of the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use ::model::*;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
-use crate::model::everywhere;
+use crate::model::unlimited_lookup;
 
 mod part;
 
@@ -27,7 +27,7 @@ pub(crate) struct Naive {
     reaped: bool,
     keys: BTreeMap<Vec<u8>, Row>,
     tombstones: BTreeMap<Vec<u8>, Index>,
-    /// Until when, or for how long once they have begun, and since which entry they wait for that.
+    /// Lock-delays by key: `Ok(deadline)` if running, `Err((index, duration))` if pending.
     delays: BTreeMap<Vec<u8>, Result<u64, (Index, u64)>>,
     nodes: BTreeMap<Text, Node>,
     services: BTreeMap<(Text, Text), Service>,
@@ -41,31 +41,35 @@ pub(crate) struct Naive {
 }
 
 impl Naive {
-    pub(crate) fn apply(&mut self, index: Index, entry: &Entry) -> Result<Reply, ()> {
+    pub(crate) fn apply(&mut self, index: Index, entry: &LogEntry) -> Result<CommandResponse, ()> {
         self.clock_ms = self.clock_ms.max(entry.at_ms);
         let now = self.clock_ms;
         self.delays.retain(|_, delay| delay.is_err() || *delay > Ok(now));
         let kept = self.clone();
         let result = self.command(index, &entry.command);
         let is_failed_txn =
-            matches!(&result, Ok(Reply::Txn(outcome)) if !outcome.errors.is_empty());
+            matches!(&result, Ok(CommandResponse::Txn(outcome)) if !outcome.errors.is_empty());
         if result.is_err() || is_failed_txn {
             *self = kept;
         }
         result
     }
 
-    fn command(&mut self, index: Index, command: &Command) -> Result<Reply, ()> {
+    fn command(&mut self, index: Index, command: &Command) -> Result<CommandResponse, ()> {
         match command {
             Command::Register(it) => self.register(index, it),
             Command::Deregister(it) => {
-                let node = it.node.lower();
-                match &it.what {
-                    Deregister::Node => self.drop_node(index, &node),
-                    Deregister::Service(id) => self.drop_service(index, &node, &id.lower()),
-                    Deregister::Check(id) => self.drop_check(index, &node, &id.lower()),
+                let node = it.node.to_lowercase();
+                match &it.target {
+                    DeregisterTarget::Node => self.drop_node(index, &node),
+                    DeregisterTarget::Service(id) => {
+                        self.drop_service(index, &node, &id.to_lowercase())
+                    }
+                    DeregisterTarget::Check(id) => {
+                        self.drop_check(index, &node, &id.to_lowercase())
+                    }
                 }
-                Ok(Reply::Nothing)
+                Ok(CommandResponse::Nothing)
             }
             Command::Kv(op) => {
                 let is_keyless = op.key.is_empty() && op.verb != KvVerb::DeleteTree;
@@ -73,26 +77,26 @@ impl Naive {
                     return Err(());
                 }
                 if matches!(op.verb, KvVerb::Lock(_)) && self.delays.contains_key(&*op.key) {
-                    return Ok(Reply::Applied(false));
+                    return Ok(CommandResponse::Applied(false));
                 }
                 match self.op(index, op) {
-                    Ok(_) => Ok(Reply::Applied(true)),
-                    Err(Failed::Condition) => Ok(Reply::Applied(false)),
+                    Ok(_) => Ok(CommandResponse::Applied(true)),
+                    Err(Failed::Condition) => Ok(CommandResponse::Applied(false)),
                     Err(Failed::Error) => Err(()),
                 }
             }
-            Command::Txn(ops) => Ok(Reply::Txn(self.txn(index, ops))),
+            Command::Txn(ops) => Ok(CommandResponse::Txn(self.txn(index, ops))),
             Command::SessionCreate(it) => self.create_session(index, it),
             Command::SessionDestroy(id) => {
                 self.end_session(index, *id);
-                Ok(Reply::Nothing)
+                Ok(CommandResponse::Nothing)
             }
             Command::SessionExpire { id, term } => {
                 // All of these entries are of the first term.
                 if *term == 1 {
                     self.end_session(index, *id);
                 }
-                Ok(Reply::Nothing)
+                Ok(CommandResponse::Nothing)
             }
             Command::LockDelaysBegin(upto) => {
                 for delay in self.delays.values_mut() {
@@ -102,7 +106,7 @@ impl Naive {
                         *delay = Ok(self.clock_ms + span);
                     }
                 }
-                Ok(Reply::Nothing)
+                Ok(CommandResponse::Nothing)
             }
             Command::AclSet(it) => {
                 if it.id.is_empty() || (it.kind != "client" && it.kind != "management") {
@@ -114,7 +118,7 @@ impl Naive {
                 token.modify_index = index;
                 self.tokens.insert(token.id.clone(), token);
                 self.wrote("acls", index);
-                Ok(Reply::Id(it.id.clone()))
+                Ok(CommandResponse::Id(it.id.clone()))
             }
             Command::AclDelete(TokenId(id)) => {
                 if *id == "anonymous" {
@@ -123,27 +127,27 @@ impl Naive {
                 if self.tokens.remove(id).is_some() {
                     self.wrote("acls", index);
                 }
-                Ok(Reply::Nothing)
+                Ok(CommandResponse::Nothing)
             }
             Command::QuerySet(it) => self.set_query(index, it),
             Command::QueryDelete(id) => {
                 self.queries.remove(id).ok_or(())?;
                 self.wrote("queries", index);
-                Ok(Reply::Nothing)
+                Ok(CommandResponse::Nothing)
             }
             Command::Coordinates(batch) => {
                 for row in batch {
-                    if self.nodes.contains_key(&row.node.lower()) {
-                        self.coordinates.insert(row.node.lower(), row.clone());
+                    if self.nodes.contains_key(&row.node.to_lowercase()) {
+                        self.coordinates.insert(row.node.to_lowercase(), row.clone());
                     }
                 }
                 self.wrote("coordinates", index);
-                Ok(Reply::Nothing)
+                Ok(CommandResponse::Nothing)
             }
             Command::TombstoneReap(upto) => {
                 self.tombstones.retain(|_, at| *at > *upto);
                 self.reaped = true;
-                Ok(Reply::Nothing)
+                Ok(CommandResponse::Nothing)
             }
             Command::RestoreBegin(_) | Command::RestoreChunk(_) | Command::RestoreCommit(_) => {
                 Err(())
@@ -155,8 +159,8 @@ impl Naive {
         self.tables.insert(table, index);
     }
 
-    fn register(&mut self, index: Index, it: &Registration) -> Result<Reply, ()> {
-        let name = it.node.name.lower();
+    fn register(&mut self, index: Index, it: &Registration) -> Result<CommandResponse, ()> {
+        let name = it.node.name.to_lowercase();
         let mut node = it.node.clone();
         node.create_index = self.nodes.get(&name).map_or(index, |old| old.create_index);
         node.modify_index = index;
@@ -164,7 +168,7 @@ impl Naive {
         self.known.insert(name.clone());
         self.wrote("nodes", index);
         if let Some(service) = &it.service {
-            let place = (name.clone(), service.id.lower());
+            let place = (name.clone(), service.id.to_lowercase());
             let mut service = service.clone();
             service.create_index = self.services.get(&place).map_or(index, |old| old.create_index);
             service.modify_index = index;
@@ -179,13 +183,13 @@ impl Naive {
             if check.status.is_empty() {
                 check.status = Text::from("critical");
             }
-            let node = check.node.lower();
+            let node = check.node.to_lowercase();
             self.nodes.get(&node).ok_or(())?;
             if !check.service_id.is_empty() {
-                let service = self.services.get(&(node.clone(), check.service_id.lower()));
+                let service = self.services.get(&(node.clone(), check.service_id.to_lowercase()));
                 check.service_name = service.ok_or(())?.name.clone();
             }
-            let place = (node.clone(), check.check_id.lower());
+            let place = (node.clone(), check.check_id.to_lowercase());
             check.create_index = self.checks.get(&place).map_or(index, |old| old.create_index);
             check.modify_index = index;
             let is_critical = check.status == "critical";
@@ -195,7 +199,7 @@ impl Naive {
                 self.end_sessions_of(index, &place);
             }
         }
-        Ok(Reply::Nothing)
+        Ok(CommandResponse::Nothing)
     }
 
     fn end_sessions_of(&mut self, index: Index, (node, check): &(Text, Text)) {
@@ -203,7 +207,8 @@ impl Naive {
             .sessions
             .values()
             .filter(|it| {
-                it.node.lower() == *node && it.checks.iter().any(|id| id.lower() == *check)
+                it.node.to_lowercase() == *node
+                    && it.checks.iter().any(|id| id.to_lowercase() == *check)
             })
             .map(|it| it.id)
             .collect();
@@ -227,7 +232,7 @@ impl Naive {
         let checks: Vec<Text> = self
             .checks
             .iter()
-            .filter(|((of, _), check)| of == node && check.service_id.lower() == *id)
+            .filter(|((of, _), check)| of == node && check.service_id.to_lowercase() == *id)
             .map(|((_, check), _)| check.clone())
             .collect();
         for check in checks {
@@ -251,8 +256,12 @@ impl Naive {
         for id in checks {
             self.drop_check(index, node, &id);
         }
-        let sessions: Vec<Uuid> =
-            self.sessions.values().filter(|it| it.node.lower() == *node).map(|it| it.id).collect();
+        let sessions: Vec<Uuid> = self
+            .sessions
+            .values()
+            .filter(|it| it.node.to_lowercase() == *node)
+            .map(|it| it.id)
+            .collect();
         for id in sessions {
             self.end_session(index, id);
         }
@@ -262,13 +271,13 @@ impl Naive {
         self.wrote("nodes", index);
     }
 
-    fn create_session(&mut self, index: Index, it: &Session) -> Result<Reply, ()> {
-        let node = it.node.lower();
+    fn create_session(&mut self, index: Index, it: &Session) -> Result<CommandResponse, ()> {
+        let node = it.node.to_lowercase();
         if self.sessions.contains_key(&it.id) || !self.nodes.contains_key(&node) {
             return Err(());
         }
         for check in &it.checks {
-            let check = self.checks.get(&(node.clone(), check.lower())).ok_or(())?;
+            let check = self.checks.get(&(node.clone(), check.to_lowercase())).ok_or(())?;
             if check.status == "critical" {
                 return Err(());
             }
@@ -276,7 +285,7 @@ impl Naive {
         let session = Session { create_index: index, modify_index: index, ..it.clone() };
         self.sessions.insert(it.id, session);
         self.wrote("sessions", index);
-        Ok(Reply::Id(Text::from(it.id.to_string())))
+        Ok(CommandResponse::Id(Text::from(it.id.to_string())))
     }
 
     fn end_session(&mut self, index: Index, id: Uuid) {
@@ -313,7 +322,7 @@ impl Naive {
         }
     }
 
-    fn set_query(&mut self, index: Index, it: &QuerySet) -> Result<Reply, ()> {
+    fn set_query(&mut self, index: Index, it: &QuerySet) -> Result<CommandResponse, ()> {
         let query = &it.query;
         let old = self.queries.get(&query.id);
         if old.is_none() && !it.create {
@@ -323,7 +332,9 @@ impl Naive {
         if !query.name.is_empty() || is_template {
             let is_taken = self.queries.values().any(|other| {
                 let is_found_by_name = !other.name.is_empty() || !other.template.kind.is_empty();
-                other.id != query.id && is_found_by_name && other.name.lower() == query.name.lower()
+                other.id != query.id
+                    && is_found_by_name
+                    && other.name.to_lowercase() == query.name.to_lowercase()
             });
             if is_taken {
                 return Err(());
@@ -342,7 +353,7 @@ impl Naive {
         };
         self.queries.insert(query.id, stored);
         self.wrote("queries", index);
-        Ok(Reply::Id(Text::from(query.id.to_string())))
+        Ok(CommandResponse::Id(Text::from(query.id.to_string())))
     }
 
     fn drop_key(&mut self, index: Index, key: &[u8]) {
@@ -485,28 +496,37 @@ impl Naive {
     }
 
     pub(crate) fn has_instance(&self, node: &Text, name: &Text) -> bool {
-        self.services.iter().any(|((of, _), service)| of == node && service.name.lower() == *name)
+        self.services
+            .iter()
+            .any(|((of, _), service)| of == node && service.name.to_lowercase() == *name)
     }
 
     /// Compares every row with what the store answers.
-    pub(crate) fn check_rows(&self, ask: impl Fn(Question) -> Answer) -> Result<(), TestCaseError> {
-        let Answer::KvList(keys) = ask(KvList { prefix: Text::default() }.into()) else {
+    pub(crate) fn check_rows(
+        &self,
+        run_read: impl Fn(ReadRequest) -> ReadResponse,
+    ) -> Result<(), TestCaseError> {
+        let ReadResponse::KvList(keys) = run_read(KvList { prefix: Text::default() }.into()) else {
             unreachable!()
         };
         let expected: Vec<KvEntry> = self.keys.keys().map(|key| self.entry(key).unwrap()).collect();
         prop_assert_eq!(keys, expected);
 
-        let Answer::CatalogNodes(nodes) = ask(CatalogNodes.into()) else { unreachable!() };
+        let ReadResponse::CatalogNodes(nodes) = run_read(CatalogNodes.into()) else {
+            unreachable!()
+        };
         prop_assert!(nodes.iter().map(|it| &**it).eq(self.nodes.values()), "{nodes:?}");
         for (name, node) in &self.nodes {
-            let question = CatalogNode { node: name.clone() };
-            let Answer::CatalogNode(Some(found)) = ask(question.into()) else {
+            let request = CatalogNode { node: name.clone() };
+            let ReadResponse::CatalogNode(Some(found)) = run_read(request.into()) else {
                 return Err(TestCaseError::fail("a node is missing"));
             };
             prop_assert_eq!(&*found.node, node);
             let services = self.services.iter().filter(|((of, _), _)| of == name).map(|(_, it)| it);
             prop_assert!(found.services.iter().map(|it| &**it).eq(services), "{found:?}");
-            let Answer::HealthNode(checks) = ask(HealthNode { node: name.clone() }.into()) else {
+            let ReadResponse::HealthNode(checks) =
+                run_read(HealthNode { node: name.clone() }.into())
+            else {
                 unreachable!()
             };
             let expected = self.checks.iter().filter(|((of, _), _)| of == name).map(|(_, it)| it);
@@ -521,26 +541,30 @@ impl Naive {
         }
         let expected: ServiceTags =
             tags.into_iter().map(|(name, tags)| (name, tags.into_iter().collect())).collect();
-        let Answer::CatalogServices(names) = ask(CatalogServices.into()) else { unreachable!() };
+        let ReadResponse::CatalogServices(names) = run_read(CatalogServices.into()) else {
+            unreachable!()
+        };
         prop_assert_eq!(names, expected);
 
         for name in ["web", "db"] {
             let service = Text::from(name);
             for (tag, passing_only) in [(None, false), (Some("tag1"), false), (None, true)] {
-                let question = HealthService {
+                let request = HealthService {
                     service: service.clone(),
                     tag: tag.map(Text::from),
                     passing_only,
                 };
-                let Answer::HealthService(found) = ask(question.into()) else { unreachable!() };
+                let ReadResponse::HealthService(found) = run_read(request.into()) else {
+                    unreachable!()
+                };
                 let expected: Vec<(&Node, &Service, Vec<&Check>)> = self
                     .services
                     .iter()
-                    .filter(|(_, it)| it.name.lower() == service)
+                    .filter(|(_, it)| it.name.to_lowercase() == service)
                     .filter(|(_, it)| {
                         tag.is_none_or(|tag| it.tags.iter().flatten().any(|it| it == tag))
                     })
-                    .map(|((node, id), it)| (&self.nodes[node], it, self.speaking_for(node, id)))
+                    .map(|((node, id), it)| (&self.nodes[node], it, self.checks_for(node, id)))
                     .filter(|(_, _, checks)| {
                         !passing_only || checks.iter().all(|it| it.status == "passing")
                     })
@@ -550,18 +574,20 @@ impl Naive {
                     .map(|it| (&*it.node, &*it.service, it.checks.iter().map(|it| &**it).collect()))
                     .collect();
                 prop_assert_eq!(found, expected);
-                self.check_lookup(&service, tag, passing_only, &ask)?;
+                self.check_lookup(&service, tag, passing_only, &run_read)?;
             }
-            let Answer::HealthChecks(checks) =
-                ask(HealthChecks { service: service.clone() }.into())
+            let ReadResponse::HealthChecks(checks) =
+                run_read(HealthChecks { service: service.clone() }.into())
             else {
                 unreachable!()
             };
-            let expected = self.checks.values().filter(|it| it.service_name.lower() == service);
+            let expected =
+                self.checks.values().filter(|it| it.service_name.to_lowercase() == service);
             prop_assert!(checks.iter().map(|it| &**it).eq(expected), "{checks:?}");
         }
         for state in ["passing", "warning", "critical"] {
-            let Answer::HealthState(checks) = ask(HealthState { state: Text::from(state) }.into())
+            let ReadResponse::HealthState(checks) =
+                run_read(HealthState { state: Text::from(state) }.into())
             else {
                 unreachable!()
             };
@@ -569,13 +595,17 @@ impl Naive {
             prop_assert!(checks.iter().map(|it| &**it).eq(expected), "{checks:?}");
         }
 
-        let Answer::SessionList(sessions) = ask(SessionList.into()) else { unreachable!() };
+        let ReadResponse::SessionList(sessions) = run_read(SessionList.into()) else {
+            unreachable!()
+        };
         prop_assert!(sessions.iter().map(|it| &**it).eq(self.sessions.values()), "{sessions:?}");
-        let Answer::AclList(tokens) = ask(AclList.into()) else { unreachable!() };
+        let ReadResponse::AclList(tokens) = run_read(AclList.into()) else { unreachable!() };
         prop_assert!(tokens.iter().map(|it| &**it).eq(self.tokens.values()), "{tokens:?}");
-        let Answer::QueryList(queries) = ask(QueryList.into()) else { unreachable!() };
+        let ReadResponse::QueryList(queries) = run_read(QueryList.into()) else { unreachable!() };
         prop_assert!(queries.iter().map(|it| &**it).eq(self.queries.values()), "{queries:?}");
-        let Answer::CoordinateNodes(rows) = ask(CoordinateNodes.into()) else { unreachable!() };
+        let ReadResponse::CoordinateNodes(rows) = run_read(CoordinateNodes.into()) else {
+            unreachable!()
+        };
         prop_assert!(rows.iter().eq(self.coordinates.values()), "{rows:?}");
         Ok(())
     }
@@ -586,25 +616,25 @@ impl Naive {
         service: &Text,
         tag: Option<&str>,
         only_passing: bool,
-        ask: impl Fn(Question) -> Answer,
+        run_read: impl Fn(ReadRequest) -> ReadResponse,
     ) -> Result<(), TestCaseError> {
-        let question = everywhere(service, tag.map(Text::from), only_passing);
-        let Answer::ServiceLookup(found) = ask(question.into()) else { unreachable!() };
+        let request = unlimited_lookup(service, tag.map(Text::from), only_passing);
+        let ReadResponse::ServiceLookup(found) = run_read(request.into()) else { unreachable!() };
         let expected: BTreeSet<(&Text, &Text, i64)> = self
             .services
             .iter()
-            .filter(|(_, it)| it.name.lower() == *service)
+            .filter(|(_, it)| it.name.to_lowercase() == *service)
             .filter(|(_, it)| tag.is_none_or(|tag| it.tags.iter().flatten().any(|it| it == tag)))
             .filter(|((node, id), _)| {
-                let checks = self.speaking_for(node, id);
+                let checks = self.checks_for(node, id);
                 checks.iter().all(|it| it.status != "critical")
                     && (!only_passing || checks.iter().all(|it| it.status == "passing"))
             })
             .map(|((node, _), it)| (&self.nodes[node].name, &it.address, it.port))
             .collect();
-        prop_assert_eq!(found.is_any, !expected.is_empty());
+        prop_assert_eq!(found.has_healthy, !expected.is_empty());
         let shown: Vec<(&Text, &Text, i64)> = found
-            .picked
+            .endpoints
             .iter()
             .map(|it| (&it.node.name, &it.service.address, it.service.port))
             .collect();
@@ -613,21 +643,22 @@ impl Naive {
         Ok(())
     }
 
-    /// The checks of a node itself and of one service on it, by id.
-    fn speaking_for(&self, node: &Text, service: &Text) -> Vec<&Check> {
+    /// Returns the node's own checks and those of one service on it, ordered by id.
+    fn checks_for(&self, node: &Text, service: &Text) -> Vec<&Check> {
         self.checks
             .iter()
             .filter(|((of, _), it)| {
-                of == node && (it.service_id.is_empty() || it.service_id.lower() == *service)
+                of == node && (it.service_id.is_empty() || it.service_id.to_lowercase() == *service)
             })
             .map(|(_, it)| it)
             .collect()
     }
 
-    /// Compares the index of an answer with the contract's. After a reap it may be higher: what was forgotten counts.
+    /// Compares a read's index with the specified one. It may be higher after tombstones are
+    /// reaped.
     pub(crate) fn check_index(
         &self,
-        question: &Question,
+        request: &ReadRequest,
         found: Index,
     ) -> Result<(), TestCaseError> {
         let max = |tables: &[&str]| {
@@ -650,47 +681,52 @@ impl Naive {
                 .map(|(_, at)| *at);
             alive.chain(gone).max().unwrap_or(kv_table)
         };
-        let expected = match question {
-            Question::KvGet(it) => self.keys.get(&*it.key).map_or(kv_table, |row| row.modify_index),
-            Question::KvList(it) => under(&it.prefix),
-            Question::KvKeys(it) => under(&it.prefix),
-            Question::TxnRead(_) => return Ok(()),
-            Question::CatalogNodes(_) | Question::NodeLookup(_) | Question::AddressLookup(_) => {
-                max(&["nodes"])
+        let expected = match request {
+            ReadRequest::KvGet(it) => {
+                self.keys.get(&*it.key).map_or(kv_table, |row| row.modify_index)
             }
-            Question::CatalogServices(_) => max(&["services"]),
-            Question::CatalogService(_) => max(&["nodes", "services"]),
-            Question::CatalogNode(it) => {
-                let node = it.node.lower();
+            ReadRequest::KvList(it) => under(&it.prefix),
+            ReadRequest::KvKeys(it) => under(&it.prefix),
+            ReadRequest::TxnRead(_) => return Ok(()),
+            ReadRequest::CatalogNodes(_)
+            | ReadRequest::NodeLookup(_)
+            | ReadRequest::AddressLookup(_) => max(&["nodes"]),
+            ReadRequest::CatalogServices(_) => max(&["services"]),
+            ReadRequest::CatalogService(_) => max(&["nodes", "services"]),
+            ReadRequest::CatalogNode(it) => {
+                let node = it.node.to_lowercase();
                 if self.nodes.contains_key(&node) {
                     max(&["nodes", "services"])
                 } else if self.known.contains(&node) {
-                    // The original says 0 here too; ours says when it went, so that one can wait for its return.
+                    // The original returns 0. We return the deletion index, so that clients can
+                    // block on it.
                     return Ok(());
                 } else {
                     0
                 }
             }
-            Question::HealthNode(_) | Question::HealthChecks(_) | Question::HealthState(_) => {
-                max(&["checks"])
-            }
-            Question::HealthService(_) | Question::ServiceLookup(_) => {
+            ReadRequest::HealthNode(_)
+            | ReadRequest::HealthChecks(_)
+            | ReadRequest::HealthState(_) => max(&["checks"]),
+            ReadRequest::HealthService(_) | ReadRequest::ServiceLookup(_) => {
                 max(&["nodes", "services", "checks"])
             }
-            Question::SessionInfo(_) | Question::SessionList(_) | Question::SessionNode(_) => {
-                max(&["sessions"])
-            }
-            Question::AclInfo(_) | Question::AclList(_) => max(&["acls"]),
-            Question::QueryGet(_) | Question::QueryList(_) | Question::QueryExplain(_) => {
+            ReadRequest::SessionInfo(_)
+            | ReadRequest::SessionList(_)
+            | ReadRequest::SessionNode(_) => max(&["sessions"]),
+            ReadRequest::AclInfo(_) | ReadRequest::AclList(_) => max(&["acls"]),
+            ReadRequest::QueryGet(_) | ReadRequest::QueryList(_) | ReadRequest::QueryExplain(_) => {
                 max(&["queries"])
             }
-            Question::QueryExecute(_) | Question::QueryElsewhere(_) => {
+            ReadRequest::QueryExecute(_) | ReadRequest::QueryExecuteRemote(_) => {
                 max(&["queries", "nodes", "services", "checks", "coordinates"])
             }
-            Question::CoordinateNodes(_) | Question::CoordinateLookup(_) => max(&["coordinates"]),
+            ReadRequest::CoordinateNodes(_) | ReadRequest::CoordinateLookup(_) => {
+                max(&["coordinates"])
+            }
         };
         let is_right = if self.reaped { found >= expected } else { found == expected };
-        prop_assert!(is_right, "{question:?} has index {found}, expected {expected}");
+        prop_assert!(is_right, "{request:?} has index {found}, expected {expected}");
         Ok(())
     }
 }

@@ -1,31 +1,32 @@
-//! Parts of snapshots restored over any state: against the naive model, in two servers at once, and out of every fixture.
+//! Partial restores over arbitrary state: against the naive model, across replicas, and from every
+//! fixture.
 
 use std::collections::BTreeMap;
 
 use ::model::*;
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use store::archive::{Chunks, Unknown, Verified, verify_part};
+use store::archive::{Chunks, UnknownRecords, Verified, verify_part};
 use store::{Applied, Store};
 
 use crate::archive::{fixture, restore, restored, written};
 use crate::checkpoint::{checkpoint, installed};
 use crate::decode::{Decoded, decode_state};
-use crate::model::{Waiting, cases, check_rows, entries, look, questions};
+use crate::model::{BlockingQuery, cases, check_reads, check_rows, entries, requests};
 use crate::naive::Naive;
 
-/// Sends a part of an archive through the log, from the entry behind `log_index` on; what its last entry came to.
+/// Applies a partial restore after `log_index`, and returns the result of its commit.
 pub(crate) fn restore_part(
     store: &mut Store,
     log_index: &mut u64,
     state: &[u8],
     part: &RestorePart,
 ) -> Applied {
-    let verified = verify_part(state, Unknown::Skip, Some(part)).unwrap();
+    let verified = verify_part(state, UnknownRecords::Skip, Some(part)).unwrap();
     let mut last = None;
     for command in commands(state, part, &verified) {
         *log_index += 1;
-        let entry = Entry { at_ms: 0, command };
+        let entry = LogEntry { at_ms: 0, command };
         last = Some(store.apply(*log_index, 1, entry));
     }
     last.unwrap()
@@ -64,7 +65,7 @@ fn part() -> impl Strategy<Value = RestorePart> {
     ];
     let mode = prop_oneof![Just(RestoreMode::Replace), Just(RestoreMode::Merge)];
     (sections, prefixes, prop::option::weighted(0.3, prefix()), mode).prop_filter_map(
-        "makes no sense",
+        "invalid combination",
         |(sections, prefixes, into, mode)| {
             RestorePart::new(sections.into_iter().collect(), prefixes, into, mode).ok()
         },
@@ -74,19 +75,19 @@ fn part() -> impl Strategy<Value = RestorePart> {
 proptest! {
     #![proptest_config(cases())]
 
-    /// Whatever happened before the snapshot was taken and since, here or in another cluster.
+    /// Uses arbitrary histories before and after the snapshot, which may be from another cluster.
     #[test]
-    fn a_part_is_written_over_what_there_is(
+    fn partial_restores_match_the_model(
         then in entries(),
         since in entries(),
         is_of_another in prop::bool::weighted(0.3),
         part in part(),
     ) {
-        let questions = questions();
+        let requests = requests();
         let mut store = Store::new();
         let mut model = Naive::default();
         let mut log_index = 0;
-        let mut run = |store: &mut Store, model: &mut Naive, entries: Vec<Entry>| {
+        let mut run = |store: &mut Store, model: &mut Naive, entries: Vec<LogEntry>| {
             for entry in entries {
                 log_index += 1;
                 let _ = model.apply(log_index, &entry);
@@ -94,47 +95,47 @@ proptest! {
             }
         };
         run(&mut store, &mut model, then);
-        let (was, saved) = (model.clone(), written(&store.freeze()));
+        let (snapshot, saved) = (model.clone(), written(&store.freeze()));
         if is_of_another {
             (store, model) = (Store::new(), Naive::default());
         }
         run(&mut store, &mut model, since);
         store.publish();
         let mut log_index = store.freeze().log_index();
-        let shared = store.shared();
+        let reader = store.reader();
         let mut restarted = installed(&checkpoint(&store.freeze())).unwrap();
-        let mut waiting: Vec<Waiting> = Vec::new();
+        let mut waiting: Vec<BlockingQuery> = Vec::new();
         let nothing = Command::TombstoneReap(0);
-        look(&questions, &shared.view(), &shared, &model, &model, &nothing, &mut waiting)?;
+        check_reads(&requests, &reader.view(), &reader, &model, &model, &nothing, &mut waiting)?;
 
-        // A key without a name can't be made.
-        if verify_part(&saved[..], Unknown::Skip, Some(&part)).is_err() {
+        // Restoring into the empty prefix can produce an empty key, which is invalid.
+        if verify_part(&saved[..], UnknownRecords::Skip, Some(&part)).is_err() {
             prop_assert!(part.into_prefix().is_some_and(|into| into.is_empty()));
             return Ok(());
         }
         let before = model.clone();
         let begun = log_index;
         let applied = restore_part(&mut store, &mut log_index, &saved, &part);
-        let expected = model.restore_part(log_index, &was, &part);
+        let expected = model.restore_part(log_index, &snapshot, &part);
         prop_assert_eq!(applied.index, log_index);
         prop_assert_eq!(applied.result.is_ok(), expected.is_ok(), "{:?}: {:?}", part, applied.result);
         check_rows(&model, &store)?;
         store.publish();
         let commit = Command::RestoreCommit(RestoreCommit { id: Uuid::nil(), chunks: 0, hash: [0; 32] });
-        look(&questions, &shared.view(), &shared, &before, &model, &commit, &mut waiting)?;
+        check_reads(&requests, &reader.view(), &reader, &before, &model, &commit, &mut waiting)?;
 
-        // A server that started from a checkpoint meanwhile comes to the same.
+        // A replica that restarted from a checkpoint reaches the same state.
         let mut again = begun;
         let other = restore_part(&mut restarted, &mut again, &saved, &part);
         prop_assert_eq!(&other, &applied);
         prop_assert_eq!(checkpoint(&restarted.freeze()), checkpoint(&store.freeze()));
 
-        // The second time there is nothing to do, and nobody is woken.
+        // Repeating the restore changes nothing and wakes no query.
         if applied.result.is_ok() {
             let settled = written(&store.freeze());
             let applied = restore_part(&mut store, &mut log_index, &saved, &part);
             prop_assert!(applied.result.is_ok());
-            model.restore_part(log_index, &was, &part).unwrap();
+            model.restore_part(log_index, &snapshot, &part).unwrap();
             check_rows(&model, &store)?;
             prop_assert_eq!(written(&store.freeze()), settled);
             store.publish();
@@ -145,12 +146,12 @@ proptest! {
     }
 }
 
-/// What a snapshot holds of a section, by what tells things apart, without indexes.
-type Held = BTreeMap<String, Value>;
+/// The rows of a snapshot section by primary key, without indexes.
+type SectionRows = BTreeMap<String, Value>;
 
-fn held(state: &[u8], section: Section) -> Held {
+fn held(state: &[u8], section: Section) -> SectionRows {
     let (_, records) = decode_state(state);
-    let mut held = Held::new();
+    let mut held = SectionRows::new();
     for Decoded { kind, mut object, .. } in records {
         let (of, name) = match kind {
             0 | 6 => (Section::Catalog, object["Node"].to_string()),
@@ -183,9 +184,9 @@ fn forget_indexes(row: &mut Value) {
     }
 }
 
-/// Of every real snapshot, over every other: what was asked for is there, and everything else is as it was.
+/// Restores each section of each fixture over every fixture, and checks that only it changes.
 #[test]
-fn only_what_was_asked_for() {
+fn only_the_requested_section_changes() {
     let names = [
         "empty.snap",
         "full-0.7.1.snap",
@@ -193,7 +194,7 @@ fn only_what_was_asked_for() {
         "from-1.4.0.snap",
         "large-10k.snap",
     ];
-    // As our own, so that what is only said in another way is the same.
+    // Normalize the encoding with a round trip.
     let all = names.map(|name| written(&restored(&fixture(name))));
     let mut changed = 0;
     let [.., large] = &all;
@@ -201,13 +202,13 @@ fn only_what_was_asked_for() {
     for present in &all {
         for wanted in &all {
             for section in Section::ALL {
-                // Its ten thousand keys are enough to see once each way.
+                // The large fixture is tested only once in each direction.
                 let is_large = present == large || wanted == large;
                 if is_large && (section != Section::Kv || (present != full && wanted != full)) {
                     continue;
                 }
                 for mode in [RestoreMode::Replace, RestoreMode::Merge] {
-                    changed += usize::from(is_what_was_asked_for(present, wanted, section, mode));
+                    changed += usize::from(check_section_restore(present, wanted, section, mode));
                 }
             }
         }
@@ -215,30 +216,31 @@ fn only_what_was_asked_for() {
     assert!(changed > 50, "{changed}");
 }
 
-/// Whether anything was changed.
-fn is_what_was_asked_for(
+/// Restores and checks one section. Returns whether it changed.
+fn check_section_restore(
     present: &[u8],
     wanted: &[u8],
     section: Section,
     mode: RestoreMode,
 ) -> bool {
     let mut store = Store::new();
-    restore(&mut store, present, Unknown::Refuse).unwrap();
+    restore(&mut store, present, UnknownRecords::Refuse).unwrap();
     let mut log_index = store.freeze().log_index();
     let part = RestorePart::new([section].into(), Vec::new(), None, mode).unwrap();
     let result = restore_part(&mut store, &mut log_index, wanted, &part).result;
     let after = written(&store.freeze());
-    let (had, asked, has) = (held(present, section), held(wanted, section), held(&after, section));
+    let (had, requested, has) =
+        (held(present, section), held(wanted, section), held(&after, section));
     if let Err(why) = result {
         assert_eq!(section, Section::Sessions, "{why}");
         assert_eq!(after, present);
         return false;
     }
     let mut expected = match mode {
-        RestoreMode::Replace => Held::new(),
+        RestoreMode::Replace => SectionRows::new(),
         RestoreMode::Merge => had.clone(),
     };
-    expected.extend(asked.clone());
+    expected.extend(requested.clone());
     if section == Section::Kv {
         for (name, row) in &mut expected {
             let before = had.get(name);
@@ -253,7 +255,7 @@ fn is_what_was_asked_for(
         let is_anonymous = |row: &Value| row["ID"] == "anonymous";
         let anonymous = had.iter().find(|(_, row)| is_anonymous(row));
         if let Some((name, row)) = anonymous
-            && !asked.contains_key(name)
+            && !requested.contains_key(name)
         {
             expected.insert(name.clone(), row.clone());
         }
@@ -264,7 +266,7 @@ fn is_what_was_asked_for(
         expected.retain(|_, row| row["Session"] == "" || ids.contains(&row["Session"]));
     }
     assert_eq!(has, expected, "{section} {mode:?}");
-    // The catalog takes sessions along, and they their keys and queries.
+    // Catalog deletions cascade to sessions, and from those to keys and queries.
     if section != Section::Catalog && section != Section::Sessions {
         for other in Section::ALL {
             if other != section {

@@ -1,9 +1,9 @@
-//! What commands do to the state, as the first release does it: servers of two releases apply the same log, and their
-//! states must not differ.
+//! Compares the state machine with a recording from the first release. Servers of different
+//! releases apply the same log and must reach the same state.
 
 use model::{
-    AclToken, Behavior, Check, Command, Coordinate, Deregister, Deregistration, Entry, KvOp,
-    KvVerb, Node, NodeCoordinate, PreparedQuery, QueryService, QuerySet, Registration, Service,
+    AclToken, Behavior, Check, Command, Coordinate, DeregisterTarget, Deregistration, KvOp, KvVerb,
+    LogEntry, Node, NodeCoordinate, PreparedQuery, QueryService, QuerySet, Registration, Service,
     Session, Text, TokenId, Uuid,
 };
 use store::Store;
@@ -88,11 +88,11 @@ fn filling() -> Vec<Command> {
     ]
 }
 
-/// Commands that take most of it away again.
+/// Commands that delete most of those rows.
 fn emptying() -> Vec<Command> {
     let deregister = |what| {
         let node = "web1".into();
-        Command::Deregister(Deregistration { node, what })
+        Command::Deregister(Deregistration { node, target: what })
     };
     vec![
         // Ends the session, which releases its key.
@@ -100,14 +100,14 @@ fn emptying() -> Vec<Command> {
         Command::LockDelaysBegin(15),
         Command::SessionExpire { id: SESSION, term: 1 },
         Command::SessionDestroy(SESSION),
-        deregister(Deregister::Check("http".into())),
-        deregister(Deregister::Service("api-1".into())),
+        deregister(DeregisterTarget::Check("http".into())),
+        deregister(DeregisterTarget::Service("api-1".into())),
         Command::Kv(kv(KvVerb::Delete, "x")),
         Command::TombstoneReap(20),
         Command::Kv(kv(KvVerb::DeleteTree, "a/")),
         Command::AclDelete(TokenId("token".into())),
         Command::QueryDelete(QUERY),
-        deregister(Deregister::Node),
+        deregister(DeregisterTarget::Node),
     ]
 }
 
@@ -121,7 +121,7 @@ fn the_same_log_gives_the_state_of_the_first_release() {
             log_index += 1;
             let name = format!("{log_index}.{}", command.name());
             let at_ms = 1_480_000_000_000 + log_index;
-            let applied = store.apply(log_index, 1, Entry { at_ms, command });
+            let applied = store.apply(log_index, 1, LogEntry { at_ms, command });
             recorded.push((name, compact::to_vec(&applied.result).unwrap()));
         }
         recorded.push((state.to_owned(), checkpoint(&store.freeze())));

@@ -1,10 +1,11 @@
-//! Transcripts: what is done to a store, what it answers, and who is woken.
+//! Transcript tests of commands, responses and blocking queries.
 //!
-//! A line that begins with `>` is done; the lines up to the next one are what comes of it.
-//! `UPDATE_SCRIPTS=1` rewrites the files with what comes of it now, to be reviewed like code.
+//! A line that starts with `>` is a command, and the lines below it are its expected output.
+//! `UPDATE_SCRIPTS=1` rewrites the files with the actual output; review the diff like code.
 //!
-//! Answers stand as `index=<header> changed=<condition>` and a line for each row; `[2,5]` are its create and modify index.
-//! `wait <name> <index> <question>` asks as a waiting client does; `<name> sleeps`, `<name> is told`, and `<name> was woken for nothing` say how it fares.
+//! A read prints `index=<header> changed=<last change>` and one line per row, where `[2,5]` are the
+//! create and modify index. `wait <name> <index> <read>` starts a blocking query, which reports
+//! `<name> blocks`, `<name> returns` or `<name> wakes spuriously`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -12,7 +13,9 @@ use std::path::PathBuf;
 
 use model::*;
 use sha2::{Digest, Sha256};
-use store::{Effect, Found, Read, Shared, Store, Subscription, View, Watch, archive};
+use store::{
+    Effect, IndexedResponse, Read, Store, StoreReader, Subscription, View, WatchSet, archive,
+};
 
 #[test]
 fn kv() {
@@ -80,12 +83,12 @@ fn check(name: &str) {
         .join("tests/it/scripts")
         .join(format!("{name}.txt"));
     let expected = std::fs::read_to_string(&path).unwrap();
-    let mut stage = Stage::new();
+    let mut runner = Runner::new();
     let mut actual = String::new();
     for line in expected.lines() {
         if let Some(command) = line.strip_prefix("> ") {
             writeln!(actual, "{line}").unwrap();
-            actual.push_str(&stage.run(command));
+            actual.push_str(&runner.run(command));
         } else if line.is_empty() || line.starts_with('#') {
             writeln!(actual, "{line}").unwrap();
         }
@@ -97,31 +100,31 @@ fn check(name: &str) {
     assert_eq!(actual, expected, "{name}: UPDATE_SCRIPTS=1 rewrites it");
 }
 
-/// A store, those who wait on it, and what the script has put by.
-struct Stage {
+/// The state of a running transcript: the store, its blocking queries and the saved snapshot.
+struct Runner {
     store: Store,
-    shared: Shared,
+    reader: StoreReader,
     log_index: u64,
     term: u64,
     now_ms: u64,
-    waiting: BTreeMap<String, Waiting>,
+    waiting: BTreeMap<String, BlockingQuery>,
     /// The names that scripts give to ids.
     names: BTreeMap<Uuid, String>,
     saved: Vec<u8>,
 }
 
-/// A client that waits.
-struct Waiting {
+/// A blocking query.
+struct BlockingQuery {
     since: Index,
-    question: Vec<String>,
+    request: Vec<String>,
     subscription: Subscription,
 }
 
-impl Stage {
+impl Runner {
     fn new() -> Self {
         let store = Store::new();
         Self {
-            shared: store.shared(),
+            reader: store.reader(),
             store,
             log_index: 0,
             term: 1,
@@ -150,7 +153,7 @@ impl Stage {
             }
             "save" => {
                 self.saved.clear();
-                archive::write(&self.shared.view(), &mut self.saved).unwrap();
+                archive::write(&self.reader.view(), &mut self.saved).unwrap();
             }
             "restore" => {
                 for part in ["begin", "chunk", "commit"] {
@@ -163,29 +166,30 @@ impl Stage {
                 }
             }
             "restore-part" => self.restore_part(&words, &mut out),
-            "open?" => writeln!(out, "{}", self.store.restore_is_open()).unwrap(),
+            "open?" => writeln!(out, "{}", self.store.has_open_restore()).unwrap(),
             _ => match self.command(&words) {
                 Some(command) => self.apply(command, &mut out),
                 None => {
-                    let view = self.shared.view();
-                    let (_, answer) = self.ask(&view, &mut Watch::off(), &words, 0);
-                    out.push_str(&answer);
+                    let view = self.reader.view();
+                    let (_, output) = self.run_read(&view, &mut WatchSet::disabled(), &words, 0);
+                    out.push_str(&output);
                 }
             },
         }
         out
     }
 
-    /// `restore-part only=<sections> kv-prefix=<prefixes> into=<prefix> mode=<mode>`: what its last entry comes to.
+    /// Runs `restore-part only=<sections> kv-prefix=<prefixes> into=<prefix> mode=<mode>` and
+    /// prints the result of the commit.
     fn restore_part(&mut self, words: &[String], out: &mut String) {
-        let named = Named::new(words);
+        let named = Arguments::new(words);
         let prefixes: Vec<&str> = match named.get("kv-prefix") {
             Some(prefixes) => prefixes.split(',').collect(),
             None => Vec::new(),
         };
         let prefixes: Vec<&[u8]> = prefixes.iter().map(|it| it.as_bytes()).collect();
         let bytes = |name| named.get(name).map(str::as_bytes);
-        let part = RestorePart::parse(PartWish {
+        let part = RestorePart::parse(PartParams {
             only: bytes("only"),
             skip: bytes("skip"),
             kv_prefixes: &prefixes,
@@ -195,7 +199,7 @@ impl Stage {
         let part = part.unwrap();
         let saved = self.saved.clone();
         let verified =
-            archive::verify_part(&saved[..], archive::Unknown::Refuse, Some(&part)).unwrap();
+            archive::verify_part(&saved[..], archive::UnknownRecords::Refuse, Some(&part)).unwrap();
         let id = self.id("part");
         let mut commands = vec![Command::RestoreBegin(RestoreBegin {
             id,
@@ -226,18 +230,18 @@ impl Stage {
 
     fn apply(&mut self, command: Command, out: &mut String) {
         self.log_index += 1;
-        let entry = Entry { at_ms: self.now_ms, command };
+        let entry = LogEntry { at_ms: self.now_ms, command };
         let applied = self.store.apply(self.log_index, self.term, entry);
         self.store.publish();
         write!(out, "{}: ", applied.index).unwrap();
         match applied.result {
-            Ok(Reply::Nothing) => writeln!(out, "done").unwrap(),
-            Ok(Reply::Applied(applied)) => writeln!(out, "{applied}").unwrap(),
-            Ok(Reply::Id(id)) => {
+            Ok(CommandResponse::Nothing) => writeln!(out, "done").unwrap(),
+            Ok(CommandResponse::Applied(applied)) => writeln!(out, "{applied}").unwrap(),
+            Ok(CommandResponse::Id(id)) => {
                 let id = parse_uuid(&id).map_or(id.to_string(), |id| self.name(id));
                 writeln!(out, "{id}").unwrap();
             }
-            Ok(Reply::Txn(outcome)) => {
+            Ok(CommandResponse::Txn(outcome)) => {
                 writeln!(out, "txn").unwrap();
                 self.show_txn(&outcome, out);
             }
@@ -248,10 +252,12 @@ impl Stage {
                 Effect::SessionCreated { id } => {
                     writeln!(out, "+ session {} begins", self.name(id))
                 }
-                Effect::SessionEnded { id } => writeln!(out, "+ session {} ends", self.name(id)),
-                Effect::KeysDelayed => writeln!(out, "+ keys are delayed"),
+                Effect::SessionDestroyed { id } => {
+                    writeln!(out, "+ session {} ends", self.name(id))
+                }
+                Effect::LockDelaysPending => writeln!(out, "+ lock-delays pending"),
                 Effect::KeysDeleted { index } => writeln!(out, "+ to be reaped up to {index}"),
-                Effect::StateReplaced => writeln!(out, "+ all is new"),
+                Effect::StateReplaced => writeln!(out, "+ state replaced"),
                 other => writeln!(out, "+ {other:?}"),
             }
             .unwrap();
@@ -259,7 +265,7 @@ impl Stage {
         self.wake(out);
     }
 
-    /// Lets everybody who was woken ask again.
+    /// Re-evaluates the blocking queries that were woken.
     fn wake(&mut self, out: &mut String) {
         let woken: Vec<String> = self
             .waiting
@@ -268,40 +274,40 @@ impl Stage {
             .map(|(name, _)| name.clone())
             .collect();
         for name in woken {
-            let Waiting { since, question, .. } = self.waiting.remove(&name).unwrap();
-            self.wait_again(&name, since, question, "was woken for nothing", out);
+            let BlockingQuery { since, request, .. } = self.waiting.remove(&name).unwrap();
+            self.wait_again(&name, since, request, "wakes spuriously", out);
         }
     }
 
-    fn wait(&mut self, name: &str, since: Index, question: Vec<String>, out: &mut String) {
-        self.wait_again(name, since, question, "sleeps", out);
+    fn wait(&mut self, name: &str, since: Index, request: Vec<String>, out: &mut String) {
+        self.wait_again(name, since, request, "blocks", out);
     }
 
     fn wait_again(
         &mut self,
         name: &str,
         since: Index,
-        question: Vec<String>,
+        request: Vec<String>,
         otherwise: &str,
         out: &mut String,
     ) {
-        let view = self.shared.view();
-        let mut watch = Watch::on();
-        let (is_news, answer) = self.ask(&view, &mut watch, &question, since);
-        if is_news {
-            writeln!(out, "! {name} is told").unwrap();
-            for line in answer.lines() {
+        let view = self.reader.view();
+        let mut watch = WatchSet::enabled();
+        let (is_newer, output) = self.run_read(&view, &mut watch, &request, since);
+        if is_newer {
+            writeln!(out, "! {name} returns").unwrap();
+            for line in output.lines() {
                 writeln!(out, "    {line}").unwrap();
             }
             return;
         }
         writeln!(out, "! {name} {otherwise}").unwrap();
-        let subscription = self.shared.subscribe(&view, &watch);
+        let subscription = self.reader.subscribe(&view, &watch);
         assert!(!subscription.has_changed(), "nothing has happened since");
-        self.waiting.insert(name.to_owned(), Waiting { since, question, subscription });
+        self.waiting.insert(name.to_owned(), BlockingQuery { since, request, subscription });
     }
 
-    /// The id that a script means by a name; the empty name stands for none.
+    /// Derives an id from a name in the script.
     fn id(&mut self, name: &str) -> Uuid {
         let digest = Sha256::digest(name.as_bytes());
         let id = Uuid::from_slice(&digest[..16]).unwrap();
@@ -313,7 +319,7 @@ impl Stage {
         self.names.get(&id).cloned().unwrap_or(id.to_string())
     }
 
-    /// What is written as a session in a script: a name, or `:` and the text itself.
+    /// Parses a session argument: a name, or `:` followed by literal text.
     fn session(&mut self, word: &str) -> Text {
         match word.strip_prefix(':') {
             Some(literal) => Text::from(literal),
@@ -322,7 +328,7 @@ impl Stage {
     }
 
     fn op(&mut self, words: &[String]) -> Option<KvOp> {
-        let named = Named::new(words);
+        let named = Arguments::new(words);
         let index = || named.get("index").unwrap_or("0").parse().unwrap();
         let session = named.get("session").unwrap_or(":");
         let verb = match words[0].as_str() {
@@ -347,9 +353,9 @@ impl Stage {
         })
     }
 
-    /// The command that a line means, if it means one.
+    /// Parses a line as a write command, if it is one.
     fn command(&mut self, words: &[String]) -> Option<Command> {
-        let named = Named::new(words);
+        let named = Arguments::new(words);
         Some(match words[0].as_str() {
             "txn" => Command::Txn(
                 words[1..].split(|word| word == ";").map(|words| self.op(words).unwrap()).collect(),
@@ -357,10 +363,10 @@ impl Stage {
             "register" => Command::Register(Box::new(self.registration(&words[1..]))),
             "deregister" => Command::Deregister(Deregistration {
                 node: named.text(1),
-                what: match (named.get("service"), named.get("check")) {
-                    (Some(id), _) => Deregister::Service(Text::from(id)),
-                    (None, Some(id)) => Deregister::Check(Text::from(id)),
-                    (None, None) => Deregister::Node,
+                target: match (named.get("service"), named.get("check")) {
+                    (Some(id), _) => DeregisterTarget::Service(Text::from(id)),
+                    (None, Some(id)) => DeregisterTarget::Check(Text::from(id)),
+                    (None, None) => DeregisterTarget::Node,
                 },
             }),
             "session" => Command::SessionCreate(Box::new(Session {
@@ -412,11 +418,11 @@ impl Stage {
                     .iter()
                     .map(|word| {
                         let (node, milliseconds) = word.split_once('@').unwrap_or((word, "0"));
-                        let place: f64 = milliseconds.parse().unwrap();
+                        let position: f64 = milliseconds.parse().unwrap();
                         NodeCoordinate {
                             node: Text::from(node),
                             coord: Coordinate {
-                                vec: vec![place / 1000.0],
+                                vec: vec![position / 1000.0],
                                 ..Coordinate::default()
                             },
                         }
@@ -443,13 +449,13 @@ impl Stage {
                 chunks: named.get("chunks").unwrap_or("1").parse().unwrap(),
                 hash: Sha256::digest(&self.saved[self.header().0..]).into(),
             }),
-            // Alone, these are questions.
+            // Outside a transaction, these are reads.
             "get" | "get-tree" => return None,
             _ => Command::Kv(self.op(words)?),
         })
     }
 
-    /// How long the header of what was saved is, and the index that it claims.
+    /// Returns the length and the `LastIndex` of the saved snapshot's header.
     fn header(&self) -> (usize, Index) {
         let mut object = wire::msgpack::Decoder::new(&self.saved);
         object.skip().unwrap();
@@ -473,21 +479,21 @@ impl Stage {
                 start = at;
             }
         }
-        let node = Named::new(parts[0]);
+        let node = Arguments::new(parts[0]);
         let mut registration = Registration {
             node: Node {
                 name: node.text(0),
                 address: node.text(1),
                 tagged_addresses: node
                     .get("wan")
-                    .map(|wan| Pairs::from([("wan".into(), wan.into())])),
+                    .map(|wan| TextMap::from([("wan".into(), wan.into())])),
                 meta: node.pairs("meta"),
                 ..Node::default()
             },
             ..Registration::default()
         };
         for part in &parts[1..] {
-            let named = Named::new(part);
+            let named = Arguments::new(part);
             if part[0] == "service" {
                 registration.service = Some(Service {
                     id: named.text(1),
@@ -510,150 +516,165 @@ impl Stage {
         registration
     }
 
-    /// Asks; whether it is news since then, and the answer as it is shown.
-    fn ask(
+    /// Runs a read. Returns whether it changed after `since`, and the formatted response.
+    fn run_read(
         &mut self,
         view: &View,
-        watch: &mut Watch,
+        watch: &mut WatchSet,
         words: &[String],
         since: Index,
     ) -> (bool, String) {
-        let named = Named::new(words);
+        let named = Arguments::new(words);
         let tag = named.get("tag").map(Text::from);
         let mut out = String::new();
-        macro_rules! ask {
-            ($question:expr, |$found:ident| $show:expr) => {{
-                let found = $question.read(view, watch);
-                writeln!(out, "index={} changed={}", found.index, found.changed).unwrap();
-                let is_news = found.is_news(since);
-                let Found { answer: $found, .. } = found;
+        macro_rules! run_read {
+            ($request:expr, |$found:ident| $show:expr) => {{
+                let found = $request.read(view, watch);
+                writeln!(out, "index={} changed={}", found.index, found.last_change).unwrap();
+                let is_newer = found.is_newer_than(since);
+                let IndexedResponse { response: $found, .. } = found;
                 $show;
-                is_news
+                is_newer
             }};
         }
-        let is_news = match words[0].as_str() {
-            "get" => ask!(KvGet { key: named.text(1) }, |entry| self
-                .show_entries(&entry.into_iter().collect::<Vec<_>>(), &mut out)),
-            "list" => ask!(KvList { prefix: named.text(1) }, |entries| self
-                .show_entries(&entries, &mut out)),
-            "keys" => ask!(KvKeys { prefix: named.text(1), separator: named.text(2) }, |keys| keys
-                .iter()
-                .for_each(|key| writeln!(out, "{key}").unwrap())),
-            "txn-read" => {
-                let ops = words[1..]
-                    .split(|word| word == ";")
-                    .map(|words| self.op(words).unwrap())
-                    .collect();
-                ask!(TxnRead { ops }, |outcome| self.show_txn(&outcome, &mut out))
-            }
-            "nodes" => {
-                ask!(CatalogNodes, |nodes| nodes.iter().for_each(|node| show_node(node, &mut out)))
-            }
-            "services" => ask!(CatalogServices, |services| for (name, tags) in services {
-                writeln!(out, "{name} {tags:?}").unwrap();
-            }),
-            "service" => {
-                ask!(CatalogService { service: named.text(1), tag }, |instances| for instance in
-                    instances
-                {
-                    write!(out, "{} ", instance.node.name).unwrap();
-                    show_service(&instance.service, &mut out);
-                })
-            }
-            "node" => ask!(CatalogNode { node: named.text(1) }, |node| if let Some(NodeServices {
-                node,
-                services,
-            }) = node
-            {
-                show_node(&node, &mut out);
-                services.iter().for_each(|service| show_service(service, &mut out));
-            }),
-            "health-node" => {
-                ask!(HealthNode { node: named.text(1) }, |checks| show_checks(&checks, &mut out))
-            }
-            "health-checks" => ask!(HealthChecks { service: named.text(1) }, |checks| show_checks(
-                &checks, &mut out
-            )),
-            "health-state" => {
-                ask!(HealthState { state: named.text(1) }, |checks| show_checks(&checks, &mut out))
-            }
-            "health" => ask!(
-                HealthService {
-                    service: named.text(1),
-                    tag,
-                    passing_only: words.iter().any(|word| word == "passing")
-                },
-                |instances| for instance in instances {
-                    show_node(&instance.node, &mut out);
-                    show_service(&instance.service, &mut out);
-                    show_checks(&instance.checks, &mut out);
+        let is_newer =
+            match words[0].as_str() {
+                "get" => run_read!(KvGet { key: named.text(1) }, |entry| self
+                    .show_entries(&entry.into_iter().collect::<Vec<_>>(), &mut out)),
+                "list" => run_read!(KvList { prefix: named.text(1) }, |entries| self
+                    .show_entries(&entries, &mut out)),
+                "keys" => {
+                    run_read!(KvKeys { prefix: named.text(1), separator: named.text(2) }, |keys| {
+                        keys.iter().for_each(|key| writeln!(out, "{key}").unwrap())
+                    })
                 }
-            ),
-            "session-info" => ask!(SessionInfo { id: self.id(&words[1]) }, |found| self
-                .show_sessions(found.map(|standing| standing.session).as_slice(), &mut out)),
-            "sessions" => ask!(SessionList, |sessions| self.show_sessions(&sessions, &mut out)),
-            "sessions-of" => ask!(SessionNode { node: named.text(1) }, |sessions| self
-                .show_sessions(&sessions, &mut out)),
-            "acl" => {
-                ask!(AclInfo { id: named.text(1) }, |token| show_tokens(token.as_slice(), &mut out))
-            }
-            "acls" => ask!(AclList, |tokens| show_tokens(&tokens, &mut out)),
-            "query" => ask!(QueryGet { id: self.id(&words[1]) }, |query| match query {
-                Ok(query) => self.show_queries(&[query], &mut out),
-                Err(error) => writeln!(out, "{error}").unwrap(),
-            }),
-            "execute" => {
-                let question = QueryExecute {
-                    query: self.query_name(&words[1]),
-                    execution: execution(&named, words),
-                };
-                ask!(question, |executed| show_executed(&executed, &mut out))
-            }
-            "elsewhere" => {
-                let question = QueryElsewhere {
-                    service: QueryService {
-                        service: named.text(1),
-                        near: named.get("near").map(Text::from).unwrap_or_default(),
-                        ..QueryService::default()
-                    },
-                    dns_ttl: Text::from("9s"),
-                    execution: execution(&named, words),
-                };
-                ask!(question, |executed| show_executed(&executed, &mut out))
-            }
-            "explain" => {
-                ask!(
-                    QueryExplain { query: self.query_name(&words[1]) },
-                    |explained| match explained {
-                        Ok(Explained(query)) => {
-                            let service = &query.service;
-                            self.show_queries(&[&query], &mut out);
-                            writeln!(
-                                out,
-                                "near {:?} tags {:?} meta {:?}",
-                                service.near, service.tags, service.node_meta
-                            )
-                            .unwrap();
+                "txn-read" => {
+                    let ops = words[1..]
+                        .split(|word| word == ";")
+                        .map(|words| self.op(words).unwrap())
+                        .collect();
+                    run_read!(TxnRead { ops }, |outcome| self.show_txn(&outcome, &mut out))
+                }
+                "nodes" => {
+                    run_read!(CatalogNodes, |nodes| nodes
+                        .iter()
+                        .for_each(|node| show_node(node, &mut out)))
+                }
+                "services" => run_read!(CatalogServices, |services| for (name, tags) in services {
+                    writeln!(out, "{name} {tags:?}").unwrap();
+                }),
+                "service" => {
+                    run_read!(
+                        CatalogService { service: named.text(1), tag },
+                        |instances| for instance in instances {
+                            write!(out, "{} ", instance.node.name).unwrap();
+                            show_service(&instance.service, &mut out);
                         }
-                        Err(error) => writeln!(out, "{error}").unwrap(),
-                    }
-                )
-            }
-            "queries" => ask!(QueryList, |queries| self.show_queries(&queries, &mut out)),
-            "coordinate-nodes" => ask!(CoordinateNodes, |rows| for row in rows {
-                writeln!(out, "{}", row.node).unwrap();
-            }),
-            "coordinates-of" => ask!(
-                CoordinateLookup {
-                    nodes: words[1..].iter().map(|word| Text::from(word.as_str())).collect()
-                },
-                |rows| for row in rows {
-                    writeln!(out, "{}", row.node).unwrap();
+                    )
                 }
-            ),
-            other => panic!("no such command: {other}"),
-        };
-        (is_news, out)
+                "node" => run_read!(CatalogNode { node: named.text(1) }, |node| if let Some(
+                    NodeServices { node, services },
+                ) = node
+                {
+                    show_node(&node, &mut out);
+                    services.iter().for_each(|service| show_service(service, &mut out));
+                }),
+                "health-node" => {
+                    run_read!(HealthNode { node: named.text(1) }, |checks| show_checks(
+                        &checks, &mut out
+                    ))
+                }
+                "health-checks" => {
+                    run_read!(HealthChecks { service: named.text(1) }, |checks| show_checks(
+                        &checks, &mut out
+                    ))
+                }
+                "health-state" => {
+                    run_read!(HealthState { state: named.text(1) }, |checks| show_checks(
+                        &checks, &mut out
+                    ))
+                }
+                "health" => run_read!(
+                    HealthService {
+                        service: named.text(1),
+                        tag,
+                        passing_only: words.iter().any(|word| word == "passing")
+                    },
+                    |instances| for instance in instances {
+                        show_node(&instance.node, &mut out);
+                        show_service(&instance.service, &mut out);
+                        show_checks(&instance.checks, &mut out);
+                    }
+                ),
+                "session-info" => run_read!(SessionInfo { id: self.id(&words[1]) }, |found| self
+                    .show_sessions(found.map(|info| info.session).as_slice(), &mut out)),
+                "sessions" => {
+                    run_read!(SessionList, |sessions| self.show_sessions(&sessions, &mut out))
+                }
+                "sessions-of" => run_read!(SessionNode { node: named.text(1) }, |sessions| self
+                    .show_sessions(&sessions, &mut out)),
+                "acl" => {
+                    run_read!(AclInfo { id: named.text(1) }, |token| show_tokens(
+                        token.as_slice(),
+                        &mut out
+                    ))
+                }
+                "acls" => run_read!(AclList, |tokens| show_tokens(&tokens, &mut out)),
+                "query" => run_read!(QueryGet { id: self.id(&words[1]) }, |query| match query {
+                    Ok(query) => self.show_queries(&[query], &mut out),
+                    Err(error) => writeln!(out, "{error}").unwrap(),
+                }),
+                "execute" => {
+                    let request = QueryExecute {
+                        query: self.query_name(&words[1]),
+                        options: execution(&named, words),
+                    };
+                    run_read!(request, |executed| show_executed(&executed, &mut out))
+                }
+                "elsewhere" => {
+                    let request = QueryExecuteRemote {
+                        service: QueryService {
+                            service: named.text(1),
+                            near: named.get("near").map(Text::from).unwrap_or_default(),
+                            ..QueryService::default()
+                        },
+                        dns_ttl: Text::from("9s"),
+                        options: execution(&named, words),
+                    };
+                    run_read!(request, |executed| show_executed(&executed, &mut out))
+                }
+                "explain" => {
+                    run_read!(QueryExplain { query: self.query_name(&words[1]) }, |explained| {
+                        match explained {
+                            Ok(ExplainedQuery(query)) => {
+                                let service = &query.service;
+                                self.show_queries(&[&query], &mut out);
+                                writeln!(
+                                    out,
+                                    "near {:?} tags {:?} meta {:?}",
+                                    service.near, service.tags, service.node_meta
+                                )
+                                .unwrap();
+                            }
+                            Err(error) => writeln!(out, "{error}").unwrap(),
+                        }
+                    })
+                }
+                "queries" => run_read!(QueryList, |queries| self.show_queries(&queries, &mut out)),
+                "coordinate-nodes" => run_read!(CoordinateNodes, |rows| for row in rows {
+                    writeln!(out, "{}", row.node).unwrap();
+                }),
+                "coordinates-of" => run_read!(
+                    CoordinateLookup {
+                        nodes: words[1..].iter().map(|word| Text::from(word.as_str())).collect()
+                    },
+                    |rows| for row in rows {
+                        writeln!(out, "{}", row.node).unwrap();
+                    }
+                ),
+                other => panic!("no such command: {other}"),
+            };
+        (is_newer, out)
     }
 
     fn show_entry(&self, entry: &KvEntry, out: &mut String) {
@@ -686,7 +707,7 @@ impl Stage {
     }
 
     fn show_sessions<T: AsRef<Session>>(&self, sessions: &[T], out: &mut String) {
-        // The ids are hashes: by name, the script reads better.
+        // Sort by name, because the ids are hashes.
         let mut shown: Vec<String> = sessions
             .iter()
             .map(AsRef::as_ref)
@@ -705,7 +726,7 @@ impl Stage {
         shown.iter().for_each(|line| writeln!(out, "{line}").unwrap());
     }
 
-    /// A name, or after `#` that of a query by whose id it is asked for.
+    /// Parses a query argument: a name, or `#name` for that query's id.
     fn query_name(&mut self, word: &str) -> Text {
         match word.strip_prefix('#') {
             Some(name) => Text::from(self.id(name).to_string()),
@@ -734,16 +755,16 @@ impl Stage {
 }
 
 /// `[limit=<n>] [near=<node>] [from=<node>] [dc=<datacenter>] [show=<what>] [translating]`
-fn execution(named: &Named<'_>, words: &[String]) -> Execution {
+fn execution(named: &Arguments<'_>, words: &[String]) -> ExecuteOptions {
     let text = |name, default| Text::from(named.get(name).unwrap_or(default));
     let shown = named.get("show").map(|shown| match shown {
-        "ports" => Shown::Ports,
-        "ipv4" => Shown::Ipv4,
-        "ipv6" => Shown::Ipv6,
-        "nothing" => Shown::Nothing,
-        other => panic!("nothing is shown as {other}"),
+        "ports" => RecordType::Srv,
+        "ipv4" => RecordType::A,
+        "ipv6" => RecordType::Aaaa,
+        "nothing" => RecordType::Other,
+        other => panic!("unknown show= value: {other}"),
     });
-    Execution {
+    ExecuteOptions {
         datacenter: text("dc", "dc1"),
         source: QuerySource {
             datacenter: Text::from("dc1"),
@@ -751,30 +772,30 @@ fn execution(named: &Named<'_>, words: &[String]) -> Execution {
             near: text("near", ""),
         },
         limit: named.get("limit").unwrap_or("0").parse().unwrap(),
-        portion: shown.map_or(Portion::Whole, |shown| Portion::Places {
-            shown,
-            translates_wan: words.iter().any(|word| word == "translating"),
+        detail: shown.map_or(ResultDetail::Full, |shown| ResultDetail::Endpoints {
+            record_type: shown,
+            translate_wan: words.iter().any(|word| word == "translating"),
         }),
         seed: named.get("seed").unwrap_or("1").parse().unwrap(),
     }
 }
 
-fn show_executed(executed: &Result<Executed, Error>, out: &mut String) {
+fn show_executed(executed: &Result<QueryResult, Error>, out: &mut String) {
     let executed = match executed {
         Ok(executed) => executed,
         Err(error) => return writeln!(out, "{error}").unwrap(),
     };
     write!(out, "{} in {}", executed.service, executed.datacenter).unwrap();
     write!(out, " ttl={:?}:", executed.dns_ttl).unwrap();
-    match &executed.found {
-        FoundInstances::Whole(instances) => instances
+    match &executed.instances {
+        QueryInstances::Full(instances) => instances
             .iter()
             .for_each(|it| write!(out, " {}/{}", it.node.name, it.service.id).unwrap()),
-        FoundInstances::Places(placements) => {
-            if !placements.is_any {
+        QueryInstances::Endpoints(endpoints) => {
+            if !endpoints.has_healthy {
                 out.push_str(" none");
             }
-            let picked = placements.picked.iter();
+            let picked = endpoints.endpoints.iter();
             picked.for_each(|it| write!(out, " {}/{}", it.node.name, it.service.id).unwrap());
         }
     }
@@ -831,22 +852,22 @@ fn show_tokens<T: AsRef<AclToken>>(tokens: &[T], out: &mut String) {
     }
 }
 
-/// The words of a line: those by place, and those by name (`name=value`).
-struct Named<'a> {
-    placed: Vec<&'a str>,
+/// The positional and `name=value` arguments of a line.
+struct Arguments<'a> {
+    positional: Vec<&'a str>,
     named: BTreeMap<&'a str, &'a str>,
 }
 
-impl<'a> Named<'a> {
+impl<'a> Arguments<'a> {
     fn new(words: &'a [String]) -> Self {
-        let (named, placed): (Vec<&str>, Vec<&str>) =
+        let (named, positional): (Vec<&str>, Vec<&str>) =
             words.iter().map(String::as_str).partition(|word| word.contains('='));
-        Self { placed, named: named.iter().filter_map(|word| word.split_once('=')).collect() }
+        Self { positional, named: named.iter().filter_map(|word| word.split_once('=')).collect() }
     }
 
-    /// The word in this place; `""` or none stands for the empty text.
-    fn text(&self, place: usize) -> Text {
-        match self.placed.get(place) {
+    /// Returns a positional argument. `""` or a missing one is empty.
+    fn text(&self, position: usize) -> Text {
+        match self.positional.get(position) {
             None | Some(&"\"\"") => Text::default(),
             Some(word) => Text::from(*word),
         }
@@ -856,8 +877,8 @@ impl<'a> Named<'a> {
         self.named.get(name).copied()
     }
 
-    /// `name:value` after commas.
-    fn pairs(&self, name: &str) -> Pairs {
+    /// Parses comma-separated `name:value` pairs.
+    fn pairs(&self, name: &str) -> TextMap {
         let pairs = self.get(name).unwrap_or("").split(',');
         let pairs = pairs.filter_map(|pair| pair.split_once(':'));
         pairs.map(|(name, value)| (Text::from(name), Text::from(value))).collect()

@@ -1,4 +1,4 @@
-//! How waiting ends: no gap, no leak, and nobody woken who did not ask.
+//! Subscriptions: no lost wakeups, no leaks and no unrelated wakeups.
 
 use std::future::Future;
 use std::pin::pin;
@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use model::*;
-use store::{Read, Store, Watch};
+use store::{Read, Store, WatchSet};
 
 #[derive(Default)]
 struct Count(AtomicUsize);
@@ -26,30 +26,30 @@ fn set(store: &mut Store, log_index: u64, key: &str) {
         value: Text::default(),
         flags: 0,
     });
-    store.apply(log_index, 1, Entry { at_ms: 0, command });
+    store.apply(log_index, 1, LogEntry { at_ms: 0, command });
 }
 
 #[test]
-fn what_comes_between_reading_and_waiting_is_not_lost() {
+fn a_write_between_read_and_subscribe_is_not_lost() {
     let mut store = Store::new();
-    let shared = store.shared();
-    let view = shared.view();
-    let mut watch = Watch::on();
+    let reader = store.reader();
+    let view = reader.view();
+    let mut watch = WatchSet::enabled();
     KvGet { key: Text::from("k") }.read(&view, &mut watch);
     set(&mut store, 1, "k");
     store.publish();
-    let subscription = shared.subscribe(&view, &watch);
+    let subscription = reader.subscribe(&view, &watch);
     assert!(subscription.has_changed());
 }
 
 #[test]
 fn a_waker_is_called_once_after_the_version_is_visible() {
     let mut store = Store::new();
-    let shared = store.shared();
-    let view = shared.view();
-    let mut watch = Watch::on();
+    let reader = store.reader();
+    let view = reader.view();
+    let mut watch = WatchSet::enabled();
     KvList { prefix: Text::from("a/") }.read(&view, &mut watch);
-    let mut subscription = shared.subscribe(&view, &watch);
+    let mut subscription = reader.subscribe(&view, &watch);
     let count = Arc::new(Count::default());
     let waker = Waker::from(Arc::clone(&count));
     let mut context = Context::from_waker(&waker);
@@ -60,7 +60,7 @@ fn a_waker_is_called_once_after_the_version_is_visible() {
     assert_eq!(count.0.load(Ordering::SeqCst), 0, "not published yet");
     store.publish();
     assert_eq!(count.0.load(Ordering::SeqCst), 1);
-    assert_eq!(shared.view().log_index(), 1);
+    assert_eq!(reader.view().log_index(), 1);
     set(&mut store, 2, "a/b");
     store.publish();
     assert_eq!(count.0.load(Ordering::SeqCst), 1);
@@ -81,14 +81,14 @@ fn prefixes_of_a_key_are_found_and_others_are_not() {
         ("a/b/b", false),
     ];
     let mut store = Store::new();
-    let shared = store.shared();
-    let view = shared.view();
+    let reader = store.reader();
+    let view = reader.view();
     let subscriptions: Vec<_> = cases
         .iter()
         .map(|(prefix, expected)| {
-            let mut watch = Watch::on();
+            let mut watch = WatchSet::enabled();
             KvList { prefix: Text::from(*prefix) }.read(&view, &mut watch);
-            (prefix, shared.subscribe(&view, &watch), expected)
+            (prefix, reader.subscribe(&view, &watch), expected)
         })
         .collect();
     set(&mut store, 1, "a/b/c");
@@ -98,34 +98,34 @@ fn prefixes_of_a_key_are_found_and_others_are_not() {
     }
 }
 
-/// Readers that wait for each change miss none, whatever falls between their reading and their waiting.
+/// Concurrent writes between a read and its subscription are never missed.
 #[test]
 fn no_wakeup_is_lost() {
     const WRITES: u64 = 20_000;
     let mut store = Store::new();
-    let shared = store.shared();
+    let reader = store.reader();
     std::thread::scope(|scope| {
         for _ in 0..2 {
-            let shared = shared.clone();
+            let reader = reader.clone();
             scope.spawn(move || {
                 let (woken, wakes) = mpsc::channel();
-                let waker = Waker::from(Arc::new(Send(woken)));
+                let waker = Waker::from(Arc::new(ChannelWaker(woken)));
                 let mut context = Context::from_waker(&waker);
                 let mut since = 1;
                 while since < WRITES {
-                    let view = shared.view();
-                    let mut watch = Watch::on();
+                    let view = reader.view();
+                    let mut watch = WatchSet::enabled();
                     let key = Text::from("k");
                     let found = KvGet { key }.read(&view, &mut watch);
-                    if found.is_news(since) {
+                    if found.is_newer_than(since) {
                         since = found.index;
                         continue;
                     }
-                    let mut subscription = shared.subscribe(&view, &watch);
+                    let mut subscription = reader.subscribe(&view, &watch);
                     let mut changed = pin!(subscription.changed());
                     while changed.as_mut().poll(&mut context).is_pending() {
                         let deadline = Duration::from_secs(60);
-                        wakes.recv_timeout(deadline).expect("a change is told");
+                        wakes.recv_timeout(deadline).expect("the subscription wakes");
                     }
                 }
             });
@@ -141,23 +141,23 @@ fn no_wakeup_is_lost() {
     });
 }
 
-struct Send(mpsc::Sender<()>);
+struct ChannelWaker(mpsc::Sender<()>);
 
-impl Wake for Send {
+impl Wake for ChannelWaker {
     fn wake(self: Arc<Self>) {
-        // Whoever waited may have left.
+        // The receiver may be gone.
         let _ = self.0.send(());
     }
 }
 
 #[test]
-fn off_costs_nothing_and_waits_for_nothing() {
+fn a_disabled_watch_set_never_wakes() {
     let mut store = Store::new();
-    let shared = store.shared();
-    let view = shared.view();
-    let mut watch = Watch::off();
+    let reader = store.reader();
+    let view = reader.view();
+    let mut watch = WatchSet::disabled();
     KvGet { key: Text::from("k") }.read(&view, &mut watch);
-    let subscription = shared.subscribe(&view, &watch);
+    let subscription = reader.subscribe(&view, &watch);
     set(&mut store, 1, "k");
     store.publish();
     assert!(!subscription.has_changed());
@@ -167,7 +167,7 @@ fn off_costs_nothing_and_waits_for_nothing() {
 #[test]
 fn watchers_of_services_sleep_through_changes_elsewhere() {
     let mut store = Store::new();
-    let shared = store.shared();
+    let reader = store.reader();
     let register = |store: &mut Store, log_index: u64, number: u64| {
         let registration = Registration {
             node: Node {
@@ -183,25 +183,25 @@ fn watchers_of_services_sleep_through_changes_elsewhere() {
             checks: Vec::new(),
         };
         let command = Command::Register(Box::new(registration));
-        let entry = Entry { at_ms: 0, command };
+        let entry = LogEntry { at_ms: 0, command };
         store.apply(log_index, 1, entry).result.unwrap();
     };
     for number in 1..=5000 {
         register(&mut store, number, number);
     }
     store.publish();
-    let view = shared.view();
+    let view = reader.view();
     let subscriptions: Vec<_> = (1..=5000)
         .map(|number| {
-            let mut watch = Watch::on();
+            let mut watch = WatchSet::enabled();
             let found = HealthService {
                 service: Text::from(format!("service-{number}")),
                 tag: None,
                 passing_only: true,
             }
             .read(&view, &mut watch);
-            assert!(!found.is_news(found.index), "nothing since the header");
-            shared.subscribe(&view, &watch)
+            assert!(!found.is_newer_than(found.index), "nothing since the header");
+            reader.subscribe(&view, &watch)
         })
         .collect();
     for number in 1..=100 {
@@ -216,16 +216,16 @@ fn watchers_of_services_sleep_through_changes_elsewhere() {
     assert_eq!(woken, 1);
 }
 
-/// However many services a node has, each shows the node as it is, and its watchers are told.
+/// A node update reaches all of its services and their watchers, however many there are.
 #[test]
 fn services_of_crowded_nodes_show_their_node() {
     for count in [1, 63, 64, 65, 66, 130] {
         let mut store = Store::new();
-        let shared = store.shared();
+        let reader = store.reader();
         let mut log_index = 0;
         let mut apply = |store: &mut Store, command| {
             log_index += 1;
-            let entry = Entry { at_ms: 0, command };
+            let entry = LogEntry { at_ms: 0, command };
             store.apply(log_index, 1, entry).result.unwrap();
             store.publish();
             log_index
@@ -253,29 +253,29 @@ fn services_of_crowded_nodes_show_their_node() {
         for number in 0..count {
             apply(&mut store, register("10.0.0.1", Some(number)));
         }
-        // One goes and comes, so that the limit is passed twice.
+        // Remove and add one service, to cross the representation threshold twice.
         for _ in 0..2 {
-            let what = Deregister::Service(Text::from("id-0"));
+            let what = DeregisterTarget::Service(Text::from("id-0"));
             let node = Text::from("N");
-            apply(&mut store, Command::Deregister(Deregistration { node, what }));
+            apply(&mut store, Command::Deregister(Deregistration { node, target: what }));
             apply(&mut store, register("10.0.0.1", None));
             apply(&mut store, register("10.0.0.1", Some(0)));
         }
         for address in ["10.0.0.1", "10.0.0.2"] {
-            let view = shared.view();
+            let view = reader.view();
             let subscriptions: Vec<_> = (0..count)
                 .map(|number| {
-                    let mut watch = Watch::on();
+                    let mut watch = WatchSet::enabled();
                     health(number).read(&view, &mut watch);
-                    shared.subscribe(&view, &watch)
+                    reader.subscribe(&view, &watch)
                 })
                 .collect();
             let index = apply(&mut store, register(address, None));
             assert!(subscriptions.iter().all(|one| one.has_changed()));
             for number in 0..count {
-                let found = health(number).read(&shared.view(), &mut Watch::off());
-                assert_eq!(found.changed, index, "service {number} of {count}");
-                let node = &found.answer[0].node;
+                let found = health(number).read(&reader.view(), &mut WatchSet::disabled());
+                assert_eq!(found.last_change, index, "service {number} of {count}");
+                let node = &found.response[0].node;
                 assert_eq!(node.address, address, "service {number} of {count}");
                 assert_eq!(node.modify_index, index, "service {number} of {count}");
             }

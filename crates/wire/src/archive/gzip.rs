@@ -1,4 +1,4 @@
-//! The gzip layer: one member, read to its very end, and written by several threads.
+//! The gzip layer: a single member, verified to its end, and compressed by several threads.
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead, Read, Write};
@@ -10,48 +10,48 @@ use flate2::{Compress, Decompress, FlushCompress, FlushDecompress, Status};
 
 use super::Compression;
 
-/// Deflate, no optional fields, no time, and an operating system that nobody knows: as the original writes it.
+/// Header as the original writes it: deflate, no optional fields, no time, unknown operating system.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 
-/// A final block that holds nothing.
+/// An empty final block.
 const FINAL_BLOCK: [u8; 2] = [0x03, 0x00];
 
-/// How much is deflated at a time: large enough to lose little by starting over, small enough that a few are no memory.
+/// Size of an independently compressed piece: large enough for good compression, small enough to hold several in memory.
 const PIECE_SIZE: usize = 256 << 10;
 
-/// Pieces that one worker has at a time, waiting, in work or done.
+/// Maximum number of pieces per worker: queued, in progress or done.
 const PIECES_PER_WORKER: usize = 2;
 
-/// More threads than this only cost memory; one thread can't feed them.
+/// Maximum number of workers. A single writer can't keep more of them busy.
 const WORKERS_MAX: usize = 16;
 
-/// The longest optional header field that is passed over.
+/// Maximum size of an optional header field.
 const HEADER_FIELD_SIZE_MAX: usize = 64 << 10;
 
-/// What is wrong with the gzip layer as such.
+/// Error in the gzip layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GzipError {
-    /// There is nothing at all.
+    /// The file is empty.
     #[error("EOF")]
     Empty,
-    /// It ends inside of the header.
+    /// The file ends within the header.
     #[error("unexpected EOF")]
-    CutHeader,
-    /// It is something else than gzip.
+    TruncatedHeader,
+    /// The file is not gzip.
     #[error("gzip: invalid header")]
     Header,
-    /// The compressed bytes make no sense.
+    /// The compressed data is invalid.
     #[error("gzip: invalid compressed data")]
     Data,
-    /// It ends inside of the trailer, which says whether the rest arrived well.
+    /// The file ends within the trailer, which has the checksum.
     #[error("gzip: the trailer is cut off")]
-    CutTrailer,
-    /// The bytes are not those that were compressed.
+    TruncatedTrailer,
+    /// Checksum or length of the decompressed data don't match.
     #[error("gzip: invalid checksum")]
     Checksum,
-    /// Something follows where the file should end.
+    /// There is data after the end of the member.
     #[error("gzip: unexpected data after the end")]
-    Junk,
+    TrailingData,
 }
 
 impl From<GzipError> for io::Error {
@@ -60,9 +60,9 @@ impl From<GzipError> for io::Error {
     }
 }
 
-/// Reads what one gzip member holds.
+/// Decompresses a gzip member.
 ///
-/// It reports the end only after the trailer agreed and the input ended too; so whoever reads to the end has verified it all.
+/// It returns the end only after the trailer was verified and the input has ended, so reading to the end verifies the file.
 #[derive(Debug)]
 pub(super) struct Decoder<R> {
     input: R,
@@ -87,14 +87,14 @@ impl<R: BufRead> Decoder<R> {
 
     fn read_trailer(&mut self) -> io::Result<()> {
         let mut trailer = [0; 8];
-        exactly(&mut self.input, &mut trailer, GzipError::CutTrailer)?;
+        exactly(&mut self.input, &mut trailer, GzipError::TruncatedTrailer)?;
         let [a, b, c, d, length @ ..] = trailer;
         let made = self.inflate.total_out().to_le_bytes();
         if u32::from_le_bytes([a, b, c, d]) != self.crc.clone().finalize() || made[..4] != length {
             return Err(GzipError::Checksum.into());
         }
         if !peek(&mut self.input)?.is_empty() {
-            return Err(GzipError::Junk.into());
+            return Err(GzipError::TrailingData.into());
         }
         Ok(())
     }
@@ -121,7 +121,7 @@ impl<R: BufRead> Read for Decoder<R> {
                 self.stage = Stage::Trailer;
             }
             if made > 0 {
-                // What is wrong with the trailer is told after the last byte, so that a reader can say what the bytes were first.
+                // An error in the trailer is returned after the last byte, so that errors in the content take precedence.
                 return Ok(made);
             }
             if self.stage == Stage::Body && used == 0 {
@@ -150,7 +150,7 @@ fn read_header(input: &mut impl BufRead) -> io::Result<()> {
         return Err(GzipError::Empty.into());
     }
     let mut fixed = [0; HEADER.len()];
-    exactly(input, &mut fixed, GzipError::CutHeader)?;
+    exactly(input, &mut fixed, GzipError::TruncatedHeader)?;
     let flags = fixed[3];
     if fixed[..3] != HEADER[..3] || flags & RESERVED != 0 {
         return Err(GzipError::Header.into());
@@ -159,20 +159,20 @@ fn read_header(input: &mut impl BufRead) -> io::Result<()> {
     crc.update(&fixed);
     if flags & EXTRA != 0 {
         let mut length = [0; 2];
-        exactly(input, &mut length, GzipError::CutHeader)?;
+        exactly(input, &mut length, GzipError::TruncatedHeader)?;
         crc.update(&length);
         let mut extra = vec![0; usize::from(u16::from_le_bytes(length))];
-        exactly(input, &mut extra, GzipError::CutHeader)?;
+        exactly(input, &mut extra, GzipError::TruncatedHeader)?;
         crc.update(&extra);
     }
     for text in [NAME, COMMENT] {
         if flags & text != 0 {
-            pass_text(input, &mut crc)?;
+            skip_text(input, &mut crc)?;
         }
     }
     if flags & HEADER_CRC != 0 {
         let mut claimed = [0; 2];
-        exactly(input, &mut claimed, GzipError::CutHeader)?;
+        exactly(input, &mut claimed, GzipError::TruncatedHeader)?;
         if claimed != crc.finalize().to_le_bytes()[..2] {
             return Err(GzipError::Header.into());
         }
@@ -180,11 +180,11 @@ fn read_header(input: &mut impl BufRead) -> io::Result<()> {
     Ok(())
 }
 
-/// Passes over a text that ends with a zero.
-fn pass_text(input: &mut impl BufRead, crc: &mut Crc) -> io::Result<()> {
+/// Skips a zero-terminated string.
+fn skip_text(input: &mut impl BufRead, crc: &mut Crc) -> io::Result<()> {
     for _ in 0..HEADER_FIELD_SIZE_MAX {
         let mut byte = [0];
-        exactly(input, &mut byte, GzipError::CutHeader)?;
+        exactly(input, &mut byte, GzipError::TruncatedHeader)?;
         crc.update(&byte);
         if byte == [0] {
             return Ok(());
@@ -193,7 +193,7 @@ fn pass_text(input: &mut impl BufRead, crc: &mut Crc) -> io::Result<()> {
     Err(GzipError::Header.into())
 }
 
-/// Bytes that are there already, or a fresh lot of them; none at the end.
+/// Returns the buffered bytes, or reads more; empty at the end.
 fn peek(input: &mut impl BufRead) -> io::Result<&[u8]> {
     while let Err(error) = input.fill_buf() {
         if error.kind() != io::ErrorKind::Interrupted {
@@ -210,14 +210,15 @@ fn exactly(input: &mut impl BufRead, into: &mut [u8], cut: GzipError) -> io::Res
     })
 }
 
-/// How much one call moved, which fits because it was at most a slice.
+/// Converts the number of bytes that one call processed, which is at most the length of a slice.
 fn narrow(moved: u64) -> usize {
     usize::try_from(moved).expect("no more than the length of a slice")
 }
 
-/// Writes one gzip member, deflated in pieces by threads of its own.
+/// Writes a gzip member, with pieces that are compressed in parallel.
 ///
-/// The pieces are independent and end on a byte, so that they can be joined; the result doesn't depend on the number of threads.
+/// The pieces are independent and byte-aligned, so that they can be concatenated. The output doesn't depend on the number of
+/// threads.
 #[derive(Debug)]
 pub(super) struct Encoder<W> {
     out: W,
@@ -229,7 +230,7 @@ pub(super) struct Encoder<W> {
 }
 
 impl<W: Write> Encoder<W> {
-    /// Writes the header. `size` is how much will come, which decides whether threads are worth their start.
+    /// Writes the header. `size` is the expected length of the input. Threads are started only if it is large.
     pub(super) fn new(mut out: W, size: u64, compression: Compression) -> io::Result<Self> {
         out.write_all(&HEADER)?;
         let workers = if size <= 2 * PIECE_SIZE as u64 { 0 } else { compression.workers };
@@ -237,7 +238,7 @@ impl<W: Write> Encoder<W> {
         Ok(Self { out, piece: Vec::new(), workers, crc: Crc::new(), length: 0 })
     }
 
-    /// Writes what is still in work, and the trailer.
+    /// Writes the remaining pieces and the trailer.
     pub(super) fn finish(mut self) -> io::Result<W> {
         if !self.piece.is_empty() {
             self.submit()?;
@@ -252,7 +253,7 @@ impl<W: Write> Encoder<W> {
         Ok(self.out)
     }
 
-    /// Hands the piece over to be deflated, and writes the oldest one where that makes room.
+    /// Submits the current piece for compression, and first writes the oldest one if all workers are busy.
     fn submit(&mut self) -> io::Result<()> {
         let spare = match self.workers.take_if_full()? {
             Some(done) => self.collect(done)?,
@@ -265,7 +266,7 @@ impl<W: Write> Encoder<W> {
         Ok(())
     }
 
-    /// Writes a deflated piece and gives its input back, empty, to be filled again.
+    /// Writes a compressed piece, and returns its emptied input buffer for reuse.
     fn collect(&mut self, done: Deflated) -> io::Result<Vec<u8>> {
         let Deflated { mut piece, bytes, crc } = done;
         self.crc.combine(&crc);
@@ -286,30 +287,30 @@ impl<W: Write> Write for Encoder<W> {
         Ok(taken)
     }
 
-    /// Pieces stay whole, so this only passes on what is deflated already.
+    /// Flushes the output. The current piece isn't compressed before it is full.
     fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
     }
 }
 
-/// Threads that deflate, each with its own queue in and out.
+/// Compression threads, each with an input and an output queue.
 ///
-/// Pieces go round from one worker to the next and come back in the same order, so the results need no sorting.
-/// At most [`PIECES_PER_WORKER`] pieces are with a worker, and both its queues hold that many: nobody ever waits to hand something over,
-/// and dropping this ends every thread.
+/// Pieces are distributed round-robin and collected in the same order, so the results need no sorting.
+/// A worker has at most [`PIECES_PER_WORKER`] pieces, and both of its queues have that capacity. So sending never blocks, and
+/// dropping this value ends all threads.
 #[derive(Debug)]
 struct Workers {
     threads: Vec<Worker>,
-    /// Which worker has the pieces that are out, oldest first.
+    /// Workers of the submitted pieces, oldest first.
     out: VecDeque<usize>,
     next: usize,
-    /// Does the work where there are no threads.
+    /// Compresses on the calling thread if there are no workers.
     inline: Option<Deflate>,
 }
 
 #[derive(Debug)]
 struct Worker {
-    /// `None` once it is told to stop.
+    /// `None` after the signal to stop.
     pieces: Option<SyncSender<Vec<u8>>>,
     deflated: Receiver<io::Result<Deflated>>,
     thread: Option<JoinHandle<()>>,
@@ -323,7 +324,7 @@ struct Deflated {
 }
 
 impl Workers {
-    /// Fewer threads than asked for, where the system has no more, are only slower.
+    /// Starts the threads. If the system refuses some of them, the others do the work.
     fn start(count: usize, compression: Compression) -> Self {
         let count = count.min(WORKERS_MAX);
         let threads: Vec<_> = (0..count).map_while(|_| Worker::start(compression).ok()).collect();
@@ -331,34 +332,39 @@ impl Workers {
         Self { threads, out: VecDeque::new(), next: 0, inline }
     }
 
-    /// Waits for the oldest piece if there is no room for another one.
+    /// Waits for the oldest piece if all workers are busy.
     fn take_if_full(&mut self) -> io::Result<Option<Deflated>> {
         if self.out.len() < PIECES_PER_WORKER * self.threads.len() { Ok(None) } else { self.wait() }
     }
 
-    /// Waits for the oldest piece, if one is out.
+    /// Waits for the oldest piece; `None` if there is none.
     fn wait(&mut self) -> io::Result<Option<Deflated>> {
         let Some(worker) = self.out.pop_front() else {
             return Ok(None);
         };
-        self.threads[worker].deflated.recv().map_err(|_| died())?.map(Some)
+        self.threads[worker].deflated.recv().map_err(|_| worker_failed())?.map(Some)
     }
 
-    /// Gives a piece to the next worker; without workers it comes back at once.
+    /// Submits a piece to the next worker. Without workers, compresses it and returns the result.
     fn submit(&mut self, piece: Vec<u8>) -> io::Result<Option<Deflated>> {
         if let Some(deflate) = &mut self.inline {
             return deflate.run(piece).map(Some);
         }
         let worker = &self.threads[self.next];
-        worker.pieces.as_ref().ok_or_else(died)?.send(piece).map_err(|_| died())?;
+        worker
+            .pieces
+            .as_ref()
+            .ok_or_else(worker_failed)?
+            .send(piece)
+            .map_err(|_| worker_failed())?;
         self.out.push_back(self.next);
         self.next = (self.next + 1) % self.threads.len();
         Ok(None)
     }
 }
 
-fn died() -> io::Error {
-    io::Error::other("a thread that compresses has died")
+fn worker_failed() -> io::Error {
+    io::Error::other("a compression thread died")
 }
 
 impl Worker {
@@ -382,13 +388,13 @@ impl Drop for Worker {
     fn drop(&mut self) {
         self.pieces = None;
         if let Some(thread) = self.thread.take() {
-            // A panic over there was reported as a worker that died.
+            // A panic has already been reported by `worker_failed`.
             let _ = thread.join();
         }
     }
 }
 
-/// Deflates pieces, each on its own.
+/// Compresses independent pieces.
 #[derive(Debug)]
 struct Deflate(Compress);
 
@@ -401,12 +407,12 @@ impl Deflate {
         let mut crc = Crc::new();
         crc.update(&piece);
         self.0.reset();
-        // Incompressible input grows by a few bytes for each block; the loop below takes care if that should not be enough.
+        // Incompressible input grows by a few bytes per block. The loop below reserves more if necessary.
         let mut bytes = Vec::with_capacity(piece.len() + piece.len() / 64 + 64);
         loop {
             let used = narrow(self.0.total_in());
             self.0.compress_vec(&piece[used..], &mut bytes, FlushCompress::Sync)?;
-            // Output that doesn't fill its room is complete.
+            // The output is complete if it doesn't fill its buffer.
             if bytes.len() < bytes.capacity() {
                 break;
             }
@@ -419,7 +425,7 @@ impl Deflate {
     }
 }
 
-/// Replaces `bytes` with blocks that hold `piece` as it is: the lowest level makes encrypted values longer by a sixteenth.
+/// Replaces `bytes` by uncompressed blocks: the lowest level makes encrypted values longer by a sixteenth.
 fn store(piece: &[u8], bytes: &mut Vec<u8>) {
     bytes.clear();
     for block in piece.chunks(usize::from(u16::MAX)) {

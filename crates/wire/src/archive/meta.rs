@@ -1,43 +1,43 @@
-//! `meta.json`: where in the log the snapshot was taken, and by whom.
+//! `meta.json`: the position of the snapshot in the log, and the servers of the cluster.
 
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 use crate::msgpack::Encoder;
 
-/// The lengths of the JSON object at which releases of the original up to 1.4.0 don't read the newline after it, and so compute another hash than the one listed.
+/// Lengths of the JSON object at which the original, up to release 1.4.0, doesn't read the newline after it, and so computes
+/// a wrong hash.
 ///
-/// They are the fill levels of the original's read buffer as it grows.
-/// Without the newline there is nothing to leave unread.
+/// They are the sizes of the original's growing read buffer. At these lengths the newline is omitted.
 const LENGTHS_WITHOUT_NEWLINE: [usize; 3] = [512, 1536, 3584];
 
-/// The metadata of a snapshot, as plain as the file has it.
+/// Metadata of a snapshot.
 ///
-/// Only `version`, `index` and `size` matter to a restore; a restored cluster keeps its own servers.
+/// A restore uses only `version`, `index` and `size`; the cluster keeps its own servers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Meta {
-    /// The version of this metadata, 1.
+    /// Version of the metadata, 1.
     pub version: i64,
-    /// An opaque name: term, index and Unix time in milliseconds, joined by dashes.
+    /// Opaque id: term, index and Unix time in milliseconds, joined by dashes.
     pub id: String,
-    /// The index in the log of the last entry that the state contains.
+    /// Index of the last log entry in the state.
     pub index: u64,
     /// The term of that entry.
     pub term: u64,
-    /// The voters in an older form, see [`Meta::encode_peers`].
+    /// The voters in an older encoding, see [`Meta::encode_peers`].
     pub peers: String,
     /// The servers of the cluster.
     pub configuration: Configuration,
-    /// The index in the log of the entry that brought the configuration.
+    /// Index of the log entry with this configuration.
     pub configuration_index: u64,
-    /// The length of the state in bytes.
+    /// Size of the state in bytes.
     pub size: i64,
 }
 
 /// The servers of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Configuration {
-    /// The servers; none is written as null.
+    /// The servers. An empty list is encoded as null.
     #[serde(rename = "Servers", serialize_with = "null_if_empty")]
     pub servers: Vec<Server>,
 }
@@ -48,15 +48,15 @@ pub struct Server {
     /// Whether it votes.
     #[serde(rename = "Suffrage")]
     pub suffrage: Suffrage,
-    /// Its name in the log: its address in 0.7.1, later a UUID.
+    /// Its Raft id: its address in 0.7.1, a UUID in later releases.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Where the others reach it.
+    /// Its Raft address.
     #[serde(rename = "Address")]
     pub address: String,
 }
 
-/// A server's part in elections, as the number that the file has.
+/// Voting status of a server, as the number in the file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Suffrage(
     /// 0 votes, 1 doesn't, 2 is about to.
@@ -70,46 +70,46 @@ impl Suffrage {
     pub const NON_VOTER: Self = Self(1);
 }
 
-/// Why a sound archive can't be restored; the texts are the original's.
+/// Reason why a valid archive can't be restored. The texts are those of the original.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Unrestorable {
+pub enum RestoreError {
     /// Metadata of another version.
     #[error("Raft error when restoring snapshot: unsupported snapshot version {0}")]
     Version(i64),
-    /// Metadata without a version, which the original notices one step later.
+    /// Metadata without a version, for which the original has another text.
     #[error(
         "Raft error when restoring snapshot: failed to create snapshot: unsupported snapshot version 0"
     )]
     NoVersion,
-    /// The state is not as long as the metadata says.
+    /// The size of the state differs from the metadata.
     #[error(
         "Raft error when restoring snapshot: failed to write snapshot, size didn't match ({actual} != {expected})"
     )]
     Size {
-        /// What the archive holds.
+        /// Actual size.
         actual: u64,
-        /// What the metadata says.
+        /// Size in the metadata.
         expected: i64,
     },
 }
 
 impl Meta {
-    /// Whether a state of `state_size` bytes under this metadata can be restored.
+    /// Checks that a state of `state_size` bytes with this metadata can be restored.
     ///
-    /// This is apart from [`super::verify`], because looking into an archive is fine where restoring it is not.
-    pub fn check_restorable(&self, state_size: u64) -> Result<(), Unrestorable> {
+    /// Separate from [`super::verify`], since archives that can't be restored may still be inspected.
+    pub fn check_restorable(&self, state_size: u64) -> Result<(), RestoreError> {
         match self.version {
             1 => {}
-            0 => return Err(Unrestorable::NoVersion),
-            version => return Err(Unrestorable::Version(version)),
+            0 => return Err(RestoreError::NoVersion),
+            version => return Err(RestoreError::Version(version)),
         }
         if u64::try_from(self.size) != Ok(state_size) {
-            return Err(Unrestorable::Size { actual: state_size, expected: self.size });
+            return Err(RestoreError::Size { actual: state_size, expected: self.size });
         }
         Ok(())
     }
 
-    /// The value of `peers` for these voters, each as `ip:port`: a MessagePack array of strings, in base64.
+    /// Encodes the value of `peers` for these voters, each as `ip:port`: a MessagePack array of strings, in base64.
     pub fn encode_peers<'a>(voters: impl ExactSizeIterator<Item = &'a str>) -> String {
         let mut bytes = Vec::new();
         let mut encoder = Encoder::new(&mut bytes);
@@ -120,7 +120,7 @@ impl Meta {
         base64_simd::STANDARD.encode_to_string(&bytes)
     }
 
-    /// The file as it goes into the archive.
+    /// Encodes the file.
     pub(super) fn encode(&self) -> Vec<u8> {
         #[derive(Serialize)]
         #[serde(rename_all = "PascalCase")]
@@ -152,8 +152,8 @@ impl Meta {
         bytes
     }
 
-    /// Reads the first JSON value of `bytes` with the habits of the original's decoder:
-    /// unknown keys are ignored, absent and null ones are zero, and the case of a key doesn't matter.
+    /// Decodes the first JSON value of `bytes` like the original's decoder: ignores unknown keys, treats absent and null
+    /// values as zero, and compares keys case-insensitively.
     /// The error is the text after `failed to decode snapshot metadata: `.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let mut values = serde_json::Deserializer::from_slice(bytes).into_iter::<Value>();

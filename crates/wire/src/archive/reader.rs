@@ -1,4 +1,4 @@
-//! Taking an archive apart, and believing it only when all of it agrees.
+//! Reads and verifies archives.
 
 use std::io::{self, BufReader, Read, Write};
 
@@ -7,61 +7,61 @@ use super::sums::{self, Hasher, SumsError};
 use super::tar::{Files, TarError};
 use super::{META, META_SIZE_MAX, Meta, STATE, SUMS, SUMS_SIZE_MAX};
 
-/// How much is read at a time.
+/// Size of a read.
 const READ_SIZE: usize = 64 << 10;
 
-/// The most zeros after the end of the tar; common tools fill up to 10 kB.
-const FILLER_SIZE_MAX: u64 = 1 << 20;
+/// Maximum number of zeros after the end of the tar. Common tools pad it to a multiple of 10 kB.
+const PADDING_SIZE_MAX: u64 = 1 << 20;
 
-/// What an archive holds, beside the state that [`unpack`] wrote elsewhere.
+/// Content of an archive, without the state itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contents {
     /// The metadata.
     pub meta: Meta,
-    /// How long the state really is; [`Meta::check_restorable`] wants to know.
+    /// Actual size of the state, for [`Meta::check_restorable`].
     pub state_size: u64,
 }
 
-/// What is wrong with an archive. Where the original refuses too, the text is the original's.
+/// Error in an archive. The texts are those of the original, except for errors that it doesn't detect.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// The gzip layer is not sound.
+    /// The gzip layer is invalid.
     #[error("failed to decompress snapshot: {0}")]
     Gzip(GzipError),
     /// The archive could not be read to its end.
     #[error("failed to decompress snapshot: {}", text(.0))]
     Source(io::Error),
-    /// The tar layer is not sound, or ends too early.
+    /// The tar layer is invalid, or ends too early.
     #[error("failed to read snapshot file: failed reading snapshot: {0}")]
     Tar(String),
-    /// More than zeros after the end of the tar.
+    /// There is data other than zeros after the end of the tar.
     #[error("failed to read snapshot file: unexpected data after the end of the tar")]
-    Junk,
+    TrailingData,
     /// A file that doesn't belong in a snapshot.
     #[error("failed to read snapshot file: unexpected file {0:?} in snapshot")]
-    Stranger(String),
-    /// A file is there twice.
-    #[error("failed to read snapshot file: file {0:?} is there twice")]
-    Twice(&'static str),
-    /// A small file is not small.
+    UnexpectedFile(String),
+    /// A file appears twice.
+    #[error("failed to read snapshot file: file {0:?} appears twice")]
+    DuplicateFile(&'static str),
+    /// A file is longer than its maximum.
     #[error("failed to read snapshot file: file {0:?} is longer than {1} bytes")]
     TooLong(&'static str, u64),
-    /// The metadata makes no sense.
+    /// The metadata is invalid.
     #[error("failed to read snapshot file: failed to decode snapshot metadata: {0}")]
     Meta(String),
-    /// The state ends too early, or could not be written to where it should go.
+    /// The state ends too early, or could not be written to its destination.
     #[error("failed to read snapshot file: failed to read or write snapshot data: {0}")]
     State(String),
-    /// The hashes don't agree.
+    /// The hashes don't match.
     #[error("failed to read snapshot file: failed checking integrity of snapshot: {0}")]
     Sums(#[from] SumsError),
 }
 
-/// Takes an archive apart: writes its state to `state` and returns the rest.
+/// Reads and verifies an archive: writes its state to `state`, and returns the metadata.
 ///
-/// Nothing that was written to `state` is to be believed unless this succeeds.
-/// Then every byte agreed with its hash, there was nothing else in the archive, and nothing after it.
-/// The state may be far longer than the archive: it is up to `state` to refuse what it has no room for.
+/// On an error the data in `state` must be discarded.
+/// On success all hashes match, and there are no other files in the archive and no data after it.
+/// The state may be far larger than the archive, so `state` has to limit its size.
 pub fn unpack(input: impl Read, state: &mut impl Write) -> Result<Contents, ArchiveError> {
     let input = BufReader::with_capacity(READ_SIZE, input);
     let mut files = Files::new(gzip::Decoder::open(input).map_err(gzip_error)?);
@@ -73,25 +73,27 @@ pub fn unpack(input: impl Read, state: &mut impl Write) -> Result<Contents, Arch
             name if name == META.as_bytes() => {
                 let bytes = small_file(&mut files, META, META_SIZE_MAX)?;
                 let decoded = Meta::decode(&bytes).map_err(ArchiveError::Meta)?;
-                once(&mut meta, (decoded, hash(&bytes)), META)?;
+                set_once(&mut meta, (decoded, hash(&bytes)), META)?;
             }
             name if name == STATE.as_bytes() => {
-                // Not read at all the second time, so that it can't mix with the first.
+                // A second state isn't read, so that it can't be appended to the first.
                 if state_hash.is_some() {
-                    return Err(ArchiveError::Twice(STATE));
+                    return Err(ArchiveError::DuplicateFile(STATE));
                 }
                 state_hash = Some(copy_state(&mut files, state)?);
             }
             name if name == SUMS.as_bytes() => {
                 let bytes = small_file(&mut files, SUMS, SUMS_SIZE_MAX)?;
-                once(&mut sums, bytes, SUMS)?;
+                set_once(&mut sums, bytes, SUMS)?;
             }
             name => {
-                return Err(ArchiveError::Stranger(String::from_utf8_lossy(name).into_owned()));
+                return Err(ArchiveError::UnexpectedFile(
+                    String::from_utf8_lossy(name).into_owned(),
+                ));
             }
         }
     }
-    // The hash of nothing stands for a file that isn't there: so does the original, and its messages show it.
+    // For a missing file the hash of empty input is used, like in the original, whose error messages depend on it.
     let (meta, meta_hash) = match meta {
         Some((meta, hash)) => (Some(meta), hash),
         None => (None, hash(&[])),
@@ -100,23 +102,23 @@ pub fn unpack(input: impl Read, state: &mut impl Write) -> Result<Contents, Arch
     let state_hash = state.map_or_else(|| hash(&[]), |(hash, _)| hash);
     sums::check(&sums.unwrap_or_default(), &meta_hash, &state_hash)?;
     let (Some(meta), Some((_, state_size))) = (meta, state) else {
-        // Someone listed the hash of nothing for it.
+        // A missing file is listed with the hash of empty input.
         let name = if state.is_none() { STATE } else { META };
         return Err(SumsError::Mismatch(name).into());
     };
-    pass_filler(files.into_inner())?;
+    skip_padding(files.into_inner())?;
     Ok(Contents { meta, state_size })
 }
 
-/// Reads an archive to its end and says what it holds, if all of it agrees.
+/// Verifies an archive, and returns its metadata.
 pub fn verify(input: impl Read) -> Result<Contents, ArchiveError> {
     unpack(input, &mut io::sink())
 }
 
-fn once<T>(place: &mut Option<T>, value: T, name: &'static str) -> Result<(), ArchiveError> {
+fn set_once<T>(place: &mut Option<T>, value: T, name: &'static str) -> Result<(), ArchiveError> {
     match place.replace(value) {
         None => Ok(()),
-        Some(_) => Err(ArchiveError::Twice(name)),
+        Some(_) => Err(ArchiveError::DuplicateFile(name)),
     }
 }
 
@@ -161,16 +163,16 @@ fn copy_state(
     }
 }
 
-/// Reads on to the end of the file, where the checksum of the gzip layer is compared.
-fn pass_filler(input: impl Read) -> Result<(), ArchiveError> {
-    let mut input = input.take(FILLER_SIZE_MAX + 1);
+/// Skips padding up to the end of the file, which also verifies the checksum of the gzip layer.
+fn skip_padding(input: impl Read) -> Result<(), ArchiveError> {
+    let mut input = input.take(PADDING_SIZE_MAX + 1);
     let mut buffer = vec![0; READ_SIZE];
     loop {
         match input.read(&mut buffer) {
-            Ok(0) if input.limit() == 0 => return Err(ArchiveError::Junk),
+            Ok(0) if input.limit() == 0 => return Err(ArchiveError::TrailingData),
             Ok(0) => return Ok(()),
             Ok(read) if buffer[..read].iter().any(|byte| *byte != 0) => {
-                return Err(ArchiveError::Junk);
+                return Err(ArchiveError::TrailingData);
             }
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -193,7 +195,7 @@ fn tar_error(error: TarError) -> ArchiveError {
     }
 }
 
-/// The text of an error, where the end of the input has the name that the original gives it.
+/// Returns the text of an error, with the original's text for an unexpected end.
 fn text(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "unexpected EOF".to_owned(),

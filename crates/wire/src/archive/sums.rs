@@ -1,4 +1,4 @@
-//! `SHA256SUMS`: a line per file, a hash and a name.
+//! `SHA256SUMS`: a line with hash and name for each file.
 
 use std::fmt::Write as _;
 
@@ -6,19 +6,19 @@ use sha2::{Digest, Sha256};
 
 use super::{META, STATE};
 
-/// The hash of one file.
+/// SHA-256 hash of a file.
 pub(super) type Hash = [u8; 32];
 
-/// What is wrong with the sums; the texts are the original's.
+/// Error in `SHA256SUMS`. The texts are those of the original.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SumsError {
-    /// A line that is not a hash and a name.
+    /// A line doesn't consist of a hash and a name.
     #[error("{0}")]
     Line(&'static str),
-    /// A file is listed that is not one of the two.
+    /// An unknown file is listed.
     #[error("list missing hash for {0:?}")]
-    Stranger(String),
-    /// A file is not what its hash says.
+    UnexpectedFile(String),
+    /// The hash of a file doesn't match.
     #[error("hash check failed for {0:?}")]
     Mismatch(&'static str),
     /// A file is not listed.
@@ -26,24 +26,24 @@ pub enum SumsError {
     Missing(&'static str),
 }
 
-/// The file for these hashes.
+/// Encodes the file.
 ///
-/// The original writes the two lines in random order, so no reader depends on it.
+/// The original writes the two lines in random order, so readers can't depend on their order.
 pub(super) fn encode(meta: &Hash, state: &Hash) -> String {
     let mut lines = String::new();
     for (hash, name) in [(meta, META), (state, STATE)] {
         for byte in hash {
-            write!(lines, "{byte:02x}").expect("a string takes everything");
+            write!(lines, "{byte:02x}").expect("writing to a String cannot fail");
         }
-        writeln!(lines, "  {name}").expect("a string takes everything");
+        writeln!(lines, "  {name}").expect("writing to a String cannot fail");
     }
     lines
 }
 
-/// Checks the listed hashes against those of what was read.
+/// Compares the listed hashes with the actual ones.
 pub(super) fn check(lines: &[u8], meta: &Hash, state: &Hash) -> Result<(), SumsError> {
     let (mut meta_seen, mut state_seen) = (false, false);
-    // A newline ends a line and doesn't begin another one; but an empty line is one.
+    // A newline at the end doesn't begin another line, but an empty line in between counts.
     let mut rest = lines;
     while !rest.is_empty() {
         let end = rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());
@@ -54,7 +54,7 @@ pub(super) fn check(lines: &[u8], meta: &Hash, state: &Hash) -> Result<(), SumsE
             name if name == META.as_bytes() => (META, meta, &mut meta_seen),
             name if name == STATE.as_bytes() => (STATE, state, &mut state_seen),
             name => {
-                return Err(SumsError::Stranger(String::from_utf8_lossy(name).into_owned()));
+                return Err(SumsError::UnexpectedFile(String::from_utf8_lossy(name).into_owned()));
             }
         };
         if hash != actual {
@@ -70,8 +70,8 @@ pub(super) fn check(lines: &[u8], meta: &Hash, state: &Hash) -> Result<(), SumsE
     Ok(())
 }
 
-/// Takes a line apart as the original's scanner does: pairs of hex digits in either case, any run of blanks, a name up to the next blank.
-/// What follows the name is not looked at.
+/// Parses a line like the original's scanner: pairs of hex digits in either case, whitespace, and a name up to the next
+/// whitespace. The rest of the line is ignored.
 fn scan(line: &[u8]) -> Result<(Vec<u8>, &[u8]), SumsError> {
     if line.is_empty() {
         return Err(SumsError::Line("EOF"));
@@ -113,7 +113,7 @@ fn trim_blanks(bytes: &[u8]) -> &[u8] {
     &bytes[start..]
 }
 
-/// A hash that takes its bytes as they come.
+/// Incremental SHA-256.
 #[derive(Debug, Default)]
 pub(super) struct Hasher(Sha256);
 

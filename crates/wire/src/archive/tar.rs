@@ -1,20 +1,20 @@
-//! As much of tar as a snapshot needs: three small headers to write, and to read whatever common tools make of three files.
+//! The subset of tar that snapshots need: writes the headers of three files, and reads the variants of common tools.
 
 use std::io::{self, Read};
 
-/// The unit of a tar file.
+/// Block size of tar.
 pub(super) const BLOCK_SIZE: usize = 512;
 
-/// What ends a tar file.
+/// End marker of a tar file.
 pub(super) const END: [u8; 2 * BLOCK_SIZE] = [0; 2 * BLOCK_SIZE];
 
-/// The most bytes of an extended header or a long name that are read; ours and the original's have none.
+/// Maximum size of an extended header or a long name. Neither this program nor the original writes any.
 const EXTENSION_SIZE_MAX: u64 = 64 << 10;
 
-/// The largest size that 11 octal digits hold.
+/// Maximum size that 11 octal digits can express.
 const OCTAL_SIZE_MAX: u64 = 0o77_777_777_777;
 
-/// The header of a regular file of root's, as the original writes it.
+/// Encodes the header of a regular file owned by root, as the original writes it.
 pub(super) fn header(name: &str, size: u64, mtime: u64) -> [u8; BLOCK_SIZE] {
     let mut block = [0; BLOCK_SIZE];
     put(&mut block, 0, name.as_bytes());
@@ -24,7 +24,7 @@ pub(super) fn header(name: &str, size: u64, mtime: u64) -> [u8; BLOCK_SIZE] {
     if size <= OCTAL_SIZE_MAX {
         put(&mut block, 124, format!("{size:011o}\0").as_bytes());
     } else {
-        // GNU's form for sizes from 8 GiB on: a set bit, then the number in binary.
+        // GNU extension for sizes from 8 GiB on: the high bit set, then the number in binary.
         block[124] = 0x80;
         put(&mut block, 128, &size.to_be_bytes());
     }
@@ -38,7 +38,7 @@ pub(super) fn header(name: &str, size: u64, mtime: u64) -> [u8; BLOCK_SIZE] {
     block
 }
 
-/// Zeros that fill the last block of a file.
+/// Returns the zeros that fill the last block of a file.
 pub(super) fn padding(size: u64) -> &'static [u8] {
     &END[..padding_len(size)]
 }
@@ -52,7 +52,8 @@ fn put(block: &mut [u8; BLOCK_SIZE], at: usize, bytes: &[u8]) {
     block[at..at + bytes.len()].copy_from_slice(bytes);
 }
 
-/// The sum of the header's bytes with the checksum itself as blanks; as signed bytes too, since some writers did that.
+/// Computes the checksum of a header with the checksum field as spaces, of unsigned and of signed bytes, since some old
+/// writers used the latter.
 fn checksums(block: &[u8; BLOCK_SIZE]) -> (u64, i64) {
     let mut sums = (0, 0);
     for (at, byte) in block.iter().enumerate() {
@@ -63,23 +64,23 @@ fn checksums(block: &[u8; BLOCK_SIZE]) -> (u64, i64) {
     sums
 }
 
-/// Walks through the files of a tar stream.
+/// Reader for the files of a tar stream.
 #[derive(Debug)]
 pub(super) struct Files<R> {
     input: R,
-    /// Bytes of the current file that nobody has read, and the padding after them.
+    /// Unread bytes of the current file, and the padding after them.
     left: u64,
     padding: usize,
 }
 
-/// What a header says of its file.
+/// Name and size from a file header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct File {
     pub(super) name: Vec<u8>,
     pub(super) size: u64,
 }
 
-/// Why there is no next file.
+/// Error of [`Files::next_file`].
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TarError {
     #[error("archive/tar: invalid tar header")]
@@ -93,11 +94,11 @@ impl<R: Read> Files<R> {
         Self { input, left: 0, padding: 0 }
     }
 
-    /// The next file, whose bytes are then to be read from `self`; `None` at the end of the tar.
+    /// Returns the next file, whose content can then be read from `self`; `None` at the end of the tar.
     pub(super) fn next_file(&mut self) -> Result<Option<File>, TarError> {
         let mut long = Extensions::default();
         loop {
-            self.pass()?;
+            self.skip_file()?;
             let Some(block) = self.block()? else {
                 return Ok(None);
             };
@@ -113,14 +114,14 @@ impl<R: Read> Files<R> {
             if matches!(kind, b'x' | b'L') {
                 let bytes = self.extension(file.size)?;
                 if kind == b'x' {
-                    long.pax(&bytes)?
+                    long.parse_pax(&bytes)?
                 } else {
                     long.name = Some(until_nul(&bytes).to_vec())
                 }
                 continue;
             }
             if matches!(kind, b'g' | b'K') {
-                // Settings for all files and long link targets say nothing about our three.
+                // Global headers and long link names are irrelevant here.
                 self.extension(file.size)?;
                 continue;
             }
@@ -131,7 +132,7 @@ impl<R: Read> Files<R> {
                 file.size = size;
             }
             if matches!(kind, b'1'..=b'6') {
-                // Links, devices and directories have no bytes, whatever their header says.
+                // Links, devices and directories have no content, whatever size their header has.
                 file.size = 0;
             }
             self.left = file.size;
@@ -140,12 +141,12 @@ impl<R: Read> Files<R> {
         }
     }
 
-    /// What comes after the end of the tar.
+    /// Returns the underlying reader, at the end of the tar.
     pub(super) fn into_inner(self) -> R {
         self.input
     }
 
-    /// One block, or `None` if the stream ends before it.
+    /// Reads a block; `None` if the stream ends before it.
     fn block(&mut self) -> io::Result<Option<[u8; BLOCK_SIZE]>> {
         let mut block = [0; BLOCK_SIZE];
         let mut filled = 0;
@@ -161,8 +162,8 @@ impl<R: Read> Files<R> {
         Ok(Some(block))
     }
 
-    /// Passes over what is left of the current file.
-    fn pass(&mut self) -> io::Result<()> {
+    /// Skips the rest of the current file.
+    fn skip_file(&mut self) -> io::Result<()> {
         io::copy(self, &mut io::sink())?;
         let mut padding = [0; BLOCK_SIZE];
         self.input.read_exact(&mut padding[..self.padding])?;
@@ -182,7 +183,7 @@ impl<R: Read> Files<R> {
     }
 }
 
-/// Reads the current file; that the stream ends inside of it is an error.
+/// Reads the current file. Returns an error if the stream ends within it.
 impl<R: Read> Read for Files<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let most = usize::try_from(self.left).unwrap_or(usize::MAX).min(into.len());
@@ -198,7 +199,7 @@ impl<R: Read> Read for Files<R> {
     }
 }
 
-/// What an extended header says about the file after it.
+/// Attributes from extended headers, which apply to the next file.
 #[derive(Debug, Default)]
 struct Extensions {
     name: Option<Vec<u8>>,
@@ -206,8 +207,8 @@ struct Extensions {
 }
 
 impl Extensions {
-    /// Takes the records of a pax header: a decimal length of the whole record, a blank, `key=value` and a newline.
-    fn pax(&mut self, mut records: &[u8]) -> Result<(), TarError> {
+    /// Parses the records of a pax header: the decimal length of the whole record, a space, `key=value` and a newline.
+    fn parse_pax(&mut self, mut records: &[u8]) -> Result<(), TarError> {
         while !records.is_empty() {
             let blank = records.iter().position(|byte| *byte == b' ').ok_or(TarError::Header)?;
             let len: usize = decimal(&records[..blank]).ok_or(TarError::Header)?;
@@ -249,14 +250,14 @@ fn parse(block: &[u8; BLOCK_SIZE]) -> Result<File, TarError> {
         0x80..=0xff => return Err(TarError::Header),
         _ => octal(size).ok_or(TarError::Header)?,
     };
-    // No stream is that long; and what is added to it must not overflow.
+    // No stream is that long, and later additions must not overflow.
     if i64::try_from(size).is_err() {
         return Err(TarError::Header);
     }
     Ok(File { name, size })
 }
 
-/// A number in octal digits with blanks and zeros around it; nothing is 0.
+/// Parses an octal number surrounded by spaces and zero bytes; an empty field is 0.
 fn octal(field: &[u8]) -> Option<u64> {
     let is_filler = |byte: &u8| matches!(byte, b' ' | b'\0');
     let start = field.iter().position(|byte| !is_filler(byte)).unwrap_or(field.len());

@@ -96,7 +96,7 @@ fn edge_files_are_judged_as_by_the_original() {
                 let size = contents.state_size;
                 contents.meta.check_restorable(size).map_err(|error| error.to_string())
             });
-        // Where ours is stricter or better on purpose, or the text is the JSON decoder's own.
+        // Cases in which this implementation is stricter on purpose, or has another text from its JSON decoder.
         let expected = match name.as_str() {
             "accept-cut-gzip-trailer" => {
                 "failed to decompress snapshot: gzip: the trailer is cut off"
@@ -111,7 +111,7 @@ fn edge_files_are_judged_as_by_the_original() {
             _ => "",
         };
         assert_eq!(restorable.err().unwrap_or_default(), expected, "{name}");
-        // The original looks into archives whose restore it refuses, and so do we.
+        // Archives that can't be restored can still be inspected, as in the original.
         let inspected = verify(&bytes[..]).is_ok();
         let stricter =
             ["accept-cut-gzip-trailer", "accept-junk-after-gzip"].contains(&name.as_str());
@@ -141,7 +141,7 @@ fn metadata_is_read_whole() {
     assert_eq!(Meta::encode_peers(voters), meta.peers);
 }
 
-/// The bytes of a tar with the lines of its sums, which the original writes in random order, in ours.
+/// Sorts the lines of `SHA256SUMS` in a tar, which the original writes in random order.
 fn with_sums_in_order(mut tar: Vec<u8>) -> Vec<u8> {
     let at = tar.len() - 2 * 512 - 512;
     let lines = String::from_utf8(tar[at..at + 152].to_vec()).unwrap();
@@ -184,8 +184,8 @@ fn no_flipped_bit_changes_what_is_read() {
         }
         accepted
     };
-    // Accepted is what nobody reads: 49 bits of the header, bits that fill a byte,
-    // and a distance to another place where the same bytes stand.
+    // Accepted flips are in unused data: 49 bits of the header, padding bits, and a distance that leads to another copy of
+    // the same bytes.
     let empty = fixture("empty.snap");
     assert!((49..100).contains(&check(&empty, 1)));
     check(&fixture("full-0.7.1.snap"), 37);
@@ -194,7 +194,7 @@ fn no_flipped_bit_changes_what_is_read() {
 }
 
 #[test]
-fn no_cut_archive_is_read() {
+fn truncated_archives_are_rejected() {
     let bytes = fixture("empty.snap");
     for length in 0..bytes.len() {
         let error = unpacked(&bytes[..length]).unwrap_err();
@@ -209,7 +209,7 @@ fn no_cut_archive_is_read() {
     }
 }
 
-/// A header with something else in it, and its checksum put right.
+/// Returns a modified header with a valid checksum.
 fn header(name: &str, size: u64, change: impl FnOnce(&mut [u8; 512])) -> Vec<u8> {
     let mut block = tar::header(name, size, MTIME);
     change(&mut block);
@@ -219,7 +219,7 @@ fn header(name: &str, size: u64, change: impl FnOnce(&mut [u8; 512])) -> Vec<u8>
     block.to_vec()
 }
 
-/// A file of that kind, for what comes before the file it is about.
+/// Returns an extended header of this type, which applies to the next file.
 fn extension(kind: u8, bytes: &[u8]) -> Vec<u8> {
     let size = bytes.len() as u64;
     [&header("extension", size, |block| block[156] = kind), bytes, tar::padding(size)].concat()
@@ -227,7 +227,7 @@ fn extension(kind: u8, bytes: &[u8]) -> Vec<u8> {
 
 fn pax(key: &str, value: &str) -> Vec<u8> {
     let rest = format!(" {key}={value}\n");
-    // Two digits, which all of these have.
+    // The length has two digits in all of these.
     extension(b'x', format!("{}{rest}", rest.len() + 2).as_bytes())
 }
 
@@ -278,7 +278,7 @@ fn tars_of_other_tools_are_read() {
 }
 
 #[test]
-fn whatever_else_is_in_a_tar_is_refused() {
+fn unexpected_tar_entries_are_rejected() {
     const FILE: &str = "failed to read snapshot file: ";
     const BAD_HEADER: &str = "failed reading snapshot: archive/tar: invalid tar header";
     const STATE_HASH: &str =
@@ -288,9 +288,9 @@ fn whatever_else_is_in_a_tar_is_refused() {
     let with = |state: Vec<u8>| [&meta[..], &state, &sums, &end].concat();
     let long = vec![b' '; 1 + (1 << 20)];
     let table: Vec<(&str, Vec<u8>, &str)> = vec![
-        ("state twice", with([&state[..], &state].concat()), "file \"state.bin\" is there twice"),
-        ("metadata twice", with([&meta[..], &state].concat()), "file \"meta.json\" is there twice"),
-        ("sums twice", with([&state[..], &sums].concat()), "file \"SHA256SUMS\" is there twice"),
+        ("state twice", with([&state[..], &state].concat()), "file \"state.bin\" appears twice"),
+        ("metadata twice", with([&meta[..], &state].concat()), "file \"meta.json\" appears twice"),
+        ("sums twice", with([&state[..], &sums].concat()), "file \"SHA256SUMS\" appears twice"),
         (
             "a directory",
             with([&header("./", 0, |block| block[156] = b'5')[..], &state].concat()),
@@ -313,7 +313,11 @@ fn whatever_else_is_in_a_tar_is_refused() {
             "file \"SHA256SUMS\" is longer than 65536 bytes",
         ),
         ("a long name without end", with(extension(b'L', &long)), BAD_HEADER),
-        ("an extension that lies", with(extension(b'x', b"99 path=state.bin\n")), BAD_HEADER),
+        (
+            "an extension with a wrong length",
+            with(extension(b'x', b"99 path=state.bin\n")),
+            BAD_HEADER,
+        ),
         ("an extension without length", with(extension(b'x', b"path=state.bin\n")), BAD_HEADER),
         ("an empty record", with(extension(b'x', b"0 ")), BAD_HEADER),
         ("a negative size", with(header(STATE, 5, |block| block[124..136].fill(0xff))), BAD_HEADER),
@@ -513,7 +517,7 @@ fn lengths_that_the_original_misreads_have_no_newline() {
 }
 
 #[test]
-fn restorable_is_said_with_the_originals_words() {
+fn restore_errors_match_the_original() {
     let size = |size| Meta { version: 1, size, ..Meta::default() };
     let version = |version| Meta { version, size: 7, ..Meta::default() };
     let table = [
@@ -532,7 +536,7 @@ fn restorable_is_said_with_the_originals_words() {
     }
 }
 
-/// Bytes that compress somewhat, the same for every run.
+/// Returns deterministic bytes that are somewhat compressible.
 fn state_of(size: usize) -> Vec<u8> {
     let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
     let mut state = Vec::with_capacity(size + 16);
@@ -549,7 +553,7 @@ fn state_of(size: usize) -> Vec<u8> {
 
 #[test]
 fn the_number_of_workers_changes_nothing() {
-    // Around the size of a piece, where mistakes live; and far more pieces than can be out at a time.
+    // Sizes around that of a piece, and far more pieces than the workers take at a time.
     for size in [0, 1, 511, 512, 260_000, 262_144, 524_288, 524_289, 3_000_000] {
         let (meta, state) = (meta(size), state_of(size));
         let with =
@@ -571,7 +575,7 @@ fn every_level_is_read_back() {
         let bytes = written(&meta, &state, compression);
         assert!(unpacked(&bytes) == Ok((meta.clone(), state.clone())), "{level}");
     }
-    // What doesn't compress grows by next to nothing.
+    // Incompressible data hardly grows.
     let noise = gzip(&state_of(900_000));
     let bytes = written(&self::meta(noise.len()), &noise, Compression::default());
     assert!(bytes.len() < noise.len() + noise.len() / 100 + 2000);
@@ -591,11 +595,11 @@ fn the_state_is_as_long_as_announced() {
     assert!(Writer::new(Vec::new(), &negative, MTIME, compression).is_err());
 }
 
-/// Takes so many bytes and then fails.
+/// Writer that fails after this number of bytes.
 #[derive(Debug)]
-struct Full(usize);
+struct FullDisk(usize);
 
-impl Write for Full {
+impl Write for FullDisk {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.0 == 0 {
             return Err(io::Error::other("full"));
@@ -611,7 +615,7 @@ impl Write for Full {
 }
 
 #[test]
-fn a_full_disk_is_told_and_threads_end() {
+fn a_full_disk_is_reported_and_workers_exit() {
     static STARTED: AtomicUsize = AtomicUsize::new(0);
     let state = state_of(4_000_000);
     let compression = Compression {
@@ -623,7 +627,7 @@ fn a_full_disk_is_told_and_threads_end() {
     };
     let whole = written(&meta(state.len()), &state, compression).len();
     for room in (0..whole).step_by(whole / 20) {
-        let result = Writer::new(Full(room), &meta(state.len()), MTIME, compression)
+        let result = Writer::new(FullDisk(room), &meta(state.len()), MTIME, compression)
             .and_then(|mut writer| {
                 writer.write_all(&state)?;
                 writer.finish()
@@ -631,7 +635,7 @@ fn a_full_disk_is_told_and_threads_end() {
             .map(|_| ());
         assert_eq!(result.unwrap_err().to_string(), "full", "{room}");
     }
-    // Given up half way: dropping it joins its threads, which would hang here if they could wait for anyone.
+    // Dropping an unfinished writer joins its threads, which must not block.
     let mut writer = Writer::new(Vec::new(), &meta(state.len()), MTIME, compression).unwrap();
     writer.write_all(&state[..2_000_000]).unwrap();
     drop(writer);
@@ -639,7 +643,7 @@ fn a_full_disk_is_told_and_threads_end() {
 }
 
 #[test]
-fn an_archive_that_was_given_up_is_refused() {
+fn an_unfinished_archive_is_rejected() {
     let state = state_of(2_000_000);
     let mut bytes = Vec::new();
     let mut writer =
@@ -653,8 +657,8 @@ fn an_archive_that_was_given_up_is_refused() {
 }
 
 #[test]
-fn a_scratch_file_that_is_full_is_told() {
-    let error = unpack(&fixture("empty.snap")[..], &mut Full(100)).unwrap_err();
+fn a_full_scratch_file_is_reported() {
+    let error = unpack(&fixture("empty.snap")[..], &mut FullDisk(100)).unwrap_err();
     assert_eq!(
         error.to_string(),
         "failed to read snapshot file: failed to read or write snapshot data: full"
@@ -662,16 +666,16 @@ fn a_scratch_file_that_is_full_is_told() {
 }
 
 #[derive(Debug)]
-struct Unplugged;
+struct FailingReader;
 
-impl Read for Unplugged {
+impl Read for FailingReader {
     fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
         Err(io::Error::other("unplugged"))
     }
 }
 
 #[test]
-fn a_source_that_fails_is_told() {
+fn read_errors_are_reported() {
     let bytes = fixture("empty.snap");
     for (length, expected) in [
         (0, "failed to decompress snapshot: unplugged"),
@@ -679,14 +683,14 @@ fn a_source_that_fails_is_told() {
         (bytes.len() - 4, "failed to decompress snapshot: unplugged"),
         (bytes.len(), "failed to decompress snapshot: unplugged"),
     ] {
-        let error = verify(bytes[..length].chain(Unplugged)).unwrap_err();
+        let error = verify(bytes[..length].chain(FailingReader)).unwrap_err();
         assert_eq!(error.to_string(), expected, "{length}");
     }
 }
 
 proptest! {
     #[test]
-    fn any_state_comes_back(state: Vec<u8>, id: String, mtime: u64, level in 0..10_u32) {
+    fn any_state_round_trips(state: Vec<u8>, id: String, mtime: u64, level in 0..10_u32) {
         let meta = Meta { id, ..meta(state.len()) };
         let compression = Compression { level, ..Compression::default() };
         let mut writer = Writer::new(Vec::new(), &meta, mtime, compression).unwrap();
@@ -696,32 +700,18 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_end_in_an_answer(bytes: Vec<u8>) {
+    fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
         let _ = unpacked(&bytes);
         let _ = unpacked(&gzip(&bytes));
         let _ = unpacked(&gzip(&[&file(META, &bytes)[..], &file(SUMS, &bytes)].concat()));
         let _ = unpacked(&gzip(&[&extension(b'x', &bytes)[..], &files().concat()].concat()));
     }
 }
-/// The bytes of the blocks of hex in `docs/snapshot.md`, without the remarks.
-fn examples() -> Vec<Vec<u8>> {
-    let page = include_str!("../../../../docs/snapshot.md");
-    let blocks = page.split("```hex\n").skip(1).map(|rest| rest.split("```").next().unwrap());
-    blocks
-        .map(|block| {
-            let lines = block.lines().map(|line| line.split('#').next().unwrap());
-            let digits: Vec<_> =
-                lines.flat_map(str::chars).filter_map(|digit| digit.to_digit(16)).collect();
-            digits.chunks(2).map(|pair| u8::try_from(pair[0] << 4 | pair[1]).unwrap()).collect()
-        })
-        .collect()
-}
 
 #[test]
-fn the_page_about_it_is_right() {
-    let [state, archive] = &examples()[..] else {
-        panic!("not two examples");
-    };
+fn the_documented_example_is_correct() {
+    let page = include_str!("../../../../docs/snapshot-format.md");
+    let (state, archive) = (&manual::hex(page, "hex state"), &manual::hex(page, "hex archive"));
     let (meta, unpacked_state) = unpacked(archive).unwrap();
     assert_eq!(unpacked_state, *state);
     assert_eq!(meta, self::meta(state.len()));

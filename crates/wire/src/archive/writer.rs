@@ -1,4 +1,4 @@
-//! Putting an archive together as a stream.
+//! Writes archives as a stream.
 
 use std::io::{self, Write};
 use std::thread;
@@ -6,14 +6,14 @@ use std::thread;
 use super::sums::{self, Hasher};
 use super::{META, Meta, STATE, SUMS, gzip, tar};
 
-/// How to compress.
+/// Compression settings.
 #[derive(Debug, Clone, Copy)]
 pub struct Compression {
-    /// From 0, none, to 9, the most; default 1, because saving waits for this more than for anything else.
+    /// Level from 0 (none) to 9 (best). Default 1, since compression takes most of the time of a save.
     pub level: u32,
-    /// Threads that compress beside the one that writes; 0 to do it there, and 16 at most. Small archives never start any.
+    /// Number of compression threads, at most 16. With 0 the writing thread compresses. Small archives start none.
     pub workers: usize,
-    /// Called first on each of those threads, for instance to lower its priority.
+    /// Called first on each of these threads, for example to lower its priority.
     pub before_work: fn(),
 }
 
@@ -24,10 +24,10 @@ impl Default for Compression {
     }
 }
 
-/// Writes an archive whose state comes in through [`Write`].
+/// Writes an archive. The state is written through [`Write`].
 ///
-/// The length of the state is announced in the metadata and has to be right to the byte.
-/// An archive is whole only after [`Writer::finish`]; one that was given up before lacks its end, and every reader notices.
+/// The size of the state in the metadata must be exact.
+/// An archive is complete only after [`Writer::finish`]. Otherwise its end is missing, which every reader detects.
 #[derive(Debug)]
 pub struct Writer<W: Write> {
     out: gzip::Encoder<W>,
@@ -35,12 +35,12 @@ pub struct Writer<W: Write> {
     state_hash: Hasher,
     mtime: u64,
     size: u64,
-    /// Bytes of the state that are still to come.
+    /// Remaining bytes of the state.
     left: u64,
 }
 
 impl<W: Write> Writer<W> {
-    /// Writes what comes before the state. `mtime` is the time of the files in it, in Unix seconds.
+    /// Writes everything before the state. `mtime` is the modification time of the files, in Unix seconds.
     pub fn new(out: W, meta: &Meta, mtime: u64, compression: Compression) -> io::Result<Self> {
         let size = u64::try_from(meta.size).map_err(|_| {
             invalid(format!("the state of a snapshot can't be {} bytes long", meta.size))
@@ -61,7 +61,7 @@ impl<W: Write> Writer<W> {
         })
     }
 
-    /// Writes what comes after the state, and returns what was written to.
+    /// Writes everything after the state, and returns the underlying writer.
     pub fn finish(mut self) -> io::Result<W> {
         if self.left > 0 {
             let Self { size, left, .. } = self;

@@ -13,7 +13,7 @@ fn framed(payloads: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// The payloads up to the first error, and the error.
+/// Returns the payloads up to the first error, and the error.
 fn read(bytes: &[u8]) -> (Vec<Vec<u8>>, Option<FrameError>) {
     let mut reader = FrameReader::new(bytes);
     let mut payloads = Vec::new();
@@ -33,7 +33,7 @@ fn a_frame_is_length_checksum_payload() {
 }
 
 #[test]
-fn a_cut_is_torn_and_says_where() {
+fn truncation_is_reported_with_its_offset() {
     let bytes = framed(&[b"first", b"", b"third"]);
     for length in 0..bytes.len() {
         let (payloads, error) = read(&bytes[..length]);
@@ -84,7 +84,7 @@ fn lengths_are_bounded_on_both_sides() {
 
 proptest! {
     #[test]
-    fn what_goes_in_comes_out(payloads: Vec<Vec<u8>>) {
+    fn encoding_round_trips(payloads: Vec<Vec<u8>>) {
         let slices: Vec<_> = payloads.iter().map(Vec::as_slice).collect();
         let (read, error) = read(&framed(&slices));
         prop_assert!(error.is_none());
@@ -92,7 +92,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_end_in_an_answer(bytes: Vec<u8>) {
+    fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
         read(&bytes);
     }
 }

@@ -1,54 +1,54 @@
-//! Reading the old dialect, and what later releases write.
+//! Decoder for the old MessagePack specification and the newer forms that later releases write.
 
 use std::fmt;
 
 use super::Head;
 
-/// Takes values from the front of a byte slice, one call per value.
+/// Decodes consecutive values from a byte slice, one per call.
 ///
-/// It accepts what the original accepts, because archives are also packed by hand and by later releases:
-/// any integer form that holds the number, short strings, and nil for the zero value of anything.
-/// It refuses what crashes the original.
-/// Nothing is allocated here, and a claimed length is only ever compared with what is there.
+/// It accepts what the original accepts, since archives are also written by later releases and by other tools: any integer
+/// form, short strings, and nil for the zero value of any type.
+/// It rejects input that crashes the original.
+/// The decoder doesn't allocate, and compares claimed lengths with the available bytes.
 #[derive(Debug, Clone)]
 pub struct Decoder<'a> {
     bytes: &'a [u8],
     at: usize,
 }
 
-/// How a struct was written: as its fields by name, or by position.
+/// Encoding of a struct: fields by name, or by position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
-    /// So many pairs of name and value follow.
+    /// A map with this number of names and values.
     Map(u32),
-    /// So many values follow, in the order in which the original declares its fields.
+    /// An array with this number of values, in the order in which the original declares the fields.
     Array(u32),
 }
 
-/// What is wrong with the bytes, and where.
+/// Decoding error with its offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{problem} at byte {offset}")]
 pub struct DecodeError {
-    /// Where the value begins that could not be read, counted from the start of the decoder's bytes.
+    /// Offset of the value that could not be decoded.
     pub offset: usize,
     /// What is wrong with it.
-    pub problem: Problem,
+    pub problem: DecodeErrorKind,
 }
 
-/// The ways in which bytes can fail to be the value that was asked for.
+/// Kind of a [`DecodeError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Problem {
-    /// The bytes end inside of the value, or before it.
+pub enum DecodeErrorKind {
+    /// The bytes end before or within the value.
     Eof,
-    /// A value of another kind; the second is its first byte.
+    /// The value has another type: the expected one, and the first byte of the value.
     Expected(&'static str, u8),
-    /// An integer that the asked-for kind can't hold.
+    /// The integer doesn't fit into the expected type.
     OutOfRange(&'static str, i128),
-    /// Bytes are left over after the last value.
+    /// There are bytes after the last value.
     Trailing,
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for DecodeErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Eof => write!(f, "unexpected EOF"),
@@ -62,32 +62,32 @@ impl fmt::Display for Problem {
 }
 
 impl<'a> Decoder<'a> {
-    /// Reads from the front of `bytes`.
+    /// Creates a decoder at the start of `bytes`.
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, at: 0 }
     }
 
-    /// How many bytes were taken so far.
+    /// Returns the number of decoded bytes.
     pub fn position(&self) -> usize {
         self.at
     }
 
-    /// Whether every byte was taken.
+    /// Returns whether all bytes are decoded.
     pub fn is_empty(&self) -> bool {
         self.at == self.bytes.len()
     }
 
-    /// The first byte of the next value, for whoever decides by its kind; `None` at the end.
+    /// Returns the first byte of the next value, which tells its type; `None` at the end.
     pub fn peek(&self) -> Option<u8> {
         self.bytes.get(self.at).copied()
     }
 
-    /// Says that this was the last value; an error if bytes are left.
+    /// Ends decoding. Returns an error if there are trailing bytes.
     pub fn finish(self) -> Result<(), DecodeError> {
-        if self.is_empty() { Ok(()) } else { Err(problem(self.at, Problem::Trailing)) }
+        if self.is_empty() { Ok(()) } else { Err(problem(self.at, DecodeErrorKind::Trailing)) }
     }
 
-    /// Takes a nil if it comes next and says whether it did; for whoever must tell nil from a zero value.
+    /// Decodes a nil if it is the next value, and returns whether it was. For callers that distinguish nil from a zero value.
     pub fn nil(&mut self) -> bool {
         let nil = self.peek() == Some(0xc0);
         if nil {
@@ -96,9 +96,9 @@ impl<'a> Decoder<'a> {
         nil
     }
 
-    /// The number of pairs of a map, whose keys and values then follow; `None` for nil.
+    /// Decodes the length of a map, whose keys and values follow; `None` for nil.
     ///
-    /// The number is a claim: don't allocate by it.
+    /// The length is unverified: don't allocate by it.
     pub fn map(&mut self) -> Result<Option<u32>, DecodeError> {
         match self.shape_of("a map")? {
             None => Ok(None),
@@ -107,9 +107,9 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// The number of values of an array, which then follow; `None` for nil.
+    /// Decodes the length of an array, whose values follow; `None` for nil.
     ///
-    /// The number is a claim: don't allocate by it.
+    /// The length is unverified: don't allocate by it.
     pub fn array(&mut self) -> Result<Option<u32>, DecodeError> {
         match self.shape_of("an array")? {
             None => Ok(None),
@@ -118,18 +118,18 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// The start of a struct, in whichever of its two shapes it was written; `None` for nil.
+    /// Decodes the start of a struct, written as a map or an array; `None` for nil.
     ///
-    /// [`Decoder::fields`] is the loop that callers want around it.
+    /// Most callers should use [`Decoder::fields`].
     pub fn shape(&mut self) -> Result<Option<Shape>, DecodeError> {
         Ok(self.shape_of("a map")?.map(|(_, shape)| shape))
     }
 
-    /// Reads a struct: calls `each` with the place in `names` of every field that is there, to take its value.
+    /// Decodes a struct: calls `each` for every field with its index in `names`, to decode its value.
     ///
-    /// `names` is in the order in which the original declares the fields, which matters where a struct was written as an array.
-    /// Fields that `names` doesn't know are skipped; absent ones are never reported, so start from the zero value.
-    /// Returns whether there was a struct: nil gives `false` and no calls.
+    /// `names` must have the order in which the original declares the fields, since a struct may be written as an array.
+    /// Unknown fields are skipped. There is no call for absent fields, so callers start from the zero value.
+    /// Returns `false` for nil, without any calls.
     pub fn fields<E: From<DecodeError>>(
         &mut self,
         names: &[&str],
@@ -159,35 +159,37 @@ impl<'a> Decoder<'a> {
         Ok(true)
     }
 
-    /// Text, or bytes in the old family; nil is empty.
+    /// Decodes a string or bytes of the old "raw" family; nil is empty.
     pub fn raw(&mut self) -> Result<&'a [u8], DecodeError> {
         self.blob("a string", false)
     }
 
-    /// Bytes, where the newer binary family is fine too; nil is empty.
+    /// Decodes bytes, also of the newer `bin` family; nil is empty.
     ///
-    /// The original takes that family for byte slices alone, which is the value of a key and nothing else.
+    /// The original accepts that family only for byte slices, that is, for the values of keys.
     pub fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         self.blob("bytes", true)
     }
 
-    /// An integer that is not negative, in any form; nil is 0.
+    /// Decodes an unsigned integer in any form; nil is 0.
     pub fn uint(&mut self) -> Result<u64, DecodeError> {
         const EXPECTED: &str = "an unsigned integer";
         let start = self.at;
         let value = self.integer(EXPECTED)?;
-        u64::try_from(value).map_err(|_| problem(start, Problem::OutOfRange(EXPECTED, value)))
+        u64::try_from(value)
+            .map_err(|_| problem(start, DecodeErrorKind::OutOfRange(EXPECTED, value)))
     }
 
-    /// An integer in any form; nil is 0.
+    /// Decodes a signed integer in any form; nil is 0.
     pub fn int(&mut self) -> Result<i64, DecodeError> {
         const EXPECTED: &str = "a signed integer of 64 bits";
         let start = self.at;
         let value = self.integer("an integer")?;
-        i64::try_from(value).map_err(|_| problem(start, Problem::OutOfRange(EXPECTED, value)))
+        i64::try_from(value)
+            .map_err(|_| problem(start, DecodeErrorKind::OutOfRange(EXPECTED, value)))
     }
 
-    /// A number: double, single or any integer; nil is 0.
+    /// Decodes a number: a double, a single or any integer; nil is 0.
     pub fn f64(&mut self) -> Result<f64, DecodeError> {
         match self.bytes.get(self.at) {
             Some(0xca) => Ok(f64::from(f32::from_be_bytes(self.fixed()?))),
@@ -197,11 +199,11 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// A truth value; nil is false.
+    /// Decodes a bool; nil is false.
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         let start = self.at;
         let value = match self.bytes.get(start) {
-            None => return Err(problem(start, Problem::Eof)),
+            None => return Err(problem(start, DecodeErrorKind::Eof)),
             Some(0xc0 | 0xc2) => false,
             Some(0xc3) => true,
             Some(_) => return Err(self.unexpected(start, "a bool")),
@@ -210,7 +212,7 @@ impl<'a> Decoder<'a> {
         Ok(value)
     }
 
-    /// Passes over one value of any kind, however deeply nested: it counts what is still to come instead of calling itself.
+    /// Skips one value of any type. Not recursive, so nesting can't overflow the stack.
     pub fn skip(&mut self) -> Result<(), DecodeError> {
         let mut pending = 1_u64;
         while pending > 0 {
@@ -253,7 +255,7 @@ impl<'a> Decoder<'a> {
 
     fn integer(&mut self, expected: &'static str) -> Result<i128, DecodeError> {
         let start = self.at;
-        let marker = *self.bytes.get(start).ok_or(problem(start, Problem::Eof))?;
+        let marker = *self.bytes.get(start).ok_or(problem(start, DecodeErrorKind::Eof))?;
         let small = match marker {
             0x00..=0x7f => i128::from(marker),
             0xe0..=0xff => i128::from(i8::from_be_bytes([marker])),
@@ -272,7 +274,7 @@ impl<'a> Decoder<'a> {
         Ok(small)
     }
 
-    /// The `N` bytes after a marker.
+    /// Takes the `N` bytes after a marker.
     fn fixed<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let start = self.at;
         match self.bytes[start + 1..].first_chunk() {
@@ -280,17 +282,17 @@ impl<'a> Decoder<'a> {
                 self.at = start + 1 + N;
                 Ok(*bytes)
             }
-            None => Err(problem(start, Problem::Eof)),
+            None => Err(problem(start, DecodeErrorKind::Eof)),
         }
     }
 
-    /// The head of the next value, which is not taken yet, and where it begins.
+    /// Parses the head of the next value without taking it. Returns its offset and the head.
     fn head(&self, expected: &'static str) -> Result<(usize, Head), DecodeError> {
         let start = self.at;
         match Head::read(&self.bytes[start..]) {
             Ok(Some(head)) => Ok((start, head)),
             Ok(None) => Err(self.unexpected(start, expected)),
-            Err(_) => Err(problem(start, Problem::Eof)),
+            Err(_) => Err(problem(start, DecodeErrorKind::Eof)),
         }
     }
 
@@ -300,16 +302,16 @@ impl<'a> Decoder<'a> {
                 self.at += len;
                 Ok(bytes)
             }
-            None => Err(problem(start, Problem::Eof)),
+            None => Err(problem(start, DecodeErrorKind::Eof)),
         }
     }
 
     fn unexpected(&self, offset: usize, expected: &'static str) -> DecodeError {
-        problem(offset, Problem::Expected(expected, self.bytes[offset]))
+        problem(offset, DecodeErrorKind::Expected(expected, self.bytes[offset]))
     }
 }
 
-fn problem(offset: usize, problem: Problem) -> DecodeError {
+fn problem(offset: usize, problem: DecodeErrorKind) -> DecodeError {
     DecodeError { offset, problem }
 }
 

@@ -1,31 +1,31 @@
-//! Writing the old dialect.
+//! Encoder for the old MessagePack specification.
 
-/// Appends values to a byte vector, each in the one form that the original writes it in.
+/// Appends values to a byte vector, in the same form as the original.
 ///
-/// The methods return the encoder, so that a key and its value stand on one line.
-/// The caller answers for the structure: as many values after [`Encoder::map_len`] and [`Encoder::array_len`] as were announced.
+/// The methods return the encoder, so that calls can be chained.
+/// The caller is responsible for the structure: as many values after [`Encoder::map_len`] and [`Encoder::array_len`] as announced.
 #[derive(Debug)]
 pub struct Encoder<'a> {
     out: &'a mut Vec<u8>,
 }
 
 impl<'a> Encoder<'a> {
-    /// Appends to `out`; what it holds already stays.
+    /// Creates an encoder that appends to `out`.
     pub fn new(out: &'a mut Vec<u8>) -> Self {
         Self { out }
     }
 
-    /// A map of `len` pairs follows.
+    /// Writes the start of a map with `len` pairs.
     pub fn map_len(&mut self, len: usize) -> &mut Self {
         self.container(len, 0x80, 0xde, 0xdf)
     }
 
-    /// An array of `len` values follows.
+    /// Writes the start of an array with `len` values.
     pub fn array_len(&mut self, len: usize) -> &mut Self {
         self.container(len, 0x90, 0xdc, 0xdd)
     }
 
-    /// Text or bytes.
+    /// Writes a string or bytes.
     pub fn raw(&mut self, bytes: &[u8]) -> &mut Self {
         match length(bytes.len()) {
             len @ 0..=31 => self.out.push(0xa0 | low_byte(len)),
@@ -41,7 +41,7 @@ impl<'a> Encoder<'a> {
         self
     }
 
-    /// An integer that is not negative, in its shortest form.
+    /// Writes an unsigned integer in its shortest form.
     pub fn uint(&mut self, value: u64) -> &mut Self {
         if let Ok(byte) = u8::try_from(value) {
             if byte < 0x80 {
@@ -59,7 +59,7 @@ impl<'a> Encoder<'a> {
         self
     }
 
-    /// An integer in its shortest form; one that is not negative is written as [`Encoder::uint`] does.
+    /// Writes a signed integer in its shortest form. If it isn't negative, this is the same as [`Encoder::uint`].
     pub fn int(&mut self, value: i64) -> &mut Self {
         if let Ok(value) = u64::try_from(value) {
             return self.uint(value);
@@ -80,19 +80,19 @@ impl<'a> Encoder<'a> {
         self
     }
 
-    /// A floating point number, always as a double.
+    /// Writes a floating point number as a double.
     pub fn f64(&mut self, value: f64) -> &mut Self {
         self.marked(0xcb, value.to_be_bytes());
         self
     }
 
-    /// A truth value.
+    /// Writes a bool.
     pub fn bool(&mut self, value: bool) -> &mut Self {
         self.out.push(if value { 0xc3 } else { 0xc2 });
         self
     }
 
-    /// Nothing: an absent pointer, list, map or value.
+    /// Writes nil, for an absent pointer, list, map or value.
     pub fn nil(&mut self) -> &mut Self {
         self.out.push(0xc0);
         self
@@ -118,7 +118,7 @@ impl<'a> Encoder<'a> {
     }
 }
 
-/// The dialect has no form for a longer length, and everything that gets here was bounded far below it.
+/// Converts a length. The format allows no more than 32 bits, and all values are bounded far below that.
 fn length(len: usize) -> u32 {
     u32::try_from(len).expect("a value of the state is shorter than 4 GiB")
 }

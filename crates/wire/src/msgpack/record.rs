@@ -1,94 +1,93 @@
-//! The state of a snapshot as a stream: one header object, then records of a type byte and an object each.
+//! The state of a snapshot as a stream: a header object, then records of a type byte and an object.
 //!
-//! There are no length prefixes, so where a record ends is known only from its structure.
+//! There are no length prefixes, so the end of a record follows from its structure.
 
 use std::io::{self, Read};
 
 use super::Head;
 
-/// The longest record that is read, and the most memory a reader takes for it.
+/// Maximum size of a record, which bounds the memory of a reader.
 ///
-/// A value of a key is at most half a MiB and a transaction never gets here; the largest honest record is a check or a query of a few kB.
+/// The value of a key has at most 512 KiB, and all other records have a few kB.
 pub const RECORD_SIZE_MAX: usize = 64 << 20;
 
-/// How much is asked of the source at a time.
+/// Size of a read from the source.
 const READ_SIZE: usize = 64 << 10;
 
-/// Cuts a stream of state into its header and records, holding one of them at a time.
+/// Splits a stream of state into its header and records, with one of them in memory at a time.
 ///
-/// The objects are sound as structure: whole, and of assigned markers.
-/// What is in them is for a [`super::Decoder`] and its caller.
+/// The returned objects are complete MessagePack values. Their content is decoded with [`super::Decoder`].
 #[derive(Debug)]
 pub struct RecordReader<R> {
     input: R,
     header: Vec<u8>,
-    /// Bytes that were read; it never grows but by bytes that came.
+    /// Buffered bytes. It grows with the received bytes, not by a claimed length.
     pub(super) buffer: Vec<u8>,
-    /// Where in the buffer the next record begins, and where the bytes end that came.
+    /// Start of the next record and end of the received bytes in the buffer.
     start: usize,
     end: usize,
-    /// Bytes of the stream before `start`.
+    /// Offset of `start` in the stream.
     offset: u64,
-    /// Records given out.
+    /// Number of records returned so far.
     number: u64,
 }
 
-/// One record of the stream.
+/// A record of the stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Record<'a> {
     /// The type byte.
     pub kind: u8,
     /// The object, without the type byte.
     pub bytes: &'a [u8],
-    /// Where its type byte stands in the stream.
+    /// Offset of its type byte in the stream.
     pub offset: u64,
-    /// Which record it is, counted from 1.
+    /// Its number, counted from 1.
     pub number: u64,
 }
 
-/// Why the stream could not be cut further.
+/// Error of reading the stream.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
     /// The source failed.
     #[error("reading the state: {0}")]
     Io(#[from] io::Error),
-    /// The stream ends inside of an object, or has none at all.
+    /// The stream is empty, or ends within an object.
     #[error("unexpected EOF inside {place}")]
     Eof {
         /// The object.
-        place: Place,
+        place: Location,
     },
     /// The object is not MessagePack.
     #[error("unassigned marker 0xc1 inside {place}")]
     Unassigned {
         /// The object.
-        place: Place,
+        place: Location,
     },
-    /// The object is, or claims to be, longer than [`RECORD_SIZE_MAX`].
+    /// The actual or claimed length of the object is above [`RECORD_SIZE_MAX`].
     #[error("more than {RECORD_SIZE_MAX} bytes in {place}")]
     TooLong {
         /// The object.
-        place: Place,
+        place: Location,
     },
 }
 
-/// An object of the stream, for messages.
+/// Location in the stream, for error messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
-    /// The first object.
+pub enum Location {
+    /// The header object.
     Header,
-    /// One of the records.
+    /// A record.
     Record {
-        /// Counted from 1.
+        /// Its number, counted from 1.
         number: u64,
         /// Its type byte.
         kind: u8,
-        /// Where its type byte stands in the stream.
+        /// Offset of its type byte in the stream.
         offset: u64,
     },
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for Location {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Header => write!(f, "the header"),
@@ -100,7 +99,7 @@ impl std::fmt::Display for Place {
 }
 
 impl<R: Read> RecordReader<R> {
-    /// Reads the header, and so finds out early whether there is anything at all.
+    /// Creates a reader, and reads the header.
     pub fn open(input: R) -> Result<Self, RecordError> {
         let mut reader = Self {
             input,
@@ -111,18 +110,18 @@ impl<R: Read> RecordReader<R> {
             offset: 0,
             number: 0,
         };
-        let len = reader.measure(0, Place::Header)?;
+        let len = reader.measure(0, Location::Header)?;
         reader.header = reader.buffer[..len].to_vec();
         reader.advance(len);
         Ok(reader)
     }
 
-    /// The bytes of the header object.
+    /// Returns the bytes of the header object.
     pub fn header(&self) -> &[u8] {
         &self.header
     }
 
-    /// The next record, or `None` where the stream ends between two records.
+    /// Returns the next record, or `None` if the stream ends after a complete record.
     pub fn next_record(&mut self) -> Result<Option<Record<'_>>, RecordError> {
         if !self.fill(1)? {
             return Ok(None);
@@ -130,15 +129,15 @@ impl<R: Read> RecordReader<R> {
         let kind = self.buffer[self.start];
         let offset = self.offset;
         let number = self.number + 1;
-        let len = self.measure(1, Place::Record { number, kind, offset })?;
+        let len = self.measure(1, Location::Record { number, kind, offset })?;
         let begin = self.start + 1;
         self.advance(1 + len);
         self.number = number;
         Ok(Some(Record { kind, bytes: &self.buffer[begin..begin + len], offset, number }))
     }
 
-    /// How long the object is that begins `from` bytes after `start`; all of it is in the buffer afterwards.
-    fn measure(&mut self, from: usize, place: Place) -> Result<usize, RecordError> {
+    /// Returns the length of the object that begins `from` bytes after `start`, and reads all of it into the buffer.
+    fn measure(&mut self, from: usize, place: Location) -> Result<usize, RecordError> {
         let mut at = from;
         let mut pending = 1_u64;
         while pending > 0 {
@@ -154,7 +153,7 @@ impl<R: Read> RecordReader<R> {
             };
             at = at.saturating_add(head.size).saturating_add(head.payload);
             pending = (pending - 1).saturating_add(head.children);
-            // A record that says it is too long is not read to its end first.
+            // Checked early, so that a record with a claimed length above the maximum isn't read.
             if at - from > RECORD_SIZE_MAX {
                 return Err(RecordError::TooLong { place });
             }
@@ -163,11 +162,11 @@ impl<R: Read> RecordReader<R> {
         Ok(at - from)
     }
 
-    fn need(&mut self, len: usize, place: Place) -> Result<(), RecordError> {
+    fn need(&mut self, len: usize, place: Location) -> Result<(), RecordError> {
         if self.fill(len)? { Ok(()) } else { Err(RecordError::Eof { place }) }
     }
 
-    /// Reads until `len` bytes follow `start`; `false` if the stream ends before that.
+    /// Reads until there are `len` bytes after `start`. Returns `false` if the stream ends before that.
     fn fill(&mut self, len: usize) -> Result<bool, RecordError> {
         while self.end - self.start < len {
             if self.end == self.buffer.len() {

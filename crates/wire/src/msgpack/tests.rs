@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::archive;
 
-/// Any value, for round trips. Maps keep their order.
+/// A MessagePack value for round trips. Maps keep their order.
 #[derive(Debug, Clone, PartialEq)]
 enum Value {
     Nil,
@@ -44,7 +44,7 @@ impl Value {
         };
     }
 
-    /// Reads by the first byte; meant for bytes that an [`Encoder`] could have made.
+    /// Decodes a value by its first byte. Supports only the forms that an [`Encoder`] writes.
     fn decode(from: &mut Decoder<'_>, marker: u8) -> Result<Self, DecodeError> {
         Ok(match marker {
             0xc0 => {
@@ -87,7 +87,7 @@ fn raw(len: usize) -> Value {
     Value::Raw(vec![b'x'; len])
 }
 
-/// The start of the bytes, and how many there are.
+/// Each row has a value, the start of its encoding, and the length of the encoding.
 #[test]
 fn every_value_has_one_form() {
     use Value::*;
@@ -159,7 +159,7 @@ fn every_value_has_one_form() {
     }
 }
 
-/// What each reader makes of bytes, as text: the value, or the error.
+/// Decodes bytes with one of the methods, and returns the value or the error as text.
 fn read_as(kind: &str, bytes: &[u8]) -> String {
     let mut decoder = Decoder::new(bytes);
     let result = match kind {
@@ -267,7 +267,7 @@ fn reading_is_lenient_in_form_and_strict_in_kind() {
         ("map", b"\xde\0", "unexpected EOF at byte 0"),
         ("skip", b"\x92\xa1", "unexpected EOF at byte 1"),
         ("skip", b"\xdf\xff\xff\xff\xff", "unexpected EOF at byte 5"),
-        // everything can be passed over
+        // every value can be skipped
         ("skip", b"\xc7\x02\x05xy", "5"),
         ("skip", b"\xc8\0\x02\x05xy", "6"),
         ("skip", b"\xc9\0\0\0\x02\x05xy", "8"),
@@ -293,7 +293,7 @@ fn depth_costs_nothing() {
 }
 
 #[test]
-fn an_error_in_the_middle_takes_nothing() {
+fn a_failed_read_consumes_no_input() {
     let mut decoder = Decoder::new(b"\xa1x\x07");
     assert!(decoder.uint().is_err());
     assert!(decoder.map().is_err());
@@ -369,20 +369,20 @@ fn value() -> impl Strategy<Value = Value> {
     })
 }
 
-/// Gives as many bytes at a time as a list says, over and over.
+/// Reader that returns bytes in pieces of the given sizes, repeatedly.
 #[derive(Debug)]
-struct Dribble<'a> {
+struct ShortReader<'a> {
     bytes: &'a [u8],
     steps: std::iter::Cycle<std::vec::IntoIter<usize>>,
 }
 
-impl<'a> Dribble<'a> {
+impl<'a> ShortReader<'a> {
     fn new(bytes: &'a [u8], steps: Vec<usize>) -> Self {
         Self { bytes, steps: steps.into_iter().cycle() }
     }
 }
 
-impl Read for Dribble<'_> {
+impl Read for ShortReader<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let step = self.steps.next().unwrap().min(into.len());
         if step == 0 && !into.is_empty() {
@@ -405,7 +405,7 @@ fn records(input: impl Read) -> Result<(Vec<u8>, Vec<Owned>), RecordError> {
 
 proptest! {
     #[test]
-    fn what_goes_in_comes_out(value in value()) {
+    fn encoding_round_trips(value in value()) {
         let bytes = encoded(&value);
         let mut decoder = Decoder::new(&bytes);
         prop_assert_eq!(Value::next(&mut decoder), Ok(value));
@@ -421,7 +421,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_end_in_an_answer(bytes: Vec<u8>) {
+    fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
         for kind in ["uint", "int", "f64", "bool", "raw", "bytes", "map", "array", "shape", "skip"] {
             read_as(kind, &bytes);
         }
@@ -429,7 +429,7 @@ proptest! {
     }
 
     #[test]
-    fn records_are_cut_where_they_were_joined(
+    fn records_are_split_at_their_boundaries(
         header in value(),
         values in proptest::collection::vec((any::<u8>(), value()), 0..10),
         steps in proptest::collection::vec(0..100_usize, 1..10),
@@ -442,9 +442,9 @@ proptest! {
             stream.push(*kind);
             stream.extend(bytes);
         }
-        // at least one step gets somewhere
+        // at least one step isn't zero
         let steps = [steps, vec![1]].concat();
-        let (read_header, read) = records(Dribble::new(&stream, steps)).unwrap();
+        let (read_header, read) = records(ShortReader::new(&stream, steps)).unwrap();
         prop_assert_eq!(read_header, encoded(&header));
         prop_assert_eq!(read, expected);
     }
@@ -452,7 +452,7 @@ proptest! {
 
 proptest! {
     #[test]
-    fn a_damaged_state_ends_in_an_answer(
+    fn a_damaged_state_never_panics(
         changes in proptest::collection::vec(any::<(proptest::sample::Index, u8)>(), 1..20),
     ) {
         let mut state = Vec::new();
@@ -466,7 +466,7 @@ proptest! {
             return Ok(());
         };
         while let Ok(Some(record)) = reader.next_record() {
-            // What the reader calls an object can be passed over, and is one of something.
+            // Every returned object is a complete value.
             let mut decoder = Decoder::new(record.bytes);
             decoder.skip().unwrap();
             decoder.finish().unwrap();
@@ -476,7 +476,7 @@ proptest! {
 }
 
 #[test]
-fn a_stream_that_stops_says_where() {
+fn a_truncated_stream_reports_its_position() {
     let stream = b"\x81\xa9LastIndex\x44\x02\x81\xa3Key\xa1k\x63\x92\x01\x02";
     let (header, read) = records(&stream[..]).unwrap();
     assert_eq!(header, b"\x81\xa9LastIndex\x44");
@@ -504,7 +504,7 @@ fn a_stream_that_stops_says_where() {
 
 #[test]
 fn a_record_is_bounded_before_it_is_read() {
-    // A source without end: whoever believed the length would never come back.
+    // An endless source: a reader that trusts the length would never return.
     let endless = (&b"\x80\x02\xdb\xff\xff\xff\xff"[..]).chain(io::repeat(0));
     let error = records(endless).unwrap_err();
     assert_eq!(
@@ -514,7 +514,7 @@ fn a_record_is_bounded_before_it_is_read() {
     // The same in small values.
     let endless = (&b"\x80\x02\xdd\xff\xff\xff\xff"[..]).chain(io::repeat(0xd9));
     assert!(matches!(records(endless), Err(RecordError::TooLong { .. })));
-    // A claim alone takes no memory.
+    // A claimed length alone allocates nothing.
     let mut reader = RecordReader::open(&b"\x80\x02\xdb\x03\xff\xff\xf0x"[..]).unwrap();
     assert!(matches!(reader.next_record(), Err(RecordError::Eof { .. })));
     assert!(reader.buffer.capacity() <= 1 << 20);
@@ -535,7 +535,7 @@ fn records_longer_than_the_buffer_come_whole() {
     assert_eq!(read.len(), sizes.len());
 }
 
-/// Names of the maps in `value` whose keys are not in order; there `path` is the key that led to them.
+/// Collects the keys of the maps in `value` whose own keys aren't sorted. `path` is the key of `value`.
 fn unsorted(value: &Value, path: &[u8], found: &mut Vec<String>) {
     match value {
         Value::Array(values) => values.iter().for_each(|value| unsorted(value, path, found)),
@@ -559,7 +559,7 @@ fn unsorted(value: &Value, path: &[u8], found: &mut Vec<String>) {
 }
 
 #[test]
-fn real_states_come_out_as_they_went_in() {
+fn real_states_round_trip() {
     let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/snapshots");
     for name in ["empty", "full-0.7.1", "three-servers", "large-10k", "from-1.4.0"] {
         let mut state = Vec::new();
@@ -567,7 +567,7 @@ fn real_states_come_out_as_they_went_in() {
         archive::unpack(file, &mut state).unwrap();
         let (header, records) = records(&state[..]).unwrap();
         match fs::read_to_string(format!("{fixtures}/{name}.decoded.jsonl")) {
-            // Where another decoder found the records; two lines of it are metadata and header.
+            // The records as another decoder found them, after two lines for metadata and header.
             Ok(lines) => {
                 let mut expected = lines.lines().skip(2);
                 for (kind, bytes, offset, _) in &records {
@@ -595,7 +595,7 @@ fn real_states_come_out_as_they_went_in() {
             value.encode(&mut Encoder::new(&mut back));
         }
         assert!(back == state, "{name} changes");
-        // The original sorts the fields of structs, and takes maps as they come.
+        // The original sorts the fields of structs, but not the keys of maps.
         out_of_order.retain(|path| !["TaggedAddresses", "Config"].contains(&path.as_str()));
         assert_eq!(out_of_order, [""; 0], "{name}");
     }

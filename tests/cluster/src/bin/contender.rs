@@ -1,8 +1,8 @@
-//! Leads whenever it holds a lock: as long as that is so it says when, so that somebody who listens to several of them
-//! can tell whether two ever led at once.
+//! Contends for a lock and reports when it holds it, so that a test can detect two holders at once.
 //!
-//! A line `held <fence> <nanoseconds>` claims that it led at this moment of the machine's clock; the clock is read
-//! before the lock is looked at, so a pause in between can't make the claim a lie. `lost` says that it leads no more.
+//! The line `held <fence> <nanoseconds>` claims that the lock was held at that time. The clock is
+//! read before the lock is checked, so a pause in between cannot falsify the claim. The line `lost`
+//! reports the loss of the lock.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use std::time::Duration;
 use client::{Client, Config, Lock, LockOptions};
 use rustix::time::{ClockId, clock_gettime};
 
-/// How often it says that it leads.
-const PACE: Duration = Duration::from_millis(5);
+/// The interval between two `held` lines.
+const REPORT_INTERVAL: Duration = Duration::from_millis(5);
 
-type Failed = Box<dyn std::error::Error>;
+type BoxError = Box<dyn std::error::Error>;
 
-fn main() -> Result<(), Failed> {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    let [address, key, ttl, lock_delay] = words.as_slice() else {
+fn main() -> Result<(), BoxError> {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let [address, key, ttl, lock_delay] = args.as_slice() else {
         return Err("usage: contender ADDRESS KEY TTL_MS LOCK_DELAY_MS".into());
     };
     let client = Client::new(Config { address: address.parse()?, ..Config::default() })?;
@@ -30,7 +30,7 @@ fn main() -> Result<(), Failed> {
     runtime.block_on(contend(&lock))
 }
 
-async fn contend(lock: &Lock) -> Result<(), Failed> {
+async fn contend(lock: &Lock) -> Result<(), BoxError> {
     let mut out = std::io::stdout();
     loop {
         let held = lock.acquire().await?;
@@ -40,10 +40,10 @@ async fn contend(lock: &Lock) -> Result<(), Failed> {
                 break;
             }
             writeln!(out, "held {} {now}", held.fence())?;
-            tokio::time::sleep(PACE).await;
+            tokio::time::sleep(REPORT_INTERVAL).await;
         }
         writeln!(out, "lost")?;
-        // It may be that the servers can't be told either.
+        // The release fails if the servers are unreachable.
         drop(held.release().await);
     }
 }

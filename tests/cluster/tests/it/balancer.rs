@@ -1,4 +1,4 @@
-//! HAProxy, which fills its servers from what SRV records say, while checks fail and services come and go.
+//! HAProxy discovers its backends from SRV records while checks and registrations change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -11,56 +11,57 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use cluster::{
-    Agent, Chance, Cluster, PATIENCE, Plan, Tool, free_ports, own_address, request, tool, until,
+    Agent, Cluster, ClusterConfig, Rng, TIMEOUT, Tool, free_ports, random_loopback, request, tool,
+    wait_until,
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// How many servers HAProxy has room for.
-const ROOM: usize = 20;
+/// The number of server slots in HAProxy's template.
+const SERVER_SLOTS: usize = 20;
 
-/// How soon it must have followed, on a machine that is busy with other tests; it asks ten times a second.
-const FOLLOWED: Duration = Duration::from_secs(15);
+/// The time within which HAProxy must converge on a busy machine. It resolves ten times a second.
+const CONVERGENCE_MAX: Duration = Duration::from_secs(15);
 
-/// How many requests at least show who is reached.
+/// The minimum number of requests used to sample the reachable backends.
 const REQUESTS: usize = 40;
 
-/// A web server that says its name, whatever it is asked, until it is dropped.
-struct Origin {
+/// A web server that answers every request with its name. Stops when dropped.
+struct Backend {
     name: String,
     address: SocketAddr,
-    is_sick: Arc<AtomicBool>,
-    ends: Arc<AtomicBool>,
+    is_failing: Arc<AtomicBool>,
+    stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Origin {
+impl Backend {
     fn start(name: &str, ip: Ipv4Addr) -> Self {
         let listener = TcpListener::bind((ip, 0)).expect("an address with a free port");
-        let address = listener.local_addr().expect("a bound socket has one");
-        let ends = Arc::new(AtomicBool::new(false));
-        let is_sick = Arc::new(AtomicBool::new(false));
-        let (told, sick, body) = (ends.clone(), is_sick.clone(), name.to_owned());
+        let address = listener.local_addr().expect("a bound socket has an address");
+        let stop = Arc::new(AtomicBool::new(false));
+        let is_failing = Arc::new(AtomicBool::new(false));
+        let (stopping, failing, body) = (stop.clone(), is_failing.clone(), name.to_owned());
         let thread = std::thread::spawn(move || {
             for stream in listener.incoming() {
-                if told.load(Ordering::Relaxed) {
+                if stopping.load(Ordering::Relaxed) {
                     return;
                 }
-                let status = if sick.load(Ordering::Relaxed) {
+                let status = if failing.load(Ordering::Relaxed) {
                     "500 Internal Server Error"
                 } else {
                     "200 OK"
                 };
-                // Whoever hung up has no use for an answer.
-                let _ = stream.and_then(|stream| answer(stream, status, &body));
+                // The client may have disconnected.
+                let _ = stream.and_then(|stream| respond(stream, status, &body));
             }
         });
-        Self { name: name.to_owned(), address, is_sick, ends, thread: Some(thread) }
+        Self { name: name.to_owned(), address, is_failing, stop, thread: Some(thread) }
     }
 }
 
-/// One request, one answer, and no more on this connection, so that nobody keeps others waiting.
-fn answer(mut stream: TcpStream, status: &str, body: &str) -> std::io::Result<()> {
+/// Serves a single request, so that one connection cannot block the others.
+fn respond(mut stream: TcpStream, status: &str, body: &str) -> std::io::Result<()> {
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     let mut line = String::new();
     let mut reader = BufReader::new(stream.try_clone()?);
@@ -74,10 +75,10 @@ fn answer(mut stream: TcpStream, status: &str, body: &str) -> std::io::Result<()
     )
 }
 
-impl Drop for Origin {
+impl Drop for Backend {
     fn drop(&mut self) {
-        self.ends.store(true, Ordering::Relaxed);
-        // It waits for somebody to come.
+        self.stop.store(true, Ordering::Relaxed);
+        // Unblock the thread's `accept`.
         let _ = TcpStream::connect(self.address);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -85,21 +86,21 @@ impl Drop for Origin {
     }
 }
 
-/// HAProxy in front of whatever the service `web` is.
+/// HAProxy in front of the service `web`.
 struct Balancer {
     address: SocketAddr,
     socket: PathBuf,
     tool: Tool,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 impl Balancer {
-    /// `agents` are asked for records, over `transport`; `options` say what else is special.
+    /// Starts HAProxy with `agents` as name servers. `options` extends its `server-template` line.
     fn start(program: &Path, transport: &str, options: &str, agents: &[Agent]) -> Self {
-        let folder = tempfile::tempdir().expect("a folder for temporary files");
-        let ip = own_address();
+        let dir = tempfile::tempdir().expect("creating a temporary directory");
+        let ip = random_loopback();
         let [port] = free_ports(ip);
-        let socket = folder.path().join("socket");
+        let socket = dir.path().join("socket");
         let nameservers: String = agents
             .iter()
             .map(|agent| {
@@ -132,21 +133,21 @@ frontend in
   default_backend web
 backend web
   balance roundrobin
-  server-template web {ROOM} _web._tcp.service.consul resolvers consul resolve-prefer ipv4 init-addr none {options}
+  server-template web {SERVER_SLOTS} _web._tcp.service.consul resolvers consul resolve-prefer ipv4 init-addr none {options}
 ",
             socket = socket.display(),
         );
-        let file = folder.path().join("haproxy.cfg");
-        std::fs::write(&file, configuration).expect("writing a file of our own");
-        let tool = Tool::start(program, &["-db".into(), "-f".into(), file], folder.path());
-        Self { address: SocketAddr::from((ip, port)), socket, tool, _folder: folder }
+        let file = dir.path().join("haproxy.cfg");
+        std::fs::write(&file, configuration).expect("writing the configuration file");
+        let tool = Tool::start(program, &["-db".into(), "-f".into(), file], dir.path());
+        Self { address: SocketAddr::from((ip, port)), socket, tool, _dir: dir }
     }
 
-    fn command(&self, words: &str) -> Result<String, String> {
+    fn command(&self, command: &str) -> Result<String, String> {
         let run = || {
             let mut stream = UnixStream::connect(&self.socket)?;
             stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-            writeln!(stream, "{words}")?;
+            writeln!(stream, "{command}")?;
             let mut text = String::new();
             stream.read_to_string(&mut text)?;
             Ok(text)
@@ -154,7 +155,7 @@ backend web
         run().map_err(|error: std::io::Error| error.to_string())
     }
 
-    /// The servers that it would send requests to.
+    /// The backends that HAProxy considers up.
     fn servers(&self) -> Result<BTreeSet<SocketAddr>, String> {
         let text = self.command("show servers state web")?;
         let mut lines = text.lines().skip(1);
@@ -164,10 +165,10 @@ backend web
         for line in lines.filter(|line| !line.is_empty()) {
             let row: Vec<&str> = line.split_whitespace().collect();
             let field = |name: &str| {
-                let at = names.iter().position(|other| *other == name);
-                at.and_then(|at| row.get(at)).copied().unwrap_or_default()
+                let index = names.iter().position(|other| *other == name);
+                index.and_then(|index| row.get(index)).copied().unwrap_or_default()
             };
-            // What has no record any more keeps its address, but is stopped.
+            // A backend whose record has disappeared keeps its address, but is stopped.
             if field("srv_op_state") == "2" {
                 let address = format!("{}:{}", field("srv_addr"), field("srv_port"));
                 servers.insert(address.parse().map_err(|_| format!("{address}?: {line}"))?);
@@ -178,241 +179,245 @@ backend web
 }
 
 /// Agents, web servers, and HAProxy in front of them.
-struct Scene {
+struct Fixture {
     cluster: Cluster,
-    /// The place of the agent that each is registered with, and the web server itself.
-    origins: Vec<(usize, Origin)>,
+    /// Each web server, with the index of the agent that it registers with.
+    backends: Vec<(usize, Backend)>,
     balancer: Balancer,
 }
 
-impl Scene {
-    fn put(&self, place: usize, path: &str, body: &Value) {
+impl Fixture {
+    fn put(&self, index: usize, path: &str, body: &Value) {
         let body = body.to_string();
-        self.cluster.agents[place].get("PUT", path, body.as_bytes());
+        self.cluster.agents[index].request_ok("PUT", path, body.as_bytes());
     }
 
-    fn origin(&self, name: &str) -> &(usize, Origin) {
-        let mut origins = self.origins.iter();
-        origins.find(|(_, origin)| origin.name == name).expect("one of ours")
+    fn backend(&self, name: &str) -> &(usize, Backend) {
+        let mut backends = self.backends.iter();
+        backends.find(|(_, backend)| backend.name == name).expect("a known backend")
     }
 
-    /// Makes it an instance of `web` with a check that passes until it is told otherwise.
+    /// Registers a backend as an instance of `web` with a passing TTL check.
     fn register(&self, name: &str) {
-        let (place, origin) = self.origin(name);
+        let (index, backend) = self.backend(name);
         let mut service = json!({
-            "ID": name, "Name": "web", "Port": origin.address.port(),
+            "ID": name, "Name": "web", "Port": backend.address.port(),
             "Check": {"TTL": "1h", "Status": "passing"},
         });
-        let ip = origin.address.ip();
-        if ip != self.cluster.agents[*place].spec.address {
+        let ip = backend.address.ip();
+        if ip != self.cluster.agents[*index].spec.address {
             service["Address"] = json!(ip.to_string());
         }
-        self.put(*place, "/v1/agent/service/register", &service);
+        self.put(*index, "/v1/agent/service/register", &service);
     }
 
     fn deregister(&self, name: &str) {
         let path = format!("/v1/agent/service/deregister/{name}");
-        self.put(self.origin(name).0, &path, &Value::Null);
+        self.put(self.backend(name).0, &path, &Value::Null);
     }
 
-    /// Says how its check went: `pass`, `warn` or `fail`.
+    /// Updates a backend's TTL check: `pass`, `warn` or `fail`.
     fn check(&self, name: &str, verb: &str) {
         let path = format!("/v1/agent/check/{verb}/service:{name}");
-        self.put(self.origin(name).0, &path, &Value::Null);
+        self.put(self.backend(name).0, &path, &Value::Null);
     }
 
-    fn maintain(&self, place: usize, path: &str, enable: bool) {
+    fn set_maintenance(&self, index: usize, path: &str, enable: bool) {
         let path = format!("/v1/agent/{path}?enable={enable}&reason=test");
-        self.put(place, &path, &Value::Null);
+        self.put(index, &path, &Value::Null);
     }
 
-    /// Waits until HAProxy has just these, and looks who is reached through it.
-    fn reaches(&mut self, names: &[&str], after: &str) {
-        let origins = names.iter().map(|name| &self.origin(name).1);
-        let wanted: BTreeSet<SocketAddr> = origins.map(|origin| origin.address).collect();
+    /// Waits until HAProxy has exactly these backends, and asserts that requests reach them all.
+    fn assert_reaches(&mut self, names: &[&str], after: &str) {
+        let backends = names.iter().map(|name| &self.backend(name).1);
+        let expected: BTreeSet<SocketAddr> = backends.map(|backend| backend.address).collect();
         let balancer = &mut self.balancer;
-        let (_, took) = until(FOLLOWED + PATIENCE, after, || {
-            balancer.tool.must_run();
+        let (_, elapsed) = wait_until(CONVERGENCE_MAX + TIMEOUT, after, || {
+            balancer.tool.assert_running();
             match balancer.servers()? {
-                seen if seen == wanted => Ok(()),
-                seen => Err(format!("{seen:?} instead of {wanted:?}")),
+                seen if seen == expected => Ok(()),
+                seen => Err(format!("{seen:?} instead of {expected:?}")),
             }
         });
-        println!("{after}: followed after {took:?}");
+        println!("{after}: converged after {elapsed:?}");
         let logs = || format!("{}{}", self.balancer.tool.log(), self.cluster.logs());
-        assert!(took <= FOLLOWED, "{after}: {took:?}\n{}", logs());
-        let wanted: BTreeSet<String> = names.iter().map(|name| (*name).to_owned()).collect();
+        assert!(elapsed <= CONVERGENCE_MAX, "{after}: {elapsed:?}\n{}", logs());
+        let expected: BTreeSet<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let mut reached = BTreeSet::new();
-        let mut asked = 0;
-        let deadline = Instant::now() + PATIENCE;
-        // A server that HAProxy has just taken up may not get its turn in its first rounds.
-        while asked < REQUESTS || (reached != wanted && Instant::now() < deadline) {
-            asked += 1;
-            let answer = request(self.balancer.address, "GET", "/", b"", PATIENCE);
-            let answer = answer.unwrap_or_else(|error| panic!("{after}: {error}\n{}", logs()));
+        let mut sent = 0;
+        let deadline = Instant::now() + TIMEOUT;
+        // A newly added backend may be skipped in the first rounds.
+        while sent < REQUESTS || (reached != expected && Instant::now() < deadline) {
+            sent += 1;
+            let response = request(self.balancer.address, "GET", "/", b"", TIMEOUT);
+            let response = response.unwrap_or_else(|error| panic!("{after}: {error}\n{}", logs()));
             let status = if names.is_empty() { 503 } else { 200 };
-            assert_eq!(answer.status, status, "{after}: {}\n{}", answer.text(), logs());
+            assert_eq!(response.status, status, "{after}: {}\n{}", response.text(), logs());
             if status == 200 {
-                let name = answer.text();
-                assert!(wanted.contains(&name), "{after}: {name}\n{}", logs());
+                let name = response.text();
+                assert!(expected.contains(&name), "{after}: {name}\n{}", logs());
                 reached.insert(name);
             }
         }
-        assert_eq!(reached, wanted, "{after}\n{}", logs());
+        assert_eq!(reached, expected, "{after}\n{}", logs());
     }
 }
 
 #[test]
-fn a_balancer_follows_what_becomes_of_services() {
+fn haproxy_follows_registrations_and_health() {
     let Some(program) = tool("haproxy") else {
         return;
     };
     let settings = json!({"dns_config": {"udp_answer_limit": 8, "enable_truncate": true}});
-    let cluster = Cluster::form(&Plan::servers(1).clients(1).with(&settings));
-    let [server, client] = [0, 1].map(|place| cluster.agents[place].spec.address);
-    // Two on the server's own address, and one that is elsewhere; two on the client's.
-    let origins = [
+    let cluster = Cluster::form(&ClusterConfig::servers(1).clients(1).with(&settings));
+    let [server, client] = [0, 1].map(|index| cluster.agents[index].spec.address);
+    // Two backends share the server's address, one has its own, and two share the client's.
+    let backends = [
         ("a", 0, server),
         ("b", 0, server),
-        ("c", 0, own_address()),
+        ("c", 0, random_loopback()),
         ("d", 1, client),
         ("e", 1, client),
     ];
-    let mut scene = Scene {
+    let mut fixture = Fixture {
         balancer: Balancer::start(&program, "udp", "resolve-opts allow-dup-ip", &cluster.agents),
-        origins: origins.map(|(name, place, ip)| (place, Origin::start(name, ip))).into(),
+        backends: backends.map(|(name, index, ip)| (index, Backend::start(name, ip))).into(),
         cluster,
     };
-    scene.reaches(&[], "nobody is there");
-    scene.register("a");
-    scene.register("d");
-    scene.reaches(&["a", "d"], "two are registered");
-    scene.register("b");
-    scene.register("c");
-    scene.reaches(&["a", "b", "c", "d"], "two more are registered");
-    scene.check("a", "fail");
-    scene.reaches(&["b", "c", "d"], "a check fails");
-    scene.check("d", "fail");
-    scene.reaches(&["b", "c"], "another one fails, on another node");
-    scene.check("b", "warn");
-    scene.reaches(&["b", "c"], "a warning is no failure");
-    scene.check("a", "pass");
-    scene.reaches(&["a", "b", "c"], "the check passes again");
-    scene.deregister("c");
-    scene.register("e");
-    scene.reaches(&["a", "b", "e"], "one goes, another comes");
-    scene.maintain(0, "service/maintenance/a", true);
-    scene.reaches(&["b", "e"], "a service is in maintenance");
-    scene.maintain(0, "maintenance", true);
-    scene.reaches(&["e"], "a whole node is in maintenance");
-    scene.maintain(0, "maintenance", false);
-    scene.reaches(&["b", "e"], "the node is back, its service not");
-    scene.maintain(0, "service/maintenance/a", false);
-    scene.check("d", "pass");
-    scene.reaches(&["a", "b", "d", "e"], "all are back");
+    fixture.assert_reaches(&[], "no instance is registered");
+    fixture.register("a");
+    fixture.register("d");
+    fixture.assert_reaches(&["a", "d"], "two are registered");
+    fixture.register("b");
+    fixture.register("c");
+    fixture.assert_reaches(&["a", "b", "c", "d"], "two more are registered");
+    fixture.check("a", "fail");
+    fixture.assert_reaches(&["b", "c", "d"], "a check fails");
+    fixture.check("d", "fail");
+    fixture.assert_reaches(&["b", "c"], "another one fails, on another node");
+    fixture.check("b", "warn");
+    fixture.assert_reaches(&["b", "c"], "a warning is no failure");
+    fixture.check("a", "pass");
+    fixture.assert_reaches(&["a", "b", "c"], "the check passes again");
+    fixture.deregister("c");
+    fixture.register("e");
+    fixture.assert_reaches(&["a", "b", "e"], "one goes, another comes");
+    fixture.set_maintenance(0, "service/maintenance/a", true);
+    fixture.assert_reaches(&["b", "e"], "a service is in maintenance");
+    fixture.set_maintenance(0, "maintenance", true);
+    fixture.assert_reaches(&["e"], "a whole node is in maintenance");
+    fixture.set_maintenance(0, "maintenance", false);
+    fixture.assert_reaches(&["b", "e"], "the node is back, its service not");
+    fixture.set_maintenance(0, "service/maintenance/a", false);
+    fixture.check("d", "pass");
+    fixture.assert_reaches(&["a", "b", "d", "e"], "all are back");
     for name in ["a", "b", "d", "e"] {
-        scene.check(name, "fail");
+        fixture.check(name, "fail");
     }
-    scene.reaches(&[], "all fail");
-    scene.check("a", "pass");
-    scene.check("e", "pass");
-    scene.reaches(&["a", "e"], "some pass again");
-    scene.cluster.agents[1].kill();
-    scene.reaches(&["a"], "an agent was killed");
-    scene.cluster.start(1);
-    scene.reaches(&["a", "e"], "it is back, and knows its services and their states");
+    fixture.assert_reaches(&[], "all fail");
+    fixture.check("a", "pass");
+    fixture.check("e", "pass");
+    fixture.assert_reaches(&["a", "e"], "some pass again");
+    fixture.cluster.agents[1].kill();
+    fixture.assert_reaches(&["a"], "an agent was killed");
+    fixture.cluster.start(1);
+    fixture.assert_reaches(&["a", "e"], "it is back, and knows its services and their states");
 }
 
 #[test]
-fn a_balancer_follows_web_servers_and_configuration_files() {
+fn haproxy_follows_http_checks_and_reloads() {
     let Some(program) = tool("haproxy") else {
         return;
     };
-    let origins = ["a", "b"].map(|name| (0, Origin::start(name, own_address())));
-    let defined = origins.each_ref().map(|(_, origin)| {
+    let backends = ["a", "b"].map(|name| (0, Backend::start(name, random_loopback())));
+    let defined = backends.each_ref().map(|(_, backend)| {
         json!({
-            "id": origin.name, "name": "web", "port": origin.address.port(),
-            "address": origin.address.ip().to_string(),
-            "check": {"http": format!("http://{}/", origin.address), "interval": "1s"},
+            "id": backend.name, "name": "web", "port": backend.address.port(),
+            "address": backend.address.ip().to_string(),
+            "check": {"http": format!("http://{}/", backend.address), "interval": "1s"},
         })
     });
-    let cluster = Cluster::form(&Plan::servers(1).with(&json!({"services": [defined[0]]})));
-    let mut scene = Scene {
+    let cluster =
+        Cluster::form(&ClusterConfig::servers(1).with(&json!({"services": [defined[0]]})));
+    let mut fixture = Fixture {
         balancer: Balancer::start(&program, "udp", "", &cluster.agents),
-        origins: origins.into(),
+        backends: backends.into(),
         cluster,
     };
-    let reload = |scene: &Scene, services: &[Value]| {
-        let agent = &scene.cluster.agents[0];
-        let text = std::fs::read(agent.file()).expect("the file that it was started with");
+    let reload = |fixture: &Fixture, services: &[Value]| {
+        let agent = &fixture.cluster.agents[0];
+        let text = std::fs::read(agent.config_file()).expect("the file that it was started with");
         let mut settings: Value = serde_json::from_slice(&text).expect("it is JSON");
         settings["services"] = json!(services);
-        std::fs::write(agent.file(), settings.to_string()).expect("writing a file of our own");
+        std::fs::write(agent.config_file(), settings.to_string())
+            .expect("writing the configuration file");
         agent.hang_up();
     };
-    let set_sick = |scene: &Scene, name: &str, is_sick: bool| {
-        scene.origin(name).1.is_sick.store(is_sick, Ordering::Relaxed);
+    let set_failing = |fixture: &Fixture, name: &str, is_failing: bool| {
+        fixture.backend(name).1.is_failing.store(is_failing, Ordering::Relaxed);
     };
-    scene.reaches(&["a"], "one is in the configuration");
-    reload(&scene, &defined);
-    scene.reaches(&["a", "b"], "two are, and it was read again");
-    set_sick(&scene, "a", true);
-    scene.reaches(&["b"], "one answers that it failed");
-    reload(&scene, &defined);
-    scene.reaches(&["b"], "the same was read again");
-    set_sick(&scene, "a", false);
-    scene.reaches(&["a", "b"], "it is well again");
-    scene.origins.pop();
-    scene.reaches(&["a"], "one is gone");
-    reload(&scene, &defined[1..]);
-    scene.reaches(&[], "only that one is in the configuration");
+    fixture.assert_reaches(&["a"], "one is in the configuration");
+    reload(&fixture, &defined);
+    fixture.assert_reaches(&["a", "b"], "a reload adds a second one");
+    set_failing(&fixture, "a", true);
+    fixture.assert_reaches(&["b"], "one responds with 500");
+    reload(&fixture, &defined);
+    fixture.assert_reaches(&["b"], "a reload changes nothing");
+    set_failing(&fixture, "a", false);
+    fixture.assert_reaches(&["a", "b"], "it recovers");
+    fixture.backends.pop();
+    fixture.assert_reaches(&["a"], "one is gone");
+    reload(&fixture, &defined[1..]);
+    fixture.assert_reaches(&[], "only that one is in the configuration");
 }
 
 #[test]
-fn a_balancer_follows_many_changes_over_tcp() {
+fn haproxy_follows_many_changes_over_tcp() {
     let Some(program) = tool("haproxy") else {
         return;
     };
-    let mut chance = Chance::seeded();
-    let cluster = Cluster::form(&Plan::servers(1).clients(1));
-    // More than an answer over UDP may have.
-    let origins = (0..16).map(|number| {
-        let place = number % 2;
-        let ip = cluster.agents[place].spec.address;
-        (place, Origin::start(&format!("web{number}"), ip))
+    let mut rng = Rng::seeded();
+    let cluster = Cluster::form(&ClusterConfig::servers(1).clients(1));
+    // More instances than a UDP response may list.
+    let backends = (0..16).map(|number| {
+        let index = number % 2;
+        let ip = cluster.agents[index].spec.address;
+        (index, Backend::start(&format!("web{number}"), ip))
     });
-    let mut scene = Scene {
-        origins: origins.collect(),
+    let mut fixture = Fixture {
+        backends: backends.collect(),
         // Without `allow-dup-ip`, each instance on a node must come with an address record of its own.
         balancer: Balancer::start(&program, "tcp", "", &cluster.agents[1..]),
         cluster,
     };
-    // Whether each that is registered is well.
+    // Whether each registered instance is healthy.
     let mut states = BTreeMap::new();
-    let names: Vec<String> = scene.origins.iter().map(|(_, origin)| origin.name.clone()).collect();
+    let names: Vec<String> =
+        fixture.backends.iter().map(|(_, backend)| backend.name.clone()).collect();
     for name in &names[4..] {
-        scene.register(name);
+        fixture.register(name);
         states.insert(name.as_str(), true);
     }
     for round in 0..12 {
-        let well = states.iter().filter(|(_, is_well)| **is_well);
-        let well: Vec<&str> = well.map(|(name, _)| *name).collect();
-        scene.reaches(&well, &format!("round {round}, {} are well", well.len()));
-        for _ in 0..chance.between(1, 6) {
-            let name = names[chance.place(names.len())].as_str();
+        let healthy = states.iter().filter(|(_, is_healthy)| **is_healthy);
+        let healthy: Vec<&str> = healthy.map(|(name, _)| *name).collect();
+        fixture.assert_reaches(&healthy, &format!("round {round}, {} are healthy", healthy.len()));
+        for _ in 0..rng.between(1, 6) {
+            let name = names[rng.index(names.len())].as_str();
             match states.get(name) {
                 None => {
-                    scene.register(name);
+                    fixture.register(name);
                     states.insert(name, true);
                 }
-                Some(_) if chance.percent(40) => {
-                    scene.deregister(name);
+                Some(_) if rng.percent(40) => {
+                    fixture.deregister(name);
                     states.remove(name);
                 }
-                Some(is_well) => {
-                    let (verb, is_well) = if *is_well { ("fail", false) } else { ("pass", true) };
-                    scene.check(name, verb);
-                    states.insert(name, is_well);
+                Some(is_healthy) => {
+                    let (verb, is_healthy) =
+                        if *is_healthy { ("fail", false) } else { ("pass", true) };
+                    fixture.check(name, verb);
+                    states.insert(name, is_healthy);
                 }
             }
         }

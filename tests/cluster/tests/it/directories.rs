@@ -1,48 +1,48 @@
-//! Data directories that earlier releases left behind after `kill -9`: every later release opens them whole.
+//! Data directories that earlier releases left after `kill -9` open without data loss.
 //!
-//! `fixtures/data` holds one archive for each format of the directories, with what the agents answered before their end.
+//! `fixtures/data` has one archive per format, with the agents' last API responses.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use cluster::{Agent, PATIENCE, Ports, Spec, until};
+use cluster::{Agent, AgentSpec, Ports, TIMEOUT, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 const ARCHIVE: &str = "../../fixtures/data/format-1.tar.gz";
 
-/// Fields that go on after a restart, and indexes of rows that agents write anew when they start.
-const MOVING: [&str; 3] = ["TTLLeft", "CreateIndex", "ModifyIndex"];
+/// Fields that change across a restart: the remaining TTL, and indexes of re-registered rows.
+const VOLATILE_FIELDS: [&str; 3] = ["TTLLeft", "CreateIndex", "ModifyIndex"];
 
-/// Answers of which only the time that is left goes on.
+/// Responses in which only the remaining TTL may change.
 const KEEPS_INDEXES: [&str; 5] =
     ["kv__recurse", "kv_lock_leader", "session_list", "acl_list", "query"];
 
 fn unpack() -> TempDir {
-    let room = tempfile::tempdir().unwrap();
+    let root = tempfile::tempdir().unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(ARCHIVE);
-    let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(room.path()).status();
+    let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(root.path()).status();
     assert!(unpacked.unwrap().success());
-    room
+    root
 }
 
-/// An agent over one of the directories, with the configuration that it had, but for the ports.
-fn agent(room: &Path, name: &str, number: u8, directory: &Path, settings: &Value) -> Agent {
+/// Creates an agent on a fixture directory, with its original configuration but new ports.
+fn agent(root: &Path, name: &str, number: u8, directory: &Path, settings: &Value) -> Agent {
     let address = Ipv4Addr::new(127, 0, 0, number);
     let agent = Agent::new(
-        room,
-        Spec {
+        root,
+        AgentSpec {
             name: name.to_owned(),
             address,
             ports: Ports::free(address),
             is_server: !name.starts_with('c'),
             settings: settings.as_object().unwrap().clone(),
-            wrapping: Vec::new(),
+            command_prefix: Vec::new(),
         },
     );
-    std::fs::rename(directory, agent.data()).unwrap();
+    std::fs::rename(directory, agent.data_dir()).unwrap();
     agent
 }
 
@@ -58,29 +58,30 @@ fn settings(more: &Value) -> Value {
     settings
 }
 
-/// An answer without what moves on, and with lists in one order.
-fn settle(answer: &Value, moving: &[&str]) -> Value {
-    match answer {
+/// Removes the volatile fields from a response and sorts its lists.
+fn normalize(response: &Value, volatile: &[&str]) -> Value {
+    match response {
         Value::Object(fields) => {
-            // A server's service of itself, which has another port here.
-            let is_own = fields.get("Service") == Some(&json!("consul"));
-            let goes_on = |name: &str| moving.contains(&name) || (is_own && name == "Port");
-            let kept = fields.iter().filter(|(name, _)| !goes_on(name));
-            kept.map(|(name, value)| (name.clone(), settle(value, moving)))
+            // The `consul` service has a different port in this run.
+            let is_consul = fields.get("Service") == Some(&json!("consul"));
+            let is_volatile =
+                |name: &str| volatile.contains(&name) || (is_consul && name == "Port");
+            let kept = fields.iter().filter(|(name, _)| !is_volatile(name));
+            kept.map(|(name, value)| (name.clone(), normalize(value, volatile)))
                 .collect::<serde_json::Map<_, _>>()
                 .into()
         }
         Value::Array(items) => {
-            let items = items.iter().map(|item| settle(item, moving));
+            let items = items.iter().map(|item| normalize(item, volatile));
             let sorted: BTreeMap<String, Value> =
-                items.enumerate().map(|(at, item)| (format!("{item} {at}"), item)).collect();
+                items.enumerate().map(|(index, item)| (format!("{item} {index}"), item)).collect();
             sorted.into_values().collect()
         }
         other => other.clone(),
     }
 }
 
-/// Waits until an agent answers what it did before it was killed.
+/// Waits until the agent's responses match the recorded ones.
 fn compare(agent: &Agent, expected: &Path) {
     let files: Vec<PathBuf> =
         std::fs::read_dir(expected).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -91,41 +92,42 @@ fn compare(agent: &Agent, expected: &Path) {
             "kv__recurse" => "kv/?recurse&token=root".to_owned(),
             other => format!("{}?token=root", other.replace('_', "/")),
         };
-        let moving = if KEEPS_INDEXES.contains(&stem) { &MOVING[..1] } else { &MOVING };
-        let was: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
-        let was = settle(&was, moving);
-        until(PATIENCE, &format!("{path} is answered as before"), || {
-            let is = settle(&agent.look(&format!("/v1/{path}"))?, moving);
-            if is == was {
+        let volatile =
+            if KEEPS_INDEXES.contains(&stem) { &VOLATILE_FIELDS[..1] } else { &VOLATILE_FIELDS };
+        let recorded: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        let recorded = normalize(&recorded, volatile);
+        wait_until(TIMEOUT, &format!("{path} is answered as before"), || {
+            let actual = normalize(&agent.try_get_json(&format!("/v1/{path}"))?, volatile);
+            if actual == recorded {
                 return Ok(());
             }
             let brief = |value: &Value| value.to_string().chars().take(400).collect::<String>();
-            Err(format!("was {}\nis {}\n{}", brief(&was), brief(&is), agent.log()))
+            Err(format!("was {}\nis {}\n{}", brief(&recorded), brief(&actual), agent.log()))
         });
     }
 }
 
 #[test]
-fn a_single_server_of_format_1_opens_whole() {
-    let room = unpack();
+fn a_single_server_opens_format_1() {
+    let root = unpack();
     let settings = settings(&json!({"bootstrap": true}));
-    let mut agent = agent(room.path(), "old1", 1, &room.path().join("single"), &settings);
+    let mut agent = agent(root.path(), "old1", 1, &root.path().join("single"), &settings);
     agent.start();
-    compare(&agent, &room.path().join("expected/single"));
+    compare(&agent, &root.path().join("expected/single"));
 }
 
 #[test]
-fn three_servers_and_a_client_agent_of_format_1_open_whole() {
-    let room = unpack();
-    let directory = |name: &str| room.path().join("cluster").join(name);
+fn three_servers_and_a_client_agent_open_format_1() {
+    let root = unpack();
+    let directory = |name: &str| root.path().join("cluster").join(name);
     let names = [("s2", 2), ("s3", 3), ("s4", 4), ("c5", 5)];
     let mut agents: Vec<Agent> = names
         .into_iter()
         .map(|(name, number)| {
-            agent(room.path(), name, number, &directory(name), &settings(&json!({})))
+            agent(root.path(), name, number, &directory(name), &settings(&json!({})))
         })
         .collect();
-    // All of them had other ports before.
+    // The stored member addresses have the old ports, so join explicitly.
     let servers: Vec<String> =
         agents[..3].iter().map(|agent| agent.spec.serf().to_string()).collect();
     for agent in &mut agents {
@@ -137,5 +139,5 @@ fn three_servers_and_a_client_agent_of_format_1_open_whole() {
         }
         agent.start();
     }
-    compare(&agents[3], &room.path().join("expected/cluster"));
+    compare(&agents[3], &root.path().join("expected/cluster"));
 }

@@ -1,42 +1,42 @@
-//! Servers die, come back, and come back without their disks.
+//! Servers crash, pause and restart, with or without their data.
 
 use std::time::Duration;
 
-use cluster::{Chance, Clients, Cluster, Plan, What};
+use cluster::{Clients, Cluster, ClusterConfig, Rng, Workload};
 
-/// What the original needs. Ours needs less than half of it; `cargo xtask bench` holds it to that, where no other test
-/// takes its processor time.
-const FIRST_WRITE: Duration = Duration::from_secs(3);
+/// The original's failover time. Ours is less than half of it, which `cargo xtask bench` checks
+/// without other tests competing for the CPU.
+const FAILOVER_MAX: Duration = Duration::from_secs(3);
 
 #[test]
 fn a_killed_leader_costs_no_acknowledged_write_and_no_error() {
-    let mut chance = Chance::seeded();
-    let mut cluster = Cluster::form(&Plan::servers(3));
+    let mut rng = Rng::seeded();
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3));
     cluster.wait_for_voters(&[0, 1, 2]);
-    let clients = Clients::start(&cluster.addresses(), 3, What::KEYS, &mut chance);
-    clients.wait_for_writes(200 + chance.between(0, 100));
+    let clients = Clients::start(&cluster.addresses(), 3, Workload::KEYS, &mut rng);
+    clients.wait_for_writes(200 + rng.between(0, 100));
     let leader = cluster.leader();
     cluster.agents[leader].kill();
     let first = clients.wait_for_write_after(clients.now());
     println!("first write after the kill: {first:?}");
-    assert!(first < FIRST_WRITE, "{first:?}\n{}", cluster.logs());
+    assert!(first < FAILOVER_MAX, "{first:?}\n{}", cluster.logs());
     clients.wait_for_writes(200);
-    // It catches up with what it has missed.
+    // The old leader restarts and catches up.
     cluster.start(leader);
     cluster.wait_until_writable();
     clients.wait_for_writes(100);
     let errors = clients.errors();
     assert!(errors.is_empty(), "{errors:#?}\n{}", cluster.logs());
-    clients.judge(&cluster);
+    clients.verify(&cluster);
     cluster.wait_for_voters(&[0, 1, 2]);
 }
 
 #[test]
 fn a_server_that_lost_its_disk_comes_back_as_a_new_voter() {
-    let mut chance = Chance::seeded();
-    let mut cluster = Cluster::form(&Plan::servers(3));
+    let mut rng = Rng::seeded();
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3));
     cluster.wait_for_voters(&[0, 1, 2]);
-    let clients = Clients::start(&cluster.addresses(), 3, What::KEYS, &mut chance);
+    let clients = Clients::start(&cluster.addresses(), 3, Workload::KEYS, &mut rng);
     clients.wait_for_writes(100);
     let follower = cluster.follower();
     let before = cluster.agents[follower].raft_id();
@@ -47,25 +47,25 @@ fn a_server_that_lost_its_disk_comes_back_as_a_new_voter() {
     cluster.wait_for_voters(&[0, 1, 2]);
     cluster.wait_until_writable();
     let after = cluster.agents[follower].raft_id();
-    assert_ne!(before, after, "a server without its log is another one");
+    assert_ne!(before, after, "a wiped server must get a new Raft ID");
     clients.wait_for_writes(100);
-    // It counts: the two others are no majority without it.
-    let other = (0..3).find(|at| ![follower, cluster.leader()].contains(at));
+    // Kill another server, so that the quorum depends on the new voter.
+    let other = (0..3).find(|index| ![follower, cluster.leader()].contains(index));
     cluster.agents[other.unwrap()].kill();
     clients.wait_for_writes(100);
     cluster.start(other.unwrap());
     cluster.wait_until_writable();
     let errors = clients.errors();
     assert!(errors.is_empty(), "{errors:#?}\n{}", cluster.logs());
-    clients.judge(&cluster);
+    clients.verify(&cluster);
 }
 
 #[test]
-fn a_leader_that_stands_still_is_replaced_and_comes_back_humbly() {
-    let mut chance = Chance::seeded();
-    let mut cluster = Cluster::form(&Plan::servers(3));
+fn a_paused_leader_is_replaced_and_steps_down_on_resume() {
+    let mut rng = Rng::seeded();
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3));
     cluster.wait_for_voters(&[0, 1, 2]);
-    let clients = Clients::start(&cluster.addresses(), 3, What::KEYS, &mut chance);
+    let clients = Clients::start(&cluster.addresses(), 3, Workload::KEYS, &mut rng);
     clients.wait_for_writes(100);
     let leader = cluster.leader();
     cluster.agents[leader].pause();
@@ -74,15 +74,15 @@ fn a_leader_that_stands_still_is_replaced_and_comes_back_humbly() {
     clients.wait_for_writes(50);
     cluster.agents[leader].resume();
     clients.avoid(None);
-    // Those that were under way when it stood still may be told that nobody knows; none is told anything else.
+    // Requests in flight during the pause may have an unknown outcome, but no other error.
     clients.wait_for_writes(300);
     cluster.wait_for_members(3);
     let errors = clients.errors();
     assert!(errors.is_empty(), "{errors:#?}\n{}", cluster.logs());
-    clients.judge(&cluster);
-    // All stop when they are told to, and none stays behind.
+    clients.verify(&cluster);
+    // Every agent exits on `SIGTERM`.
     for agent in &mut cluster.agents {
         agent.terminate();
-        assert_eq!(agent.end(), cluster::Ended::Exited(1));
+        assert_eq!(agent.wait_for_exit(), cluster::Exit::Exited(1));
     }
 }

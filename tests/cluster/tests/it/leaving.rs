@@ -1,54 +1,54 @@
 //! Servers and agents leave.
 
-use cluster::{Chance, Clients, Cluster, Ended, Plan, What, consul};
+use cluster::{Clients, Cluster, ClusterConfig, Exit, Rng, Workload, consul};
 
 #[test]
-fn a_follower_leaves_and_then_the_leader_and_writes_go_on() {
-    let mut chance = Chance::seeded();
-    // Servers don't leave when they are interrupted, unless they are told so.
+fn writes_continue_while_a_follower_and_the_leader_leave() {
+    let mut rng = Rng::seeded();
+    // By default, servers do not leave on `SIGINT`.
     let settings = serde_json::json!({"skip_leave_on_interrupt": false});
-    let mut cluster = Cluster::form(&Plan::servers(3).with(&settings));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3).with(&settings));
     cluster.wait_for_voters(&[0, 1, 2]);
-    let clients = Clients::start(&cluster.addresses(), 3, What::KEYS, &mut chance);
+    let clients = Clients::start(&cluster.addresses(), 3, Workload::KEYS, &mut rng);
     clients.wait_for_writes(100);
     let follower = cluster.follower();
     cluster.agents[follower].interrupt();
-    assert_eq!(cluster.agents[follower].end(), Ended::Exited(0));
-    let left: Vec<usize> = (0..3).filter(|at| *at != follower).collect();
-    cluster.wait_for_voters(&left);
+    assert_eq!(cluster.agents[follower].wait_for_exit(), Exit::Exited(0));
+    let remaining: Vec<usize> = (0..3).filter(|index| *index != follower).collect();
+    cluster.wait_for_voters(&remaining);
     cluster.wait_for_state(follower, "left");
     clients.wait_for_writes(100);
     let leader = cluster.leader();
     let address = format!("-http-addr={}", cluster.agents[leader].spec.http());
-    let told = consul(&["leave", &address]);
-    assert_eq!((told.code, told.out.trim()), (0, "Graceful leave complete"), "{}", told.err);
-    assert_eq!(cluster.agents[leader].end(), Ended::Exited(0));
-    let last = left.into_iter().find(|at| *at != leader).unwrap();
+    let output = consul(&["leave", &address]);
+    assert_eq!((output.code, output.out.trim()), (0, "Graceful leave complete"), "{}", output.err);
+    assert_eq!(cluster.agents[leader].wait_for_exit(), Exit::Exited(0));
+    let last = remaining.into_iter().find(|index| *index != leader).unwrap();
     cluster.wait_for_voters(&[last]);
     clients.wait_for_write_after(clients.now());
     clients.wait_for_writes(100);
     let errors = clients.errors();
     assert!(errors.is_empty(), "{errors:#?}\n{}", cluster.logs());
     let name = cluster.agents[last].spec.name.clone();
-    // The sessions of the clients live on a node that no agent answers for.
+    // The workload's sessions belong to `holder`, a node without an agent.
     cluster.wait_for_catalog(&[&name, "holder"]);
-    clients.judge(&cluster);
+    clients.verify(&cluster);
 }
 
 #[test]
-fn a_client_that_leaves_is_forgotten_and_one_that_died_is_told_to_leave() {
-    let mut cluster = Cluster::form(&Plan::servers(1).clients(2));
+fn leave_and_force_leave_deregister_client_agents() {
+    let mut cluster = Cluster::form(&ClusterConfig::servers(1).clients(2));
     cluster.wait_for_catalog(&["c0", "c1", "s0"]);
     cluster.agents[1].interrupt();
-    assert_eq!(cluster.agents[1].end(), Ended::Exited(0));
+    assert_eq!(cluster.agents[1].wait_for_exit(), Exit::Exited(0));
     cluster.wait_for_catalog(&["c1", "s0"]);
     cluster.agents[2].kill();
     cluster.wait_for_state(2, "failed");
     let address = format!("-http-addr={}", cluster.agents[0].spec.http());
-    let told = consul(&["force-leave", &address, "c1"]);
-    assert_eq!(told.code, 0, "{}{}", told.out, told.err);
+    let output = consul(&["force-leave", &address, "c1"]);
+    assert_eq!(output.code, 0, "{}{}", output.out, output.err);
     cluster.wait_for_catalog(&["s0"]);
-    // Back again, it is a member like any other.
+    // The agent rejoins after a restart.
     cluster.start(2);
     cluster.wait_for_members(2);
     cluster.wait_for_catalog(&["c1", "s0"]);

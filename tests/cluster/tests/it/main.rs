@@ -1,18 +1,17 @@
-//! Trouble between real processes, one kind a module.
+//! Tests on clusters of real processes, one module per scenario.
 #![allow(clippy::print_stdout, reason = "a failed test shows what it printed")]
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test and shows the location")]
 
-mod access;
-mod backups;
+mod acl;
 mod balancer;
+mod bootstrap;
 mod client_agent;
 mod commands;
 mod detection;
 mod directories;
+mod dns;
 mod failover;
-mod forming;
 mod leaving;
-mod names;
 mod namespaces;
 mod partition;
 mod patterns;
@@ -20,3 +19,4 @@ mod resolvers;
 mod restore;
 mod rounds;
 mod secured;
+mod snapshot_agent;

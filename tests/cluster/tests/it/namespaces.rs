@@ -1,19 +1,19 @@
-//! Each server in a network of its own, with a cable that can be pulled: nothing is refused or closed then, packets
-//! are just gone, for connections as well as for datagrams.
+//! Each server runs in its own network namespace. Taking its link down drops TCP and UDP packets
+//! silently, without refusing or closing connections.
 //!
-//! That takes a machine on which one may make network namespaces. Where one may not, the test says so and is content.
+//! The test is skipped, with a message, if the user may not create network namespaces.
 
 use std::net::Ipv4Addr;
 use std::process::Command;
 
-use cluster::{Chance, Clients, Cluster, Home, Plan, Ports, What};
+use cluster::{Clients, Cluster, ClusterConfig, Host, Ports, Rng, Workload};
 
-/// Tells the test that it runs in a network of its own.
+/// Set when the test has re-executed itself inside a namespace.
 const INSIDE: &str = "CLUSTER_INSIDE";
 
-const NAME: &str = "namespaces::a_leader_whose_cable_is_pulled_is_replaced";
+const NAME: &str = "namespaces::a_leader_whose_link_goes_down_is_replaced";
 
-/// A folder for the names of networks, and a bridge to plug the cables into.
+/// A script that creates `/run/netns` and the bridge between the namespaces.
 const BRIDGE: &str = "mount -t tmpfs none /run && mkdir -p /run/netns && ip link set lo up \
     && ip link add bridge type bridge && ip addr add 10.9.0.254/24 dev bridge && ip link set bridge up";
 
@@ -27,8 +27,8 @@ fn sh(script: &str) -> Result<(), String> {
     }
 }
 
-/// A network with the server of that number in it.
-fn plug(number: u8) -> String {
+/// A script that creates a server's namespace and connects it to the bridge.
+fn namespace_script(number: u8) -> String {
     let address = address(number);
     format!(
         "ip netns add net{number}
@@ -45,13 +45,13 @@ fn address(number: u8) -> Ipv4Addr {
 }
 
 #[test]
-fn a_leader_whose_cable_is_pulled_is_replaced() {
+fn a_leader_whose_link_goes_down_is_replaced() {
     if std::env::var_os(INSIDE).is_some() {
         return inside();
     }
-    let probe = format!("unshare -rnm sh -ec '{BRIDGE}\n{}'", plug(0));
-    if let Err(why) = sh(&probe) {
-        println!("skipped: no network namespaces on this machine: {why}");
+    let probe = format!("unshare -rnm sh -ec '{BRIDGE}\n{}'", namespace_script(0));
+    if let Err(error) = sh(&probe) {
+        println!("skipped: no network namespaces on this machine: {error}");
         return;
     }
     let test = std::env::current_exe().unwrap();
@@ -65,38 +65,38 @@ fn a_leader_whose_cable_is_pulled_is_replaced() {
 }
 
 fn inside() {
-    sh(BRIDGE).expect("it worked a moment ago");
-    let homes = (0..3).map(|number| {
-        sh(&plug(number)).expect("it worked a moment ago");
-        Home {
+    sh(BRIDGE).expect("the probe ran the same script");
+    let hosts = (0..3).map(|number| {
+        sh(&namespace_script(number)).expect("the probe ran the same script");
+        Host {
             address: address(number),
-            // Nobody else is there: what is free here is free there.
+            // Every port is free in a new namespace.
             ports: Ports::free(Ipv4Addr::LOCALHOST),
-            wrapping: ["ip", "netns", "exec", &format!("net{number}")]
+            command_prefix: ["ip", "netns", "exec", &format!("net{number}")]
                 .map(ToOwned::to_owned)
                 .to_vec(),
         }
     });
-    let mut chance = Chance::seeded();
-    let cluster = Cluster::form(&Plan::servers(3).at(homes.collect()));
+    let mut rng = Rng::seeded();
+    let cluster = Cluster::form(&ClusterConfig::servers(3).on_hosts(hosts.collect()));
     cluster.wait_for_voters(&[0, 1, 2]);
-    let clients = Clients::start(&cluster.addresses(), 3, What::KEYS, &mut chance);
+    let clients = Clients::start(&cluster.addresses(), 3, Workload::KEYS, &mut rng);
     clients.wait_for_writes(100);
     let leader = cluster.leader();
-    sh(&format!("ip link set cable{leader} down")).expect("it is there");
+    sh(&format!("ip link set cable{leader} down")).expect("the link exists");
     clients.avoid(Some(leader));
     let first = clients.wait_for_write_after(clients.now());
-    println!("first write elsewhere after {first:?}");
+    println!("first write through another server after {first:?}");
     clients.wait_for_writes(200);
     for error in clients.errors() {
-        assert_eq!(error.place, leader, "{error:?}\n{}", cluster.logs());
+        assert_eq!(error.agent, leader, "{error:?}\n{}", cluster.logs());
     }
     cluster.wait_for_state(leader, "failed");
-    sh(&format!("ip link set cable{leader} up")).expect("it is there");
+    sh(&format!("ip link set cable{leader} up")).expect("the link exists");
     clients.avoid(None);
     cluster.wait_until_writable();
     cluster.wait_for_members(3);
     clients.wait_for_writes(50);
-    clients.judge(&cluster);
+    clients.verify(&cluster);
     cluster.wait_for_voters(&[0, 1, 2]);
 }

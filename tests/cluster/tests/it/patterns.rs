@@ -1,4 +1,4 @@
-//! What people build on sessions and keys: a leader, a lock, a semaphore, a queue.
+//! Recipes built on sessions and keys: leader election, lock, semaphore and work queue.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
@@ -13,7 +13,7 @@ use client::{
     Client, Config, Consistency, DeleteCondition, KvPair, KvPut, Lock, LockOptions, PutCondition,
     QueryOptions, Semaphore, SemaphoreOptions, Wait, WriteOptions,
 };
-use cluster::{Cluster, PATIENCE, Plan, until};
+use cluster::{Cluster, ClusterConfig, TIMEOUT, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 
 fn client(address: SocketAddr) -> Client {
@@ -26,17 +26,17 @@ fn run<T>(work: impl Future<Output = T>) -> T {
     runtime.block_on(work)
 }
 
-/// A process that leads whenever it can. Killed when dropped.
+/// A `contender` process. Killed when dropped.
 struct Contender {
     child: Child,
-    heard: Arc<Mutex<Heard>>,
-    ear: Option<JoinHandle<()>>,
+    report: Arc<Mutex<Report>>,
+    reader: Option<JoinHandle<()>>,
 }
 
-/// What a contender has said.
+/// The parsed output of a contender.
 #[derive(Debug, Clone, Default)]
-struct Heard {
-    /// The fencing number, and a moment at which the lock was held.
+struct Report {
+    /// Pairs of a fencing token and a time at which the lock was held.
     claims: Vec<(u64, i128)>,
     losses: usize,
 }
@@ -50,46 +50,46 @@ impl Contender {
             .spawn()
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let heard = Arc::<Mutex<Heard>>::default();
-        let hearing = Arc::clone(&heard);
-        let ear = std::thread::spawn(move || {
-            // A line that was cut off is none.
+        let report = Arc::<Mutex<Report>>::default();
+        let thread_report = Arc::clone(&report);
+        let reader = std::thread::spawn(move || {
+            // Stop at the first read error.
             for line in lines.map_while(Result::ok) {
-                let mut heard = hearing.lock().unwrap();
-                let words: Vec<&str> = line.split(' ').collect();
-                match words.as_slice() {
+                let mut report = thread_report.lock().unwrap();
+                let fields: Vec<&str> = line.split(' ').collect();
+                match fields.as_slice() {
                     ["held", fence, time] => {
                         let claim = (fence.parse().unwrap(), time.parse().unwrap());
-                        heard.claims.push(claim);
+                        report.claims.push(claim);
                     }
-                    _ => heard.losses += 1,
+                    _ => report.losses += 1,
                 }
             }
         });
-        Self { child, heard, ear: Some(ear) }
+        Self { child, report, reader: Some(reader) }
     }
 
-    fn heard(&self) -> Heard {
-        self.heard.lock().unwrap().clone()
+    fn report(&self) -> Report {
+        self.report.lock().unwrap().clone()
     }
 
     fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// Kills it; everything that it has said.
-    fn end(mut self) -> Heard {
+    /// Kills the process and returns its complete report.
+    fn finish(mut self) -> Report {
         self.kill();
-        self.heard()
+        self.report()
     }
 
     fn kill(&mut self) {
-        // It may have ended; then there is nothing to kill.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
-        if let Some(ear) = self.ear.take() {
-            let heard = ear.join();
-            assert!(heard.is_ok() || std::thread::panicking());
+        if let Some(reader) = self.reader.take() {
+            let report = reader.join();
+            assert!(report.is_ok() || std::thread::panicking());
         }
     }
 }
@@ -101,51 +101,51 @@ impl Drop for Contender {
 }
 
 #[test]
-fn a_leader_that_dies_or_stands_still_is_followed_by_another() {
+fn a_killed_or_paused_lock_holder_is_replaced() {
     const TTL: Duration = Duration::from_secs(10);
     const LOCK_DELAY: Duration = Duration::from_millis(500);
-    let cluster = Cluster::form(&Plan::servers(1));
+    let cluster = Cluster::form(&ClusterConfig::servers(1));
     let address = cluster.agents[0].spec.http();
     // Two elections at a time, since most of this is waiting.
     let mut elections: Vec<(Signal, Contender, Contender)> = Vec::new();
     for (key, signal) in [("killed", Signal::KILL), ("paused", Signal::STOP)] {
         let leader = Contender::start(address, key, TTL, LOCK_DELAY);
-        until(PATIENCE, "somebody leads", || {
-            leader.heard().claims.first().copied().ok_or("nobody")
+        wait_until(TIMEOUT, "the first contender leads", || {
+            leader.report().claims.first().copied().ok_or("not yet")
         });
         let other = Contender::start(address, key, TTL, LOCK_DELAY);
         elections.push((signal, leader, other));
     }
-    until(PATIENCE, "both others wait", || {
-        let all = cluster.agents[0].look("/v1/session/list")?;
+    wait_until(TIMEOUT, "both others wait", || {
+        let all = cluster.agents[0].try_get_json("/v1/session/list")?;
         let count = all.as_array().map_or(0, Vec::len);
         (count == 4).then_some(()).ok_or(format!("{count} sessions"))
     });
     for (signal, leader, _) in &elections {
         leader.signal(*signal);
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     for (signal, _, other) in &elections {
-        until(PATIENCE, "the other leads", || {
-            other.heard().claims.first().copied().ok_or("not yet")
+        wait_until(TIMEOUT, "the other leads", || {
+            other.report().claims.first().copied().ok_or("not yet")
         });
-        let took = begun.elapsed();
-        println!("after {signal:?} the other led in {took:?}");
+        let elapsed = started.elapsed();
+        println!("after {signal:?} the other led in {elapsed:?}");
         // The last renewal was at most half a TTL ago, and a session never ends before its TTL has passed.
-        assert!(took > TTL / 2, "{took:?}");
+        assert!(elapsed > TTL / 2, "{elapsed:?}");
     }
     for (signal, leader, other) in elections {
         if signal == Signal::STOP {
             leader.signal(Signal::CONT);
-            until(PATIENCE, "the one who was paused sees that it leads no more", || {
-                let losses = leader.heard().losses;
+            wait_until(TIMEOUT, "the paused contender notices the lost lock", || {
+                let losses = leader.report().losses;
                 (losses > 0).then_some(()).ok_or("not yet")
             });
         }
-        let mut claims = leader.end().claims;
-        claims.extend(other.end().claims);
+        let mut claims = leader.finish().claims;
+        claims.extend(other.finish().claims);
         claims.sort_unstable_by_key(|(_, time)| *time);
-        // Each next holder has a greater number, so two at once would be a step back.
+        // Fencing tokens increase with each holder, so overlapping holders would break the order.
         let mut fences: Vec<u64> = claims.iter().map(|(fence, _)| *fence).collect();
         assert!(fences.is_sorted(), "{signal:?}: {claims:?}");
         fences.dedup();
@@ -153,92 +153,92 @@ fn a_leader_that_dies_or_stands_still_is_followed_by_another() {
     }
 }
 
-/// How many are inside at once, and how many were at most.
+/// Counts the current and the peak number of tasks in a critical section.
 #[derive(Debug, Default)]
-struct Room {
+struct CriticalSection {
     inside: AtomicUsize,
-    most: AtomicUsize,
-    visits: AtomicUsize,
+    peak: AtomicUsize,
+    entries: AtomicUsize,
 }
 
-impl Room {
-    async fn visit(&self) {
+impl CriticalSection {
+    async fn enter(&self) {
         let inside = self.inside.fetch_add(1, Ordering::SeqCst) + 1;
-        self.most.fetch_max(inside, Ordering::SeqCst);
-        self.visits.fetch_add(1, Ordering::SeqCst);
-        // Others get to run, should they be able to come in.
+        self.peak.fetch_max(inside, Ordering::SeqCst);
+        self.entries.fetch_add(1, Ordering::SeqCst);
+        // Give other tasks a chance to enter.
         tokio::task::yield_now().await;
         self.inside.fetch_sub(1, Ordering::SeqCst);
     }
 
-    fn visited(&self) -> (usize, usize) {
-        let (visits, most) = (&self.visits, &self.most);
-        (visits.load(Ordering::SeqCst), most.load(Ordering::SeqCst))
+    fn entries_and_peak(&self) -> (usize, usize) {
+        let (entries, peak) = (&self.entries, &self.peak);
+        (entries.load(Ordering::SeqCst), peak.load(Ordering::SeqCst))
     }
 }
 
-/// So many of them come at once, and each does this.
-async fn crowd<F>(count: usize, contend: impl Fn() -> F)
+/// Runs `count` contenders concurrently.
+async fn run_concurrently<F>(count: usize, contend: impl Fn() -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let begun = Instant::now();
+    let started = Instant::now();
     let all: Vec<_> = (0..count).map(|_| tokio::spawn(contend())).collect();
-    for one in all {
-        one.await.unwrap();
+    for task in all {
+        task.await.unwrap();
     }
-    println!("{count} contenders were done after {:?}", begun.elapsed());
+    println!("{count} contenders were done after {:?}", started.elapsed());
 }
 
 #[test]
 fn each_of_200_contenders_gets_the_lock_once() {
-    let cluster = Cluster::form(&Plan::servers(1));
+    let cluster = Cluster::form(&ClusterConfig::servers(1));
     let client = client(cluster.agents[0].spec.http());
-    let room = Arc::<Room>::default();
+    let section = Arc::<CriticalSection>::default();
     run(async {
         let contend = || {
             let lock = Lock::new(&client, LockOptions::new("crowd/.lock"));
-            let room = Arc::clone(&room);
+            let section = Arc::clone(&section);
             async move {
                 let held = lock.acquire().await.unwrap();
-                room.visit().await;
+                section.enter().await;
                 assert!(held.is_held());
                 assert!(held.release().await.unwrap());
             }
         };
-        crowd(200, contend).await;
+        run_concurrently(200, contend).await;
         let key = client.kv_get("crowd/.lock", &QueryOptions::default()).await;
         assert_eq!(key.unwrap().value.unwrap().lock_index, 200);
     });
-    assert_eq!(room.visited(), (200, 1));
+    assert_eq!(section.entries_and_peak(), (200, 1));
 }
 
 #[test]
 fn of_50_contenders_5_hold_the_semaphore() {
-    let cluster = Cluster::form(&Plan::servers(1));
+    let cluster = Cluster::form(&ClusterConfig::servers(1));
     let client = client(cluster.agents[0].spec.http());
-    let room = Arc::<Room>::default();
+    let section = Arc::<CriticalSection>::default();
     let contend = || {
         let semaphore = Semaphore::new(&client, SemaphoreOptions::new("some", 5));
-        let room = Arc::clone(&room);
+        let section = Arc::clone(&section);
         async move {
             let held = semaphore.acquire().await.unwrap();
-            room.visit().await;
+            section.enter().await;
             assert!(held.is_held());
             assert!(held.release().await.unwrap());
         }
     };
-    run(crowd(50, contend));
-    let (visits, most) = room.visited();
-    assert_eq!(visits, 50);
-    assert!(most <= 5, "{most} at once");
+    run(run_concurrently(50, contend));
+    let (entries, peak) = section.entries_and_peak();
+    assert_eq!(entries, 50);
+    assert!(peak <= 5, "{peak} at once");
 }
 
-/// One who does jobs that others do as well.
+/// A worker that competes for the jobs of a queue.
 struct Worker {
     client: Client,
     name: String,
-    /// How often each job was done, by anybody.
+    /// The number of times each job was done, across all workers.
     done: Arc<Mutex<BTreeMap<String, u64>>>,
 }
 
@@ -261,19 +261,19 @@ impl Worker {
             }
             index = seen.meta.index;
             for job in seen.value {
-                if job.value == "todo" && self.takes(&job).await {
+                if job.value == "todo" && self.claim(&job).await {
                     *self.done.lock().unwrap().entry(job.key.clone()).or_default() += 1;
                     self.remove(&job.key).await;
-                    // What was seen is old by now.
+                    // The listing is stale, so the next read must not block.
                     index = 0;
                 }
             }
         }
     }
 
-    /// Whether the job is this worker's alone. Where an answer is lost the same is asked again: whether the first
-    /// attempt or the second one came through, the job was taken once.
-    async fn takes(&self, job: &KvPair) -> bool {
+    /// Tries to claim a job with check-and-set, retrying if the response is lost. At most one of
+    /// the attempts takes effect.
+    async fn claim(&self, job: &KvPair) -> bool {
         let put = KvPut {
             key: job.key.clone(),
             value: self.name.clone().into(),
@@ -285,14 +285,14 @@ impl Worker {
             match self.client.kv_put(&put, &WriteOptions::default()).await {
                 Ok(true) => return true,
                 Ok(false) if !is_in_doubt => return false,
-                Ok(false) => return self.stands_at(&job.key).await.is_some(),
+                Ok(false) => return self.claimed_index(&job.key).await.is_some(),
                 Err(_) => is_in_doubt = true,
             }
         }
     }
 
-    /// When the key last changed, if this worker's name stands there.
-    async fn stands_at(&self, key: &str) -> Option<u64> {
+    /// The key's modify index, if this worker has claimed it.
+    async fn claimed_index(&self, key: &str) -> Option<u64> {
         let options =
             QueryOptions { consistency: Consistency::Consistent, ..QueryOptions::default() };
         loop {
@@ -304,10 +304,10 @@ impl Worker {
     }
 
     async fn remove(&self, key: &str) {
-        while let Some(index) = self.stands_at(key).await {
+        while let Some(index) = self.claimed_index(key).await {
             let unchanged = DeleteCondition::Unchanged(index);
             let options = WriteOptions::default();
-            // Where that is in doubt it is looked at again.
+            // After an error, the loop reads the key again.
             let _ = self.client.kv_delete(key, unchanged, &options).await;
         }
     }
@@ -315,10 +315,10 @@ impl Worker {
 
 #[test]
 fn every_job_of_a_queue_is_done_once_although_the_leader_dies() {
-    let mut cluster = Cluster::form(&Plan::servers(3));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3));
     cluster.wait_for_voters(&[0, 1, 2]);
     for job in 0..JOBS {
-        cluster.agents[0].get("PUT", &format!("/v1/kv/queue/{job:03}"), b"todo");
+        cluster.agents[0].request_ok("PUT", &format!("/v1/kv/queue/{job:03}"), b"todo");
     }
     let leader = cluster.leader();
     let addresses = cluster.addresses();
@@ -327,7 +327,7 @@ fn every_job_of_a_queue_is_done_once_although_the_leader_dies() {
         let done = Arc::clone(&done);
         let others = addresses.into_iter().enumerate();
         let others: Vec<SocketAddr> =
-            others.filter(|(at, _)| *at != leader).map(|(_, address)| address).collect();
+            others.filter(|(index, _)| *index != leader).map(|(_, address)| address).collect();
         std::thread::spawn(move || {
             run(async {
                 let all = (0..6).map(|number| {
@@ -339,13 +339,13 @@ fn every_job_of_a_queue_is_done_once_although_the_leader_dies() {
                     tokio::spawn(worker.run())
                 });
                 let all: Vec<_> = all.collect();
-                for one in all {
-                    one.await.unwrap();
+                for task in all {
+                    task.await.unwrap();
                 }
             });
         })
     };
-    until(PATIENCE, "some jobs are done", || {
+    wait_until(TIMEOUT, "some jobs are done", || {
         let count = done.lock().unwrap().len();
         (count >= JOBS / 4).then_some(()).ok_or(count)
     });

@@ -1,54 +1,55 @@
-//! Resolvers that hand names in `.consul` on to an agent, as people set them up: dnsmasq, and unbound in both of its ways.
+//! Resolvers that forward `.consul` to an agent: dnsmasq, and unbound with a stub or forward zone.
 //!
-//! They talk to the agent in ways of their own, unbound with EDNS, in mixed case and asking for signatures, both over TCP
-//! when an answer was cut, and refuse what they don't believe; `dig` sees what is left of it.
+//! unbound uses EDNS, mixed case and the DNSSEC OK bit. Both retry truncated responses over TCP and
+//! reject invalid ones. `dig` checks what they return.
 
 use std::net::SocketAddr;
 use std::path::Path;
 
 use cluster::{
-    Agent, Cluster, Dig, PATIENCE, Plan, Reply, Tool, free_ports, own_address, tool, until,
+    Agent, Cluster, ClusterConfig, Dig, Reply, TIMEOUT, Tool, free_ports, random_loopback, tool,
+    wait_until,
 };
 use serde_json::json;
 use tempfile::TempDir;
 
-/// Instances whose addresses don't fit into 512 bytes, and whose ports don't fit into what EDNS allows.
+/// Enough instances that the A records exceed 512 bytes and the SRV records exceed the EDNS limit.
 const MANY: usize = 60;
 
-/// A resolver that runs, and its folder.
+/// A running resolver and its directory.
 struct Resolver {
     address: SocketAddr,
     tool: Tool,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 impl Resolver {
-    /// Starts this program with a configuration that needs to know where it is to listen, and in which folder it is.
+    /// Starts a resolver. `configuration` receives the listen address and the working directory.
     fn start(
         program: &Path,
-        words: &str,
+        args: &str,
         configuration: impl Fn(SocketAddr, &Path) -> String,
     ) -> Self {
-        let ip = own_address();
+        let ip = random_loopback();
         let [port] = free_ports(ip);
         let address = SocketAddr::from((ip, port));
-        let folder = tempfile::tempdir().expect("a folder for temporary files");
-        let file = folder.path().join("resolver.conf");
-        let text = configuration(address, folder.path());
-        std::fs::write(&file, text).expect("writing a file of our own");
-        // The last word is the flag that names the file.
-        let words = format!("{words}{}", file.display());
-        let words: Vec<&str> = words.split(' ').collect();
-        let tool = Tool::start(program, &words, folder.path());
-        Self { address, tool, _folder: folder }
+        let dir = tempfile::tempdir().expect("creating a temporary directory");
+        let file = dir.path().join("resolver.conf");
+        let text = configuration(address, dir.path());
+        std::fs::write(&file, text).expect("writing the configuration file");
+        // The last argument is the flag that takes the file name.
+        let args = format!("{args}{}", file.display());
+        let args: Vec<&str> = args.split(' ').collect();
+        let tool = Tool::start(program, &args, dir.path());
+        Self { address, tool, _dir: dir }
     }
 
-    /// Waits until it answers anything at all.
+    /// Waits until the resolver answers, and returns a client for it.
     fn wait(&mut self, dig: &Dig) -> Dig {
-        let dig = dig.asking(self.address);
-        until(PATIENCE, "the resolver answers", || {
-            self.tool.must_run();
-            match dig.ask("+tries=1 +time=1 ext.node.consul") {
+        let dig = dig.with_server(self.address);
+        wait_until(TIMEOUT, "the resolver answers", || {
+            self.tool.assert_running();
+            match dig.query("+tries=1 +time=1 ext.node.consul") {
                 reply if reply.status == "NOERROR" => Ok(()),
                 reply => Err(format!("{reply}{}", self.tool.log())),
             }
@@ -71,10 +72,10 @@ fn dnsmasq(program: &Path, agent: SocketAddr) -> Resolver {
     })
 }
 
-/// `ways` says how `.consul` is asked for: as from a server that knows (a stub), or that finds out (a forwarder).
-fn unbound(program: &Path, agent: SocketAddr, ways: [&str; 2]) -> Resolver {
-    let [zone, server] = ways;
-    Resolver::start(program, "-d -c ", |address, folder| {
+/// Starts unbound. `zone_keys` selects a stub zone or a forward zone for `.consul`.
+fn unbound(program: &Path, agent: SocketAddr, zone_keys: [&str; 2]) -> Resolver {
+    let [zone, server] = zone_keys;
+    Resolver::start(program, "-d -c ", |address, dir| {
         format!(
             "server:
   interface: {ip}@{port}
@@ -86,7 +87,7 @@ fn unbound(program: &Path, agent: SocketAddr, ways: [&str; 2]) -> Resolver {
   verbosity: 2
   username: \"\"
   chroot: \"\"
-  directory: \"{folder}\"
+  directory: \"{dir}\"
   pidfile: \"\"
   num-threads: 1
   outgoing-range: 64
@@ -111,20 +112,20 @@ remote-control:
 ",
             ip = address.ip(),
             port = address.port(),
-            folder = folder.display(),
+            dir = dir.display(),
             agent_ip = agent.ip(),
             agent_port = agent.port(),
         )
     })
 }
 
-/// An agent that says when it cuts answers, and what there is to find.
-fn serving(settings: &serde_json::Value) -> Cluster {
+/// Starts a server with `enable_truncate` and registers the test data.
+fn start_server(settings: &serde_json::Value) -> Cluster {
     let mut all = json!({"dns_config": {"enable_truncate": true, "udp_answer_limit": 8}});
     for (name, value) in settings.as_object().into_iter().flatten() {
         all[name] = value.clone();
     }
-    let cluster = Cluster::form(&Plan::servers(1).with(&all));
+    let cluster = Cluster::form(&ClusterConfig::servers(1).with(&all));
     let agent = &cluster.agents[0];
     register(
         agent,
@@ -152,124 +153,126 @@ fn serving(settings: &serde_json::Value) -> Cluster {
 }
 
 fn register(agent: &Agent, row: &serde_json::Value) {
-    agent.get("PUT", "/v1/catalog/register", row.to_string().as_bytes());
+    agent.request_ok("PUT", "/v1/catalog/register", row.to_string().as_bytes());
 }
 
-/// What every resolver must be able to find out, whichever way it is asked.
-fn finds_everything(dig: &Dig, logs: &dyn Fn() -> String) {
-    let is = |question: &str, status: &str, data: &[&str]| -> Reply {
-        let reply = dig.ask(question);
+/// Asserts the lookups that every resolver must support over UDP, EDNS and TCP.
+fn assert_lookups(dig: &Dig, logs: &dyn Fn() -> String) {
+    let check = |question: &str, status: &str, data: &[&str]| -> Reply {
+        let reply = dig.query(question);
         assert_eq!(reply.status, status, "{question}: {reply}{}", logs());
         assert_eq!(reply.data(), data, "{question}: {reply}{}", logs());
         reply
     };
-    for way in ["+noedns", "+bufsize=4096", "+tcp"] {
-        let is = |question: &str, status: &str, data: &[&str]| -> Reply {
-            is(&format!("{way} {question}"), status, data)
+    for transport in ["+noedns", "+bufsize=4096", "+tcp"] {
+        let check = |question: &str, status: &str, data: &[&str]| -> Reply {
+            check(&format!("{transport} {question}"), status, data)
         };
-        is("ext.node.consul", "NOERROR", &["A 10.0.0.1"]);
-        is("EXT.Node.Dc1.Consul", "NOERROR", &["A 10.0.0.1"]);
-        is("six.node.consul AAAA", "NOERROR", &["AAAA 2001:db8::6"]);
-        is("db.service.consul", "NOERROR", &["A 10.0.0.1", "A 10.9.9.9"]);
-        is("main.db.service.consul", "NOERROR", &["A 10.0.0.1"]);
-        // Resolvers that minimise their questions ask for `2.db.service.consul` and `com.node.consul` first.
-        is("v1.2.db.service.consul", "NOERROR", &["A 10.9.9.9"]);
-        is("web.example.com.node.consul", "NOERROR", &["A 10.0.0.5"]);
+        check("ext.node.consul", "NOERROR", &["A 10.0.0.1"]);
+        check("EXT.Node.Dc1.Consul", "NOERROR", &["A 10.0.0.1"]);
+        check("six.node.consul AAAA", "NOERROR", &["AAAA 2001:db8::6"]);
+        check("db.service.consul", "NOERROR", &["A 10.0.0.1", "A 10.9.9.9"]);
+        check("main.db.service.consul", "NOERROR", &["A 10.0.0.1"]);
+        // With QNAME minimisation, `2.db.service.consul` and `com.node.consul` are queried first.
+        check("v1.2.db.service.consul", "NOERROR", &["A 10.9.9.9"]);
+        check("web.example.com.node.consul", "NOERROR", &["A 10.0.0.5"]);
         let ports = ["SRV 1 1 5432 ext.node.dc1.consul.", "SRV 1 1 5433 0a090909.addr.dc1.consul."];
-        is("db.service.consul SRV", "NOERROR", &ports);
-        is("_db._tcp.service.consul SRV", "NOERROR", &ports);
-        // What the ports' targets lead to, for who was not told along with them.
-        is("0a090909.addr.dc1.consul", "NOERROR", &["A 10.9.9.9"]);
-        is("0a090909.addr.dc1.consul AAAA", "NOERROR", &[]);
-        is("-x 10.0.0.1", "NOERROR", &["PTR ext.node.dc1.consul."]);
-        is("-x 10.0.0.99", "SERVFAIL", &[]);
-        is("consul NS", "NOERROR", &["NS s0.node.dc1.consul."]);
-        // There is such a name, but nothing of this kind; with and without a word about who knows.
-        is("six.node.consul", "NOERROR", &[]);
-        is("db.service.consul AAAA", "NOERROR", &[]);
+        check("db.service.consul SRV", "NOERROR", &ports);
+        check("_db._tcp.service.consul SRV", "NOERROR", &ports);
+        // SRV targets resolve for clients that did not get the additional section.
+        check("0a090909.addr.dc1.consul", "NOERROR", &["A 10.9.9.9"]);
+        check("0a090909.addr.dc1.consul AAAA", "NOERROR", &[]);
+        check("-x 10.0.0.1", "NOERROR", &["PTR ext.node.dc1.consul."]);
+        check("-x 10.0.0.99", "SERVFAIL", &[]);
+        check("consul NS", "NOERROR", &["NS s0.node.dc1.consul."]);
+        // NODATA: the name exists but has no record of this type. With and without an authority
+        // section.
+        check("six.node.consul", "NOERROR", &[]);
+        check("db.service.consul AAAA", "NOERROR", &[]);
         for question in
             ["absent.node.consul", "absent.service.consul SRV", "absent.db.service.consul"]
         {
-            let reply = is(question, "NXDOMAIN", &[]);
-            let told = reply.authority.iter().any(|record| record.starts_with("consul. 0 IN SOA"));
-            assert!(told, "{question}: {reply}{}", logs());
+            let reply = check(question, "NXDOMAIN", &[]);
+            let has_soa =
+                reply.authority.iter().any(|record| record.starts_with("consul. 0 IN SOA"));
+            assert!(has_soa, "{question}: {reply}{}", logs());
         }
-        is("db.service.nowhere.consul", "SERVFAIL", &[]);
-        // All of them come, however often that must be asked.
+        check("db.service.nowhere.consul", "SERVFAIL", &[]);
+        // All records arrive, if necessary after a retry over TCP.
         for (kind, count) in [("A", MANY), ("SRV", MANY)] {
-            let question = format!("{way} many.service.consul {kind}");
-            let reply = dig.ask(&question);
+            let question = format!("{transport} many.service.consul {kind}");
+            let reply = dig.query(&question);
             assert_eq!(reply.status, "NOERROR", "{question}: {reply}{}", logs());
             assert_eq!(reply.answers.len(), count, "{question}: {reply}{}", logs());
         }
     }
-    let reply = dig.ask("+noedns +ignore many.service.consul");
+    let reply = dig.query("+noedns +ignore many.service.consul");
     assert!(reply.has("tc"), "{reply}{}", logs());
 }
 
-/// What is true a moment later is told a moment later: nothing is kept of answers that may not be.
-fn keeps_nothing(cluster: &Cluster, dig: &Dig) {
+/// Asserts that changes are visible at once, because responses with TTL 0 are not cached.
+fn assert_no_caching(cluster: &Cluster, dig: &Dig) {
     let agent = &cluster.agents[0];
-    assert_eq!(dig.ask("late.service.consul").status, "NXDOMAIN");
+    assert_eq!(dig.query("late.service.consul").status, "NXDOMAIN");
     register(agent, &json!({"Node": "ext", "Address": "10.0.0.1", "Service": {"Service": "late"}}));
-    assert_eq!(dig.ask("late.service.consul").data(), ["A 10.0.0.1"]);
+    assert_eq!(dig.query("late.service.consul").data(), ["A 10.0.0.1"]);
     for (status, data) in [("critical", vec![]), ("passing", vec!["A 10.0.0.1"])] {
         let check =
             json!({"CheckID": "late", "Name": "late", "ServiceID": "late", "Status": status});
         register(agent, &json!({"Node": "ext", "Address": "10.0.0.1", "Check": check}));
-        let reply = dig.ask("late.service.consul");
+        let reply = dig.query("late.service.consul");
         assert_eq!(reply.data(), data, "{status}: {reply}");
     }
     let row = json!({"Node": "ext", "ServiceID": "late"});
-    agent.get("PUT", "/v1/catalog/deregister", row.to_string().as_bytes());
-    assert_eq!(dig.ask("late.service.consul").status, "NXDOMAIN");
+    agent.request_ok("PUT", "/v1/catalog/deregister", row.to_string().as_bytes());
+    assert_eq!(dig.query("late.service.consul").status, "NXDOMAIN");
 }
 
 #[test]
-fn dnsmasq_hands_names_on_to_an_agent() {
+fn dnsmasq_forwards_to_an_agent() {
     let (Some(program), Some(dig)) = (tool("dnsmasq"), Dig::find()) else {
         return;
     };
-    let cluster = serving(&json!({}));
+    let cluster = start_server(&json!({}));
     let mut resolver = dnsmasq(&program, cluster.agents[0].spec.dns());
     let dig = resolver.wait(&dig);
-    finds_everything(&dig, &|| format!("{}{}", resolver.tool.log(), cluster.logs()));
-    keeps_nothing(&cluster, &dig);
+    assert_lookups(&dig, &|| format!("{}{}", resolver.tool.log(), cluster.logs()));
+    assert_no_caching(&cluster, &dig);
 }
 
 #[test]
-fn unbound_hands_names_on_to_an_agent() {
+fn unbound_forwards_to_an_agent() {
     let (Some(program), Some(dig)) = (tool("unbound"), Dig::find()) else {
         return;
     };
-    let cluster = serving(&json!({}));
-    for ways in [["stub-zone", "stub-addr"], ["forward-zone", "forward-addr"]] {
-        println!("{}", ways[0]);
-        let mut resolver = unbound(&program, cluster.agents[0].spec.dns(), ways);
+    let cluster = start_server(&json!({}));
+    for zone_keys in [["stub-zone", "stub-addr"], ["forward-zone", "forward-addr"]] {
+        println!("{}", zone_keys[0]);
+        let mut resolver = unbound(&program, cluster.agents[0].spec.dns(), zone_keys);
         let dig = resolver.wait(&dig);
-        finds_everything(&dig, &|| format!("{}{}", resolver.tool.log(), cluster.logs()));
-        keeps_nothing(&cluster, &dig);
+        assert_lookups(&dig, &|| format!("{}{}", resolver.tool.log(), cluster.logs()));
+        assert_no_caching(&cluster, &dig);
     }
 }
 
 #[test]
-fn an_agent_hands_other_names_on_to_dnsmasq() {
+fn an_agent_uses_dnsmasq_as_recursor() {
     let (Some(program), Some(dig)) = (tool("dnsmasq"), Dig::find()) else {
         return;
     };
-    // Each hands on to the other, so that one has to be told first where the other will be: to a dead address first,
-    // which costs each question the recursor's time, and to the living one then.
-    let ip = own_address();
+    // Choose dnsmasq's port first, because the agent needs it at startup. The first recursor is
+    // dead, so each query times out once before it reaches the second.
+    let ip = random_loopback();
     let [port, dead] = free_ports(ip);
-    let there = |port: u16| SocketAddr::from((ip, port)).to_string();
+    let address = |port: u16| SocketAddr::from((ip, port)).to_string();
     let settings = json!({
-        "recursors": [there(dead), there(port)],
+        "recursors": [address(dead), address(port)],
         "dns_config": {"recursor_timeout": "300ms"},
     });
-    let cluster = serving(&settings);
+    let cluster = start_server(&settings);
     let agent = &cluster.agents[0];
-    let folder = tempfile::tempdir().unwrap();
-    let words = [
+    let dir = tempfile::tempdir().unwrap();
+    let args = [
         "--no-daemon",
         "--conf-file=/dev/null",
         "--bind-interfaces",
@@ -282,34 +285,34 @@ fn an_agent_hands_other_names_on_to_dnsmasq() {
         "--cname=other.example,host.example",
         "--txt-record=long.example",
     ];
-    let mut words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
-    words.push(format!("--port={port}"));
-    words.push(format!("--listen-address={ip}"));
-    let mut tool = Tool::start(&program, &words, folder.path());
-    let dig = dig.asking(agent.spec.dns());
-    until(PATIENCE, "the agent hands names on", || {
-        tool.must_run();
-        match dig.ask("host.example") {
+    let mut args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
+    args.push(format!("--port={port}"));
+    args.push(format!("--listen-address={ip}"));
+    let mut tool = Tool::start(&program, &args, dir.path());
+    let dig = dig.with_server(agent.spec.dns());
+    wait_until(TIMEOUT, "the agent forwards to the recursor", || {
+        tool.assert_running();
+        match dig.query("host.example") {
             reply if reply.status == "NOERROR" => Ok(()),
             reply => Err(reply.to_string()),
         }
     });
-    for way in ["+noedns", "+edns", "+tcp"] {
-        let is = |question: &str, status: &str, data: &[&str]| {
-            let reply = dig.ask(&format!("{way} {question}"));
+    for transport in ["+noedns", "+edns", "+tcp"] {
+        let check = |question: &str, status: &str, data: &[&str]| {
+            let reply = dig.query(&format!("{transport} {question}"));
             let logs = || format!("{}{}", tool.log(), agent.log());
-            assert_eq!(reply.status, status, "{way} {question}: {reply}{}", logs());
-            assert_eq!(reply.data(), data, "{way} {question}: {reply}{}", logs());
-            assert!(reply.has("ra"), "{way} {question}: {reply}");
+            assert_eq!(reply.status, status, "{transport} {question}: {reply}{}", logs());
+            assert_eq!(reply.data(), data, "{transport} {question}: {reply}{}", logs());
+            assert!(reply.has("ra"), "{transport} {question}: {reply}");
         };
-        is("host.example", "NOERROR", &["A 192.0.2.7"]);
-        is("-x 192.0.2.7", "NOERROR", &["PTR host.example."]);
-        is("other.example", "NOERROR", &["A 192.0.2.7", "CNAME host.example."]);
-        // A service at a host that has a name only there.
+        check("host.example", "NOERROR", &["A 192.0.2.7"]);
+        check("-x 192.0.2.7", "NOERROR", &["PTR host.example."]);
+        check("other.example", "NOERROR", &["A 192.0.2.7", "CNAME host.example."]);
+        // A service whose address only the recursor can resolve.
         let chain = ["A 192.0.2.7", "CNAME host.example.", "CNAME other.example."];
-        is("hosted.service.consul", "NOERROR", &chain);
-        // It knows nobody to ask.
-        is("elsewhere.test", "REFUSED", &[]);
-        is("ext.node.consul", "NOERROR", &["A 10.0.0.1"]);
+        check("hosted.service.consul", "NOERROR", &chain);
+        // dnsmasq has no upstream server.
+        check("elsewhere.test", "REFUSED", &[]);
+        check("ext.node.consul", "NOERROR", &["A 10.0.0.1"]);
     }
 }

@@ -1,11 +1,11 @@
-//! Whatever chance brings, for as long as it is asked to: `cargo xtask cluster --rounds N --seed S`.
+//! Rounds of random faults: `cargo xtask cluster --rounds N --seed S`.
 
 use cluster::relay::Link;
-use cluster::{Chance, Clients, Cluster, Plan, What, number};
+use cluster::{Clients, Cluster, ClusterConfig, Rng, Workload, env_number};
 
-/// What goes wrong in a round.
+/// A fault to inject.
 #[derive(Debug, Clone, Copy)]
-enum Trouble {
+enum Fault {
     KillLeader,
     KillFollower,
     KillAll,
@@ -14,56 +14,56 @@ enum Trouble {
     Isolate,
     Cut,
     OneWay,
-    Poor,
+    Lossy,
     Nothing,
 }
 
-const TROUBLE: [Trouble; 10] = [
-    Trouble::KillLeader,
-    Trouble::KillFollower,
-    Trouble::KillAll,
-    Trouble::Pause,
-    Trouble::Wipe,
-    Trouble::Isolate,
-    Trouble::Cut,
-    Trouble::OneWay,
-    Trouble::Poor,
-    Trouble::Nothing,
+const FAULTS: [Fault; 10] = [
+    Fault::KillLeader,
+    Fault::KillFollower,
+    Fault::KillAll,
+    Fault::Pause,
+    Fault::Wipe,
+    Fault::Isolate,
+    Fault::Cut,
+    Fault::OneWay,
+    Fault::Lossy,
+    Fault::Nothing,
 ];
 
-/// So much trouble comes over one cluster before another is made.
-const TROUBLES: u64 = 4;
+/// The number of faults per round. Each round starts a new cluster.
+const FAULTS_PER_ROUND: u64 = 4;
 
 #[test]
-fn promises_are_kept_whatever_goes_wrong() {
-    let rounds = number("CLUSTER_ROUNDS").unwrap_or(1);
-    let mut chance = Chance::seeded();
+fn history_is_consistent_under_random_faults() {
+    let rounds = env_number("CLUSTER_ROUNDS").unwrap_or(1);
+    let mut rng = Rng::seeded();
     for round in 0..rounds {
-        let servers = if chance.percent(25) { 5 } else { 3 };
+        let servers = if rng.percent(25) { 5 } else { 3 };
         println!("round {round}: {servers} servers");
-        go_through(&mut chance, servers);
+        run_round(&mut rng, servers);
     }
 }
 
-fn go_through(chance: &mut Chance, servers: usize) {
-    let mut cluster = Cluster::form(&Plan::servers(servers).clients(1).routed());
+fn run_round(rng: &mut Rng, servers: usize) {
+    let mut cluster = Cluster::form(&ClusterConfig::servers(servers).clients(1).with_relays());
     let all: Vec<usize> = (0..servers).collect();
     cluster.wait_for_voters(&all);
-    let clients = Clients::start(&cluster.addresses(), servers, What::ALL, chance);
-    for _ in 0..TROUBLES {
-        clients.wait_for_writes(chance.between(20, 150));
-        let trouble = TROUBLE[chance.place(TROUBLE.len())];
-        println!("  {trouble:?}");
+    let clients = Clients::start(&cluster.addresses(), servers, Workload::ALL, rng);
+    for _ in 0..FAULTS_PER_ROUND {
+        clients.wait_for_writes(rng.between(20, 150));
+        let fault = FAULTS[rng.index(FAULTS.len())];
+        println!("  {fault:?}");
         let before = clients.errors().len();
-        meet(&mut cluster, chance, &clients, trouble);
-        // Healthy again before the next.
+        inject(&mut cluster, rng, &clients, fault);
+        // Heal the cluster before the next fault.
         clients.avoid(None);
         if let Some(relays) = &cluster.relays {
             relays.heal();
         }
-        for at in 0..servers {
-            if !cluster.agents[at].runs() {
-                cluster.start(at);
+        for index in 0..servers {
+            if !cluster.agents[index].is_running() {
+                cluster.start(index);
             }
         }
         cluster.wait_until_writable();
@@ -73,73 +73,73 @@ fn go_through(chance: &mut Chance, servers: usize) {
             println!("    {error:?}");
         }
     }
-    let (restores, saves) = clients.bulk();
+    let (restores, saves) = clients.restores_and_saves();
     println!("  {restores} restores, {saves} snapshots, {} without an answer", clients.unknown());
-    clients.calm();
-    clients.judge(&cluster);
+    clients.stop_restores();
+    clients.verify(&cluster);
 }
 
-fn meet(cluster: &mut Cluster, chance: &mut Chance, clients: &Clients, trouble: Trouble) {
+fn inject(cluster: &mut Cluster, rng: &mut Rng, clients: &Clients, fault: Fault) {
     let leader = cluster.leader();
-    let any = chance.place(cluster.servers);
-    let follower = (leader + 1 + chance.place(cluster.servers - 1)) % cluster.servers;
+    let victim = rng.index(cluster.servers);
+    let follower = (leader + 1 + rng.index(cluster.servers - 1)) % cluster.servers;
     let relays = cluster.relays.as_ref().expect("a cluster with relays");
-    let further = chance.between(20, 100);
-    let goes_on = || {
+    let writes = rng.between(20, 100);
+    let wait_for_progress = || {
         clients.wait_for_write_after(clients.now());
-        clients.wait_for_writes(further);
+        clients.wait_for_writes(writes);
     };
-    match trouble {
-        Trouble::KillLeader => {
+    match fault {
+        Fault::KillLeader => {
             cluster.agents[leader].kill();
-            goes_on();
+            wait_for_progress();
         }
-        Trouble::KillFollower => {
+        Fault::KillFollower => {
             cluster.agents[follower].kill();
-            goes_on();
+            wait_for_progress();
         }
-        Trouble::KillAll => {
-            for at in 0..cluster.servers {
-                cluster.agents[at].kill();
+        Fault::KillAll => {
+            for index in 0..cluster.servers {
+                cluster.agents[index].kill();
             }
         }
-        Trouble::Pause => {
-            cluster.agents[any].pause();
-            clients.avoid(Some(any));
-            goes_on();
-            cluster.agents[any].resume();
+        Fault::Pause => {
+            cluster.agents[victim].pause();
+            clients.avoid(Some(victim));
+            wait_for_progress();
+            cluster.agents[victim].resume();
         }
-        Trouble::Wipe => {
+        Fault::Wipe => {
             cluster.agents[follower].kill();
             cluster.agents[follower].wipe();
-            goes_on();
+            wait_for_progress();
         }
-        Trouble::Isolate => {
-            relays.isolate(any, Link::STALLED);
-            clients.avoid(Some(any));
-            goes_on();
+        Fault::Isolate => {
+            relays.isolate(victim, Link::STALLED);
+            clients.avoid(Some(victim));
+            wait_for_progress();
         }
-        Trouble::Cut => {
-            relays.isolate(any, Link::CUT);
-            clients.avoid(Some(any));
-            goes_on();
+        Fault::Cut => {
+            relays.isolate(victim, Link::CUT);
+            clients.avoid(Some(victim));
+            wait_for_progress();
         }
-        Trouble::OneWay => {
-            let is_heard = chance.percent(50);
-            for other in (0..cluster.servers).filter(|at| *at != leader) {
-                if is_heard {
+        Fault::OneWay => {
+            let drop_inbound = rng.percent(50);
+            for other in (0..cluster.servers).filter(|index| *index != leader) {
+                if drop_inbound {
                     relays.set(other, leader, Link::STALLED);
                 } else {
                     relays.set(leader, other, Link::STALLED);
                 }
             }
             clients.avoid(Some(leader));
-            goes_on();
+            wait_for_progress();
         }
-        Trouble::Poor => {
-            relays.set_all(Link::POOR);
-            goes_on();
+        Fault::Lossy => {
+            relays.set_all(Link::LOSSY);
+            wait_for_progress();
         }
-        Trouble::Nothing => goes_on(),
+        Fault::Nothing => wait_for_progress(),
     }
 }

@@ -1,4 +1,5 @@
-//! A large pool in which little goes wrong: how long news take from one of many agents to the catalogs of all servers.
+//! The crowd scenario: measures how fast changes reach all catalogs in a large pool with few
+//! faults.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,106 +8,109 @@ use std::time::Duration;
 use agent::definition::{CheckDefinition, CheckKind, ServiceDefinition, Status};
 use agent::{Definitions, LocalError};
 use consensus::sim::Trace;
-use model::{Check, NodeServices, Pairs, Service, Text};
+use model::{Check, NodeServices, Service, Text, TextMap};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::{Instant, sleep};
 
-use super::life::read;
+use super::scenario::read;
 use super::{Agent, Machine};
 use crate::check::Violation;
 use crate::cluster::Cluster;
-use crate::life::{self, Failure, Plan};
 use crate::network::Network;
+use crate::scenario::{self, Failure, Plan};
 use crate::world::World;
 
 const SERVERS: usize = 3;
 
-/// The place of the first agent.
-const FIRST: usize = 10;
+/// The slot of the first agent.
+const FIRST_SLOT: usize = 10;
 
-/// Services of each agent; each has a check that waits to be told.
+/// Services per agent, each with a TTL check.
 const SERVICES: usize = 5;
 
-/// Checks that fail one after the other.
+/// Number of check failures to measure.
 const FAILURES: usize = 40;
 
-/// Agents that are cut off, have a check that fails meanwhile, and return.
-const RETURNS: usize = 4;
+/// Number of times that an agent is partitioned while one of its checks fails.
+const PARTITIONS: usize = 4;
 
-/// Within which all catalogs say that a check has failed: the agent tells it at once.
-const NEWS_MAX: Duration = Duration::from_secs(1);
+/// Bound for a check failure to reach all catalogs. The agent syncs it immediately.
+const PROPAGATION_MAX: Duration = Duration::from_secs(1);
 
-/// How long the catalogs may take after the return of an agent from a pool of that size: what could not be told is tried
-/// again after 15 s and a part of 15 s, which larger pools stretch, and before that a call may hang.
-fn return_max(agents: usize) -> Duration {
-    const HANGS: Duration = Duration::from_secs(12);
+/// Returns the bound for the catalogs to catch up after an agent's partition heals.
+///
+/// A call may hang first. The failed sync is then retried after 15 s plus up to 15 s of jitter,
+/// which larger pools scale up.
+fn catch_up_max(agents: usize) -> Duration {
+    const HANG_MAX: Duration = Duration::from_secs(12);
     const RETRY: Duration = Duration::from_secs(15);
-    RETRY + RETRY * if agents > 128 { 2 } else { 1 } + HANGS
+    RETRY + RETRY * if agents > 128 { 2 } else { 1 } + HANG_MAX
 }
 
-/// How much longer it may take where gossip has to find its way back first.
-const WAY_BACK_MAX: Duration = Duration::from_secs(30);
+/// Extra time allowed if gossip has to reconnect first.
+const RECONNECT_MAX: Duration = Duration::from_secs(30);
 
-/// How long agents are away: too short to be missed by gossip, and long enough.
-const ABSENCES: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(40)];
+/// Partition lengths: one too short for the failure detector, and one long enough.
+const PARTITION_LENGTHS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(40)];
 
-/// A service that an agent takes away while it is cut off.
-const FLEETING: &str = "fleeting";
+/// A service that an agent deregisters while it is partitioned.
+const TEMPORARY: &str = "fleeting";
 
-/// What was measured, all of it in simulated time.
+/// The measurements of a crowd run, in simulated time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Crowd {
-    /// Agents.
+pub struct CrowdReport {
+    /// Number of agents.
     pub agents: usize,
-    /// From the start of the first agent until all catalogs had all services of all.
+    /// Time from the first agent's start until all catalogs had all services.
     pub registered: Duration,
-    /// From a check's failure until all catalogs said so: the median, and the longest of all.
-    pub news: (Duration, Duration),
-    /// The same for an agent that was cut off, from its return: the longest of short absences, and of long ones.
-    pub returned: (Duration, Duration),
+    /// Time from a check's failure until all catalogs showed it: median and maximum.
+    pub propagation: (Duration, Duration),
+    /// Maximum time from healing until all catalogs caught up: after short and after long
+    /// partitions.
+    pub catch_up: (Duration, Duration),
     /// Simulated time from beginning to end.
     pub simulated: Duration,
-    /// The hash of all that was sent.
+    /// The hash of all events and gossip traffic.
     pub hash: u64,
 }
 
-impl fmt::Display for Crowd {
+impl fmt::Display for CrowdReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ms = |time: Duration| time.as_secs_f64() * 1e3;
         write!(
             f,
-            "crowd: {} agents with {SERVICES} services each, {SERVERS} servers: all catalogs have all after {:.1} s; a failed check reaches all of them after {:.0} ms (at most {:.0} ms), and of an agent that was away for {} s at most {:.1} s after its return, for {} s {:.1} s",
+            "crowd: {} agents with {SERVICES} services each, {SERVERS} servers: all registered after {:.1} s; a failed check reaches all catalogs after {:.0} ms (at most {:.0} ms); catching up after a partition of {} s takes at most {:.1} s, after one of {} s at most {:.1} s",
             self.agents,
             self.registered.as_secs_f64(),
-            ms(self.news.0),
-            ms(self.news.1),
-            ABSENCES[0].as_secs(),
-            self.returned.0.as_secs_f64(),
-            ABSENCES[1].as_secs(),
-            self.returned.1.as_secs_f64(),
+            ms(self.propagation.0),
+            ms(self.propagation.1),
+            PARTITION_LENGTHS[0].as_secs(),
+            self.catch_up.0.as_secs_f64(),
+            PARTITION_LENGTHS[1].as_secs(),
+            self.catch_up.1.as_secs_f64(),
         )
     }
 }
 
-/// Lives the life of a pool with this many agents.
+/// Runs the crowd scenario with this many agents.
 ///
 /// # Errors
-/// The first promise that was broken.
-pub fn crowd(plan: Plan, agents: usize) -> Result<Crowd, Box<Failure>> {
-    life::block_on(plan, async {
+/// Returns the first violated property.
+pub fn run_crowd(plan: Plan, agents: usize) -> Result<CrowdReport, Box<Failure>> {
+    scenario::block_on(plan, async {
         let trace = Trace::begin();
-        let outcome = Box::pin(live(plan, agents, trace.clone())).await;
+        let outcome = Box::pin(simulate(plan, agents, trace.clone())).await;
         (outcome, trace.hash().0)
     })
 }
 
-async fn live(plan: Plan, agents: usize, trace: Trace) -> Result<Crowd, Violation> {
-    let mut chance = ChaCha8Rng::seed_from_u64(plan.seed);
-    let begun = Instant::now();
-    let network = Network::new(chance.random(), trace.clone());
-    let world = World::new(network, trace, plan.is_told);
-    let seed = ChaCha8Rng::seed_from_u64(chance.random());
+async fn simulate(plan: Plan, agents: usize, trace: Trace) -> Result<CrowdReport, Violation> {
+    let mut rng = ChaCha8Rng::seed_from_u64(plan.seed);
+    let started_at = Instant::now();
+    let network = Network::new(rng.random(), trace.clone());
+    let world = World::new(network, trace, plan.prints_trace);
+    let seed = ChaCha8Rng::seed_from_u64(rng.random());
     let mut cluster = Cluster::new(SERVERS, seed, world.clone()).with_gossip();
     cluster.bootstrap().await;
     cluster.form().await?;
@@ -115,42 +119,45 @@ async fn live(plan: Plan, agents: usize, trace: Trace) -> Result<Crowd, Violatio
     let mut pool = Vec::new();
     for number in 0..agents {
         let machine = Machine {
-            place: FIRST + number,
+            slot: FIRST_SLOT + number,
             servers: SERVERS,
             has_gossip: true,
-            update_interval: super::script::LONG,
+            update_interval: super::script::LONG_INTERVAL,
             network: world.network.clone(),
             world: world.clone(),
         };
-        let agent = machine.start(definitions(), Pairs::new(), &mut chance).await?;
+        let agent = machine.start(definitions(), TextMap::new(), &mut rng).await?;
         pool.push((machine, agent));
-        sleep(Duration::from_millis(chance.random_range(1..30))).await;
+        sleep(Duration::from_millis(rng.random_range(1..30))).await;
     }
-    let mut measured =
-        Crowd { agents, registered: has_all(&world, &pool, started).await?, ..Crowd::default() };
-    let mut news = Vec::new();
+    let mut measured = CrowdReport {
+        agents,
+        registered: wait_until_registered(&world, &pool, started).await?,
+        ..CrowdReport::default()
+    };
+    let mut propagation = Vec::new();
     for _ in 0..FAILURES {
-        sleep(Duration::from_millis(chance.random_range(50..500))).await;
-        let of = chance.random_range(0..agents);
-        let check = check_id(chance.random_range(0..SERVICES));
-        news.push(tell(&world, &pool[of], &check, NEWS_MAX).await?);
+        sleep(Duration::from_millis(rng.random_range(50..500))).await;
+        let index = rng.random_range(0..agents);
+        let check = check_id(rng.random_range(0..SERVICES));
+        propagation.push(measure_propagation(&world, &pool[index], &check, PROPAGATION_MAX).await?);
     }
-    news.sort_unstable();
-    measured.news = (news[news.len() / 2], news[news.len() - 1]);
-    for round in 0..RETURNS {
-        let of = chance.random_range(0..agents);
-        let check = check_id(chance.random_range(0..SERVICES));
+    propagation.sort_unstable();
+    measured.propagation = (propagation[propagation.len() / 2], propagation[propagation.len() - 1]);
+    for round in 0..PARTITIONS {
+        let index = rng.random_range(0..agents);
+        let check = check_id(rng.random_range(0..SERVICES));
         let is_short = round % 2 == 0;
-        let length = ABSENCES[usize::from(!is_short)];
-        let back = be_away(&world, &pool, of, &check, length).await?;
-        let longest = if is_short { &mut measured.returned.0 } else { &mut measured.returned.1 };
-        *longest = back.max(*longest);
+        let length = PARTITION_LENGTHS[usize::from(!is_short)];
+        let elapsed = measure_catch_up(&world, &pool, index, &check, length).await?;
+        let longest = if is_short { &mut measured.catch_up.0 } else { &mut measured.catch_up.1 };
+        *longest = elapsed.max(*longest);
     }
     for (machine, agent) in pool {
         machine.kill(agent);
     }
     cluster.end().await;
-    measured.simulated = begun.elapsed();
+    measured.simulated = started_at.elapsed();
     measured.hash = world.network.pool_hash() ^ world.trace.hash().0;
     match world.with(|state| state.violation.take()) {
         Some(violation) => Err(violation),
@@ -180,18 +187,18 @@ fn check_id(service: usize) -> Text {
     Text::from(format!("service:service-{service}"))
 }
 
-/// Waits until every catalog has all services of all agents with their checks, and sees them alive.
-async fn has_all(
+/// Waits until every catalog has every agent's services and checks, including `serfHealth`.
+async fn wait_until_registered(
     world: &World,
     pool: &[(Machine, Agent)],
     started: Instant,
 ) -> Result<Duration, Violation> {
-    const PATIENCE: Duration = Duration::from_secs(120);
+    const TIMEOUT: Duration = Duration::from_secs(120);
     loop {
         let mut missing = 0;
-        for front in world.with(|state| state.fronts.clone()).values() {
+        for handle in world.with(|state| state.handles.clone()).values() {
             for (machine, _) in pool {
-                let is_there = match read(front, machine.name()).await {
+                let is_there = match read(handle, machine.name()).await {
                     Ok((Some(node), checks)) => {
                         node.services.len() == SERVICES && checks.len() == SERVICES + 1
                     }
@@ -203,33 +210,33 @@ async fn has_all(
         if missing == 0 {
             return Ok(started.elapsed());
         }
-        if started.elapsed() > PATIENCE {
-            let what = format!("{missing} nodes are not as they should be");
+        if started.elapsed() > TIMEOUT {
+            let what = format!("{missing} nodes are missing or incomplete");
             return Err(Violation::new("all agents are in all catalogs", what));
         }
         sleep(Duration::from_millis(100)).await;
     }
 }
 
-/// A check fails; how long it takes until all catalogs say so.
-async fn tell(
+/// Fails a check and measures the time until all catalogs show it.
+async fn measure_propagation(
     world: &World,
     (machine, agent): &(Machine, Agent),
     check: &Text,
     limit: Duration,
 ) -> Result<Duration, Violation> {
-    let begun = Instant::now();
-    say(agent, check);
+    let started_at = Instant::now();
+    fail_check(agent, check);
     let what = format!("a failed check of {}", machine.name());
-    until(&what, begun, limit, async || {
-        all(world, machine, |_, checks| is_critical(checks, check)).await
+    wait_until(&what, started_at, limit, async || {
+        in_all_catalogs(world, machine, |_, checks| is_critical(checks, check)).await
     })
     .await
 }
 
-fn say(agent: &Agent, check: &Text) {
+fn fail_check(agent: &Agent, check: &Text) {
     let (local, check) = (agent.local.clone(), check.clone());
-    // Whoever says so does not wait until the servers know.
+    // Do not wait for the sync to the servers.
     tokio::spawn(async move {
         let output = Text::from("out of order");
         local.update_ttl(check, Status::Critical, output).await
@@ -241,14 +248,14 @@ fn is_critical(checks: &[Arc<Check>], id: &Text) -> bool {
     found.is_some_and(|check| check.is_critical())
 }
 
-/// Whether this is true of what every catalog says of a node.
-async fn all(
+/// Whether a node satisfies the predicate in every server's catalog.
+async fn in_all_catalogs(
     world: &World,
     machine: &Machine,
     is_true: impl Fn(&NodeServices, &[Arc<Check>]) -> bool,
 ) -> bool {
-    for front in world.with(|state| state.fronts.clone()).values() {
-        match read(front, machine.name()).await {
+    for handle in world.with(|state| state.handles.clone()).values() {
+        match read(handle, machine.name()).await {
             Ok((Some(node), checks)) if is_true(&node, &checks) => {}
             Ok(_) | Err(_) => return false,
         }
@@ -256,8 +263,8 @@ async fn all(
     true
 }
 
-/// How long it takes until something is true, from `since`.
-async fn until(
+/// Waits until a condition holds, and returns the time elapsed from `since`.
+async fn wait_until(
     what: &str,
     since: Instant,
     limit: Duration,
@@ -269,69 +276,72 @@ async fn until(
         }
         if since.elapsed() > limit {
             return Err(Violation::new(
-                "the catalogs are told in time",
-                format!("{what} is not in all of them after {limit:?}"),
+                "changes reach the catalogs in time",
+                format!("{what} is not in all catalogs after {limit:?}"),
             ));
         }
         sleep(Duration::from_millis(1)).await;
     }
 }
 
-/// An agent hears nobody for a while, in which a check fails and a service goes; how long after its return it takes until
-/// all catalogs say so.
-async fn be_away(
+/// Partitions an agent, fails a check and deregisters a service there, and measures the time from
+/// healing until all catalogs show both changes.
+async fn measure_catch_up(
     world: &World,
     pool: &[(Machine, Agent)],
-    of: usize,
+    index: usize,
     check: &Text,
     length: Duration,
 ) -> Result<Duration, Violation> {
-    let (machine, agent) = &pool[of];
+    let (machine, agent) = &pool[index];
     let name = machine.name();
-    let offers = |node: &NodeServices| node.services.iter().any(|it| it.id == FLEETING);
-    let fleeting = ServiceDefinition {
+    let has_service = |node: &NodeServices| node.services.iter().any(|it| it.id == TEMPORARY);
+    let temporary = ServiceDefinition {
         service: Service {
-            id: Text::from(FLEETING),
-            name: Text::from(FLEETING),
+            id: Text::from(TEMPORARY),
+            name: Text::from(TEMPORARY),
             ..Service::default()
         },
         ..ServiceDefinition::default()
     };
     let refused =
-        |why: LocalError| Violation::new("an agent does what it is told", why.to_string());
-    let registered = agent.local.register_service(fleeting).await;
+        |why: LocalError| Violation::new("an agent accepts valid changes", why.to_string());
+    let registered = agent.local.register_service(temporary).await;
     registered.map_err(refused)?;
     let what = format!("a new service of {name}");
-    until(&what, Instant::now(), NEWS_MAX, async || {
-        all(world, machine, |node, _| offers(node)).await
+    wait_until(&what, Instant::now(), PROPAGATION_MAX, async || {
+        in_all_catalogs(world, machine, |node, _| has_service(node)).await
     })
     .await?;
 
-    let others = pool.iter().map(|(other, _)| other.place);
-    for other in (0..SERVERS).chain(others.filter(|other| *other != machine.place)) {
-        world.network.cut(machine.place, other);
-        world.network.cut(other, machine.place);
+    let others = pool.iter().map(|(other, _)| other.slot);
+    for other in (0..SERVERS).chain(others.filter(|other| *other != machine.slot)) {
+        world.network.cut(machine.slot, other);
+        world.network.cut(other, machine.slot);
     }
     sleep(length / 2).await;
     let local = agent.local.clone();
-    let deregister = async move { local.deregister_service(Text::from(FLEETING)).await };
-    // The first is tried in vain, and the other waits behind it.
-    if of.is_multiple_of(2) {
-        say(agent, check);
+    let deregister = async move { local.deregister_service(Text::from(TEMPORARY)).await };
+    // The sync of the first change fails, and the second queues behind it.
+    if index.is_multiple_of(2) {
+        fail_check(agent, check);
         tokio::spawn(deregister);
     } else {
         tokio::spawn(deregister);
-        say(agent, check);
+        fail_check(agent, check);
     }
     sleep(length / 2).await;
-    world.network.mend();
-    let mut limit = return_max(pool.len());
-    if length > ABSENCES[0] {
-        limit += WAY_BACK_MAX;
+    world.network.heal();
+    let mut limit = catch_up_max(pool.len());
+    if length > PARTITION_LENGTHS[0] {
+        limit += RECONNECT_MAX;
     }
-    let what = format!("what {name} told when it was cut off");
-    until(&what, Instant::now(), limit, async || {
-        all(world, machine, |node, checks| is_critical(checks, check) && !offers(node)).await
+    let what = format!("a change that {name} made while partitioned");
+    wait_until(&what, Instant::now(), limit, async || {
+        in_all_catalogs(world, machine, |node, checks| {
+            is_critical(checks, check) && !has_service(node)
+        })
+        .await
     })
     .await
 }
@@ -341,11 +351,11 @@ mod tests {
     use super::*;
 
     #[test]
-    #[allow(clippy::print_stdout, reason = "the figures are for people")]
-    fn news_of_many_agents_arrive_in_time() {
-        let plan = Plan { seed: 1, length: Duration::ZERO, is_told: false };
-        match crowd(plan, 20) {
-            Ok(crowd) => println!("{crowd}"),
+    #[allow(clippy::print_stdout, reason = "the test prints its measurements")]
+    fn changes_in_a_large_pool_propagate_in_time() {
+        let plan = Plan { seed: 1, length: Duration::ZERO, prints_trace: false };
+        match run_crowd(plan, 20) {
+            Ok(report) => println!("{report}"),
             Err(failure) => panic!("{failure}"),
         }
     }

@@ -1,127 +1,128 @@
-//! Client agents: what keeps their services and checks in the catalog, beside everything that goes wrong.
+//! Client agents that sync their services and checks to the catalog under faults.
 //!
-//! An [`Agent`] is a machine with a real keeper of services and checks (`agent::Local`) that reaches the servers over the
-//! simulated network, and in lives with gossip a real member of the pool.
-//! `truth.rs` is what the catalog has to come to, kept apart from the agent and as simply as can be; `script.rs` changes
-//! both; `strangers.rs` are those who write to the catalog behind the agents' backs; `life.rs` tells such a life from
-//! beginning to end, and `crowd.rs` how a large pool fares when all is well.
+//! An [`Agent`] has a real `agent::LocalState` that reaches the servers over the simulated network
+//! and, in runs with gossip, a real member of the pool. `oracle.rs` is a simple, independent model
+//! of the local state; `script.rs` changes both the agent and the model; `external.rs` writes to
+//! the catalog directly; `scenario.rs` drives a run; `crowd.rs` measures a large pool.
 
 mod crowd;
-mod life;
+mod external;
+mod oracle;
+mod scenario;
 mod script;
-mod strangers;
-mod truth;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent::{Definitions, Identity, Keeper, Local, LocalConfig, Role};
+use agent::{Definitions, Identity, LocalConfig, LocalState, LocalStateTask, Role};
 use gossip::Gossip;
-use model::{NodeServices, Pairs, Service, Text};
+use model::{NodeServices, Service, Text, TextMap};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use rpc::{Cluster, Distant, ServerAddress, Servers};
+use rpc::{Cluster, RemoteBackend, ServerAddress, ServerList};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-pub use crowd::{Crowd, crowd};
-pub use life::{AgentsReport, run_agents};
+pub use crowd::{CrowdReport, run_crowd};
+pub use scenario::{AgentsReport, run_agents};
 
 use crate::check::Violation;
 use crate::check::catalog::{self, Expected};
 use crate::network::{Network, address, pool_address};
 use crate::world::World;
-use truth::{EXPIRED, Truth};
+use oracle::{EXPIRED, Oracle};
 
-/// Which pool it is to gossip; the servers' lives say the same.
+/// The gossip pool's label, which must match the servers'.
 const POOL: &str = "lan:dc1";
 
-/// How often an agent that knows nobody tries to join.
+/// Interval between join attempts of an agent that knows no other member.
 const JOIN_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The machine of a client agent, whether or not the agent runs.
 pub(crate) struct Machine {
-    pub(crate) place: usize,
-    /// How many servers there are; they have the first places.
+    pub(crate) slot: usize,
+    /// Number of servers. They have the lowest slots.
     pub(crate) servers: usize,
     pub(crate) has_gossip: bool,
-    /// How long new outputs may wait.
+    /// How long the sync of a changed check output may be deferred.
     pub(crate) update_interval: Duration,
     pub(crate) network: Network,
     pub(crate) world: World,
 }
 
-/// An agent that runs.
+/// A running agent.
 pub(crate) struct Agent {
-    pub(crate) local: Local,
-    /// The servers, as it reaches them.
+    pub(crate) local: LocalState,
+    /// The agent's RPC handle to the servers.
     pub(crate) cluster: Cluster,
     gossip: Option<Gossip>,
-    /// All that it does; what is dropped is never heard of again.
+    /// The agent's tasks. Dropping the set aborts them.
     tasks: JoinSet<()>,
 }
 
 impl Machine {
     pub(crate) fn name(&self) -> Text {
-        Text::from(format!("agent-{}", self.place))
+        Text::from(format!("agent-{}", self.slot))
     }
 
     fn ip(&self) -> IpAddr {
-        pool_address(self.place).ip()
+        pool_address(self.slot).ip()
     }
 
-    fn tagged_addresses(&self) -> Pairs {
+    fn tagged_addresses(&self) -> TextMap {
         let ip = Text::from(self.ip().to_string());
         ["lan", "wan"].map(|kind| (Text::from(kind), ip.clone())).into()
     }
 
-    /// Starts its agent.
+    /// Starts the machine's agent.
     pub(crate) async fn start(
         &self,
         definitions: Definitions,
-        meta: Pairs,
-        chance: &mut ChaCha8Rng,
+        meta: TextMap,
+        rng: &mut ChaCha8Rng,
     ) -> Result<Agent, Violation> {
-        let broken = |why: String| Violation::new("an agent can start", why);
+        let violation = |why: String| Violation::new("an agent can start", why);
         let mut tasks = JoinSet::new();
-        let servers = Distant::new(self.network.calls(self.place), Servers::new(chance.random()));
+        let servers =
+            RemoteBackend::new(self.network.calls(self.slot), ServerList::new(rng.random()));
         let config = LocalConfig {
             node: self.name(),
             address: Text::from(self.ip().to_string()),
             tagged_addresses: self.tagged_addresses(),
             node_meta: meta,
             check_update_interval: self.update_interval,
-            seed: chance.random(),
+            seed: rng.random(),
             ..LocalConfig::default()
         };
-        let (local, keeper) = Local::new(config);
+        let (local, task) = LocalState::new(config);
         let gossip = if self.has_gossip {
-            let gossip = self.gossip(chance).await.map_err(broken)?;
-            self.follow(&gossip, &servers, &local, &mut tasks, chance);
+            let gossip = self.gossip(rng).await.map_err(violation)?;
+            self.spawn_gossip_tasks(&gossip, &servers, &local, &mut tasks, rng);
             Some(gossip)
         } else {
-            let known = (0..self.servers).filter_map(|place| {
+            let known = (0..self.servers).filter_map(|slot| {
                 Some(ServerAddress {
-                    address: address(place).parse().ok()?,
-                    node: format!("server-{place}"),
+                    address: address(slot).parse().ok()?,
+                    node: format!("server-{slot}"),
                     datacenter: "dc1".to_owned(),
                 })
             });
             servers.servers().set(known.collect());
             None
         };
-        let started = self.keep(keeper, &servers, gossip.clone(), definitions, &mut tasks);
+        let started =
+            self.spawn_local_state(task, &servers, gossip.clone(), definitions, &mut tasks);
         match started.await {
             Ok(Ok(())) => Ok(Agent { local, cluster: Cluster::new(servers), gossip, tasks }),
-            Ok(Err(why)) => Err(broken(why.to_string())),
-            Err(_) => Err(broken("its keeper ended".to_owned())),
+            Ok(Err(why)) => Err(violation(why.to_string())),
+            Err(_) => Err(violation("its local state task ended".to_owned())),
         }
     }
 
-    /// Who its agent is.
+    /// Returns the agent's identity.
     pub(crate) fn identity(&self) -> Identity {
         Identity {
             node: String::from_utf8_lossy(&self.name()).into_owned(),
@@ -137,25 +138,26 @@ impl Machine {
         }
     }
 
-    async fn gossip(&self, chance: &mut ChaCha8Rng) -> Result<Gossip, String> {
+    async fn gossip(&self, rng: &mut ChaCha8Rng) -> Result<Gossip, String> {
         let identity = self.identity();
         let config = gossip::Config {
             tags: identity.member(&agent::Settings::default()).tags,
-            seed: chance.random(),
-            ..gossip::Config::new(identity.node, pool_address(self.place), POOL)
+            seed: rng.random(),
+            ..gossip::Config::new(identity.node, pool_address(self.slot), POOL)
         };
-        let gossip = Gossip::start(config, self.network.pool_end(self.place)).await;
+        let gossip = Gossip::start(config, self.network.pool_endpoint(self.slot)).await;
         gossip.map_err(|error| error.to_string())
     }
 
-    /// What hangs on gossip: joining, knowing the servers, hoping for them, and telling where this node is.
-    fn follow(
+    /// Spawns the tasks that depend on gossip: joining, server tracking, rebalancing and coordinate
+    /// updates.
+    fn spawn_gossip_tasks(
         &self,
         gossip: &Gossip,
-        servers: &Distant,
-        local: &Local,
+        servers: &RemoteBackend,
+        local: &LocalState,
         tasks: &mut JoinSet<()>,
-        chance: &mut ChaCha8Rng,
+        rng: &mut ChaCha8Rng,
     ) {
         let others: Vec<_> = (0..self.servers).map(pool_address).collect();
         let joining = gossip.clone();
@@ -168,26 +170,26 @@ impl Machine {
             }
         });
         let datacenter = || "dc1".to_owned();
-        let following = agent::servers::follow(gossip.clone(), datacenter(), servers.clone());
+        let following = agent::servers::track(gossip.clone(), datacenter(), servers.clone());
         tasks.spawn(following);
-        let hopeful = local.clone();
-        let changed = move || hopeful.servers_changed();
+        let notified = local.clone();
+        let changed = move || notified.servers_changed();
         tasks.spawn(agent::servers::watch(gossip.clone(), datacenter(), changed));
         let (members, servers) = (gossip.clone(), servers.clone());
         let cluster = Cluster::new(servers.clone());
         tasks.spawn(async move { servers.rebalance(|| members.members_count()).await });
-        tasks.spawn(agent::coordinates::tell(
+        tasks.spawn(agent::coordinates::send_updates(
             cluster,
             gossip.clone(),
             Text::default(),
-            chance.random(),
+            rng.random(),
         ));
     }
 
-    fn keep(
+    fn spawn_local_state(
         &self,
-        keeper: Keeper,
-        servers: &Distant,
+        task: LocalStateTask,
+        servers: &RemoteBackend,
         gossip: Option<Gossip>,
         definitions: Definitions,
         tasks: &mut JoinSet<()>,
@@ -195,17 +197,18 @@ impl Machine {
         let (started, has_started) = oneshot::channel();
         let cluster = Cluster::new(servers.clone());
         let members = move || gossip.as_ref().map_or(1, Gossip::members_count);
-        tasks.spawn(keeper.run(cluster, definitions, members, started));
+        tasks.spawn(task.run(cluster, definitions, members, started));
         has_started
     }
 
-    /// The process of its agent is gone, and says nothing about it.
+    /// Kills the agent, without a leave message.
     pub(crate) fn kill(&self, agent: Agent) {
-        self.network.disconnect(self.place);
+        self.network.disconnect(self.slot);
         drop(agent);
     }
 
-    /// Its agent leaves as it should: what would bring it back into the catalog ends first.
+    /// Makes the agent leave gracefully. Anti-entropy stops first, so that it cannot register the
+    /// node again.
     pub(crate) async fn leave(&self, agent: Agent) {
         let Agent { gossip, tasks, .. } = agent;
         drop(tasks);
@@ -213,48 +216,54 @@ impl Machine {
             gossip.leave().await;
             gossip.shutdown().await;
         }
-        self.network.disconnect(self.place);
+        self.network.disconnect(self.slot);
     }
 
-    /// What the catalog has to say of its node; `local` knows what only the agent itself can know.
-    pub(crate) fn expected(&self, truth: &Truth, local: &Local) -> Expected {
+    /// Returns the expected catalog entry of the node. `local` supplies what the oracle cannot
+    /// predict.
+    pub(crate) fn expected(&self, oracle: &Oracle, local: &LocalState) -> Expected {
         let (services, checks) = (local.services(), local.checks());
-        let offers = truth.services.iter().map(|(id, offer)| {
-            let mut service = offer.service.clone();
-            // Its tags are whatever somebody has made of them in the catalog.
+        let service_entries = oracle.services.iter().map(|(id, entry)| {
+            let mut service = entry.service.clone();
+            // With tag override, the agent adopts the tags from the catalog.
             if service.enable_tag_override
-                && let Some(here) = services.get(id)
+                && let Some(actual) = services.get(id)
             {
-                service.tags = here.tags.clone();
+                service.tags = actual.tags.clone();
             }
             (id.clone(), service)
         });
-        let words = truth.checks.iter().map(|(id, word)| {
-            let mut check = word.check.clone();
+        let check_entries = oracle.checks.iter().map(|(id, entry)| {
+            let mut check = entry.check.clone();
             check.node = self.name();
             if check.output == EXPIRED
-                && let Some(here) = checks.get(id)
-                && here.output.starts_with(EXPIRED.as_bytes())
+                && let Some(actual) = checks.get(id)
+                && actual.output.starts_with(EXPIRED.as_bytes())
             {
-                check.output = here.output.clone();
+                check.output = actual.output.clone();
             }
             (id.clone(), check)
         });
         Expected {
             address: Text::from(self.ip().to_string()),
             tagged_addresses: Some(self.tagged_addresses()),
-            meta: truth.meta.clone(),
-            services: offers.collect::<BTreeMap<Text, Service>>(),
-            checks: words.collect(),
-            outputs_count: self.update_interval < script::LONG,
-            is_watched: self.has_gossip,
+            meta: oracle.meta.clone(),
+            services: service_entries.collect::<BTreeMap<Text, Service>>(),
+            checks: check_entries.collect(),
+            compares_outputs: self.update_interval < script::LONG_INTERVAL,
+            has_serf_health: self.has_gossip,
         }
     }
 
-    /// Whether the agent itself knows what is true.
-    pub(crate) fn is_aware(&self, expected: &Expected, local: &Local) -> Result<(), Violation> {
-        let expected = Expected { outputs_count: true, is_watched: false, ..expected.clone() };
-        let itself = NodeServices {
+    /// Checks that the agent's local state matches the expectation.
+    pub(crate) fn check_local_state(
+        &self,
+        expected: &Expected,
+        local: &LocalState,
+    ) -> Result<(), Violation> {
+        let expected =
+            Expected { compares_outputs: true, has_serf_health: false, ..expected.clone() };
+        let actual = NodeServices {
             node: Arc::new(model::Node {
                 address: expected.address.clone(),
                 tagged_addresses: expected.tagged_addresses.clone(),
@@ -264,10 +273,10 @@ impl Machine {
             services: local.services().into_values().collect(),
         };
         let checks: Vec<_> = local.checks().into_values().collect();
-        match catalog::difference(Some(&expected), Some(&itself), &checks) {
+        match catalog::difference(Some(&expected), Some(&actual), &checks) {
             None => Ok(()),
             Some(what) => Err(Violation::new(
-                "an agent knows what it was told",
+                "an agent's local state matches the oracle",
                 format!("{}: {what}", self.name()),
             )),
         }

@@ -1,33 +1,35 @@
-//! A machine on which snapshot agents run: the consul agent there with its face, and the way to it from a process.
+//! A snapshot agent's machine: the local Consul agent with its HTTP API, and the loopback transport
+//! to it.
 //!
-//! Between the two lies everything but sockets: the real client, the real `/v1` of the real agent, which reaches the servers
-//! over the simulated network.
+//! Only the sockets are left out. The real client calls the real `/v1` handlers, which reach the
+//! servers over the simulated network.
 
 use std::fmt;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use agent::{
-    Events, FiguresSnapshot, Journal, Member, Neighbours, Parts, Sections, Settings, Tokens, Wish,
+    AclResolver, ControlRequest, EventBuffer, LogBuffer, Member, Membership, MetricsSnapshot,
+    Parts, Sections, Settings,
 };
-use api::http::{Reaction, ResponseBody, Service};
+use api::http::{ResponseBody, Service, ServiceResponse};
 use bytes::Bytes;
 use client::{Body, Pieces, Request, Response, Transport};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use http::{HeaderName, HeaderValue};
-use model::Pairs;
+use model::TextMap;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::{mpsc, oneshot};
 
 use super::process::Process;
-use super::witness::Witness;
+use super::recorder::Recorder;
 use crate::agents::{Agent, Machine};
 use crate::check::Violation;
-use crate::world::Death;
+use crate::world::ExitSignal;
 
-/// A machine and what runs there.
+/// A machine and its Consul agent.
 pub(super) struct Host {
     pub(super) machine: Machine,
     running: Mutex<Option<Running>>,
@@ -35,14 +37,14 @@ pub(super) struct Host {
 
 struct Running {
     agent: Agent,
-    face: Face,
+    endpoint: HttpApi,
 }
 
-/// The face of an agent that runs.
+/// The HTTP API of a running agent.
 #[derive(Clone)]
-struct Face {
+struct HttpApi {
     api: Arc<api::Api>,
-    death: Arc<Death>,
+    exit: Arc<ExitSignal>,
 }
 
 impl Host {
@@ -50,54 +52,56 @@ impl Host {
         Self { machine, running: Mutex::default() }
     }
 
-    fn running<T>(&self, look: impl FnOnce(&mut Option<Running>) -> T) -> T {
-        look(&mut self.running.lock().unwrap_or_else(PoisonError::into_inner))
+    fn running<T>(&self, access: impl FnOnce(&mut Option<Running>) -> T) -> T {
+        access(&mut self.running.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Starts the consul agent, which has forgotten what was registered there.
-    pub(super) async fn start(&self, chance: &mut ChaCha8Rng) -> Result<(), Violation> {
+    /// Starts the Consul agent, with no registrations.
+    pub(super) async fn start(&self, rng: &mut ChaCha8Rng) -> Result<(), Violation> {
         let definitions = agent::Definitions::default();
-        let started = self.machine.start(definitions, Pairs::new(), chance);
+        let started = self.machine.start(definitions, TextMap::new(), rng);
         let agent = started.await?;
         let identity = self.machine.identity();
         let settings = Settings::default();
-        let (wishes, wished) = mpsc::channel::<Wish>(1);
-        drop(wished);
+        let (control, requests) = mpsc::channel::<ControlRequest>(1);
+        drop(requests);
         let parts = Parts {
-            neighbours: Box::new(Alone(identity.member(&settings))),
-            journal: Journal::default(),
-            wishes,
+            membership: Box::new(SingleMember(identity.member(&settings))),
+            log_buffer: LogBuffer::default(),
+            control,
             stats: Box::new(Sections::new),
-            figures: Box::new(FiguresSnapshot::default),
+            metrics: Box::new(MetricsSnapshot::default),
             local: agent.local.clone(),
-            tokens: Tokens::unjudged(),
-            events: Events::default(),
+            acl: AclResolver::unenforced(),
+            events: EventBuffer::default(),
         };
-        let config = api::Config { seed: chance.random(), ..api::Config::default() };
+        let config = api::Config { seed: rng.random(), ..api::Config::default() };
         let this = agent::Agent::new(identity, settings, parts);
-        let face =
-            Face { api: api::service(agent.cluster.clone(), this, config), death: Arc::default() };
-        self.running(|running| *running = Some(Running { agent, face }));
+        let endpoint = HttpApi {
+            api: api::service(agent.cluster.clone(), this, config),
+            exit: Arc::default(),
+        };
+        self.running(|running| *running = Some(Running { agent, endpoint }));
         Ok(())
     }
 
-    /// The consul agent is killed.
+    /// Kills the Consul agent.
     pub(super) fn kill(&self) {
-        if let Some(Running { agent, face }) = self.running(Option::take) {
-            face.death.strike();
+        if let Some(Running { agent, endpoint }) = self.running(Option::take) {
+            endpoint.exit.fire();
             self.machine.kill(agent);
         }
     }
 
-    fn face(&self) -> Option<Face> {
-        self.running(|running| running.as_ref().map(|running| running.face.clone()))
+    fn endpoint(&self) -> Option<HttpApi> {
+        self.running(|running| running.as_ref().map(|running| running.endpoint.clone()))
     }
 }
 
-/// What the snapshot agent has no use for.
-struct Alone(Member);
+/// A membership stub. The snapshot agent does not use the member list.
+struct SingleMember(Member);
 
-impl Neighbours for Alone {
+impl Membership for SingleMember {
     fn members(&self) -> Vec<Member> {
         vec![self.0.clone()]
     }
@@ -115,12 +119,12 @@ impl Neighbours for Alone {
     }
 }
 
-/// The way from a process to the consul agent of its machine.
+/// The transport from a process to its machine's Consul agent.
 pub(super) struct Loopback {
     pub(super) host: Arc<Host>,
     pub(super) process: Process,
-    /// Who notes what is of interest, if that is wanted.
-    pub(super) witness: Option<Witness>,
+    /// Records the relevant calls, if set.
+    pub(super) recorder: Option<Recorder>,
 }
 
 impl fmt::Debug for Loopback {
@@ -131,50 +135,50 @@ impl fmt::Debug for Loopback {
 
 impl Transport for Loopback {
     fn send(&self, request: Request) -> BoxFuture<'_, io::Result<Response>> {
-        self.carry(request).boxed()
+        self.round_trip(request).boxed()
     }
 }
 
 impl Loopback {
-    async fn carry(&self, request: Request) -> io::Result<Response> {
-        self.process.awake().await;
-        let face = self.host.face().ok_or_else(|| {
+    async fn round_trip(&self, request: Request) -> io::Result<Response> {
+        self.process.wait_until_resumed().await;
+        let endpoint = self.host.endpoint().ok_or_else(|| {
             io::Error::other("dial tcp 127.0.0.1:8500: connect: connection refused")
         })?;
         let (head, body) = request.into_parts();
-        let body = whole(body).await?;
+        let body = read_body(body).await?;
         let target = head.uri.path_and_query();
         let target = target.map_or("/", http::uri::PathAndQuery::as_str);
         let mut headers = Vec::new();
         for (name, value) in &head.headers {
             headers.push((name.as_str(), value.to_str().map_err(io::Error::other)?));
         }
-        let asked = api::http::Request::new(&head.method, target, &headers, body)
-            .ok_or_else(|| io::Error::other("a client can't send this"))?;
-        let witness = self.witness.as_ref();
-        let call = witness.map(|witness| {
-            let call = witness.called(&self.process, &head.method, target);
-            (witness, call)
+        let request = api::http::Request::new(&head.method, target, &headers, body)
+            .ok_or_else(|| io::Error::other("invalid request"))?;
+        let recorder = self.recorder.as_ref();
+        let call = recorder.map(|recorder| {
+            let call = recorder.called(&self.process, &head.method, target);
+            (recorder, call)
         });
-        let broken = || io::Error::other("EOF");
+        let violation = || io::Error::other("EOF");
         let answer = async {
-            match face.api.call(asked) {
-                Reaction::Now(answer) => Ok(answer),
-                Reaction::Park(answer) => Ok(answer.await),
-                Reaction::Later(answer) => {
-                    // It is carried through, whether or not the caller is still there.
-                    let (tell, told) = oneshot::channel();
-                    tokio::spawn(async move { tell.send(answer.await) });
-                    told.await.map_err(|_| broken())
+            match endpoint.api.call(request) {
+                ServiceResponse::Ready(answer) => Ok(answer),
+                ServiceResponse::LongPoll(answer) => Ok(answer.await),
+                ServiceResponse::Deferred(answer) => {
+                    // The request completes even if the caller is gone.
+                    let (sender, receiver) = oneshot::channel();
+                    tokio::spawn(async move { sender.send(answer.await) });
+                    receiver.await.map_err(|_| violation())
                 }
             }
         };
         let answer = tokio::select! {
             biased;
-            () = face.death.come() => Err(broken()),
+            () = endpoint.exit.wait() => Err(violation()),
             answer = answer => answer,
         }?;
-        self.process.awake().await;
+        self.process.wait_until_resumed().await;
         let status = answer.status;
         let mut fields = http::HeaderMap::new();
         for (name, value) in answer.headers() {
@@ -184,23 +188,23 @@ impl Loopback {
         }
         let body = match answer.body {
             ResponseBody::Full(body) => {
-                if let Some((witness, call)) = call {
-                    witness.answered(&self.process, call, status, &body);
+                if let Some((recorder, call)) = call {
+                    recorder.answered(&self.process, call, status, &body);
                 }
                 Pieces::new(futures::stream::iter([Ok(body)]))
             }
-            ResponseBody::Stream(pieces) => {
-                let pieces = pieces.map_err(io::Error::other);
-                let state = (pieces, face.death, self.process.clone());
+            ResponseBody::Stream(chunks) => {
+                let chunks = chunks.map_err(io::Error::other);
+                let state = (chunks, endpoint.exit, self.process.clone());
                 Pieces::new(futures::stream::unfold(state, |state| async {
-                    let (mut pieces, death, process) = state;
-                    let piece = tokio::select! {
+                    let (mut chunks, exit, process) = state;
+                    let chunk = tokio::select! {
                         biased;
-                        () = death.come() => Some(Err(io::Error::other("unexpected EOF"))),
-                        piece = pieces.next() => piece,
+                        () = exit.wait() => Some(Err(io::Error::other("unexpected EOF"))),
+                        chunk = chunks.next() => chunk,
                     };
-                    process.awake().await;
-                    piece.map(|piece| (piece, (pieces, death, process)))
+                    process.wait_until_resumed().await;
+                    chunk.map(|chunk| (chunk, (chunks, exit, process)))
                 }))
             }
         };
@@ -211,14 +215,14 @@ impl Loopback {
     }
 }
 
-/// All of a body: what simulated clients send is short.
-async fn whole(body: Body) -> io::Result<Bytes> {
+/// Reads a whole request body. Simulated clients send only small ones.
+async fn read_body(body: Body) -> io::Result<Bytes> {
     match body {
         Body::Whole(bytes) => Ok(bytes),
-        Body::Pieces(mut pieces) => {
+        Body::Pieces(mut chunks) => {
             let mut all = Vec::new();
-            while let Some(piece) = pieces.try_next().await? {
-                all.extend_from_slice(&piece);
+            while let Some(chunk) = chunks.try_next().await? {
+                all.extend_from_slice(&chunk);
             }
             Ok(all.into())
         }

@@ -1,26 +1,29 @@
-//! Lives with snapshot agents: three machines, each with a consul agent and a snapshot agent that saves to the same stores.
+//! The backup scenario: three machines, each with a Consul agent and a snapshot agent, share the
+//! same stores.
 //!
-//! All of it is real but sockets, disks and stores: the snapshot agent (`backup::agent`) goes with the real client and its
-//! lock over `/v1` of the real agent on its machine, which reaches real servers over the simulated network.
-//! `machine.rs` is that machine, `process.rs` what can happen to a process there, `depot.rs` a store; `post.rs` runs a
-//! snapshot agent and does it harm, `trouble.rs` what goes wrong around it.
-//! `witness.rs` notes what was asked and answered, of which [`check_backups`](crate::check::check_backups) says what must
-//! be true; `life.rs` tells such a life from beginning to end.
+//! Only sockets, disks and stores are simulated. The snapshot agent (`backup::agent`) uses the real
+//! client and lock against the real `/v1` API of its local agent, which reaches real servers over
+//! the simulated network.
+//!
+//! `machine.rs`, `process.rs` and `store.rs` simulate a machine, a process and a store.
+//! `supervisor.rs` runs a snapshot agent and injects process faults; `faults.rs` injects faults
+//! around it. `recorder.rs` writes the history for [`check_backups`](crate::check::check_backups),
+//! and `scenario.rs` drives a run.
 
 mod content;
-mod depot;
-mod life;
+mod faults;
+mod logs;
 mod machine;
-mod post;
 mod process;
-mod trouble;
-mod witness;
-mod words;
+mod recorder;
+mod scenario;
+mod store;
+mod supervisor;
 
-pub use life::{BackupsReport, run_backups};
+pub use scenario::{BackupsReport, run_backups};
 
 /// The key that snapshot agents lock.
 const LOCK_KEY: &str = "consul-snapshot/lock";
 
-/// What stands before the number of a written key.
-const WRITTEN: &str = "written/";
+/// The prefix of the workload's numbered keys.
+const KEY_PREFIX: &str = "written/";

@@ -1,15 +1,15 @@
-//! A process of the operating system, as far as the simulation needs one: it can be stopped, go on, and be killed.
+//! A simulated operating system process that can be suspended, resumed and killed.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use super::words;
+use super::logs;
 
-/// Clones are the same process.
+/// A handle to a process. Clones refer to the same process.
 #[derive(Clone, Debug)]
 pub(crate) struct Process {
-    /// Which; no two have the same.
+    /// The unique process number.
     pub(crate) number: u32,
     /// The machine that it runs on.
     pub(crate) machine: usize,
@@ -18,9 +18,9 @@ pub(crate) struct Process {
 
 #[derive(Debug, Default)]
 struct State {
-    is_stopped: bool,
+    is_suspended: bool,
     is_dead: bool,
-    /// Who waits until it goes on, in that order.
+    /// The tasks to wake on resume, in order.
     waiting: Vec<Waker>,
 }
 
@@ -33,27 +33,27 @@ impl Process {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// It does nothing until [`Self::go_on`].
-    pub(crate) fn stop(&self) {
-        self.state().is_stopped = true;
+    /// Suspends the process until [`Self::resume`].
+    pub(crate) fn suspend(&self) {
+        self.state().is_suspended = true;
     }
 
-    pub(crate) fn go_on(&self) {
+    pub(crate) fn resume(&self) {
         let waiting = {
             let mut state = self.state();
-            state.is_stopped = false;
+            state.is_suspended = false;
             std::mem::take(&mut state.waiting)
         };
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// It never does anything again.
+    /// Stops the process permanently.
     pub(crate) fn kill(&self) {
         self.state().is_dead = true;
     }
 
-    /// Returns when it does something; never, if it is dead.
-    pub(crate) async fn awake(&self) {
+    /// Waits until the process is not suspended. Never returns after it was killed.
+    pub(crate) async fn wait_until_resumed(&self) {
         std::future::poll_fn(|context| self.poll_awake(context)).await;
     }
 
@@ -62,20 +62,20 @@ impl Process {
         if state.is_dead {
             return Poll::Pending;
         }
-        if state.is_stopped {
+        if state.is_suspended {
             state.waiting.push(context.waker().clone());
             return Poll::Pending;
         }
         Poll::Ready(())
     }
 
-    /// Its work, which stands still when it does.
+    /// Wraps a future so that it makes progress only while the process runs.
     pub(crate) fn run<F: Future>(&self, work: F) -> Running<F> {
         Running { process: self.clone(), work: Box::pin(work) }
     }
 }
 
-/// What a process does.
+/// A future that runs inside a process.
 pub(crate) struct Running<F> {
     process: Process,
     work: Pin<Box<F>>,
@@ -89,6 +89,6 @@ impl<F: Future> Future for Running<F> {
             return Poll::Pending;
         }
         let number = self.process.number;
-        words::speak(number, || self.work.as_mut().poll(context))
+        logs::with_process(number, || self.work.as_mut().poll(context))
     }
 }

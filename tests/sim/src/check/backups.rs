@@ -1,11 +1,12 @@
-//! What must be true of snapshot agents, whatever went wrong meanwhile.
+//! The properties of snapshot agents that must hold under any fault.
 //!
-//! All that counts is what was seen from outside: what processes asked their agents and the stores, and what they were
-//! told. A snapshot is one name; it may lie in several stores.
+//! The checker uses only external observations: calls to Consul and to the stores, and their
+//! results. A name identifies a snapshot, which may be in several stores.
 //!
-//! The one race that is allowed: between the answer that says that the lock is still held and the moment in which a
-//! snapshot gets its name, the process may stand still, or the store take its time, and another may have begun to save.
-//! Then there are two in one interval; so [`spaced`] asks only of snapshots that could be known of.
+//! One race is allowed. Between confirming the lock and publishing, a process may be suspended or
+//! the store may be slow, while another process starts to save. One interval then has two
+//! snapshots, so [`one_per_interval`] considers only snapshots that a process could have known
+//! about.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,50 +15,51 @@ use backup::{Name, Retention};
 
 use super::Violation;
 use crate::history::Moment;
-use crate::history::backups::{BackupHistory, Event, Process, Span, Store, What};
+use crate::history::backups::{BackupHistory, Event, EventKind, Process, Span, Store};
 
-/// How long it takes at most, when servers and stores are well, until somebody has the lock whose holder has gone:
-/// its session ends after twice its TTL at most (30 s), the lock-delay is 15 s, who waits tries again every 5 s, and
-/// each of those is a call that may have to wait for an election.
+/// Bound for a lock failover with healthy servers and stores.
+///
+/// The session expires after at most twice its TTL (30 s), the lock-delay is 15 s, and contenders
+/// retry every 5 s. Each of these calls may have to wait for an election.
 const FAILOVER: Duration = Duration::from_secs(75);
 
-/// How long it takes at most, when all is well, from the start of a snapshot until it has its name.
+/// Bound from the start of a snapshot to its publication, without faults.
 const SAVE: Duration = Duration::from_secs(5);
 
-/// What is lost at most through pauses that failures before have lengthened, beside an interval.
-const RETRIES: Duration = Duration::from_secs(70);
+/// Bound for the backoff left over from earlier failures, in addition to one interval.
+const BACKOFF_MAX: Duration = Duration::from_secs(70);
 
-/// By how much the start of a snapshot may be seen later than its agent counts.
-const BLUR: Duration = Duration::from_secs(1);
+/// How much later than the agent's own timer the start of a snapshot may be recorded.
+const TOLERANCE: Duration = Duration::from_secs(1);
 
-/// A snapshot that got its name somewhere.
+/// A snapshot that was published in at least one store.
 #[derive(Debug, Clone)]
 struct Snapshot {
     process: Process,
     name: Name,
-    /// When the servers were asked for it.
+    /// When it was requested from the servers.
     start: Moment,
-    /// Where, and from when on it was there.
+    /// When it became visible in each store.
     stores: BTreeMap<Store, Moment>,
-    /// Whether its process knows that it is there.
+    /// Whether a store acknowledged the publication to the process.
     is_known: bool,
 }
 
-/// The first promise that was broken, if any; else how long it took until there was a new snapshot when nothing went
-/// wrong any more.
+/// Checks a backup history. Returns the time from the last fault until every store had a new
+/// snapshot.
 ///
 /// # Errors
-/// That promise.
+/// Returns the first violated property.
 pub fn check_backups(history: &BackupHistory) -> Result<Duration, Violation> {
     published_with_the_lock(history)?;
     let snapshots = snapshots(history)?;
     restorable(history)?;
-    complete(history, &snapshots)?;
-    rotated(history, &snapshots)?;
-    spaced(history, &snapshots)?;
+    contains_acknowledged_writes(history, &snapshots)?;
+    rotation_keeps_newest(history, &snapshots)?;
+    one_per_interval(history, &snapshots)?;
     none_missed(history, &snapshots)?;
-    given_up(history)?;
-    go_on(history, &snapshots)
+    gives_up_only_after_failures(history)?;
+    snapshots_resume(history, &snapshots)
 }
 
 fn ns(time: Duration) -> Moment {
@@ -68,20 +70,23 @@ fn seconds(moment: Moment) -> f64 {
     Duration::from_nanos(moment).as_secs_f64()
 }
 
-/// All snapshots that got a name, by the start of their making.
+/// Collects the published snapshots, ordered by start time.
 fn snapshots(history: &BackupHistory) -> Result<Vec<Snapshot>, Violation> {
     let mut by_name: BTreeMap<Name, Snapshot> = BTreeMap::new();
     let mut starts: BTreeMap<Process, Moment> = BTreeMap::new();
     for event in &history.events {
-        match &event.what {
-            What::Saves => {
+        match &event.kind {
+            EventKind::Saves => {
                 starts.insert(event.process, event.called);
             }
-            What::Publishes { store, name, visible: Some(visible), .. } => {
+            EventKind::Publishes { store, name, visible: Some(visible), .. } => {
                 let start = starts.get(&event.process).copied().ok_or_else(|| {
                     Violation::new(
                         "snapshots come from servers",
-                        format!("process {} publishes {name} of its own", event.process),
+                        format!(
+                            "process {} publishes {name} without having requested a snapshot",
+                            event.process
+                        ),
                     )
                 })?;
                 let snapshot = by_name.entry(*name).or_insert_with(|| Snapshot {
@@ -111,31 +116,33 @@ fn snapshots(history: &BackupHistory) -> Result<Vec<Snapshot>, Violation> {
     Ok(all)
 }
 
-/// What a process may know of the lock, as its answers come.
+/// What a process knows about the lock from the responses so far.
 #[derive(Debug, Default)]
-struct Tenure {
-    /// The session with which it asked for the lock last.
+struct LockKnowledge {
+    /// The session of its latest attempt to acquire the lock.
     session: String,
-    /// When it was seen to hold it last: when that was asked, and answered.
+    /// Call and return time of the latest read that confirmed the lock.
     seen: Option<(Moment, Moment)>,
-    /// When it was told that it doesn't any more.
+    /// When it learned that it had lost the lock.
     lost: Option<Moment>,
 }
 
-impl Tenure {
-    fn hears(&mut self, event: &Event, returned: Moment) {
-        match &event.what {
-            What::Takes { session, .. } if *session != self.session => {
+impl LockKnowledge {
+    fn observe(&mut self, event: &Event, returned: Moment) {
+        match &event.kind {
+            EventKind::Acquires { session, .. } if *session != self.session => {
                 *self = Self { session: session.clone(), ..Self::default() };
             }
-            What::Reads { consistent: true, holder: Some(holder) } if !self.session.is_empty() => {
+            EventKind::Reads { consistent: true, holder: Some(holder) }
+                if !self.session.is_empty() =>
+            {
                 if *holder == self.session {
                     self.seen = Some((event.called, returned));
                 } else if self.seen.is_some() {
                     self.lost.get_or_insert(returned);
                 }
             }
-            What::Renews { session, gone: true } if *session == self.session => {
+            EventKind::Renews { session, gone: true } if *session == self.session => {
                 self.lost.get_or_insert(returned);
             }
             _ => {}
@@ -143,49 +150,55 @@ impl Tenure {
     }
 }
 
-/// Before a snapshot gets its name or an old one goes, the lock was read when all of the snapshot was there, and found to
-/// be held; and nothing has told the process before that it wasn't any more.
+/// Checks that a process publishes or removes snapshots only with the lock.
+///
+/// It must have confirmed the lock after the upload finished, and must not have learned of its
+/// loss.
 fn published_with_the_lock(history: &BackupHistory) -> Result<(), Violation> {
-    // Answers in the order in which they came.
+    // Responses in order of arrival.
     let mut answers: Vec<(Moment, usize)> = Vec::new();
-    for (place, event) in history.events.iter().enumerate() {
-        let is_of_lock =
-            matches!(event.what, What::Takes { .. } | What::Reads { .. } | What::Renews { .. });
+    for (position, event) in history.events.iter().enumerate() {
+        let is_of_lock = matches!(
+            event.kind,
+            EventKind::Acquires { .. } | EventKind::Reads { .. } | EventKind::Renews { .. }
+        );
         if is_of_lock && let Some(returned) = event.returned {
-            answers.push((returned, place));
+            answers.push((returned, position));
         }
     }
     answers.sort_unstable();
     let mut answers = answers.into_iter().peekable();
-    let mut tenures: BTreeMap<Process, Tenure> = BTreeMap::new();
+    let mut by_process: BTreeMap<Process, LockKnowledge> = BTreeMap::new();
     for event in &history.events {
-        while let Some((returned, place)) =
+        while let Some((returned, position)) =
             answers.next_if(|(returned, _)| *returned <= event.called)
         {
-            let heard = &history.events[place];
-            tenures.entry(heard.process).or_default().hears(heard, returned);
+            let response = &history.events[position];
+            by_process.entry(response.process).or_default().observe(response, returned);
         }
-        let (filled, what) = match &event.what {
-            What::Publishes { filled, name, .. } => (Some(*filled), format!("publishes {name}")),
-            What::Removes { name, .. } => (None, format!("removes {name}")),
+        let (uploaded, action) = match &event.kind {
+            EventKind::Publishes { uploaded, name, .. } => {
+                (Some(*uploaded), format!("publishes {name}"))
+            }
+            EventKind::Removes { name, .. } => (None, format!("removes {name}")),
             _ => continue,
         };
-        let tenure = tenures.entry(event.process).or_default();
-        let is_confirmed = match (filled, tenure.seen) {
+        let knowledge = by_process.entry(event.process).or_default();
+        let is_confirmed = match (uploaded, knowledge.seen) {
             (_, None) => false,
-            (Some(filled), Some((called, _))) => called >= filled,
+            (Some(uploaded), Some((called, _))) => called >= uploaded,
             (None, Some(_)) => true,
         };
-        // In the same moment it may not have come to the process.
-        let is_lost = tenure.lost.is_some_and(|lost| lost < event.called);
+        // A response at the same instant may not have reached the process yet.
+        let is_lost = knowledge.lost.is_some_and(|lost| lost < event.called);
         if !is_confirmed || is_lost {
             return Err(Violation::new(
                 "nothing is published or removed without the lock",
                 format!(
-                    "process {} {what} at {:.3}, all was there at {:?}; of the lock it knows: {tenure:?}",
+                    "process {} {action} at {:.3}, upload finished at {:?}; its view of the lock: {knowledge:?}",
                     event.process,
                     seconds(event.called),
-                    filled.map(seconds)
+                    uploaded.map(seconds)
                 ),
             ));
         }
@@ -193,67 +206,70 @@ fn published_with_the_lock(history: &BackupHistory) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Every snapshot that got a name can be loaded as a restore would load it.
+/// Checks that every published snapshot can be restored.
 fn restorable(history: &BackupHistory) -> Result<(), Violation> {
-    let mut held = history.held.iter();
-    match held.find_map(|held| held.fault.as_ref().map(|fault| (held, fault))) {
+    let mut contents = history.contents.iter();
+    match contents.find_map(|contents| contents.fault.as_ref().map(|fault| (contents, fault))) {
         None => Ok(()),
-        Some((held, fault)) => Err(Violation::new(
-            "what is published can be restored",
-            format!("{} in store {}: {fault}", held.name, held.store),
+        Some((contents, fault)) => Err(Violation::new(
+            "published snapshots can be restored",
+            format!("{} in store {}: {fault}", contents.name, contents.store),
         )),
     }
 }
 
-/// A snapshot holds what was acknowledged before it was begun, unless a restore came in between. Who may be asked that
-/// doesn't lead promises nothing.
-fn complete(history: &BackupHistory, snapshots: &[Snapshot]) -> Result<(), Violation> {
+/// Checks that a snapshot contains all writes acknowledged before its start, unless a restore
+/// intervened. Stale snapshots are exempt.
+fn contains_acknowledged_writes(
+    history: &BackupHistory,
+    snapshots: &[Snapshot],
+) -> Result<(), Violation> {
     if history.stale {
         return Ok(());
     }
     let starts: BTreeMap<Name, Moment> =
         snapshots.iter().map(|snapshot| (snapshot.name, snapshot.start)).collect();
-    for held in &history.held {
-        let Some(start) = starts.get(&held.name).copied() else {
+    for contents in &history.contents {
+        let Some(start) = starts.get(&contents.name).copied() else {
             continue;
         };
-        // What is restored between the two may be in it or not.
-        let filled = history.events.iter().find_map(|event| match event.what {
-            What::Publishes { name, filled, .. } if name == held.name => Some(filled),
+        // A restore between the start and the end of the upload may or may not be included.
+        let uploaded = history.events.iter().find_map(|event| match event.kind {
+            EventKind::Publishes { name, uploaded, .. } if name == contents.name => Some(uploaded),
             _ => None,
         });
-        let filled = filled.unwrap_or(Moment::MAX);
+        let uploaded = uploaded.unwrap_or(Moment::MAX);
         let since = |called| {
             let mut restores = history.restores.iter();
-            restores.any(|restore| restore.meets(called, filled))
+            restores.any(|restore| restore.overlaps(called, uploaded))
         };
         let mut writes = history.writes.iter();
         let missing = writes.find(|write| {
-            write.returned < start && !held.keys.contains(&write.key) && !since(write.called)
+            write.returned < start && !contents.keys.contains(&write.key) && !since(write.called)
         });
         if let Some(missing) = missing {
             return Err(Violation::new(
-                "a snapshot holds what was acknowledged before",
-                format!("{}, begun at {:.3}, hasn't {missing:?}", held.name, seconds(start)),
+                "a snapshot contains all earlier acknowledged writes",
+                format!("{}, begun at {:.3}, lacks {missing:?}", contents.name, seconds(start)),
             ));
         }
     }
     Ok(())
 }
 
-/// What goes is what the rule doesn't keep of that which the process has last seen there; and what stays in its place was
-/// begun later, not only numbered so.
-fn rotated(history: &BackupHistory, snapshots: &[Snapshot]) -> Result<(), Violation> {
-    let property = "rotation takes only what is older than what it keeps";
+/// Checks that rotation removes only what the retention rule expires from the latest listing, and
+/// that the kept snapshots really started later, whatever their ids say.
+fn rotation_keeps_newest(history: &BackupHistory, snapshots: &[Snapshot]) -> Result<(), Violation> {
+    let property = "rotation removes only the oldest snapshots";
     let by_name: BTreeMap<Name, &Snapshot> =
         snapshots.iter().map(|snapshot| (snapshot.name, snapshot)).collect();
     let mut lists: BTreeMap<(Process, Store), (Moment, &[Name])> = BTreeMap::new();
     for event in &history.events {
-        match &event.what {
-            What::Lists { store, names } if event.returned.is_some() => {
+        match &event.kind {
+            EventKind::Lists { store, names } if event.returned.is_some() => {
                 lists.insert((event.process, *store), (event.called, names));
             }
-            What::Removes { store, name, .. } => {
+            EventKind::Removes { store, name, .. } => {
                 let retention = history.retentions.get(*store).copied().unwrap_or_default();
                 let seen = lists.get(&(event.process, *store));
                 let (_, seen) = seen.copied().unwrap_or((0, &[]));
@@ -274,12 +290,13 @@ fn rotated(history: &BackupHistory, snapshots: &[Snapshot]) -> Result<(), Violat
                 let mut kept = kept.filter_map(|name| by_name.get(name));
                 let older = kept.find(|kept| {
                     let was_there = kept.stores.get(store).copied().unwrap_or(Moment::MAX);
-                    let taken = last_taken(history, removed.process, removed.start);
+                    let acquired = last_acquired(history, removed.process, removed.start);
                     let is_own = kept.process == removed.process && kept.is_known;
-                    // Who couldn't list the store, or was at it at the same time, couldn't know of the other's number.
+                    // A process that could not list the store, or saved concurrently, could not
+                    // know the other id.
                     kept.start < removed.start
                         && was_there < removed.start
-                        && (is_own || has_seen(history, removed, kept, taken))
+                        && (is_own || has_seen(history, removed, kept, acquired))
                 });
                 if let Some(older) = older {
                     return Err(Violation::new(
@@ -300,7 +317,8 @@ fn rotated(history: &BackupHistory, snapshots: &[Snapshot]) -> Result<(), Violat
     Ok(())
 }
 
-/// What isn't among the newest, told anew: the real rule is what is judged here.
+/// Returns the names that are not among the newest. It reimplements the rule, because the real one
+/// is under test.
 fn expired(retention: Retention, seen: &[Name]) -> BTreeSet<Name> {
     if retention.newest == 0 {
         return BTreeSet::new();
@@ -311,23 +329,24 @@ fn expired(retention: Retention, seen: &[Name]) -> BTreeSet<Name> {
     names.into_iter().collect()
 }
 
-/// An interval lies between the starts of two snapshots, if who began the second could know of the first: it took it and
-/// was told so, or it has listed a store where that was, since it got the lock.
+/// Checks that two snapshots start at least an interval apart if the second process could know of
+/// the first snapshot: it published that one itself, or saw it in a listing since acquiring the
+/// lock.
 ///
-/// Where clocks are wrong, a number tells nobody when it was given, and only one's own snapshots count.
-fn spaced(history: &BackupHistory, snapshots: &[Snapshot]) -> Result<(), Violation> {
-    let least = ns(history.interval.saturating_sub(BLUR));
-    for (place, later) in snapshots.iter().enumerate() {
-        let taken = last_taken(history, later.process, later.start);
-        for earlier in snapshots[..place].iter().rev() {
+/// With clock skew an id does not tell the time, so only a process's own snapshots count.
+fn one_per_interval(history: &BackupHistory, snapshots: &[Snapshot]) -> Result<(), Violation> {
+    let least = ns(history.interval.saturating_sub(TOLERANCE));
+    for (position, later) in snapshots.iter().enumerate() {
+        let acquired = last_acquired(history, later.process, later.start);
+        for earlier in snapshots[..position].iter().rev() {
             if later.start - earlier.start >= least {
                 break;
             }
             let is_own = earlier.process == later.process && earlier.is_known;
-            let knows = if history.clocks_are_wrong {
-                is_own && taken <= earlier.start
+            let knows = if history.has_clock_skew {
+                is_own && acquired <= earlier.start
             } else {
-                is_own || has_seen(history, later, earlier, taken)
+                is_own || has_seen(history, later, earlier, acquired)
             };
             if knows {
                 return Err(Violation::new(
@@ -348,61 +367,66 @@ fn spaced(history: &BackupHistory, snapshots: &[Snapshot]) -> Result<(), Violati
     Ok(())
 }
 
-/// When a process got the lock last before a moment.
-fn last_taken(history: &BackupHistory, process: Process, before: Moment) -> Moment {
-    let taken = history.events.iter().filter_map(|event| {
-        let is_so = event.process == process && matches!(event.what, What::Takes { .. });
-        is_so.then_some(event.returned?)
+/// Returns when a process's latest attempt to acquire the lock returned, up to `before`.
+fn last_acquired(history: &BackupHistory, process: Process, before: Moment) -> Moment {
+    let acquired = history.events.iter().filter_map(|event| {
+        let is_match = event.process == process && matches!(event.kind, EventKind::Acquires { .. });
+        is_match.then_some(event.returned?)
     });
-    taken.filter(|taken| *taken <= before).max().unwrap_or(0)
+    acquired.filter(|acquired| *acquired <= before).max().unwrap_or(0)
 }
 
-/// Whether a process has seen a snapshot in a store since it got the lock, before it began another.
-fn has_seen(history: &BackupHistory, later: &Snapshot, earlier: &Snapshot, taken: Moment) -> bool {
+/// Whether the process of `later` listed `earlier` between acquiring the lock and starting `later`.
+fn has_seen(
+    history: &BackupHistory,
+    later: &Snapshot,
+    earlier: &Snapshot,
+    acquired: Moment,
+) -> bool {
     history.events.iter().any(|event| {
-        let What::Lists { names, .. } = &event.what else {
+        let EventKind::Lists { names, .. } = &event.kind else {
             return false;
         };
         event.process == later.process
-            && event.called >= taken
+            && event.called >= acquired
             && event.returned.is_some_and(|returned| returned <= later.start)
             && names.contains(&earlier.name)
     })
 }
 
-/// From one snapshot to the next it takes an interval, and a failover for each agent that went or stood still meanwhile:
-/// so a failover costs no more than one snapshot where it takes no longer than an interval.
+/// Checks that snapshots are at most one interval apart, plus one failover for each agent that
+/// exited or was suspended. A failover shorter than the interval thus costs at most one snapshot.
 ///
-/// What goes wrong with servers and stores isn't looked at; [`go_on`] does so for the time when it is over.
+/// Gaps with server or store faults are skipped; [`snapshots_resume`] covers the time after them.
 fn none_missed(history: &BackupHistory, snapshots: &[Snapshot]) -> Result<(), Violation> {
-    let Some(peace) = history.peace else {
+    let Some(quiet) = history.quiet else {
         return Ok(());
     };
-    let ends = history.events.iter().filter(|event| event.what == What::Ended);
-    let ends = ends.map(|event| (event.called, 0));
-    let stops = history.stops.iter().map(|(_, span)| (span.from, span.to - span.from));
-    let mut mishaps: Vec<(Moment, Moment)> = ends.chain(stops).collect();
-    mishaps.sort_unstable();
-    let begun = history.events.first().map(|event| event.called);
-    let starts = begun.into_iter().chain(snapshots.iter().map(|snapshot| snapshot.start));
-    let starts = starts.filter(|start| *start < peace.to);
-    let starts: Vec<Moment> = starts.chain([peace.to]).collect();
+    let exits = history.events.iter().filter(|event| event.kind == EventKind::Ended);
+    let exits = exits.map(|event| (event.called, 0));
+    let suspensions = history.suspensions.iter().map(|(_, span)| (span.from, span.to - span.from));
+    let mut outages: Vec<(Moment, Moment)> = exits.chain(suspensions).collect();
+    outages.sort_unstable();
+    let started_at = history.events.first().map(|event| event.called);
+    let starts = started_at.into_iter().chain(snapshots.iter().map(|snapshot| snapshot.start));
+    let starts = starts.filter(|start| *start < quiet.to);
+    let starts: Vec<Moment> = starts.chain([quiet.to]).collect();
     for pair in starts.windows(2) {
         let (from, to) = (pair[0], pair[1]);
-        let meets = |span: &Span| span.meets(from, to);
-        if history.troubles.iter().any(meets) || history.restores.iter().any(meets) {
+        let overlaps = |span: &Span| span.overlaps(from, to);
+        if history.faults.iter().any(overlaps) || history.restores.iter().any(overlaps) {
             continue;
         }
-        // One that began before this gap may have left nobody with the lock.
+        // An outage that began before this gap may have left the lock without a holder.
         let reach = from.saturating_sub(ns(FAILOVER));
-        let meanwhile = mishaps.iter().filter(|(at, lasted)| at + lasted >= reach && *at <= to);
+        let meanwhile = outages.iter().filter(|(at, lasted)| at + lasted >= reach && *at <= to);
         let allowance: Moment = meanwhile.map(|(_, lasted)| ns(FAILOVER) + lasted).sum();
         let most = ns(history.interval + SAVE) + allowance;
         if to - from > most {
             return Err(Violation::new(
                 "a failover costs one snapshot at most",
                 format!(
-                    "none is begun between {:.3} and {:.3}, and {:.0} s would be enough",
+                    "no snapshot started between {:.3} and {:.3}; the limit is {:.0} s",
                     seconds(from),
                     seconds(to),
                     seconds(most)
@@ -413,38 +437,39 @@ fn none_missed(history: &BackupHistory, snapshots: &[Snapshot]) -> Result<(), Vi
     Ok(())
 }
 
-/// Who gives the lock up because of failures has failed so often in a row since it got it.
-fn given_up(history: &BackupHistory) -> Result<(), Violation> {
+/// Checks that a process gives up the lock only after `max_failures` consecutive failures since
+/// acquiring it.
+fn gives_up_only_after_failures(history: &BackupHistory) -> Result<(), Violation> {
     let mut failed: BTreeMap<Process, u32> = BTreeMap::new();
     let mut published: BTreeMap<Process, usize> = BTreeMap::new();
     for event in &history.events {
         let failed = failed.entry(event.process).or_default();
         let published = published.entry(event.process).or_default();
-        match &event.what {
-            What::Takes { .. } => *failed = 0,
-            What::Saves => {
+        match &event.kind {
+            EventKind::Acquires { .. } => *failed = 0,
+            EventKind::Saves => {
                 *failed += 1;
                 *published = 0;
             }
-            What::Publishes { .. } => {
+            EventKind::Publishes { .. } => {
                 let Some(returned) = event.returned else {
                     continue;
                 };
-                // It is read back soon, and was of no use if less comes.
+                // The agent reads the snapshot back soon, and a truncated read counts as a failure.
                 let reading = returned + ns(Duration::from_secs(60));
-                let mut lies = history.lies.iter();
-                if !lies.any(|span| span.meets(returned, reading)) {
+                let mut truncations = history.truncations.iter();
+                if !truncations.any(|span| span.overlaps(returned, reading)) {
                     *published += 1;
                 }
                 if *published == history.retentions.len() {
                     *failed = 0;
                 }
             }
-            What::GivesUp if *failed < history.max_failures || history.max_failures == 0 => {
+            EventKind::GivesUp if *failed < history.max_failures || history.max_failures == 0 => {
                 return Err(Violation::new(
-                    "the lock is given up only after so many failures in a row",
+                    "the lock is given up only after max_failures consecutive failures",
                     format!(
-                        "process {} gives it up at {:.3} after {failed}, and {} are allowed",
+                        "process {} gives it up at {:.3} after {failed} failures, but {} are allowed",
                         event.process,
                         seconds(event.called),
                         history.max_failures
@@ -457,33 +482,36 @@ fn given_up(history: &BackupHistory) -> Result<(), Violation> {
     Ok(())
 }
 
-/// When nothing goes wrong any more, there is a new snapshot in every store, and then one every interval.
-fn go_on(history: &BackupHistory, snapshots: &[Snapshot]) -> Result<Duration, Violation> {
-    let Some(peace) = history.peace else {
+/// Checks that after the last fault every store gets a new snapshot, and then one per interval.
+fn snapshots_resume(
+    history: &BackupHistory,
+    snapshots: &[Snapshot],
+) -> Result<Duration, Violation> {
+    let Some(quiet) = history.quiet else {
         return Ok(Duration::ZERO);
     };
     let mut recovered = 0;
     for store in 0..history.retentions.len() {
         let visible = snapshots
             .iter()
-            .filter(|snapshot| snapshot.start >= peace.from)
+            .filter(|snapshot| snapshot.start >= quiet.from)
             .filter_map(|snapshot| snapshot.stores.get(&store).copied());
-        let mut visible: Vec<Moment> = visible.filter(|at| *at < peace.to).collect();
+        let mut visible: Vec<Moment> = visible.filter(|at| *at < quiet.to).collect();
         visible.sort_unstable();
-        let first = visible.first().copied().unwrap_or(peace.to);
-        recovered = recovered.max(first - peace.from);
-        let until_first = history.interval * 2 + FAILOVER + RETRIES + SAVE;
-        let mut last = peace.from;
+        let first = visible.first().copied().unwrap_or(quiet.to);
+        recovered = recovered.max(first - quiet.from);
+        let until_first = history.interval * 2 + FAILOVER + BACKOFF_MAX + SAVE;
+        let mut last = quiet.from;
         let mut most = ns(until_first);
-        for next in visible.into_iter().chain([peace.to]) {
+        for next in visible.into_iter().chain([quiet.to]) {
             if next - last > most {
                 return Err(Violation::new(
-                    "snapshots go on when nothing goes wrong any more",
+                    "snapshots resume after the last fault",
                     format!(
-                        "none comes to store {store} between {:.3} and {:.3}, since {:.3} all is well",
+                        "store {store} got no snapshot between {:.3} and {:.3}; faults ended at {:.3}",
                         seconds(last),
                         seconds(next),
-                        seconds(peace.from)
+                        seconds(quiet.from)
                     ),
                 ));
             }
@@ -504,10 +532,10 @@ mod tests {
         Name { id, encrypted: false }
     }
 
-    /// A history written by hand: what a process does takes no time.
-    struct Tale(BackupHistory);
+    /// Builds a history in which calls take no time.
+    struct HistoryBuilder(BackupHistory);
 
-    impl Tale {
+    impl HistoryBuilder {
         fn new() -> Self {
             Self(BackupHistory {
                 interval: Duration::from_secs(60),
@@ -517,146 +545,146 @@ mod tests {
             })
         }
 
-        fn does(&mut self, process: Process, at: Moment, what: What) -> &mut Self {
+        fn event(&mut self, process: Process, at: Moment, kind: EventKind) -> &mut Self {
             self.0.events.push(Event {
                 process,
                 called: at * SECOND,
                 returned: Some(at * SECOND),
-                what,
+                kind,
             });
             self
         }
 
-        fn takes(&mut self, process: Process, at: Moment) -> &mut Self {
+        fn acquires(&mut self, process: Process, at: Moment) -> &mut Self {
             let session = process.to_string();
-            let taken = true;
-            self.does(process, at, What::Takes { session, taken })
+            let acquired = true;
+            self.event(process, at, EventKind::Acquires { session, acquired })
         }
 
         fn reads(&mut self, process: Process, at: Moment, holder: &str) -> &mut Self {
             let holder = Some(holder.to_owned());
             let consistent = true;
-            self.does(process, at, What::Reads { consistent, holder })
+            self.event(process, at, EventKind::Reads { consistent, holder })
         }
 
         fn lists(&mut self, process: Process, at: Moment, ids: &[u64]) -> &mut Self {
             let names = ids.iter().copied().map(name).collect();
-            self.does(process, at, What::Lists { store: 0, names })
+            self.event(process, at, EventKind::Lists { store: 0, names })
         }
 
         fn publishes(&mut self, process: Process, at: Moment, id: u64) -> &mut Self {
             let at_once = at * SECOND;
-            self.does(
+            self.event(
                 process,
                 at,
-                What::Publishes {
+                EventKind::Publishes {
                     store: 0,
                     name: name(id),
-                    filled: at_once,
+                    uploaded: at_once,
                     visible: Some(at_once),
                 },
             )
         }
 
-        /// A snapshot as it should be.
+        /// Adds a correct snapshot: save, confirm the lock, publish.
         fn saves(&mut self, process: Process, at: Moment) -> &mut Self {
-            self.does(process, at, What::Saves)
+            self.event(process, at, EventKind::Saves)
                 .reads(process, at, &process.to_string())
                 .publishes(process, at, at)
         }
 
         fn removes(&mut self, process: Process, at: Moment, id: u64) -> &mut Self {
-            let what = What::Removes { store: 0, name: name(id), gone: Some(at * SECOND) };
-            self.does(process, at, what)
+            let kind = EventKind::Removes { store: 0, name: name(id), gone: Some(at * SECOND) };
+            self.event(process, at, kind)
         }
 
-        fn broken(&self) -> Option<&'static str> {
+        fn violation(&self) -> Option<&'static str> {
             check_backups(&self.0).err().map(|why| why.property)
         }
     }
 
     #[test]
-    fn a_life_as_it_should_be() {
-        let mut tale = Tale::new();
-        tale.does(1, 0, What::Began).takes(1, 1);
+    fn a_correct_history_passes() {
+        let mut history = HistoryBuilder::new();
+        history.event(1, 0, EventKind::Started).acquires(1, 1);
         for at in [2, 62, 122] {
-            tale.saves(1, at);
+            history.saves(1, at);
         }
-        tale.lists(1, 122, &[2, 62, 122]).removes(1, 122, 2);
-        assert_eq!(tale.broken(), None);
+        history.lists(1, 122, &[2, 62, 122]).removes(1, 122, 2);
+        assert_eq!(history.violation(), None);
     }
 
     #[test]
-    fn names_need_the_lock() {
+    fn publishing_requires_the_lock() {
         let property = Some("nothing is published or removed without the lock");
-        let mut tale = Tale::new();
-        tale.takes(1, 1).does(1, 2, What::Saves);
-        let mut unread = Tale(tale.0.clone());
-        assert_eq!(unread.publishes(1, 2, 2).broken(), property);
-        let mut of_another = Tale(tale.0.clone());
+        let mut history = HistoryBuilder::new();
+        history.acquires(1, 1).event(1, 2, EventKind::Saves);
+        let mut unread = HistoryBuilder(history.0.clone());
+        assert_eq!(unread.publishes(1, 2, 2).violation(), property);
+        let mut of_another = HistoryBuilder(history.0.clone());
         of_another.reads(1, 2, "1").reads(1, 3, "7");
-        assert_eq!(of_another.publishes(1, 4, 2).broken(), property);
-        let mut too_early = Tale(tale.0);
+        assert_eq!(of_another.publishes(1, 4, 2).violation(), property);
+        let mut too_early = HistoryBuilder(history.0);
         too_early.reads(1, 2, "1");
-        assert_eq!(too_early.publishes(1, 3, 2).broken(), property);
+        assert_eq!(too_early.publishes(1, 3, 2).violation(), property);
     }
 
     #[test]
-    fn one_too_many_is_found_if_it_could_be_known() {
-        let mut tale = Tale::new();
-        tale.takes(1, 1).saves(1, 2).takes(2, 30);
-        let mut unaware = Tale(tale.0.clone());
-        assert_eq!(unaware.saves(2, 31).broken(), None);
-        tale.lists(2, 30, &[2]).saves(2, 31);
-        assert_eq!(tale.broken(), Some("there is one snapshot in an interval"));
+    fn an_early_snapshot_fails_if_the_previous_one_was_listed() {
+        let mut history = HistoryBuilder::new();
+        history.acquires(1, 1).saves(1, 2).acquires(2, 30);
+        let mut unaware = HistoryBuilder(history.0.clone());
+        assert_eq!(unaware.saves(2, 31).violation(), None);
+        history.lists(2, 30, &[2]).saves(2, 31);
+        assert_eq!(history.violation(), Some("there is one snapshot in an interval"));
     }
 
     #[test]
-    fn what_is_kept_is_not_older() {
-        let property = Some("rotation takes only what is older than what it keeps");
-        let mut tale = Tale::new();
-        tale.takes(1, 1);
+    fn rotation_must_keep_the_newest() {
+        let property = Some("rotation removes only the oldest snapshots");
+        let mut history = HistoryBuilder::new();
+        history.acquires(1, 1);
         for at in [2, 62, 122] {
-            tale.saves(1, at);
+            history.saves(1, at);
         }
-        tale.lists(1, 122, &[2, 62, 122]);
-        let mut newer = Tale(tale.0.clone());
-        assert_eq!(newer.removes(1, 122, 62).broken(), property);
-        // What was begun last has the smallest number.
-        let mut back = Tale(tale.0);
-        back.does(1, 182, What::Saves)
+        history.lists(1, 122, &[2, 62, 122]);
+        let mut newer = HistoryBuilder(history.0.clone());
+        assert_eq!(newer.removes(1, 122, 62).violation(), property);
+        // The newest snapshot has the smallest id.
+        let mut back = HistoryBuilder(history.0);
+        back.event(1, 182, EventKind::Saves)
             .reads(1, 182, "1")
             .publishes(1, 182, 1)
             .lists(1, 182, &[1, 62, 122])
             .removes(1, 182, 1);
-        assert_eq!(back.broken(), property);
+        assert_eq!(back.violation(), property);
     }
 
     #[test]
     fn a_gap_needs_a_reason() {
-        let mut tale = Tale::new();
-        tale.does(1, 0, What::Began).takes(1, 1).saves(1, 2).saves(1, 130);
+        let mut history = HistoryBuilder::new();
+        history.event(1, 0, EventKind::Started).acquires(1, 1).saves(1, 2).saves(1, 130);
         let at = 180 * SECOND;
-        tale.0.peace = Some(Span { from: at, to: at });
+        history.0.quiet = Some(Span { from: at, to: at });
         let property = Some("a failover costs one snapshot at most");
-        assert_eq!(tale.broken(), property);
-        // It went, and another came.
-        tale.0.events.insert(
+        assert_eq!(history.violation(), property);
+        // A process exit explains the gap.
+        history.0.events.insert(
             5,
-            Event { process: 1, called: 20 * SECOND, returned: None, what: What::Ended },
+            Event { process: 1, called: 20 * SECOND, returned: None, kind: EventKind::Ended },
         );
-        assert_eq!(tale.broken(), None);
+        assert_eq!(history.violation(), None);
     }
 
     #[test]
     fn only_failures_in_a_row_count() {
-        let mut tale = Tale::new();
-        tale.takes(1, 1).does(1, 2, What::Saves).does(1, 62, What::Saves);
-        let mut twice = Tale(tale.0.clone());
-        assert_eq!(twice.does(1, 63, What::GivesUp).broken(), None);
-        tale.saves(1, 122).does(1, 182, What::Saves);
-        tale.does(1, 183, What::GivesUp);
-        let property = "the lock is given up only after so many failures in a row";
-        assert_eq!(tale.broken(), Some(property));
+        let mut history = HistoryBuilder::new();
+        history.acquires(1, 1).event(1, 2, EventKind::Saves).event(1, 62, EventKind::Saves);
+        let mut twice = HistoryBuilder(history.0.clone());
+        assert_eq!(twice.event(1, 63, EventKind::GivesUp).violation(), None);
+        history.saves(1, 122).event(1, 182, EventKind::Saves);
+        history.event(1, 183, EventKind::GivesUp);
+        let property = "the lock is given up only after max_failures consecutive failures";
+        assert_eq!(history.violation(), Some(property));
     }
 }

@@ -1,30 +1,30 @@
-//! The catalog says of a node what the node's agent says, and nothing else.
+//! Checks that a node's catalog entry matches its agent's local state exactly.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{Check, NodeServices, Pairs, SERF_HEALTH, Service, Text};
+use model::{Check, NodeServices, SERF_HEALTH, Service, Text, TextMap};
 
-/// What must be found of a node.
+/// The expected catalog entry of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Expected {
-    /// Where it is reached.
+    /// The node's address.
     pub address: Text,
     /// Its addresses by kind.
-    pub tagged_addresses: Option<Pairs>,
+    pub tagged_addresses: Option<TextMap>,
     /// Its metadata.
-    pub meta: Pairs,
+    pub meta: TextMap,
     /// Its services by id.
     pub services: BTreeMap<Text, Service>,
     /// Its checks by id, without `serfHealth`.
     pub checks: BTreeMap<Text, Check>,
-    /// Whether what checks have to say besides their status is there already, or may come later.
-    pub outputs_count: bool,
-    /// Whether the servers see for themselves that the node is alive.
-    pub is_watched: bool,
+    /// Whether check outputs must match. They need not while their sync may be deferred.
+    pub compares_outputs: bool,
+    /// Whether the node must have a passing `serfHealth` check.
+    pub has_serf_health: bool,
 }
 
-/// The first thing that isn't as it should be; `expected` is `None` for a node that has left.
+/// Describes the first mismatch. `expected` is `None` for a node that has left.
 pub fn difference(
     expected: Option<&Expected>,
     node: Option<&NodeServices>,
@@ -32,15 +32,16 @@ pub fn difference(
 ) -> Option<String> {
     let Some(expected) = expected else {
         let is_gone = node.is_none() && checks.is_empty();
-        return (!is_gone).then(|| format!("it has left, and is there: {node:?} {checks:?}"));
+        return (!is_gone)
+            .then(|| format!("the node has left, but the catalog has: {node:?} {checks:?}"));
     };
     let Some(found) = node else {
-        return Some("it is not there".to_owned());
+        return Some("the node is missing from the catalog".to_owned());
     };
-    let told = (&found.node.address, &found.node.tagged_addresses, &found.node.meta);
-    let true_of_it = (&expected.address, &expected.tagged_addresses, &expected.meta);
-    if told != true_of_it {
-        return Some(format!("it is {true_of_it:?}, and is told of as {told:?}"));
+    let actual = (&found.node.address, &found.node.tagged_addresses, &found.node.meta);
+    let wanted = (&expected.address, &expected.tagged_addresses, &expected.meta);
+    if actual != wanted {
+        return Some(format!("the node is {wanted:?}, but the catalog has {actual:?}"));
     }
     let services = found.services.iter().map(|service| {
         let mut service = Service::clone(service);
@@ -56,34 +57,34 @@ pub fn difference(
     for check in checks {
         let mut check = Check::clone(check);
         (check.create_index, check.modify_index) = (0, 0);
-        if let Some(true_of_it) = expected.checks.get(&check.check_id)
-            && !expected.outputs_count
+        if let Some(wanted) = expected.checks.get(&check.check_id)
+            && !expected.compares_outputs
         {
-            check.output = true_of_it.output.clone();
+            check.output = wanted.output.clone();
         }
         others.insert(check.check_id.clone(), check);
     }
     let serf_health = others.remove(&Text::from(SERF_HEALTH));
-    let is_well = serf_health.as_ref().map(Check::is_passing);
-    if expected.is_watched && is_well != Some(true) {
-        return Some(format!("it is alive, and told of as {serf_health:?}"));
+    let is_passing = serf_health.as_ref().map(Check::is_passing);
+    if expected.has_serf_health && is_passing != Some(true) {
+        return Some(format!("the node is alive, but the catalog has {serf_health:?}"));
     }
     unequal("check", &expected.checks, &others)
 }
 
 fn unequal<T: PartialEq + std::fmt::Debug>(
     what: &str,
-    here: &BTreeMap<Text, T>,
-    there: &BTreeMap<Text, T>,
+    wanted: &BTreeMap<Text, T>,
+    actual: &BTreeMap<Text, T>,
 ) -> Option<String> {
-    for (id, one) in here {
-        let other = there.get(id);
+    for (id, one) in wanted {
+        let other = actual.get(id);
         if other != Some(one) {
-            return Some(format!("{what} {id} is {one:?}, and is told of as {other:?}"));
+            return Some(format!("{what} {id} is {one:?}, but the catalog has {other:?}"));
         }
     }
-    let stray = there.iter().find(|(id, _)| !here.contains_key(*id));
-    stray.map(|(id, other)| format!("{what} {id} isn't there, and is told of as {other:?}"))
+    let stray = actual.iter().find(|(id, _)| !wanted.contains_key(*id));
+    stray.map(|(id, other)| format!("{what} {id} does not exist, but the catalog has {other:?}"))
 }
 
 #[cfg(test)]
@@ -109,7 +110,7 @@ mod tests {
         Expected {
             services: [(Text::from("a"), service("a", 1))].into(),
             checks: [(Text::from("c"), check("c", "passing", "x"))].into(),
-            outputs_count: true,
+            compares_outputs: true,
             ..Expected::default()
         }
     }
@@ -124,32 +125,33 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_is_all_and_as_it_is() {
-        let here = expected();
+    fn the_entry_must_match_exactly() {
+        let wanted = expected();
         let (a, c) = ([service("a", 1)], [check("c", "passing", "x")]);
-        let there = |services: &[Service], checks: &[Check]| judge(Some(&here), services, checks);
-        assert!(there(&a, &c));
-        assert!(!there(&[], &c), "a service is missing");
-        assert!(!there(&[service("a", 2)], &c), "it is another");
-        assert!(!there(&[a[0].clone(), service("b", 1)], &c), "one too many");
-        assert!(!there(&a, &[]), "a check is missing");
-        assert!(!there(&a, &[check("c", "critical", "x")]));
-        assert!(!there(&a, &[check("c", "passing", "y")]));
+        let matches =
+            |services: &[Service], checks: &[Check]| judge(Some(&wanted), services, checks);
+        assert!(matches(&a, &c));
+        assert!(!matches(&[], &c), "a service is missing");
+        assert!(!matches(&[service("a", 2)], &c), "the port differs");
+        assert!(!matches(&[a[0].clone(), service("b", 1)], &c), "one too many");
+        assert!(!matches(&a, &[]), "a check is missing");
+        assert!(!matches(&a, &[check("c", "critical", "x")]));
+        assert!(!matches(&a, &[check("c", "passing", "y")]));
         let serf_health = check(SERF_HEALTH, "critical", "");
-        assert!(there(&a, &[c[0].clone(), serf_health.clone()]));
-        assert!(difference(Some(&here), None, &[]).is_some());
+        assert!(matches(&a, &[c[0].clone(), serf_health.clone()]));
+        assert!(difference(Some(&wanted), None, &[]).is_some());
 
-        let later = Expected { outputs_count: false, ..here.clone() };
+        let later = Expected { compares_outputs: false, ..wanted.clone() };
         assert!(judge(Some(&later), &a, &[check("c", "passing", "y")]));
-        let watched = Expected { is_watched: true, ..here.clone() };
+        let watched = Expected { has_serf_health: true, ..wanted.clone() };
         assert!(!judge(Some(&watched), &a, &c));
         assert!(!judge(Some(&watched), &a, &[c[0].clone(), serf_health]));
-        let well = check(SERF_HEALTH, "passing", "");
-        assert!(judge(Some(&watched), &a, &[c[0].clone(), well]));
+        let passing = check(SERF_HEALTH, "passing", "");
+        assert!(judge(Some(&watched), &a, &[c[0].clone(), passing]));
     }
 
     #[test]
-    fn nothing_stays_of_who_has_left() {
+    fn a_node_that_left_must_be_absent() {
         assert!(difference(None, None, &[]).is_none());
         assert!(!judge(None, &[], &[]));
     }

@@ -1,33 +1,34 @@
-//! Each key behaves as if every operation on it had happened at one moment between its call and its answer.
+//! Checks linearizability per key: each operation takes effect at one instant between its call and
+//! its return.
 //!
-//! An operation whose outcome is unknown may have happened at any time after its call, or never; if anybody saw what it
-//! wrote, it has happened by then. `key.rs` is what operations do to a key, `search.rs` looks for an order in which they
-//! did what their clients saw.
+//! An operation with an unknown outcome may take effect at any time after its call, or never. If
+//! its value was observed, it took effect before that observation. `key.rs` is the sequential model
+//! of a key, and `search.rs` searches for a linearization.
 
 mod key;
 mod search;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::key::{Doing, Named};
+use self::key::{KnownIndexes, Op};
 use self::search::{Step, search};
 use super::{Restored, Violation};
-use crate::history::{Action, History, Moment, Operation, Outcome, Row, Sweep, Value};
+use crate::history::{Action, GlobalAction, History, Moment, Operation, Outcome, Row, Value};
 
 const PROPERTY: &str = "linearizable keys";
 
-/// A history that was too long to judge broke no promise, but doesn't keep it either.
+/// Reported when the search exceeds its limits: the history is neither proved nor refuted.
 const UNDECIDED: &str = "undecided: linearizable keys";
 
-/// What the search came to.
+/// The result of the search.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is an order.
-    InOrder,
-    /// There is none: nothing explains the first of these operations, whatever is done with the others that may have
-    /// happened before it.
-    Impossible(Vec<String>),
-    /// It took too much to say.
+    /// A linearization exists.
+    Linearizable,
+    /// No linearization exists. The first listed operation fits no order of those that may precede
+    /// it.
+    NotLinearizable(Vec<String>),
+    /// The search exceeded its limits.
     Undecided,
 }
 
@@ -52,17 +53,17 @@ pub(super) fn keys_are_linearizable(
     for (key, operations) in keys {
         let checked = check_key(key, &operations, history, restored);
         match checked.verdict {
-            Verdict::InOrder => {}
-            Verdict::Impossible(stuck) => {
+            Verdict::Linearizable => {}
+            Verdict::NotLinearizable(stuck) => {
                 return Err(Violation::new(
                     PROPERTY,
                     format!(
-                        "key {key}: nothing explains what clients saw; where it ends, the first of these doesn't fit:\n{}",
+                        "key {key}: no linearization exists; the search fails at the first of these operations:\n{}",
                         stuck.join("\n")
                     ),
                 ));
             }
-            // Another key may be beyond doubt.
+            // Continue, because another key may have a definite violation.
             Verdict::Undecided => {
                 undecided = Err(Violation::new(
                     UNDECIDED,
@@ -74,9 +75,9 @@ pub(super) fn keys_are_linearizable(
     undecided
 }
 
-/// Looks for an order of the operations on one key, together with what concerned all of them.
+/// Searches for a linearization of one key's operations together with the global operations.
 ///
-/// No value may be written twice, and no session may begin twice.
+/// No value may be written twice, and no session may be created twice.
 pub fn check_key(
     key: u32,
     operations: &[&Operation],
@@ -84,64 +85,68 @@ pub fn check_key(
     restored: Restored,
 ) -> Checked {
     let sessions = Sessions::used(operations);
-    let sightings = Sightings::of(key, operations, history);
+    let observations = Observations::of(key, operations, history);
     let mut steps: Vec<Step> = operations
         .iter()
-        .filter_map(|operation| step_of(operation, &sessions, &sightings))
+        .filter_map(|operation| step_of(operation, &sessions, &observations))
         .collect();
     let mut archived: BTreeSet<Value> = BTreeSet::new();
-    for sweep in &history.sweeps {
-        let doing = match sweep.sweep {
-            Sweep::Begin(session) => sessions.bit(session).map(Doing::Begin),
-            Sweep::End { session, deletes } => {
-                sessions.bit(session).map(|bit| Doing::End { session, bit, deletes })
+    for global in &history.global_operations {
+        let op = match global.action {
+            GlobalAction::Begin(session) => sessions.bit(session).map(Op::Begin),
+            GlobalAction::End { session, deletes } => {
+                sessions.bit(session).map(|bit| Op::End { session, bit, deletes })
             }
-            Sweep::Restore(generation) => {
+            GlobalAction::Restore(generation) => {
                 let row = restored(generation, key);
                 archived.extend(row.map(|row| row.value));
-                Some(Doing::Restore(row))
+                Some(Op::Restore(row))
             }
-            Sweep::RestorePart { generation, merges } => match restored(generation, key) {
-                // Values that nobody saw are all the same.
-                Some(row) => Some(Doing::PutUnderLock(
-                    Some(row.value).filter(|value| sightings.values.contains_key(value)),
+            GlobalAction::RestorePart { generation, merges } => match restored(generation, key) {
+                // Unobserved values are interchangeable.
+                Some(row) => Some(Op::PutUnderLock(
+                    Some(row.value).filter(|value| observations.values.contains_key(value)),
                 )),
-                None => (!merges).then_some(Doing::Delete),
+                None => (!merges).then_some(Op::Delete),
             },
         };
-        let returned = match sweep.sweep {
-            _ if sweep.is_known => Some(sweep.returned),
-            Sweep::Restore(generation) | Sweep::RestorePart { generation, .. } => {
-                sightings.generations.get(&generation).copied()
+        let returned = match global.action {
+            _ if global.is_known => Some(global.returned),
+            GlobalAction::Restore(generation) | GlobalAction::RestorePart { generation, .. } => {
+                observations.generations.get(&generation).copied()
             }
-            Sweep::Begin(_) | Sweep::End { .. } => None,
+            GlobalAction::Begin(_) | GlobalAction::End { .. } => None,
         };
-        steps.extend(doing.map(|doing| Step {
-            doing,
-            called: sweep.called,
+        steps.extend(op.map(|op| Step {
+            op,
+            called: global.called,
             returned,
-            shown: format!("{sweep:?}"),
+            description: format!("{global:?}"),
         }));
     }
     steps.sort_by_key(|step| step.called);
-    search(&steps, &named(&steps, &sightings, &archived))
+    search(&steps, &known_indexes(&steps, &observations, &archived))
 }
 
-/// What is known beforehand of rows and their indexes.
-fn named(steps: &[Step], sightings: &Sightings, archived: &BTreeSet<Value>) -> Named {
-    let mut named = Named::default();
-    for row in &sightings.rows {
-        named.saw(*row);
+/// Collects the rows and indexes that are known before the search.
+fn known_indexes(
+    steps: &[Step],
+    observations: &Observations,
+    archived: &BTreeSet<Value>,
+) -> KnownIndexes {
+    let mut known_indexes = KnownIndexes::default();
+    for row in &observations.rows {
+        known_indexes.observe(*row);
     }
     for step in steps {
-        if let Doing::Cas { expected, is_done: true, .. }
-        | Doing::DeleteCas { expected, is_done: true } = step.doing
+        if let Op::Cas { expected, is_done: true, .. } | Op::DeleteCas { expected, is_done: true } =
+            step.op
         {
-            named.asked(expected);
+            known_indexes.add_expected(expected);
         }
     }
-    named.settle(archived);
-    named
+    known_indexes.finish(archived);
+    known_indexes
 }
 
 /// The sessions that were ever used with a key, each with its bit.
@@ -167,36 +172,37 @@ impl Sessions {
     }
 
     fn bit(&self, session: u32) -> Option<u128> {
-        let place = self.0.binary_search(&session).ok()?;
-        Some(1 << place)
+        let position = self.0.binary_search(&session).ok()?;
+        Some(1 << position)
     }
 }
 
-/// What anybody saw, and when first: whatever its writer was told, such a write has happened by then.
+/// The first observation of each value and generation. The write took effect by then, whatever its
+/// outcome.
 #[derive(Default)]
-struct Sightings {
+struct Observations {
     values: BTreeMap<Value, Moment>,
     generations: BTreeMap<u64, Moment>,
     rows: Vec<Row>,
 }
 
-impl Sightings {
+impl Observations {
     fn of(key: u32, operations: &[&Operation], history: &History) -> Self {
-        let mut sightings = Self::default();
+        let mut observations = Self::default();
         for operation in operations {
             if let Outcome::Found(Some(row)) = operation.outcome {
-                sightings.note(row, operation.returned);
+                observations.note(row, operation.returned);
             }
         }
-        for glimpse in &history.glimpses {
-            let first = sightings.generations.entry(glimpse.generation);
-            let first = first.or_insert(glimpse.at);
-            *first = glimpse.at.min(*first);
-            for (_, row) in glimpse.rows.iter().filter(|(seen, _)| *seen == key) {
-                sightings.note(*row, glimpse.at);
+        for sample in &history.samples {
+            let first = observations.generations.entry(sample.generation);
+            let first = first.or_insert(sample.at);
+            *first = sample.at.min(*first);
+            for (_, row) in sample.rows.iter().filter(|(seen, _)| *seen == key) {
+                observations.note(*row, sample.at);
             }
         }
-        sightings
+        observations
     }
 
     fn note(&mut self, row: Row, at: Moment) {
@@ -206,8 +212,12 @@ impl Sightings {
     }
 }
 
-/// `None` if it says nothing: a read that was never answered.
-fn step_of(operation: &Operation, sessions: &Sessions, sightings: &Sightings) -> Option<Step> {
+/// Converts an operation to a search step. Returns `None` for an unanswered read.
+fn step_of(
+    operation: &Operation,
+    sessions: &Sessions,
+    observations: &Observations,
+) -> Option<Step> {
     let written = match operation.action {
         Action::Put(value)
         | Action::Cas { value, .. }
@@ -215,10 +225,10 @@ fn step_of(operation: &Operation, sessions: &Sessions, sightings: &Sightings) ->
         | Action::Unlock { value, .. } => Some(value),
         Action::Get | Action::Delete | Action::DeleteCas { .. } => None,
     };
-    // Values that nobody saw are all the same.
-    let value = written.filter(|value| sightings.values.contains_key(value));
+    // Unobserved values are interchangeable.
+    let value = written.filter(|value| observations.values.contains_key(value));
     let returned = match operation.outcome {
-        Outcome::Unknown => value.and_then(|value| sightings.values.get(&value).copied()),
+        Outcome::Unknown => value.and_then(|value| observations.values.get(&value).copied()),
         Outcome::Applied(_) | Outcome::NoSession | Outcome::Found(_) => Some(operation.returned),
     };
     let is_done = match operation.outcome {
@@ -227,24 +237,22 @@ fn step_of(operation: &Operation, sessions: &Sessions, sightings: &Sightings) ->
         Outcome::NoSession | Outcome::Found(_) => false,
     };
     let bit = |session| sessions.bit(session).unwrap_or(0);
-    let doing = match operation.action {
+    let op = match operation.action {
         Action::Get => match operation.outcome {
-            Outcome::Found(row) => Doing::Read(row),
+            Outcome::Found(row) => Op::Read(row),
             Outcome::Unknown | Outcome::Applied(_) | Outcome::NoSession => return None,
         },
-        Action::Put(_) => Doing::Put(value),
-        Action::Cas { expected, .. } => Doing::Cas { expected, value, is_done },
-        Action::Delete => Doing::Delete,
-        Action::DeleteCas { expected } => Doing::DeleteCas { expected, is_done },
+        Action::Put(_) => Op::Put(value),
+        Action::Cas { expected, .. } => Op::Cas { expected, value, is_done },
+        Action::Delete => Op::Delete,
+        Action::DeleteCas { expected } => Op::DeleteCas { expected, is_done },
         Action::Lock { session, .. } if operation.outcome == Outcome::NoSession => {
-            Doing::LockRefused { bit: bit(session) }
+            Op::LockRefused { bit: bit(session) }
         }
-        Action::Lock { session, .. } => Doing::Lock { session, bit: bit(session), value, is_done },
-        Action::Unlock { session, .. } => {
-            Doing::Unlock { session, bit: bit(session), value, is_done }
-        }
+        Action::Lock { session, .. } => Op::Lock { session, bit: bit(session), value, is_done },
+        Action::Unlock { session, .. } => Op::Unlock { session, bit: bit(session), value, is_done },
     };
-    Some(Step { doing, called: operation.called, returned, shown: format!("{operation:?}") })
+    Some(Step { op, called: operation.called, returned, description: format!("{operation:?}") })
 }
 
 #[cfg(test)]

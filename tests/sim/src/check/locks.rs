@@ -1,89 +1,89 @@
-//! What must be true of sessions, locks and semaphores, as clients see them.
+//! The properties of sessions, locks and semaphores, as clients see them.
 //!
-//! A client knows for certain that a session lives from when its creation was acknowledged until its TTL has passed since
-//! the last acknowledged renewal was *sent*, or until something else that ends it was asked for. All promises are about
-//! that certainty: nothing that a client may believe by what it was told must ever turn out to be wrong.
+//! A session is guaranteed to be alive from its acknowledged creation until one TTL after the last
+//! acknowledged renewal was *sent*, or until a request that ends it is sent. The properties say
+//! that a client can rely on everything that follows from this guarantee.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::Violation;
-use crate::history::locks::{Event, Lock, LockHistory, Made, What};
+use crate::history::locks::{Event, EventKind, Lock, LockHistory, SessionSpec};
 use crate::history::{Moment, SessionNumber, seconds};
 
-/// The log's clock counts whole milliseconds, and cuts at both ends of a span.
+/// Tolerance for the log's clock, which truncates both ends of a span to milliseconds.
 const ROUNDING: Moment = 2_000_000;
 
-type Promise = fn(&LockHistory, &Lives) -> Result<(), Violation>;
+type Property = fn(&LockHistory, &Lifetimes) -> Result<(), Violation>;
 
-const PROMISES: &[Promise] = &[
-    sessions_last,
-    what_is_gone_stays_gone,
-    one_holds,
-    delays_are_kept,
-    semaphores_have_room,
-    fences_rise,
+const PROPERTIES: &[Property] = &[
+    sessions_outlive_their_ttl,
+    ended_sessions_stay_ended,
+    locks_are_exclusive,
+    lock_delays_are_respected,
+    semaphores_respect_their_limit,
+    fencing_tokens_increase,
 ];
 
-/// The first promise that was broken, if any.
+/// Checks a history of sessions, locks and semaphores.
 ///
 /// # Errors
-/// That promise.
+/// Returns the first violated property.
 pub fn check_locks(history: &LockHistory) -> Result<(), Violation> {
-    let lives = Lives::of(history);
-    PROMISES.iter().try_for_each(|promise| promise(history, &lives))
+    let lifetimes = Lifetimes::of(history);
+    PROPERTIES.iter().try_for_each(|property| property(history, &lifetimes))
 }
 
-/// Until when each session lives for certain.
-struct Lives(BTreeMap<SessionNumber, Life>);
+/// The guaranteed lifetime of each session.
+struct Lifetimes(BTreeMap<SessionNumber, Lifetime>);
 
-struct Life {
-    made: Made,
-    /// When the last renewal that was acknowledged was sent, or the creation.
+struct Lifetime {
+    spec: SessionSpec,
+    /// When the last acknowledged renewal, or else the creation, was sent.
     renewed: Moment,
     until: Moment,
 }
 
-impl Lives {
+impl Lifetimes {
     fn of(history: &LockHistory) -> Self {
-        let mut lives: BTreeMap<SessionNumber, Life> = BTreeMap::new();
+        let mut lifetimes: BTreeMap<SessionNumber, Lifetime> = BTreeMap::new();
         for event in &history.events {
-            if let What::Begun(made) = event.what {
-                // One that was over before the session came to be does nothing to it.
-                let troubles = history.troubles.iter();
-                let first = troubles
-                    .filter(|trouble| made.bound && trouble.returned >= event.called)
-                    .map(|trouble| trouble.called)
+            if let EventKind::Created(spec) = event.kind {
+                // A check failure that completed before the session's creation does not affect it.
+                let check_failures = history.check_failures.iter();
+                let first = check_failures
+                    .filter(|failure| spec.bound && failure.returned >= event.called)
+                    .map(|failure| failure.called)
                     .min();
-                let life =
-                    Life { made, renewed: event.called, until: first.unwrap_or(Moment::MAX) };
-                lives.insert(event.session, life);
+                let lifetime =
+                    Lifetime { spec, renewed: event.called, until: first.unwrap_or(Moment::MAX) };
+                lifetimes.insert(event.session, lifetime);
             }
         }
         for event in &history.events {
-            let Some(life) = lives.get_mut(&event.session) else {
+            let Some(lifetime) = lifetimes.get_mut(&event.session) else {
                 continue;
             };
-            if event.what == What::Renewed {
-                life.renewed = life.renewed.max(event.called);
-            } else if event.what == What::Ended {
-                life.until = life.until.min(event.called);
+            if event.kind == EventKind::Renewed {
+                lifetime.renewed = lifetime.renewed.max(event.called);
+            } else if event.kind == EventKind::Ended {
+                lifetime.until = lifetime.until.min(event.called);
             }
         }
-        for life in lives.values_mut() {
-            if let Some(ttl) = life.made.ttl {
-                life.until = life.until.min(life.renewed.saturating_add(nanos(ttl)));
+        for lifetime in lifetimes.values_mut() {
+            if let Some(ttl) = lifetime.spec.ttl {
+                lifetime.until = lifetime.until.min(lifetime.renewed.saturating_add(nanos(ttl)));
             }
         }
-        Self(lives)
+        Self(lifetimes)
     }
 
     fn until(&self, session: SessionNumber) -> Moment {
-        self.0.get(&session).map_or(0, |life| life.until)
+        self.0.get(&session).map_or(0, |lifetime| lifetime.until)
     }
 
     fn delay(&self, session: SessionNumber) -> Moment {
-        self.0.get(&session).map_or(0, |life| nanos(life.made.delay))
+        self.0.get(&session).map_or(0, |lifetime| nanos(lifetime.spec.delay))
     }
 }
 
@@ -91,12 +91,15 @@ fn nanos(span: Duration) -> Moment {
     Moment::try_from(span.as_nanos()).unwrap_or(Moment::MAX)
 }
 
-/// Nobody finds a session gone while it has to live.
-fn sessions_last(history: &LockHistory, lives: &Lives) -> Result<(), Violation> {
+/// Checks that no session is found missing during its guaranteed lifetime.
+fn sessions_outlive_their_ttl(
+    history: &LockHistory,
+    lifetimes: &Lifetimes,
+) -> Result<(), Violation> {
     for event in &history.events {
-        let until = lives.until(event.session);
-        if event.what == What::Gone && event.returned < until {
-            let renewed = lives.0.get(&event.session).map_or(0, |life| life.renewed);
+        let until = lifetimes.until(event.session);
+        if event.kind == EventKind::Gone && event.returned < until {
+            let renewed = lifetimes.0.get(&event.session).map_or(0, |lifetime| lifetime.renewed);
             return Err(Violation::new(
                 "a session doesn't end before its TTL",
                 format!(
@@ -112,17 +115,17 @@ fn sessions_last(history: &LockHistory, lives: &Lives) -> Result<(), Violation> 
     Ok(())
 }
 
-/// A session that was found gone does nothing any more.
-fn what_is_gone_stays_gone(history: &LockHistory, _: &Lives) -> Result<(), Violation> {
+/// Checks that a session that was found missing never reappears.
+fn ended_sessions_stay_ended(history: &LockHistory, _: &Lifetimes) -> Result<(), Violation> {
     let mut gone: BTreeMap<SessionNumber, Moment> = BTreeMap::new();
     for event in &history.events {
-        if event.what == What::Gone {
+        if event.kind == EventKind::Gone {
             let first = gone.entry(event.session).or_insert(event.returned);
             *first = event.returned.min(*first);
         }
     }
     for event in &history.events {
-        if event.what.is_sign_of_life()
+        if event.kind.proves_session_alive()
             && let Some(first) = gone.get(&event.session)
             && *first < event.called
         {
@@ -139,92 +142,96 @@ fn what_is_gone_stays_gone(history: &LockHistory, _: &Lives) -> Result<(), Viola
     Ok(())
 }
 
-/// That somebody has something for certain, from a moment until another.
+/// A period in which a session certainly holds a lock or a semaphore slot.
 #[derive(Debug, Clone, Copy)]
-struct Having {
+struct Hold {
     session: SessionNumber,
     from: Moment,
     until: Moment,
 }
 
-/// Who has what these events take and give up.
-fn havings(
+/// Computes the holding periods from the events that acquire and release.
+fn holding_periods(
     history: &LockHistory,
-    lives: &Lives,
-    takes: impl Fn(&What) -> bool,
-    gives: impl Fn(&What) -> bool,
-) -> Vec<Having> {
+    lifetimes: &Lifetimes,
+    acquires: impl Fn(&EventKind) -> bool,
+    releases: impl Fn(&EventKind) -> bool,
+) -> Vec<Hold> {
     let mut all = Vec::new();
-    for event in history.events.iter().filter(|event| takes(&event.what)) {
-        // One that was asked for before, and whose answer came later or not at all, may have come in between; within the
-        // same moment nobody knows.
-        let given = (history.events.iter())
-            .filter(|other| other.session == event.session && gives(&other.what))
+    for event in history.events.iter().filter(|event| acquires(&event.kind)) {
+        // An earlier release that returned later or never may take effect after this event. The
+        // order within one instant is unknown.
+        let released = (history.events.iter())
+            .filter(|other| other.session == event.session && releases(&other.kind))
             .filter(|other| other.returned >= event.called)
             .map(|other| other.called)
             .min();
-        let until = lives.until(event.session).min(given.unwrap_or(Moment::MAX));
+        let until = lifetimes.until(event.session).min(released.unwrap_or(Moment::MAX));
         if event.returned < until {
-            all.push(Having { session: event.session, from: event.returned, until });
+            all.push(Hold { session: event.session, from: event.returned, until });
         }
     }
-    all.sort_by_key(|having| having.from);
+    all.sort_by_key(|hold| hold.from);
     all
 }
 
-/// What these events are about, each thing once.
-fn each<T: Ord>(history: &LockHistory, of: impl Fn(&What) -> Option<T>) -> BTreeSet<T> {
+/// Returns the distinct locks or semaphores that the events refer to.
+fn distinct<T: Ord>(history: &LockHistory, of: impl Fn(&EventKind) -> Option<T>) -> BTreeSet<T> {
     let events = history.events.iter();
-    events.filter_map(|event| of(&event.what)).collect()
+    events.filter_map(|event| of(&event.kind)).collect()
 }
 
-/// Who has a lock for certain is the only one who has it, and is seen to have it.
-fn one_holds(history: &LockHistory, lives: &Lives) -> Result<(), Violation> {
+/// Checks mutual exclusion: holding periods do not overlap, and no read finds a held lock free.
+fn locks_are_exclusive(history: &LockHistory, lifetimes: &Lifetimes) -> Result<(), Violation> {
     const PROPERTY: &str = "a lock has one holder";
-    for lock in each(history, What::lock) {
-        let havings = havings(
+    for lock in distinct(history, EventKind::lock) {
+        let holding_periods = holding_periods(
             history,
-            lives,
-            |what| what.lock() == Some(lock),
-            |what| *what == What::Released(lock),
+            lifetimes,
+            |kind| kind.lock() == Some(lock),
+            |kind| *kind == EventKind::Released(lock),
         );
-        let mut last: Option<Having> = None;
-        for having in havings.iter().copied() {
+        let mut last: Option<Hold> = None;
+        for hold in holding_periods.iter().copied() {
             if let Some(last) = last
-                && last.session != having.session
-                && having.from < last.until
+                && last.session != hold.session
+                && hold.from < last.until
             {
                 return Err(Violation::new(
                     PROPERTY,
-                    format!("lock {lock}: {last:?} and {having:?}"),
+                    format!("lock {lock}: {last:?} and {hold:?}"),
                 ));
             }
-            if last.is_none_or(|last| last.until < having.until) {
-                last = Some(having);
+            if last.is_none_or(|last| last.until < hold.until) {
+                last = Some(hold);
             }
         }
-        for free in history.frees.iter().filter(|free| free.lock == lock) {
-            let within =
-                |having: &&Having| having.from < free.called && free.returned < having.until;
-            if let Some(having) = havings.iter().find(within) {
-                return Err(Violation::new(PROPERTY, format!("{free:?} during {having:?}")));
+        for free in history.free_reads.iter().filter(|free| free.lock == lock) {
+            let within = |hold: &&Hold| hold.from < free.called && free.returned < hold.until;
+            if let Some(hold) = holding_periods.iter().find(within) {
+                return Err(Violation::new(PROPERTY, format!("{free:?} during {hold:?}")));
             }
         }
     }
     Ok(())
 }
 
-/// Nobody gets a lock from a session that was ended before its delay has passed since it was last known to hold it.
-fn delays_are_kept(history: &LockHistory, lives: &Lives) -> Result<(), Violation> {
-    for lock in each(history, What::lock) {
+/// Checks that an invalidated session's lock is not acquired within the lock-delay after it was
+/// last seen held.
+fn lock_delays_are_respected(
+    history: &LockHistory,
+    lifetimes: &Lifetimes,
+) -> Result<(), Violation> {
+    for lock in distinct(history, EventKind::lock) {
         let of_lock: Vec<&Event> =
-            (history.events.iter()).filter(|event| event.what.lock() == Some(lock)).collect();
-        let releases: Vec<&Event> =
-            (history.events.iter()).filter(|event| event.what == What::Released(lock)).collect();
-        let taken = |event: &&&Event| event.what == What::Acquired(lock);
+            (history.events.iter()).filter(|event| event.kind.lock() == Some(lock)).collect();
+        let releases: Vec<&Event> = (history.events.iter())
+            .filter(|event| event.kind == EventKind::Released(lock))
+            .collect();
+        let taken = |event: &&&Event| event.kind == EventKind::Acquired(lock);
         for next in of_lock.iter().filter(taken) {
             for before in &of_lock {
-                let delay = lives.delay(before.session);
+                let delay = lifetimes.delay(before.session);
                 let is_too_soon = before.session != next.session
                     && before.returned < next.called
                     && next.returned.saturating_add(ROUNDING) < before.called.saturating_add(delay);
@@ -248,18 +255,22 @@ fn delays_are_kept(history: &LockHistory, lives: &Lives) -> Result<(), Violation
     Ok(())
 }
 
-/// Never more are in a semaphore than it has room for.
-fn semaphores_have_room(history: &LockHistory, lives: &Lives) -> Result<(), Violation> {
-    for semaphore in each(history, What::semaphore) {
-        let havings = havings(
+/// Checks that a semaphore never has more holders than its limit.
+fn semaphores_respect_their_limit(
+    history: &LockHistory,
+    lifetimes: &Lifetimes,
+) -> Result<(), Violation> {
+    for semaphore in distinct(history, EventKind::semaphore) {
+        let holding_periods = holding_periods(
             history,
-            lives,
-            |what| *what == What::Entered(semaphore),
-            |what| *what == What::Left(semaphore),
+            lifetimes,
+            |kind| *kind == EventKind::Entered(semaphore),
+            |kind| *kind == EventKind::Left(semaphore),
         );
-        for (place, having) in havings.iter().enumerate() {
-            let mut inside: Vec<&Having> =
-                (havings[..=place].iter()).filter(|other| having.from < other.until).collect();
+        for (position, hold) in holding_periods.iter().enumerate() {
+            let mut inside: Vec<&Hold> = (holding_periods[..=position].iter())
+                .filter(|other| hold.from < other.until)
+                .collect();
             inside.sort_by_key(|other| other.session);
             inside.dedup_by_key(|other| other.session);
             if inside.len() > history.limit {
@@ -273,10 +284,11 @@ fn semaphores_have_room(history: &LockHistory, lives: &Lives) -> Result<(), Viol
     Ok(())
 }
 
-/// Of two holders one after the other, the later one's key was written later, and locked more often if it was kept.
-fn fences_rise(history: &LockHistory, _: &Lives) -> Result<(), Violation> {
+/// Checks fencing tokens: a later holder has a greater modify index, and a greater lock index if
+/// the key is never deleted.
+fn fencing_tokens_increase(history: &LockHistory, _: &Lifetimes) -> Result<(), Violation> {
     let fence = |event: &Event| {
-        let What::Holds { lock, lock_index, modify } = event.what else {
+        let EventKind::Holds { lock, lock_index, modify } = event.kind else {
             return None;
         };
         Some((lock, lock_index, modify))
@@ -284,13 +296,13 @@ fn fences_rise(history: &LockHistory, _: &Lives) -> Result<(), Violation> {
     let mut seen: Vec<(&Event, (Lock, u64, u64))> =
         (history.events.iter()).filter_map(|event| Some((event, fence(event)?))).collect();
     seen.sort_by_key(|(event, _)| event.returned);
-    for (place, (later, (lock, lock_index, modify))) in seen.iter().enumerate() {
-        for (earlier, (other, before_index, before)) in &seen[..place] {
+    for (position, (later, (lock, lock_index, modify))) in seen.iter().enumerate() {
+        for (earlier, (other, before_index, before)) in &seen[..position] {
             let comes_after = other == lock
                 && earlier.session != later.session
                 && earlier.returned < later.called;
-            let rises =
-                before < modify && (before_index < lock_index || !history.kept.contains(lock));
+            let rises = before < modify
+                && (before_index < lock_index || !history.never_deleted.contains(lock));
             if comes_after && !rises {
                 return Err(Violation::new(
                     "fencing numbers rise",

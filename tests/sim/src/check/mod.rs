@@ -1,16 +1,16 @@
-//! What must be true of every history, whatever went wrong meanwhile.
+//! The properties that every history must satisfy under any fault.
 //!
-//! Each file is one promise; [`check`] goes through the list, [`catalog`] is asked by lives with agents, and
-//! [`check_locks`] by those with locks.
-//! To add one, write a function from [`History`] to [`Violation`] and a line in `PROMISES`.
+//! [`check`] verifies the key/value properties. The other scenarios use [`catalog`],
+//! [`check_locks`] and [`check_backups`]. To add a property, write a function from [`History`] to
+//! [`Violation`] and list it in `PROPERTIES`.
 
 mod backups;
+mod blocking;
 pub mod catalog;
+mod durability;
 mod linear;
 mod locks;
 mod order;
-mod survival;
-mod waking;
 
 use std::fmt;
 
@@ -20,12 +20,12 @@ pub use locks::check_locks;
 
 use crate::history::{Generation, History, Row};
 
-/// A promise that was broken.
+/// A violated property.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Which promise, in a word or two.
+    /// The property's name.
     pub property: &'static str,
-    /// What was seen.
+    /// The observation that violates it.
     pub what: String,
 }
 
@@ -41,24 +41,24 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What a restore puts in the place of the clients' keys.
+/// A function that returns the row that a restore gives a client key.
 pub type Restored = fn(Generation, key: u32) -> Option<Row>;
 
-type Promise = fn(&History, Restored) -> Result<(), Violation>;
+type Property = fn(&History, Restored) -> Result<(), Violation>;
 
-/// The cheap ones first.
-const PROMISES: &[Promise] = &[
+/// The key/value properties, cheapest first.
+const PROPERTIES: &[Property] = &[
     order::applied_never_goes_back,
     order::states_are_prefixes,
-    survival::acknowledged_writes_survive,
-    waking::waiters_are_woken,
+    durability::acknowledged_writes_survive,
+    blocking::waiters_are_woken,
     linear::keys_are_linearizable,
 ];
 
-/// The first promise that was broken, if any.
+/// Checks a key/value history.
 ///
 /// # Errors
-/// That promise.
+/// Returns the first violated property.
 pub fn check(history: &History, restored: Restored) -> Result<(), Violation> {
-    PROMISES.iter().try_for_each(|promise| promise(history, restored))
+    PROPERTIES.iter().try_for_each(|property| property(history, restored))
 }

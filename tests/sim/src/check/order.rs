@@ -1,32 +1,33 @@
-//! Each server's state is that of some moment of the log, and moves on only.
+//! Checks that each server's state matches a prefix of the log and only moves forward.
 
 use std::collections::BTreeMap;
 
 use super::{Restored, Violation};
-use crate::history::{Glimpse, History, Row, seconds};
+use crate::history::{History, Row, StateSample, seconds};
 
 const PREFIX: &str = "stale reads are prefixes";
 const APPLIED: &str = "the applied index never goes back";
 
-/// What a server has applied stays applied while it runs, and what it had synced is applied again after a stop.
+/// Checks that the applied index never decreases while a server runs, and that a restart recovers
+/// the synced checkpoint.
 pub(super) fn applied_never_goes_back(history: &History, _: Restored) -> Result<(), Violation> {
-    let mut last: BTreeMap<(usize, u64), &Glimpse> = BTreeMap::new();
-    let mut glimpses: Vec<&Glimpse> = history.glimpses.iter().collect();
-    glimpses.sort_by_key(|glimpse| glimpse.at);
-    for glimpse in glimpses {
-        let before = last.insert((glimpse.server, glimpse.life), glimpse);
+    let mut last: BTreeMap<(usize, u64), &StateSample> = BTreeMap::new();
+    let mut samples: Vec<&StateSample> = history.samples.iter().collect();
+    samples.sort_by_key(|sample| sample.at);
+    for sample in samples {
+        let before = last.insert((sample.server, sample.incarnation), sample);
         if let Some(before) = before
-            && before.index > glimpse.index
+            && before.index > sample.index
         {
             return Err(Violation::new(
                 APPLIED,
                 format!(
                     "server {} had applied {} at {:.6} s and {} at {:.6} s",
-                    glimpse.server,
+                    sample.server,
                     before.index,
                     seconds(before.at),
-                    glimpse.index,
-                    seconds(glimpse.at)
+                    sample.index,
+                    seconds(sample.at)
                 ),
             ));
         }
@@ -48,15 +49,15 @@ pub(super) fn applied_never_goes_back(history: &History, _: Restored) -> Result<
     Ok(())
 }
 
-/// States of all servers, put in the order of their indexes, are states of one log: what an earlier one holds is what a
-/// later one holds, but for what was written in between.
+/// Checks that the samples of all servers, ordered by index, differ only by the writes between
+/// them.
 ///
-/// It is enough to compare neighbours: what holds between them carries on.
+/// Comparing neighbours is enough, because the relation is transitive.
 pub(super) fn states_are_prefixes(history: &History, _: Restored) -> Result<(), Violation> {
-    let mut glimpses: Vec<&Glimpse> = history.glimpses.iter().collect();
-    glimpses.sort_by_key(|glimpse| glimpse.index);
+    let mut samples: Vec<&StateSample> = history.samples.iter().collect();
+    samples.sort_by_key(|sample| sample.index);
     let mut passed = Vec::new();
-    for pair in glimpses.windows(2) {
+    for pair in samples.windows(2) {
         let [earlier, later] = pair else { continue };
         if let Some(what) = difference(earlier, later) {
             return Err(Violation::new(
@@ -88,8 +89,8 @@ pub(super) fn states_are_prefixes(history: &History, _: Restored) -> Result<(), 
     Ok(())
 }
 
-/// Why two states can't be of one log.
-fn difference(earlier: &Glimpse, later: &Glimpse) -> Option<String> {
+/// Explains why two states cannot come from the same log, if so.
+fn difference(earlier: &StateSample, later: &StateSample) -> Option<String> {
     if earlier.generation != later.generation {
         let same = earlier.index == later.index;
         return same.then(|| {
@@ -104,7 +105,7 @@ fn difference(earlier: &Glimpse, later: &Glimpse) -> Option<String> {
     let after: BTreeMap<u32, &Row> = later.rows.iter().map(|(key, row)| (*key, row)).collect();
     for (key, row) in &after {
         let was = before.get(key);
-        // What a restore brought keeps the index that its archive gave it, and is then in both.
+        // A restored row keeps its index from the archive, and is then in both states.
         if row.modify <= earlier.index && was != Some(row) {
             return Some(format!(
                 "key {key} was last written at {} as {row:?}, but the earlier state has {was:?}",
@@ -130,22 +131,22 @@ mod tests {
         Row { value, modify, session: None, lock_index: 0 }
     }
 
-    fn glimpse(server: usize, at: u64, index: u64, rows: &[(u32, Row)]) -> Glimpse {
-        Glimpse { server, life: 1, at, index, generation: 0, rows: rows.to_vec() }
+    fn sample(server: usize, at: u64, index: u64, rows: &[(u32, Row)]) -> StateSample {
+        StateSample { server, incarnation: 1, at, index, generation: 0, rows: rows.to_vec() }
     }
 
-    fn judge(glimpses: Vec<Glimpse>) -> Result<(), &'static str> {
-        let history = History { glimpses, ..History::default() };
+    fn judge(samples: Vec<StateSample>) -> Result<(), &'static str> {
+        let history = History { samples, ..History::default() };
         super::super::check(&history, |_, _| None).map_err(|violation| violation.property)
     }
 
     #[test]
     fn states_of_one_log_pass() {
         let states = [
-            glimpse(0, 1, 5, &[(1, row(10, 4))]),
-            glimpse(1, 9, 5, &[(1, row(10, 4))]),
-            glimpse(0, 3, 8, &[(1, row(10, 4)), (2, row(11, 7))]),
-            glimpse(1, 20, 9, &[(2, row(11, 7))]),
+            sample(0, 1, 5, &[(1, row(10, 4))]),
+            sample(1, 9, 5, &[(1, row(10, 4))]),
+            sample(0, 3, 8, &[(1, row(10, 4)), (2, row(11, 7))]),
+            sample(1, 20, 9, &[(2, row(11, 7))]),
         ];
         assert_eq!(judge(states.to_vec()), Ok(()));
     }
@@ -153,27 +154,27 @@ mod tests {
     #[test]
     fn an_older_write_that_was_not_there_is_found() {
         let states = [
-            glimpse(0, 1, 8, &[(1, row(10, 4))]),
-            glimpse(1, 2, 9, &[(1, row(10, 4)), (2, row(11, 7))]),
+            sample(0, 1, 8, &[(1, row(10, 4))]),
+            sample(1, 2, 9, &[(1, row(10, 4)), (2, row(11, 7))]),
         ];
         assert_eq!(judge(states.to_vec()), Err(PREFIX));
     }
 
     #[test]
     fn a_key_that_goes_back_is_found() {
-        let states = [glimpse(0, 1, 8, &[(1, row(12, 8))]), glimpse(1, 2, 9, &[(1, row(10, 4))])];
+        let states = [sample(0, 1, 8, &[(1, row(12, 8))]), sample(1, 2, 9, &[(1, row(10, 4))])];
         assert_eq!(judge(states.to_vec()), Err(PREFIX));
     }
 
     #[test]
     fn two_states_at_one_index_are_found() {
-        let states = [glimpse(0, 1, 8, &[(1, row(10, 8))]), glimpse(1, 2, 8, &[(1, row(11, 8))])];
+        let states = [sample(0, 1, 8, &[(1, row(10, 8))]), sample(1, 2, 8, &[(1, row(11, 8))])];
         assert_eq!(judge(states.to_vec()), Err(PREFIX));
     }
 
     #[test]
     fn a_restore_that_comes_back_is_found() {
-        let mut states = vec![glimpse(0, 1, 8, &[]), glimpse(0, 2, 9, &[]), glimpse(0, 3, 10, &[])];
+        let mut states = vec![sample(0, 1, 8, &[]), sample(0, 2, 9, &[]), sample(0, 3, 10, &[])];
         for (state, generation) in states.iter_mut().zip([1, 2, 1]) {
             state.generation = generation;
         }
@@ -182,11 +183,11 @@ mod tests {
 
     #[test]
     fn an_index_that_goes_back_is_found() {
-        let states = [glimpse(0, 1, 8, &[]), glimpse(0, 2, 7, &[])];
+        let states = [sample(0, 1, 8, &[]), sample(0, 2, 7, &[])];
         assert_eq!(judge(states.to_vec()), Err(APPLIED));
-        let mut other_life = states.to_vec();
-        other_life[1].life = 2;
-        assert_eq!(judge(other_life), Ok(()));
+        let mut restarted = states.to_vec();
+        restarted[1].incarnation = 2;
+        assert_eq!(judge(restarted), Ok(()));
         let lost = History {
             starts: vec![crate::history::Start { server: 0, at: 1, synced: 9, applied: 8 }],
             ..History::default()

@@ -1,4 +1,4 @@
-//! What snapshot agents asked, were told and did, and what lay in the stores.
+//! The history of a backup run: the snapshot agents' calls and the contents of the stores.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,157 +7,157 @@ use backup::{Name, Retention};
 
 use super::Moment;
 
-/// A process, of which no two are the same.
+/// A unique process number.
 pub type Process = u32;
 
-/// A store, by its place in the settings.
+/// A store's position in the settings.
 pub type Store = usize;
 
-/// Something between a process and its consul agent, or a store.
+/// A process's start or exit, or a call to its Consul agent or to a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// Which process.
+    /// The process.
     pub process: Process,
-    /// When it was asked.
+    /// When the request was sent.
     pub called: Moment,
-    /// When the answer was there, if one came.
+    /// When the response arrived, if it did.
     pub returned: Option<Moment>,
-    /// What it was.
-    pub what: What,
+    /// The request and its result.
+    pub kind: EventKind,
 }
 
-/// What was asked, and answered.
+/// The kind of an event, with its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum What {
-    /// The process began.
-    Began,
-    /// It was killed, or ended.
+pub enum EventKind {
+    /// The process started.
+    Started,
+    /// The process was killed or exited.
     Ended,
-    /// A snapshot was asked for; what comes back is the beginning of it.
+    /// A snapshot was requested from the servers.
     Saves,
-    /// The lock was asked for with a session, and given or not.
-    Takes {
-        /// With which.
+    /// The process tried to acquire the lock.
+    Acquires {
+        /// The session id.
         session: String,
-        /// Whether the answer says that the key was locked.
-        taken: bool,
+        /// Whether the response confirmed the acquisition.
+        acquired: bool,
     },
-    /// The lock was given back.
+    /// The lock was released.
     Releases,
-    /// The process said that it gave the lock back since too many of its snapshots had failed.
+    /// The process logged that it gave up the lock after too many failed snapshots.
     GivesUp,
-    /// The lock was read, by way of a leader that has made sure that it is one, or not.
+    /// The lock key was read.
     Reads {
-        /// Whether it was.
+        /// Whether the read used the `consistent` mode.
         consistent: bool,
-        /// Whose it is, as far as there was an answer: `None` without one, `Some("")` if nobody's.
+        /// The holder's session: `None` without a response, `Some("")` if the lock is free.
         holder: Option<String>,
     },
     /// A session was renewed.
     Renews {
-        /// Which.
+        /// The session id.
         session: String,
-        /// Whether the answer says that there is no such session any more.
+        /// Whether the response said that the session does not exist.
         gone: bool,
     },
     /// The names in a store were listed.
     Lists {
-        /// Which store.
+        /// The store.
         store: Store,
-        /// What the answer was.
+        /// The listed names.
         names: Vec<Name>,
     },
-    /// A snapshot was to be given its name.
+    /// The process tried to publish an upload under its final name.
     Publishes {
-        /// Where.
+        /// The store.
         store: Store,
-        /// Which.
+        /// The snapshot's name.
         name: Name,
-        /// When the store had all of it.
-        filled: Moment,
-        /// When it got it, if ever; that may be later than any answer.
+        /// When the upload finished.
+        uploaded: Moment,
+        /// When the snapshot became visible, if ever. That may be after the caller stopped waiting.
         visible: Option<Moment>,
     },
-    /// A snapshot was to be removed.
+    /// The process tried to remove a snapshot.
     Removes {
-        /// Where.
+        /// The store.
         store: Store,
-        /// Which.
+        /// The snapshot's name.
         name: Name,
-        /// When it went, if ever.
+        /// When the snapshot was removed, if ever.
         gone: Option<Moment>,
     },
 }
 
-/// A write of a key that was acknowledged; no two write the same key.
+/// An acknowledged write. Each write has its own key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Written {
-    /// Which.
+pub struct AcknowledgedWrite {
+    /// The key's number.
     pub key: u64,
-    /// When it was asked for.
+    /// When the request was sent.
     pub called: Moment,
     /// When it was acknowledged.
     pub returned: Moment,
 }
 
-/// A time in which something might be otherwise than usual.
+/// A closed interval of simulated time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
-    /// From when.
+    /// The start.
     pub from: Moment,
-    /// Until when.
+    /// The end.
     pub to: Moment,
 }
 
 impl Span {
-    /// Whether any of it lies in this time.
-    pub fn meets(&self, from: Moment, to: Moment) -> bool {
+    /// Whether the span overlaps `from..=to`.
+    pub fn overlaps(&self, from: Moment, to: Moment) -> bool {
         self.from <= to && from <= self.to
     }
 }
 
-/// What a snapshot held that got its name.
+/// The content of a published snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Held {
-    /// Where.
+pub struct SnapshotContent {
+    /// The store.
     pub store: Store,
-    /// Which.
+    /// The snapshot's name.
     pub name: Name,
-    /// Why it can't be restored, if it can't.
+    /// The error, if the snapshot cannot be restored.
     pub fault: Option<String>,
-    /// The written keys in it.
+    /// The workload's keys in the snapshot.
     pub keys: BTreeSet<u64>,
 }
 
-/// All that is known of a life with snapshot agents.
+/// The settings and observations of a backup run.
 #[derive(Debug, Clone, Default)]
 pub struct BackupHistory {
-    /// From the start of one snapshot to the start of the next.
+    /// The configured time between snapshot starts.
     pub interval: Duration,
-    /// Whether servers were asked that need not lead.
+    /// Whether followers may serve snapshots.
     pub stale: bool,
-    /// After how many failed snapshots in a row the lock is given up; 0: never.
+    /// Consecutive failures after which an agent gives up the lock; 0 means never.
     pub max_failures: u32,
-    /// When a store gave back less than it had been given.
-    pub lies: Vec<Span>,
-    /// Whether machines' clocks are far apart.
-    pub clocks_are_wrong: bool,
-    /// What each store keeps.
+    /// Periods in which a store truncated reads.
+    pub truncations: Vec<Span>,
+    /// Whether the machines' clocks may be far apart.
+    pub has_clock_skew: bool,
+    /// The retention rule of each store.
     pub retentions: Vec<Retention>,
-    /// What happened, in the order in which it was asked.
+    /// The events, in order of their calls.
     pub events: Vec<Event>,
-    /// How many processes there were.
+    /// Number of processes started.
     pub processes: Process,
-    /// What was in the snapshots.
-    pub held: Vec<Held>,
-    /// What was written beside.
-    pub writes: Vec<Written>,
-    /// When the cluster was, or may have been, set back to an earlier state.
+    /// The contents of the published snapshots.
+    pub contents: Vec<SnapshotContent>,
+    /// The workload's acknowledged writes.
+    pub writes: Vec<AcknowledgedWrite>,
+    /// Periods in which a restore took effect, or may have.
     pub restores: Vec<Span>,
-    /// When something went wrong that keeps an agent from its work: from the first to the last moment.
-    pub troubles: Vec<Span>,
-    /// When processes stood still.
-    pub stops: Vec<(Process, Span)>,
-    /// From when on nothing went wrong any more, and until when that was looked at.
-    pub peace: Option<Span>,
+    /// Periods with a fault that can keep an agent from saving.
+    pub faults: Vec<Span>,
+    /// Periods in which processes were suspended.
+    pub suspensions: Vec<(Process, Span)>,
+    /// The fault-free period at the end of the run.
+    pub quiet: Option<Span>,
 }

@@ -1,62 +1,62 @@
-//! What clients did with sessions, locks and semaphores, and what they were told.
+//! The history of a lock run: operations on sessions, locks and semaphores.
 
 use std::time::Duration;
 
 use super::{Moment, SessionNumber};
 
-/// Which lock.
+/// A lock's number.
 pub type Lock = u32;
 
-/// Which semaphore.
+/// A semaphore's number.
 pub type Semaphore = u32;
 
-/// How a session was made.
+/// The parameters of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Made {
-    /// How long it lives at least without renewal; `None` if for ever.
+pub struct SessionSpec {
+    /// The TTL; `None` if the session never expires.
     pub ttl: Option<Duration>,
-    /// How long what it held can't be locked once it was ended.
+    /// The lock-delay: how long its locks cannot be acquired after it is invalidated.
     pub delay: Duration,
-    /// Whether the check of the history's troubles ends it.
+    /// Whether the session is bound to the health check that the scenario fails.
     pub bound: bool,
 }
 
-/// Something that concerns a session.
+/// The kind of a session's event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum What {
-    /// It was created.
-    Begun(Made),
-    /// Its renewal was acknowledged.
+pub enum EventKind {
+    /// The session was created.
+    Created(SessionSpec),
+    /// A renewal was acknowledged.
     Renewed,
-    /// It was found not to exist.
+    /// The session was found not to exist.
     Gone,
-    /// Its end was asked for, whatever came of that.
+    /// A destroy was sent, whatever its outcome.
     Ended,
-    /// It took a lock.
+    /// The session acquired a lock.
     Acquired(Lock),
-    /// It asked to give a lock up; without an answer that may happen at any later time.
+    /// A release was sent. If unanswered, it may take effect at any later time.
     Released(Lock),
-    /// A lock was seen in its hands.
+    /// A read showed the session as a lock's holder.
     Holds {
-        /// Which.
+        /// The lock.
         lock: Lock,
-        /// How often it had been locked.
+        /// The key's lock index.
         lock_index: u64,
-        /// When its key was last written.
+        /// The key's modify index.
         modify: u64,
     },
-    /// It took a place in a semaphore.
+    /// The session acquired a semaphore slot.
     Entered(Semaphore),
-    /// It asked to give that place up; without an answer that may happen at any later time.
+    /// A release of the slot was sent. If unanswered, it may take effect at any later time.
     Left(Semaphore),
 }
 
-impl What {
-    /// The lock that the session was seen to have.
+impl EventKind {
+    /// Returns the lock that the event shows the session to hold.
     pub fn lock(&self) -> Option<Lock> {
         match *self {
             Self::Acquired(lock) | Self::Holds { lock, .. } => Some(lock),
-            Self::Begun(_)
+            Self::Created(_)
             | Self::Renewed
             | Self::Gone
             | Self::Ended
@@ -66,11 +66,11 @@ impl What {
         }
     }
 
-    /// The semaphore in which the session got a place.
+    /// Returns the semaphore in which the session acquired a slot.
     pub fn semaphore(&self) -> Option<Semaphore> {
         match *self {
             Self::Entered(semaphore) => Some(semaphore),
-            Self::Begun(_)
+            Self::Created(_)
             | Self::Renewed
             | Self::Gone
             | Self::Ended
@@ -81,56 +81,57 @@ impl What {
         }
     }
 
-    /// Whether it shows that the session was there. Keys in which semaphores are written outlive sessions.
-    pub fn is_sign_of_life(&self) -> bool {
+    /// Whether the event proves that the session existed. Semaphore events do not: the holder list
+    /// outlives sessions.
+    pub fn proves_session_alive(&self) -> bool {
         *self == Self::Renewed || self.lock().is_some()
     }
 }
 
-/// One thing, between the call and the answer.
+/// An event of a session, with its timing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Event {
-    /// Whose session.
+    /// The session.
     pub session: SessionNumber,
-    /// What.
-    pub what: What,
-    /// When it was asked for.
+    /// The request and its result.
+    pub kind: EventKind,
+    /// When the request was sent.
     pub called: Moment,
-    /// When the answer came; [`Moment::MAX`] without one.
+    /// When the response arrived; [`Moment::MAX`] without one.
     pub returned: Moment,
 }
 
-/// A lock that nobody held when somebody looked.
+/// A read that found a lock free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Free {
-    /// Which.
+pub struct FreeRead {
+    /// The lock.
     pub lock: Lock,
-    /// When it was asked for.
+    /// When the request was sent.
     pub called: Moment,
-    /// When the answer came.
+    /// When the response arrived.
     pub returned: Moment,
 }
 
-/// The check that ends sessions was told to be critical, or was taken away, at some time in between.
+/// A request that set the sessions' health check to critical or deregistered it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Trouble {
-    /// When that was asked for.
+pub struct CheckFailure {
+    /// When the request was sent.
     pub called: Moment,
-    /// When the answer came; [`Moment::MAX`] without one.
+    /// When the response arrived; [`Moment::MAX`] without one.
     pub returned: Moment,
 }
 
-/// All that the clients of one life know.
+/// Everything that the clients observed in a lock run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LockHistory {
-    /// What concerns sessions.
+    /// The sessions' events.
     pub events: Vec<Event>,
     /// Locks that were seen free.
-    pub frees: Vec<Free>,
-    /// What ended sessions besides their clients.
-    pub troubles: Vec<Trouble>,
-    /// How many may be in each semaphore.
+    pub free_reads: Vec<FreeRead>,
+    /// Health check failures, which invalidate bound sessions.
+    pub check_failures: Vec<CheckFailure>,
+    /// Maximum number of holders of each semaphore.
     pub limit: usize,
-    /// Locks whose key is never removed, nor written but by locking and unlocking it.
-    pub kept: Vec<Lock>,
+    /// Locks whose key is never deleted, and is written only by acquire and release.
+    pub never_deleted: Vec<Lock>,
 }

@@ -1,86 +1,96 @@
-//! A client and its session: how it begins one, renews it or forgets to, and learns that it has ended.
+//! A lock client's session: creation, renewal, abandonment and detection of its end.
 
 use std::time::Duration;
 
 use model::{
-    Behavior, Command, Error, KvEntry, KvGet, KvOp, KvVerb, Operated, Operation, Reply, Session,
-    SessionInfo, Text, Uuid,
+    Behavior, Command, CommandResponse, Error, KvEntry, KvGet, KvOp, KvVerb, Operation,
+    OperationResponse, Session, SessionInfo, Text, Uuid,
 };
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use rpc::{Consistency, OperateOptions, ReadOptions, WriteOptions};
 use tokio::time::{Instant, sleep};
 
-use super::{CHECK, NODE, PATIENCE};
-use crate::history::locks::{Event, Made, What};
+use super::{CHECK, NODE, TIMEOUT};
+use crate::history::locks::{Event, EventKind, SessionSpec};
 use crate::history::{Moment, Row, SessionNumber};
-use crate::world::{Front, Told, World};
+use crate::world::{CallOutcome, ServerHandle, World};
 
-/// A client, with the session that it has.
-pub(super) struct Holder {
+/// A client with at most one session.
+pub(super) struct LockClient {
     pub(super) number: u64,
     pub(super) world: World,
-    pub(super) chance: ChaCha8Rng,
-    pub(super) mine: Option<Mine>,
+    pub(super) rng: ChaCha8Rng,
+    pub(super) session: Option<OwnSession>,
 }
 
-/// Its session.
+/// A client's current session.
 #[derive(Debug, Clone)]
-pub(super) struct Mine {
+pub(super) struct OwnSession {
     pub(super) number: SessionNumber,
     pub(super) id: Uuid,
     pub(super) deletes: bool,
     ttl: Option<Duration>,
     renewal: Instant,
-    /// Whether nobody renews it any more, as if its client had died.
+    /// Whether the client has stopped renewing it, as if it had crashed.
     pub(super) is_abandoned: bool,
 }
 
-/// What a write to a key came to.
+/// The outcome of a write to a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Done {
-    Yes,
-    No,
+pub(super) enum WriteOutcome {
+    Applied,
+    ConditionFailed,
     /// There is no such session.
     NoSession,
     Unknown,
-    /// Nothing was done.
-    Nothing,
+    /// The request was refused and had no effect.
+    Refused,
 }
 
-impl Holder {
+impl LockClient {
     pub(super) async fn pause(&mut self, from_ms: u64, to_ms: u64) {
-        let pause = self.chance.random_range(from_ms..to_ms);
+        let pause = self.rng.random_range(from_ms..to_ms);
         sleep(Duration::from_millis(pause)).await;
     }
 
-    /// A server to ask, mostly the one that leads.
-    pub(super) fn front(&mut self) -> Option<Front> {
-        let draw = self.chance.random();
-        let leader = if self.chance.random_bool(0.4) { None } else { self.world.leader() };
+    /// Picks a server, usually the leader.
+    pub(super) fn handle(&mut self) -> Option<ServerHandle> {
+        let draw = self.rng.random();
+        let leader = if self.rng.random_bool(0.4) { None } else { self.world.leader() };
         leader.or_else(|| self.world.any(draw))
     }
 
-    pub(super) fn note(&self, session: SessionNumber, what: What, called: Moment, answered: bool) {
+    pub(super) fn record(
+        &self,
+        session: SessionNumber,
+        kind: EventKind,
+        called: Moment,
+        answered: bool,
+    ) {
         let returned = if answered { self.world.now() } else { Moment::MAX };
-        let event = Event { session, what, called, returned };
-        self.world.tell("locks", || format!("client {}: {event:?}", self.number));
+        let event = Event { session, kind, called, returned };
+        self.world.record("locks", || format!("client {}: {event:?}", self.number));
         self.world.with(|state| state.locks.events.push(event));
     }
 
-    pub(super) async fn write(&mut self, front: &Front, command: Command) -> Told<Reply> {
-        let call = front.cluster.write(command, WriteOptions::default());
-        self.world.ask(front, PATIENCE, call).await
+    pub(super) async fn write(
+        &mut self,
+        handle: &ServerHandle,
+        command: Command,
+    ) -> CallOutcome<CommandResponse> {
+        let call = handle.cluster.write(command, WriteOptions::default());
+        self.world.call(handle, TIMEOUT, call).await
     }
 
-    /// Begins a session, made as chance wills.
-    pub(super) async fn begin(&mut self, front: &Front, deletes: bool) {
+    /// Creates a session with random parameters.
+    pub(super) async fn create_session(&mut self, handle: &ServerHandle, deletes: bool) {
         let ttls = [0, 1_000, 2_000, 5_000, 5_000, 10_000];
-        let ttl = ttls[self.chance.random_range(0..ttls.len())];
+        let ttl = ttls[self.rng.random_range(0..ttls.len())];
         let delays = [0, 500, 3_000, 10_000];
-        let delay = delays[self.chance.random_range(0..delays.len())];
-        let bound = self.chance.random_bool(0.3);
-        let made = Made {
+        let delay = delays[self.rng.random_range(0..delays.len())];
+        let bound = self.rng.random_bool(0.3);
+        let spec = SessionSpec {
             ttl: (ttl > 0).then(|| Duration::from_millis(ttl)),
             delay: Duration::from_millis(delay),
             bound,
@@ -88,100 +98,103 @@ impl Holder {
         let session = Session {
             node: Text::from(NODE),
             checks: if bound { vec![Text::from(CHECK)] } else { Vec::new() },
-            lock_delay: i64::try_from(made.delay.as_nanos()).unwrap_or(0),
+            lock_delay: i64::try_from(spec.delay.as_nanos()).unwrap_or(0),
             behavior: if deletes { Behavior::Delete } else { Behavior::Release },
-            ttl: match made.ttl {
+            ttl: match spec.ttl {
                 Some(ttl) => Text::from(format!("{}ms", ttl.as_millis())),
                 None => Text::default(),
             },
             ..Session::default()
         };
         let called = self.world.now();
-        let told = self.write(front, Command::SessionCreate(Box::new(session))).await;
-        let Told::Answer(Reply::Id(id)) = told else {
+        let reply = self.write(handle, Command::SessionCreate(Box::new(session))).await;
+        let CallOutcome::Answer(CommandResponse::Id(id)) = reply else {
             return;
         };
         let Some(id) = model::parse_uuid(&id) else {
             return;
         };
         let number = self.world.with(|state| {
-            let number = SessionNumber::try_from(state.sessions.len()).unwrap_or(Row::STRANGER);
+            let number =
+                SessionNumber::try_from(state.sessions.len()).unwrap_or(Row::UNKNOWN_SESSION);
             state.sessions.insert(id, number);
             number
         });
-        self.note(number, What::Begun(made), called, true);
-        self.mine = Some(Mine {
+        self.record(number, EventKind::Created(spec), called, true);
+        self.session = Some(OwnSession {
             number,
             id,
             deletes,
-            ttl: made.ttl,
+            ttl: spec.ttl,
             renewal: Instant::now(),
             is_abandoned: false,
         });
         self.set_renewal();
     }
 
-    /// Renewals come in time, or so late that servers may be ending the session just then.
+    /// Schedules the next renewal: in time, or so late that it races with the expiry.
     fn set_renewal(&mut self) {
-        let share = if self.chance.random_bool(0.12) {
-            self.chance.random_range(1.9..2.1)
+        let share = if self.rng.random_bool(0.12) {
+            self.rng.random_range(1.9..2.1)
         } else {
-            self.chance.random_range(0.3..0.9)
+            self.rng.random_range(0.3..0.9)
         };
-        if let Some(mine) = &mut self.mine
-            && let Some(ttl) = mine.ttl
+        if let Some(session) = &mut self.session
+            && let Some(ttl) = session.ttl
         {
-            mine.renewal = Instant::now() + ttl.mul_f64(share);
+            session.renewal = Instant::now() + ttl.mul_f64(share);
         }
     }
 
-    /// Renews the session if it is time to, and says whether there was something to do.
-    pub(super) async fn keep_alive(&mut self, front: &Front) -> bool {
-        let Some(mine) = self.mine.clone() else {
+    /// Renews the session if due, or polls it if abandoned. Returns whether it sent a request.
+    pub(super) async fn keep_alive(&mut self, handle: &ServerHandle) -> bool {
+        let Some(session) = self.session.clone() else {
             return false;
         };
-        if mine.is_abandoned {
-            self.look(front, &mine).await;
+        if session.is_abandoned {
+            self.poll_session(handle, &session).await;
             return true;
         }
-        let is_time = mine.ttl.is_some() && mine.renewal <= Instant::now();
+        let is_time = session.ttl.is_some() && session.renewal <= Instant::now();
         if !is_time {
             return false;
         }
         let called = self.world.now();
-        let renew = Operation::SessionRenew(mine.id);
-        let call = front.cluster.operate(renew, OperateOptions::default());
-        match self.world.ask(front, PATIENCE, call).await {
-            Told::Answer(Operated::Session(Some(_))) => {
-                self.note(mine.number, What::Renewed, called, true);
+        let renew = Operation::SessionRenew(session.id);
+        let call = handle.cluster.operate(renew, OperateOptions::default());
+        match self.world.call(handle, TIMEOUT, call).await {
+            CallOutcome::Answer(OperationResponse::Session(Some(_))) => {
+                self.record(session.number, EventKind::Renewed, called, true);
                 self.set_renewal();
             }
-            Told::Answer(Operated::Session(None)) => self.is_gone(&mine, called),
-            Told::Answer(_) | Told::Refused(_) | Told::Unknown => {}
+            CallOutcome::Answer(OperationResponse::Session(None)) => {
+                self.record_gone(&session, called)
+            }
+            CallOutcome::Answer(_) | CallOutcome::Refused(_) | CallOutcome::Unknown => {}
         }
         true
     }
 
-    fn is_gone(&mut self, mine: &Mine, called: Moment) {
-        self.note(mine.number, What::Gone, called, true);
-        self.mine = None;
+    fn record_gone(&mut self, session: &OwnSession, called: Moment) {
+        self.record(session.number, EventKind::Gone, called, true);
+        self.session = None;
     }
 
-    /// Looks whether the session still is.
-    pub(super) async fn look(&mut self, front: &Front, mine: &Mine) {
+    /// Checks whether the session still exists.
+    pub(super) async fn poll_session(&mut self, handle: &ServerHandle, session: &OwnSession) {
         let called = self.world.now();
-        let question = SessionInfo { id: mine.id };
-        let call = front.cluster.read(question, self.fresh());
-        if let Told::Answer(found) = self.world.ask(front, PATIENCE, call).await
-            && found.answer.is_none()
+        let query = SessionInfo { id: session.id };
+        let call = handle.cluster.read(query, self.read_options());
+        if let CallOutcome::Answer(found) = self.world.call(handle, TIMEOUT, call).await
+            && found.response.is_none()
         {
-            self.is_gone(mine, called);
+            self.record_gone(session, called);
         }
     }
 
-    fn fresh(&mut self) -> ReadOptions {
+    fn read_options(&mut self) -> ReadOptions {
         ReadOptions {
-            consistency: if self.chance.random_bool(0.5) {
+            consistency: if self.rng.random_bool(0.5) {
                 Consistency::Consistent
             } else {
                 Consistency::Default
@@ -190,33 +203,33 @@ impl Holder {
         }
     }
 
-    /// Ends the session, and says whether that was acknowledged.
-    pub(super) async fn end(&mut self, front: &Front) -> bool {
-        let Some(mine) = self.mine.clone() else {
+    /// Destroys the session. Returns whether that was acknowledged.
+    pub(super) async fn destroy_session(&mut self, handle: &ServerHandle) -> bool {
+        let Some(session) = self.session.clone() else {
             return true;
         };
         let called = self.world.now();
-        let told = self.write(front, Command::SessionDestroy(mine.id)).await;
-        if matches!(told, Told::Refused(_)) {
+        let reply = self.write(handle, Command::SessionDestroy(session.id)).await;
+        if matches!(reply, CallOutcome::Refused(_)) {
             return false;
         }
-        let is_answered = matches!(told, Told::Answer(_));
-        self.note(mine.number, What::Ended, called, is_answered);
+        let is_answered = matches!(reply, CallOutcome::Answer(_));
+        self.record(session.number, EventKind::Ended, called, is_answered);
         if is_answered {
-            self.mine = None;
+            self.session = None;
         }
         is_answered
     }
 
-    /// Before it goes: a session without a TTL would stay for ever.
-    pub(super) async fn leave_nothing(&mut self) {
+    /// Destroys a session without a TTL before the client exits, since it would never expire.
+    pub(super) async fn clean_up(&mut self) {
         const TRIES: usize = 60;
         for _ in 0..TRIES {
-            if self.mine.as_ref().is_none_or(|mine| mine.ttl.is_some()) {
+            if self.session.as_ref().is_none_or(|session| session.ttl.is_some()) {
                 return;
             }
-            if let Some(front) = self.world.leader() {
-                self.end(&front).await;
+            if let Some(handle) = self.world.leader() {
+                self.destroy_session(&handle).await;
             }
             self.pause(100, 500).await;
         }
@@ -224,31 +237,37 @@ impl Holder {
 
     pub(super) async fn change(
         &mut self,
-        front: &Front,
+        handle: &ServerHandle,
         verb: KvVerb,
         key: &str,
         value: &str,
-    ) -> Done {
+    ) -> WriteOutcome {
         let command =
             Command::Kv(KvOp { verb, key: Text::from(key), value: Text::from(value), flags: 0 });
-        match self.write(front, command).await {
-            Told::Answer(Reply::Applied(true)) => Done::Yes,
-            Told::Answer(Reply::Applied(false)) => Done::No,
-            Told::Answer(_) | Told::Unknown => Done::Unknown,
-            Told::Refused(error) => match error.kind() {
-                Error::Invalid(text) if text.starts_with("invalid session") => Done::NoSession,
-                _ => Done::Nothing,
+        match self.write(handle, command).await {
+            CallOutcome::Answer(CommandResponse::Applied(true)) => WriteOutcome::Applied,
+            CallOutcome::Answer(CommandResponse::Applied(false)) => WriteOutcome::ConditionFailed,
+            CallOutcome::Answer(_) | CallOutcome::Unknown => WriteOutcome::Unknown,
+            CallOutcome::Refused(error) => match error.kind() {
+                Error::Invalid(text) if text.starts_with("invalid session") => {
+                    WriteOutcome::NoSession
+                }
+                _ => WriteOutcome::Refused,
             },
         }
     }
 
-    /// What a key is; `None` without an answer.
-    pub(super) async fn get(&mut self, front: &Front, key: &str) -> Option<Option<KvEntry>> {
-        let question = KvGet { key: Text::from(key) };
-        let call = front.cluster.read(question, self.fresh());
-        match self.world.ask(front, PATIENCE, call).await {
-            Told::Answer(found) => Some(found.answer),
-            Told::Refused(_) | Told::Unknown => None,
+    /// Reads a key. Returns `None` if the read failed.
+    pub(super) async fn get(
+        &mut self,
+        handle: &ServerHandle,
+        key: &str,
+    ) -> Option<Option<KvEntry>> {
+        let query = KvGet { key: Text::from(key) };
+        let call = handle.cluster.read(query, self.read_options());
+        match self.world.call(handle, TIMEOUT, call).await {
+            CallOutcome::Answer(found) => Some(found.response),
+            CallOutcome::Refused(_) | CallOutcome::Unknown => None,
         }
     }
 }

@@ -1,114 +1,117 @@
-//! Clients that take locks and give them up, or are lost with them.
+//! Clients that acquire locks and then release or abandon them.
 
 use model::KvVerb;
 use model::Text;
 use rand::RngExt;
 
 use super::LOCKS;
-use super::holder::{Done, Holder};
-use crate::history::locks::{Free, Lock, What};
-use crate::world::Front;
+use super::holder::{LockClient, WriteOutcome};
+use crate::history::locks::{EventKind, FreeRead, Lock};
+use crate::world::ServerHandle;
 
 pub(super) fn key(lock: Lock) -> String {
     format!("lock/{lock}")
 }
 
-impl Holder {
-    /// Sessions that take and give locks, until the end.
+impl LockClient {
+    /// Acquires and releases locks until the run ends.
     pub(super) async fn use_locks(mut self) {
-        while !self.world.ends() {
+        while !self.world.is_stopping() {
             self.pause(30, 500).await;
-            let Some(front) = self.front() else { continue };
-            if self.mine.is_none() {
-                let deletes = self.chance.random_bool(0.3);
-                self.begin(&front, deletes).await;
+            let Some(handle) = self.handle() else { continue };
+            if self.session.is_none() {
+                let deletes = self.rng.random_bool(0.3);
+                self.create_session(&handle, deletes).await;
                 continue;
             }
-            if !self.keep_alive(&front).await {
-                self.act(&front).await;
+            if !self.keep_alive(&handle).await {
+                self.act(&handle).await;
             }
         }
-        self.leave_nothing().await;
+        self.clean_up().await;
     }
 
-    async fn act(&mut self, front: &Front) {
-        let Some(mine) = self.mine.clone() else {
+    async fn act(&mut self, handle: &ServerHandle) {
+        let Some(session) = self.session.clone() else {
             return;
         };
-        let first = u32::from(mine.deletes);
-        let lock = self.chance.random_range(first..LOCKS);
-        match self.chance.random_range(0..20) {
-            0..=8 => self.acquire(front, lock).await,
-            9..=11 => self.release(front, lock).await,
-            12..=16 => self.watch(front, lock).await,
+        let first = u32::from(session.deletes);
+        let lock = self.rng.random_range(first..LOCKS);
+        match self.rng.random_range(0..20) {
+            0..=8 => self.acquire(handle, lock).await,
+            9..=11 => self.release(handle, lock).await,
+            12..=16 => self.read_holder(handle, lock).await,
             17 => {
-                if let Some(mine) = &mut self.mine {
-                    mine.is_abandoned = true;
+                if let Some(session) = &mut self.session {
+                    session.is_abandoned = true;
                 }
             }
             18 => {
-                self.end(front).await;
+                self.destroy_session(handle).await;
             }
-            _ => self.look(front, &mine).await,
+            _ => self.poll_session(handle, &session).await,
         }
     }
 
-    async fn acquire(&mut self, front: &Front, lock: Lock) {
-        let Some(mine) = self.mine.clone() else {
+    async fn acquire(&mut self, handle: &ServerHandle, lock: Lock) {
+        let Some(session) = self.session.clone() else {
             return;
         };
         let called = self.world.now();
-        let verb = KvVerb::Lock(Text::from(mine.id.to_string()));
-        match self.change(front, verb, &key(lock), "held").await {
-            Done::Yes => self.note(mine.number, What::Acquired(lock), called, true),
-            Done::NoSession => {
-                self.note(mine.number, What::Gone, called, true);
-                self.mine = None;
+        let verb = KvVerb::Lock(Text::from(session.id.to_string()));
+        match self.change(handle, verb, &key(lock), "held").await {
+            WriteOutcome::Applied => {
+                self.record(session.number, EventKind::Acquired(lock), called, true)
             }
-            Done::No | Done::Unknown | Done::Nothing => {}
+            WriteOutcome::NoSession => {
+                self.record(session.number, EventKind::Gone, called, true);
+                self.session = None;
+            }
+            WriteOutcome::ConditionFailed | WriteOutcome::Unknown | WriteOutcome::Refused => {}
         }
     }
 
-    /// Whether it holds the lock or not: who doesn't must not be able to.
-    async fn release(&mut self, front: &Front, lock: Lock) {
-        let Some(mine) = self.mine.clone() else {
+    /// Releases a lock, held or not: a release by a non-holder must fail.
+    async fn release(&mut self, handle: &ServerHandle, lock: Lock) {
+        let Some(session) = self.session.clone() else {
             return;
         };
         let called = self.world.now();
-        let verb = KvVerb::Unlock(Text::from(mine.id.to_string()));
-        let done = self.change(front, verb, &key(lock), "free").await;
+        let verb = KvVerb::Unlock(Text::from(session.id.to_string()));
+        let done = self.change(handle, verb, &key(lock), "free").await;
         let answered = match done {
-            Done::Yes | Done::No => true,
-            Done::Unknown => false,
-            Done::NoSession | Done::Nothing => return,
+            WriteOutcome::Applied | WriteOutcome::ConditionFailed => true,
+            WriteOutcome::Unknown => false,
+            WriteOutcome::NoSession | WriteOutcome::Refused => return,
         };
-        self.note(mine.number, What::Released(lock), called, answered);
+        self.record(session.number, EventKind::Released(lock), called, answered);
     }
 
-    /// Looks who holds a lock.
-    async fn watch(&mut self, front: &Front, lock: Lock) {
+    /// Reads a lock and records its holder.
+    async fn read_holder(&mut self, handle: &ServerHandle, lock: Lock) {
         let called = self.world.now();
-        let Some(found) = self.get(front, &key(lock)).await else {
+        let Some(found) = self.get(handle, &key(lock)).await else {
             return;
         };
         let holder = found.as_ref().and_then(model::KvEntry::session);
         match (found, holder) {
             (Some(entry), Some(id)) => {
                 let known = self.world.with(|state| state.sessions.get(&id).copied());
-                // Else its creation wasn't answered, and nobody has taken a lock with it.
+                // An unknown session's creation was never acknowledged, so no client has locked
+                // with it.
                 if let Some(session) = known {
-                    let what = What::Holds {
+                    let kind = EventKind::Holds {
                         lock,
                         lock_index: entry.lock_index(),
                         modify: entry.modify_index(),
                     };
-                    self.note(session, what, called, true);
+                    self.record(session, kind, called, true);
                 }
             }
             (_, None) | (None, _) => {
-                let free = Free { lock, called, returned: self.world.now() };
-                self.world.tell("locks", || format!("{free:?}"));
-                self.world.with(|state| state.locks.frees.push(free));
+                let free = FreeRead { lock, called, returned: self.world.now() };
+                self.world.record("locks", || format!("{free:?}"));
+                self.world.with(|state| state.locks.free_reads.push(free));
             }
         }
     }

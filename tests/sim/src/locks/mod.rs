@@ -1,31 +1,33 @@
-//! Lives whose clients take locks and places in semaphores, with sessions that they renew, or don't.
+//! The lock scenario: clients acquire locks and semaphore slots with sessions that they renew or
+//! abandon.
 //!
-//! Clients, and somebody who makes a check critical that sessions are bound to, go on while things go wrong, clocks on
-//! walls included; then there is peace, and in the end every lock can be had again.
-//! What clients were told becomes a [`LockHistory`](crate::history::locks::LockHistory), of which
-//! [`check_locks`](crate::check::check_locks) says what must be true.
+//! One more client fails a health check to which some sessions are bound. Faults include wall clock
+//! jumps. After the last fault, every lock must become available again. The clients record a
+//! [`LockHistory`](crate::history::locks::LockHistory), which
+//! [`check_locks`](crate::check::check_locks) verifies.
 
-mod doctor;
+mod health;
 mod holder;
-mod life;
 mod lock;
+mod scenario;
 mod semaphore;
 
-pub use life::{LocksReport, run_locks};
+pub use scenario::{LocksReport, run_locks};
 
 use std::time::Duration;
 
-/// The node that sessions live on.
+/// The node that owns the sessions.
 const NODE: &str = "holder";
 
-/// The check on it to which some are bound.
+/// The health check to which some sessions are bound.
 const CHECK: &str = "alive";
 
-/// Keys that are locks. The first one is locked only by sessions that release it, so its key is never removed.
+/// Number of lock keys. Only sessions with the `release` behaviour lock the first, so it is never
+/// deleted.
 const LOCKS: u32 = 3;
 
-/// How many may be in a semaphore.
+/// Maximum number of holders of a semaphore.
 const LIMIT: usize = 2;
 
-/// How long a client waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// Timeout of a client request.
+const TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,8 +1,8 @@
-//! Clients that take places in a semaphore, by the recipe of the original's clients.
+//! Clients that acquire semaphore slots, following the recipe of Consul's Go client.
 //!
-//! Each has a key of its own that it holds with its session, beside one key for all that lists who is in. Who wants to
-//! get in reads both, strikes those off the list whose own key has no session any more, and writes itself down if there is
-//! room, on the condition that nobody has written since.
+//! Each client locks its own contender key, and one shared key lists the holders. To acquire a
+//! slot, a client reads all of them, prunes holders whose contender key has no session, and adds
+//! itself with a check-and-set if there is room.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,10 @@ use model::{KvEntry, KvList, KvVerb, Text};
 use rand::RngExt;
 use rpc::{Consistency, ReadOptions};
 
-use super::holder::{Done, Holder, Mine};
-use super::{LIMIT, PATIENCE};
-use crate::history::locks::{Semaphore, What};
-use crate::world::{Front, Told};
+use super::holder::{LockClient, OwnSession, WriteOutcome};
+use super::{LIMIT, TIMEOUT};
+use crate::history::locks::{EventKind, Semaphore};
+use crate::world::{CallOutcome, ServerHandle};
 
 const SEMAPHORE: Semaphore = 0;
 
@@ -21,94 +21,98 @@ const PREFIX: &str = "semaphore/";
 
 const LIST: &str = "semaphore/.lock";
 
-impl Holder {
-    /// In and out, until the end.
+impl LockClient {
+    /// Acquires and releases the semaphore until the run ends.
     pub(super) async fn use_semaphore(mut self) {
         let mut is_contending = false;
         let mut is_inside = false;
-        while !self.world.ends() {
+        while !self.world.is_stopping() {
             self.pause(30, 500).await;
-            let Some(front) = self.front() else { continue };
-            let Some(mine) = self.mine.clone() else {
+            let Some(handle) = self.handle() else { continue };
+            let Some(session) = self.session.clone() else {
                 (is_contending, is_inside) = (false, false);
-                self.begin(&front, true).await;
+                self.create_session(&handle, true).await;
                 continue;
             };
-            if self.keep_alive(&front).await {
+            if self.keep_alive(&handle).await {
                 continue;
             }
             if !is_contending {
-                is_contending = self.contend(&front, &mine).await;
+                is_contending = self.contend(&handle, &session).await;
                 continue;
             }
-            match self.chance.random_range(0..12) {
-                0..=8 if !is_inside => is_inside = self.enter(&front, &mine).await,
-                0..=2 if is_inside => is_inside = !self.leave(&front, &mine).await,
+            match self.rng.random_range(0..12) {
+                0..=8 if !is_inside => is_inside = self.enter(&handle, &session).await,
+                0..=2 if is_inside => is_inside = !self.leave(&handle, &session).await,
                 9 => {
-                    if let Some(mine) = &mut self.mine {
-                        mine.is_abandoned = true;
+                    if let Some(session) = &mut self.session {
+                        session.is_abandoned = true;
                     }
                 }
                 10 => {
-                    self.end(&front).await;
+                    self.destroy_session(&handle).await;
                 }
                 _ => {}
             }
         }
-        self.leave_nothing().await;
+        self.clean_up().await;
     }
 
-    /// Makes its own key.
-    async fn contend(&mut self, front: &Front, mine: &Mine) -> bool {
-        let id = mine.id.to_string();
+    /// Creates and locks the contender key.
+    async fn contend(&mut self, handle: &ServerHandle, session: &OwnSession) -> bool {
+        let id = session.id.to_string();
         let called = self.world.now();
         let verb = KvVerb::Lock(Text::from(id.as_str()));
-        match self.change(front, verb, &format!("{PREFIX}{id}"), "").await {
-            Done::Yes => true,
-            Done::NoSession => {
-                self.note(mine.number, What::Gone, called, true);
-                self.mine = None;
+        match self.change(handle, verb, &format!("{PREFIX}{id}"), "").await {
+            WriteOutcome::Applied => true,
+            WriteOutcome::NoSession => {
+                self.record(session.number, EventKind::Gone, called, true);
+                self.session = None;
                 false
             }
-            Done::No | Done::Unknown | Done::Nothing => false,
+            WriteOutcome::ConditionFailed | WriteOutcome::Unknown | WriteOutcome::Refused => false,
         }
     }
 
-    /// Who is in by the list, who may be by their own keys, and when the list was written.
-    async fn read(&mut self, front: &Front) -> Option<(BTreeSet<String>, BTreeSet<String>, u64)> {
+    /// Returns the listed holders, the live contenders and the list's modify index.
+    async fn read(
+        &mut self,
+        handle: &ServerHandle,
+    ) -> Option<(BTreeSet<String>, BTreeSet<String>, u64)> {
         let options = ReadOptions {
-            consistency: if self.chance.random_bool(0.5) {
+            consistency: if self.rng.random_bool(0.5) {
                 Consistency::Consistent
             } else {
                 Consistency::Default
             },
             ..ReadOptions::default()
         };
-        let question = KvList { prefix: Text::from(PREFIX) };
-        let call = front.cluster.read(question, options);
-        let Told::Answer(found) = self.world.ask(front, PATIENCE, call).await else {
+        let query = KvList { prefix: Text::from(PREFIX) };
+        let call = handle.cluster.read(query, options);
+        let CallOutcome::Answer(found) = self.world.call(handle, TIMEOUT, call).await else {
             return None;
         };
         let is_list = |entry: &&KvEntry| entry.key() == LIST.as_bytes();
-        let list = found.answer.iter().find(is_list);
+        let list = found.response.iter().find(is_list);
         let inside = list.map_or_else(BTreeSet::new, |entry| {
             let text = String::from_utf8_lossy(entry.value());
             text.split_whitespace().map(str::to_owned).collect()
         });
-        let alive =
-            (found.answer.iter()).filter_map(|entry| Some(entry.session()?.to_string())).collect();
+        let alive = (found.response.iter())
+            .filter_map(|entry| Some(entry.session()?.to_string()))
+            .collect();
         Some((inside, alive, list.map_or(0, KvEntry::modify_index)))
     }
 
-    /// Says whether it may be inside.
-    async fn enter(&mut self, front: &Front, mine: &Mine) -> bool {
-        let Some((mut inside, alive, index)) = self.read(front).await else {
+    /// Tries to acquire a slot. Returns whether the client may hold one.
+    async fn enter(&mut self, handle: &ServerHandle, session: &OwnSession) -> bool {
+        let Some((mut inside, alive, index)) = self.read(handle).await else {
             return false;
         };
-        let id = mine.id.to_string();
+        let id = session.id.to_string();
         inside.retain(|other| alive.contains(other));
         if inside.contains(&id) {
-            // An attempt without an answer has got it in.
+            // An earlier, unanswered attempt succeeded.
             return true;
         }
         if inside.len() >= LIMIT || !alive.contains(&id) {
@@ -116,39 +120,49 @@ impl Holder {
         }
         inside.insert(id);
         let called = self.world.now();
-        match self.write_list(front, index, &inside).await {
-            Done::Yes => {
-                self.note(mine.number, What::Entered(SEMAPHORE), called, true);
+        match self.write_list(handle, index, &inside).await {
+            WriteOutcome::Applied => {
+                self.record(session.number, EventKind::Entered(SEMAPHORE), called, true);
                 true
             }
-            Done::No | Done::NoSession | Done::Unknown | Done::Nothing => false,
+            WriteOutcome::ConditionFailed
+            | WriteOutcome::NoSession
+            | WriteOutcome::Unknown
+            | WriteOutcome::Refused => false,
         }
     }
 
-    /// Says whether it is out for sure.
-    async fn leave(&mut self, front: &Front, mine: &Mine) -> bool {
-        let Some((mut inside, _, index)) = self.read(front).await else {
+    /// Tries to release the slot. Returns whether it is certainly released.
+    async fn leave(&mut self, handle: &ServerHandle, session: &OwnSession) -> bool {
+        let Some((mut inside, _, index)) = self.read(handle).await else {
             return false;
         };
-        if !inside.remove(&mine.id.to_string()) {
+        if !inside.remove(&session.id.to_string()) {
             return true;
         }
         let called = self.world.now();
-        match self.write_list(front, index, &inside).await {
-            Done::Yes => {
-                self.note(mine.number, What::Left(SEMAPHORE), called, true);
+        match self.write_list(handle, index, &inside).await {
+            WriteOutcome::Applied => {
+                self.record(session.number, EventKind::Left(SEMAPHORE), called, true);
                 true
             }
-            Done::Unknown => {
-                self.note(mine.number, What::Left(SEMAPHORE), called, false);
+            WriteOutcome::Unknown => {
+                self.record(session.number, EventKind::Left(SEMAPHORE), called, false);
                 false
             }
-            Done::No | Done::NoSession | Done::Nothing => false,
+            WriteOutcome::ConditionFailed | WriteOutcome::NoSession | WriteOutcome::Refused => {
+                false
+            }
         }
     }
 
-    async fn write_list(&mut self, front: &Front, index: u64, inside: &BTreeSet<String>) -> Done {
+    async fn write_list(
+        &mut self,
+        handle: &ServerHandle,
+        index: u64,
+        inside: &BTreeSet<String>,
+    ) -> WriteOutcome {
         let text: Vec<&str> = inside.iter().map(String::as_str).collect();
-        self.change(front, KvVerb::Cas(index), LIST, &text.join(" ")).await
+        self.change(handle, KvVerb::Cas(index), LIST, &text.join(" ")).await
     }
 }

@@ -7,10 +7,10 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use tokio_rustls::TlsAcceptor;
 
-use super::target::{Act, Asked, Target, send};
+use super::test_server::{Action, ReceivedRequest, TestServer, send};
 use super::*;
 
-/// For engines that answer up to a point and never beyond.
+/// The timeout for engines that stop responding.
 const SHORT: Duration = Duration::from_secs(1);
 
 fn docker(container: &str, script: Script, timeout: Duration) -> CheckKind {
@@ -18,22 +18,22 @@ fn docker(container: &str, script: Script, timeout: Duration) -> CheckKind {
         container: container.to_owned(),
         shell: String::new(),
         script,
-        every: every(timeout),
+        timing: timing(timeout),
     }
 }
 
-fn at(engine: Engine) -> Config {
-    Config { engine, ..Config::default() }
+fn at(engine: DockerHost) -> Config {
+    Config { docker_host: engine, ..Config::default() }
 }
 
-fn json(status: &str, body: &str) -> Vec<Act> {
+fn json(status: &str, body: &str) -> Vec<Action> {
     send(format!(
         "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
     ))
 }
 
-/// A part of an output, as the engine's stream has it.
+/// A frame of the output stream.
 fn frame(stream: u8, text: &[u8]) -> Vec<u8> {
     let mut frame = vec![stream, 0, 0, 0];
     frame.extend_from_slice(&u32::try_from(text.len()).unwrap().to_be_bytes());
@@ -48,9 +48,10 @@ fn output(frames: &[Vec<u8>]) -> Vec<u8> {
     stream
 }
 
-/// An engine whose containers are named for what goes wrong in them; an execution has the name of its container.
-fn engine(asked: &Asked) -> Vec<Act> {
-    let (method, path) = asked.line().split_once(' ').unwrap();
+/// A fake engine. The name of a container selects its behaviour, and its exec instances have the
+/// same name.
+fn engine(received: &ReceivedRequest) -> Vec<Action> {
+    let (method, path) = received.line().split_once(' ').unwrap();
     let parts: Vec<_> = path.split('/').skip(1).collect();
     match (method, parts[..].as_ref()) {
         ("POST", ["containers", name, "exec"]) => match *name {
@@ -58,20 +59,26 @@ fn engine(asked: &Asked) -> Vec<Act> {
             "paused" => json("409 Conflict", r#"{"message":"container paused is paused"}"#),
             "terse" => json("500 Internal Server Error", "no JSON"),
             "flood.refusal" => {
-                vec![Act::Send(b"HTTP/1.1 500 No\r\n\r\n".to_vec()), Act::Flood(&[b'z'; 4096])]
+                vec![
+                    Action::Send(b"HTTP/1.1 500 No\r\n\r\n".to_vec()),
+                    Action::Flood(&[b'z'; 4096]),
+                ]
             }
-            "silent" => vec![Act::Silence],
+            "silent" => vec![Action::Silence],
             "gone" => Vec::new(),
             "nonsense" => json("201 Created", "[]"),
             "path" => json("201 Created", r#"{"Id":"../containers"}"#),
             "flood.create" => {
-                vec![Act::Send(b"HTTP/1.1 201 Created\r\n\r\n".to_vec()), Act::Flood(&[b' '; 4096])]
+                vec![
+                    Action::Send(b"HTTP/1.1 201 Created\r\n\r\n".to_vec()),
+                    Action::Flood(&[b' '; 4096]),
+                ]
             }
             name => json("201 Created", &format!(r#"{{"Id":"{name}","Warnings":[]}}"#)),
         },
         ("POST", ["exec", name, "start"]) => match *name {
             "no.start" => json("409 Conflict", r#"{"message":"not running"}"#),
-            "silent.start" => vec![Act::Send(output(&[frame(1, b"so far")])), Act::Silence],
+            "silent.start" => vec![Action::Send(output(&[frame(1, b"so far")])), Action::Silence],
             "gone.start" => Vec::new(),
             "half" => {
                 let mut stream = output(&[frame(1, b"whole"), frame(2, b"half of it")]);
@@ -80,8 +87,8 @@ fn engine(asked: &Asked) -> Vec<Act> {
             }
             "garbled" => send(output(&[b"plain text".to_vec()])),
             "boast" => vec![
-                Act::Send(output(&[vec![1, 0, 0, 0, 255, 255, 255, 255]])),
-                Act::Flood(&[b'z'; 4096]),
+                Action::Send(output(&[vec![1, 0, 0, 0, 255, 255, 255, 255]])),
+                Action::Flood(&[b'z'; 4096]),
             ],
             "quiet" => send(output(&[])),
             "many" => {
@@ -89,7 +96,7 @@ fn engine(asked: &Asked) -> Vec<Act> {
                 send(output(&frames))
             }
             _ => {
-                // Heads and texts arrive in pieces.
+                // Frame headers and payloads are split.
                 let stream = output(&[frame(1, b"out "), frame(2, b""), frame(2, b"err")]);
                 stream.chunks(5).flat_map(send).collect()
             }
@@ -112,8 +119,8 @@ async fn containers_of_all_kinds() {
     use Status::{Critical, Passing, Warning};
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("docker.sock");
-    let _engine = Target::at(&socket, engine);
-    let config = at(Engine::Socket(socket));
+    let _engine = TestServer::at(&socket, engine);
+    let config = at(DockerHost::Socket(socket));
     let many = format!("Captured 4096 of 10000 bytes\n...\n456789{}", "0123456789".repeat(409));
     let zs = "z".repeat(4096);
     let flood = format!("Unable to create Exec, error: API error (500): {zs}");
@@ -138,77 +145,81 @@ async fn containers_of_all_kinds() {
             Critical,
             with(
                 create,
-                "the engine's answer can't be read: invalid length 0, expected struct Created with 1 element at line 1 column 2",
+                "invalid response from the engine: invalid length 0, expected struct Created with 1 element at line 1 column 2",
             ),
         ),
-        ("path", Critical, with(create, "the engine's answer has no usable id")),
-        ("flood.create", Critical, with(create, "the engine's answer is too large")),
+        ("path", Critical, with(create, "invalid id in the engine's response")),
+        ("flood.create", Critical, with(create, "the engine's response is too large")),
         ("../images", Critical, with(create, "No such container: ../images")),
         ("", Critical, with(create, "No such container: ")),
         ("no.start", Critical, with(start, "API error (409): not running")),
         ("gone.start", Critical, with(start, "connection closed before message completed")),
-        ("garbled", Critical, with(start, "the output that the engine sends can't be read")),
+        ("garbled", Critical, with(start, "invalid output stream from the engine")),
         ("no.inspect", Critical, with(inspect, "API error (404): No such exec instance")),
-        ("no.code", Critical, with(inspect, "the engine's answer has no exit code")),
+        ("no.code", Critical, with(inspect, "missing exit code in the engine's response")),
         (
             "odd",
             Critical,
             with(
                 inspect,
-                "the engine's answer can't be read: invalid type: string \"0\", expected i64 at line 1 column 15",
+                "invalid response from the engine: invalid type: string \"0\", expected i64 at line 1 column 15",
             ),
         ),
     ];
     for (container, status, output) in cases {
-        let verdict = ask(&docker(container, line("x"), Duration::ZERO), &config).await;
-        assert_eq!(String::from_utf8(verdict.output).unwrap(), output);
-        assert_eq!(verdict.status, status, "{container}");
+        let result = run_check(&docker(container, line("x"), Duration::ZERO), &config).await;
+        assert_eq!(String::from_utf8(result.output).unwrap(), output);
+        assert_eq!(result.status, status, "{container}");
     }
 }
 
 #[tokio::test]
-async fn engines_that_take_too_long() {
+async fn slow_engine_times_out() {
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("docker.sock");
-    let _engine = Target::at(&socket, engine);
-    let config = at(Engine::Socket(socket));
+    let _engine = TestServer::at(&socket, engine);
+    let config = at(DockerHost::Socket(socket));
     for (container, output) in [
-        ("silent", "Timed out after 1s and was left alone"),
-        ("silent.start", "so far\nTimed out after 1s and was left alone"),
-        ("runs", "out err\nTimed out after 1s and was left alone"),
+        ("silent", "Timed out after 1s; the program in the container keeps running"),
+        ("silent.start", "so far\nTimed out after 1s; the program in the container keeps running"),
+        ("runs", "out err\nTimed out after 1s; the program in the container keeps running"),
     ] {
-        let verdict = ask(&docker(container, line("x"), SHORT), &config).await;
-        assert_eq!(String::from_utf8(verdict.output).unwrap(), output);
-        assert_eq!(verdict.status, Status::Critical);
+        let result = run_check(&docker(container, line("x"), SHORT), &config).await;
+        assert_eq!(String::from_utf8(result.output).unwrap(), output);
+        assert_eq!(result.status, Status::Critical);
     }
-    let verdict = ask(&docker("boast", line("x"), SHORT), &config).await;
-    let said = String::from_utf8(verdict.output).unwrap();
-    assert!(said.starts_with("Captured 4096 of "), "{said}");
-    assert!(said.ends_with("z\nTimed out after 1s and was left alone"), "{said}");
+    let result = run_check(&docker("boast", line("x"), SHORT), &config).await;
+    let text = String::from_utf8(result.output).unwrap();
+    assert!(text.starts_with("Captured 4096 of "), "{text}");
+    assert!(
+        text.ends_with("z\nTimed out after 1s; the program in the container keeps running"),
+        "{text}"
+    );
 }
 
 #[tokio::test]
 async fn a_program_may_end_after_its_output() {
-    let asked = AtomicUsize::new(0);
+    let inspections = AtomicUsize::new(0);
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("docker.sock");
-    let engine = Target::at(&socket, move |request| {
-        if request.line().ends_with("/json") && asked.fetch_add(1, Ordering::Relaxed) < 3 {
+    let engine = TestServer::at(&socket, move |request| {
+        if request.line().ends_with("/json") && inspections.fetch_add(1, Ordering::Relaxed) < 3 {
             return json("200 OK", r#"{"ExitCode":null,"Running":true}"#);
         }
         engine(request)
     });
-    let config = at(Engine::Socket(socket));
-    let verdict = ask(&docker("fails", line("x"), Duration::ZERO), &config).await;
-    assert_eq!(verdict.status, Status::Warning);
-    let lines: Vec<_> = engine.asked().iter().map(|asked| asked.line().to_owned()).collect();
+    let config = at(DockerHost::Socket(socket));
+    let result = run_check(&docker("fails", line("x"), Duration::ZERO), &config).await;
+    assert_eq!(result.status, Status::Warning);
+    let lines: Vec<_> =
+        engine.requests().iter().map(|received| received.line().to_owned()).collect();
     assert_eq!(lines[..2], ["POST /containers/fails/exec", "POST /exec/fails/start"]);
     assert_eq!(lines[2..], ["GET /exec/fails/json"; 4]);
 }
 
 #[tokio::test]
-async fn what_the_engine_is_told() {
-    let engine = Target::new(engine).await;
+async fn requests_to_the_engine() {
+    let engine = TestServer::new(engine).await;
     let config = Config::new(|name| match name {
         "DOCKER_HOST" => Some(format!("tcp://{}", engine.address)),
         "SHELL" => Some("/bin/agents".to_owned()),
@@ -218,55 +229,56 @@ async fn what_the_engine_is_told() {
         container: "fine".to_owned(),
         shell: "/bin/own".to_owned(),
         script: line("a \"b\""),
-        every: every(Duration::ZERO),
+        timing: timing(Duration::ZERO),
     };
     for (kind, command) in [
         (of_its_own, r#"["/bin/own","-c","a \"b\""]"#),
         (docker("fine", line("x y"), Duration::ZERO), r#"["/bin/agents","-c","x y"]"#),
         (docker("fine", list(&["x", "y z"]), Duration::ZERO), r#"["x","y z"]"#),
     ] {
-        let verdict = ask(&kind, &config).await;
-        assert_eq!(verdict.status, Status::Passing, "{verdict:?}");
-        let asked = engine.asked();
-        let [create, start, _] = &asked[asked.len() - 3..] else {
-            panic!("{asked:?}");
+        let result = run_check(&kind, &config).await;
+        assert_eq!(result.status, Status::Passing, "{result:?}");
+        let received = engine.requests();
+        let [create, start, _] = &received[received.len() - 3..] else {
+            panic!("{received:?}");
         };
-        let told: serde_json::Value = serde_json::from_str(&create.body).unwrap();
-        assert_eq!(told["Cmd"].to_string(), command);
+        let body: serde_json::Value = serde_json::from_str(&create.body).unwrap();
+        assert_eq!(body["Cmd"].to_string(), command);
         assert_eq!(
-            [&told["AttachStdin"], &told["AttachStdout"], &told["AttachStderr"], &told["Tty"]],
+            [&body["AttachStdin"], &body["AttachStdout"], &body["AttachStderr"], &body["Tty"]],
             [false, true, true, false]
         );
-        let told: serde_json::Value = serde_json::from_str(&start.body).unwrap();
-        assert_eq!([&told["Detach"], &told["Tty"]], [false, false]);
+        let body: serde_json::Value = serde_json::from_str(&start.body).unwrap();
+        assert_eq!([&body["Detach"], &body["Tty"]], [false, false]);
     }
 }
 
 #[tokio::test]
-async fn engines_that_are_not_there() {
+async fn unreachable_engine_is_critical() {
     let directory = tempfile::tempdir().unwrap();
     let missing = directory.path().join("docker.sock");
-    let (closed, _held) = nobody();
-    for (engine, why) in [
+    let (closed, _held) = closed_port();
+    for (engine, error) in [
         (
-            Engine::Socket(missing.clone()),
+            DockerHost::Socket(missing.clone()),
             format!("dial unix {}: No such file or directory (os error 2)", missing.display()),
         ),
-        (Engine::Plain(closed.to_string()), format!("dial tcp {closed}: connection refused")),
+        (DockerHost::Tcp(closed.to_string()), format!("dial tcp {closed}: connection refused")),
         (
-            Engine::Tls(Target::new(engine).await.address.to_string(), "/no/where".into()),
+            DockerHost::Tls(TestServer::new(engine).await.address.to_string(), "/no/where".into()),
             "/no/where/key.pem: No such file or directory (os error 2)".to_owned(),
         ),
-        (Engine::Unusable("why not".to_owned()), "why not".to_owned()),
+        (DockerHost::Invalid("why not".to_owned()), "why not".to_owned()),
     ] {
-        let verdict = ask(&docker("fine", line("x"), Duration::ZERO), &at(engine)).await;
-        let said = String::from_utf8(verdict.output).unwrap();
-        assert_eq!(said, format!("Unable to create Exec, error: {why}"));
-        assert_eq!(verdict.status, Status::Critical);
+        let result = run_check(&docker("fine", line("x"), Duration::ZERO), &at(engine)).await;
+        let text = String::from_utf8(result.output).unwrap();
+        assert_eq!(text, format!("Unable to create Exec, error: {error}"));
+        assert_eq!(result.status, Status::Critical);
     }
 }
 
-/// An authority that signs for both sides; what the check needs is written to `directory`.
+/// Creates a certificate authority with certificates for both sides, and writes the client's files
+/// to `directory`.
 fn certified(directory: &Path) -> TlsAcceptor {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(Vec::new()).unwrap();
@@ -308,30 +320,30 @@ fn certified(directory: &Path) -> TlsAcceptor {
 #[tokio::test]
 async fn engines_with_certificates() {
     let ours = tempfile::tempdir().unwrap();
-    let engine = Target::encrypted(certified(ours.path()), engine).await;
+    let engine = TestServer::encrypted(certified(ours.path()), engine).await;
     let config =
-        |directory: &Path| at(Engine::Tls(engine.address.to_string(), directory.to_owned()));
+        |directory: &Path| at(DockerHost::Tls(engine.address.to_string(), directory.to_owned()));
     let kind = docker("fine", line("x"), Duration::ZERO);
-    let verdict = ask(&kind, &config(ours.path())).await;
-    assert_eq!(verdict.status, Status::Passing, "{verdict:?}");
+    let result = run_check(&kind, &config(ours.path())).await;
+    assert_eq!(result.status, Status::Passing, "{result:?}");
 
-    // Another authority's files: neither side takes the other.
+    // With certificates of another authority, the handshake fails on both sides.
     let others = tempfile::tempdir().unwrap();
     let _ = certified(others.path());
-    let verdict = ask(&kind, &config(others.path())).await;
-    let said = String::from_utf8(verdict.output).unwrap();
-    assert!(said.contains("invalid peer certificate"), "{said}");
+    let result = run_check(&kind, &config(others.path())).await;
+    let text = String::from_utf8(result.output).unwrap();
+    assert!(text.contains("invalid peer certificate"), "{text}");
 }
 
-/// Runs Docker's own client.
+/// Runs the `docker` command.
 fn client(arguments: &[&str]) -> Option<String> {
     let mut command = Command::new("docker");
     let done = command.args(arguments).stdin(Stdio::null()).output().ok()?;
-    let said = String::from_utf8(done.stdout).ok()?;
-    done.status.success().then(|| said.trim().to_owned())
+    let text = String::from_utf8(done.stdout).ok()?;
+    done.status.success().then(|| text.trim().to_owned())
 }
 
-/// With an engine that runs and an image that has a shell; one is built of this machine's busybox if there is none.
+/// Tests against a real engine. Skipped if there is none, or if the busybox image cannot be loaded.
 #[tokio::test]
 async fn a_real_engine() {
     if client(&["info"]).is_none() {
@@ -350,13 +362,13 @@ async fn a_real_engine() {
     };
     let config =
         Config { shell: "/bin/sh".to_owned(), ..Config::new(|name| std::env::var(name).ok()) };
-    let mut verdicts = Vec::new();
+    let mut results = Vec::new();
     for script in [line("echo out; echo err >&2; exit 1"), list(&["echo", "$HOME"])] {
-        verdicts.push(ask(&docker(&container, script, Duration::ZERO), &config).await);
+        results.push(run_check(&docker(&container, script, Duration::ZERO), &config).await);
     }
     client(&["kill", &container]);
-    assert_eq!(verdicts[0].status, Status::Warning, "{verdicts:?}");
-    assert!(verdicts[0].output.windows(3).any(|part| part == b"err"));
-    assert_eq!(verdicts[1].status, Status::Passing);
-    assert_eq!(verdicts[1].output, b"$HOME\n");
+    assert_eq!(results[0].status, Status::Warning, "{results:?}");
+    assert!(results[0].output.windows(3).any(|part| part == b"err"));
+    assert_eq!(results[1].status, Status::Passing);
+    assert_eq!(results[1].output, b"$HOME\n");
 }

@@ -5,36 +5,36 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::TlsAcceptor;
 
-use super::target::{Act, Asked, Target, send};
+use super::test_server::{Action, ReceivedRequest, TestServer, send};
 use super::*;
 
-/// For targets that never answer.
+/// The timeout for servers that never respond.
 const SHORT: Duration = Duration::from_millis(300);
 
-/// For targets whose head comes and whose body doesn't.
+/// The timeout for servers that send only the head of a response.
 const HEAD_TIME: Duration = Duration::from_secs(2);
 
 fn http(url: &str, timeout: Duration) -> CheckKind {
-    CheckKind::Http { url: url.to_owned(), tls_skip_verify: false, every: every(timeout) }
+    CheckKind::Http { url: url.to_owned(), tls_skip_verify: false, timing: timing(timeout) }
 }
 
-/// Status and output of a check that asks `url` once.
-async fn said_of(url: &str, timeout: Duration) -> (Status, String) {
-    let verdict = ask(&http(url, timeout), &Config::default()).await;
-    (verdict.status, String::from_utf8(verdict.output).unwrap())
+/// Runs a check of `url`, and returns its status and output.
+async fn result_and_output(url: &str, timeout: Duration) -> (Status, String) {
+    let result = run_check(&http(url, timeout), &Config::default()).await;
+    (result.status, String::from_utf8(result.output).unwrap())
 }
 
-fn answer(status: &str, body: &str) -> Vec<Act> {
+fn answer(status: &str, body: &str) -> Vec<Action> {
     send(format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len()))
 }
 
-fn moved(status: &str, location: &str) -> Vec<Act> {
+fn moved(status: &str, location: &str) -> Vec<Action> {
     send(format!("HTTP/1.1 {status} Moved\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n"))
 }
 
-/// All that a target can do, by path.
-fn page(asked: &Asked) -> Vec<Act> {
-    let path = asked.line().strip_prefix("GET ").unwrap();
+/// Responses of the test server, by path.
+fn page(request: &ReceivedRequest) -> Vec<Action> {
+    let path = request.line().strip_prefix("GET ").unwrap();
     match path {
         "/ok" | "/?q=%20" => answer("200 OK", "hello"),
         "/empty" => answer("204 No Content", ""),
@@ -54,34 +54,39 @@ fn page(asked: &Asked) -> Vec<Act> {
         "/bytes" => send(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n\xff\0".as_slice()),
         "/large" => answer("200 OK", &format!("{}{}", "a".repeat(4096), "b".repeat(4096))),
         "/flood" => {
-            vec![Act::Send(b"HTTP/1.1 200 OK\r\n\r\n".to_vec()), Act::Flood(&[b'z'; 1 << 16])]
+            vec![Action::Send(b"HTTP/1.1 200 OK\r\n\r\n".to_vec()), Action::Flood(&[b'z'; 1 << 16])]
         }
         "/flood/chunks" => vec![
-            Act::Send(b"HTTP/1.1 500 No\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec()),
-            Act::Flood(b"1\r\nz\r\n"),
+            Action::Send(b"HTTP/1.1 500 No\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec()),
+            Action::Flood(b"1\r\nz\r\n"),
         ],
         "/flood/chunk" => vec![
-            Act::Send(
+            Action::Send(
                 b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nffffffffffffffff\r\n"
                     .to_vec(),
             ),
-            Act::Flood(&[b'z'; 1 << 16]),
+            Action::Flood(&[b'z'; 1 << 16]),
         ],
         "/flood/head" => {
-            vec![Act::Send(b"HTTP/1.1 200 OK\r\n".to_vec()), Act::Flood(b"X-More: of this\r\n")]
+            vec![
+                Action::Send(b"HTTP/1.1 200 OK\r\n".to_vec()),
+                Action::Flood(b"X-More: of this\r\n"),
+            ]
         }
-        "/flood/line" => vec![Act::Send(b"HTTP/1.1 200 ".to_vec()), Act::Flood(&[b'O'; 4096])],
-        "/flood/hints" => vec![Act::Flood(b"HTTP/1.1 103 Early Hints\r\n\r\n")],
-        "/silent" => vec![Act::Silence],
-        "/silent/head" => vec![Act::Send(b"HTTP/1.1 200 OK\r\nX: ".to_vec()), Act::Silence],
+        "/flood/line" => {
+            vec![Action::Send(b"HTTP/1.1 200 ".to_vec()), Action::Flood(&[b'O'; 4096])]
+        }
+        "/flood/hints" => vec![Action::Flood(b"HTTP/1.1 103 Early Hints\r\n\r\n")],
+        "/silent" => vec![Action::Silence],
+        "/silent/head" => vec![Action::Send(b"HTTP/1.1 200 OK\r\nX: ".to_vec()), Action::Silence],
         "/silent/body" => vec![
-            Act::Send(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf".to_vec()),
-            Act::Silence,
+            Action::Send(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf".to_vec()),
+            Action::Silence,
         ],
-        "/drip" => vec![Act::Send(b"HTTP/1.1 200 OK\r\nX: ".to_vec()), Act::Drip],
+        "/drip" => vec![Action::Send(b"HTTP/1.1 200 OK\r\nX: ".to_vec()), Action::Drip],
         "/drip/body" => vec![
-            Act::Send(b"HTTP/1.1 429 Slow\r\nContent-Length: 10000000\r\n\r\n".to_vec()),
-            Act::Drip,
+            Action::Send(b"HTTP/1.1 429 Slow\r\nContent-Length: 10000000\r\n\r\n".to_vec()),
+            Action::Drip,
         ],
         "/gone" => Vec::new(),
         "/gone/head" => send("HTTP/1.1 200 OK\r\nConte"),
@@ -108,9 +113,9 @@ fn page(asked: &Asked) -> Vec<Act> {
 }
 
 #[tokio::test]
-async fn pages_of_all_kinds() {
+async fn responses_map_to_statuses() {
     use Status::{Critical, Passing, Warning};
-    let target = Target::new(page).await;
+    let target = TestServer::new(page).await;
     let a = "a".repeat(4096);
     let z = "z".repeat(4096);
     // What follows `HTTP GET <url>: `
@@ -149,26 +154,26 @@ async fn pages_of_all_kinds() {
     for (path, status, output) in answered {
         let url = format!("http://{}{path}", target.address);
         let expected = (status, format!("HTTP GET {url}: {output}"));
-        assert_eq!(said_of(&url, Duration::ZERO).await, expected);
+        assert_eq!(result_and_output(&url, Duration::ZERO).await, expected);
     }
-    // The kernel's buffers and ours took something, but nobody read on.
+    // Buffers take some data, but nothing reads endlessly.
     assert!(target.flooded() < 64 << 20, "{}", target.flooded());
 
     let url = format!("http://{}/bytes", target.address);
-    let verdict = ask(&http(&url, Duration::ZERO), &Config::default()).await;
-    assert!(verdict.output.ends_with(b"Output: \xff\0"));
+    let result = run_check(&http(&url, Duration::ZERO), &Config::default()).await;
+    assert!(result.output.ends_with(b"Output: \xff\0"));
 }
 
 #[tokio::test]
 async fn no_answer_is_critical() {
-    let target = Target::new(page).await;
+    let target = TestServer::new(page).await;
     let ten = Duration::ZERO;
     // What follows `Get <url>: `
     let failed = [
-        ("/silent", SHORT, "no answer within 300ms"),
-        ("/silent/head", SHORT, "no answer within 300ms"),
-        ("/drip", SHORT, "no answer within 300ms"),
-        ("/flood/hints", SHORT, "no answer within 300ms"),
+        ("/silent", SHORT, "no response within 300ms"),
+        ("/silent/head", SHORT, "no response within 300ms"),
+        ("/drip", SHORT, "no response within 300ms"),
+        ("/flood/hints", SHORT, "no response within 300ms"),
         ("/flood/head", ten, "message head is too large"),
         ("/flood/line", ten, "message head is too large"),
         ("/gone", ten, "connection closed before message completed"),
@@ -179,55 +184,55 @@ async fn no_answer_is_critical() {
         ("/loop", ten, "stopped after 10 redirects"),
         ("/hops/11", ten, "stopped after 10 redirects"),
     ];
-    for (path, time, why) in failed {
+    for (path, time, error) in failed {
         let url = format!("http://{}{path}", target.address);
-        let expected = (Status::Critical, format!("Get {url}: {why}"));
-        assert_eq!(said_of(&url, time).await, expected);
+        let expected = (Status::Critical, format!("Get {url}: {error}"));
+        assert_eq!(result_and_output(&url, time).await, expected);
     }
-    let loops = target.asked();
-    let loops = loops.iter().filter(|asked| asked.line() == "GET /loop");
+    let loops = target.requests();
+    let loops = loops.iter().filter(|request| request.line() == "GET /loop");
     assert_eq!(loops.count(), 11);
 }
 
 #[tokio::test]
-async fn when_time_is_up_the_head_decides() {
-    let target = Target::new(page).await;
+async fn status_code_decides_when_the_body_times_out() {
+    let target = TestServer::new(page).await;
     for (path, status, output) in [
         ("/silent/body", Status::Passing, "200 OK Output: half"),
         ("/drip/body", Status::Warning, "429 Slow Output: x"),
     ] {
         let url = format!("http://{}{path}", target.address);
-        let (verdict, said) = said_of(&url, HEAD_TIME).await;
+        let (result, text) = result_and_output(&url, HEAD_TIME).await;
         let head = format!("HTTP GET {url}: {output}");
-        assert!(said.starts_with(&head), "{said}");
-        assert_eq!(verdict, status);
+        assert!(text.starts_with(&head), "{text}");
+        assert_eq!(result, status);
     }
 }
 
 #[tokio::test]
-async fn addresses_that_lead_nowhere() {
-    let (closed, _held) = nobody();
+async fn invalid_and_unreachable_urls_are_critical() {
+    let (closed, _held) = closed_port();
     let refused = format!("http://{closed}/");
-    for (url, why) in [
+    for (url, error) in [
         (&*refused, &*format!("dial tcp {}: connection refused", closed)),
         ("ftp://127.0.0.1/", "unsupported protocol scheme \"ftp\""),
         ("127.0.0.1:80", "no protocol scheme: the address must begin with http:// or https://"),
         ("http://", "no host in address"),
         ("http://127.0.0.1:99999/", "invalid port \"99999\" in address"),
     ] {
-        let expected = (Status::Critical, format!("Get {url}: {why}"));
-        assert_eq!(said_of(url, Duration::ZERO).await, expected);
+        let expected = (Status::Critical, format!("Get {url}: {error}"));
+        assert_eq!(result_and_output(url, Duration::ZERO).await, expected);
     }
 }
 
 #[tokio::test]
-async fn what_the_target_is_told() {
-    let target = Target::new(page).await;
+async fn request_headers() {
+    let target = TestServer::new(page).await;
     let url = format!("http://me:s%40me@{}/ok?a=b#c", target.address);
-    let (_, said) = said_of(&url, Duration::ZERO).await;
-    assert!(said.contains("//me:xxxxx@") && !said.contains("s%40me"), "{said}");
-    let asked = target.asked().pop().unwrap();
-    let mut lines: Vec<_> = asked.head.lines().map(str::to_lowercase).collect();
+    let (_, text) = result_and_output(&url, Duration::ZERO).await;
+    assert!(text.contains("//me:xxxxx@") && !text.contains("s%40me"), "{text}");
+    let request = target.requests().pop().unwrap();
+    let mut lines: Vec<_> = request.head.lines().map(str::to_lowercase).collect();
     lines.sort();
     let mut expected = [
         "get /ok?a=b http/1.1".to_owned(),
@@ -240,14 +245,14 @@ async fn what_the_target_is_told() {
     ];
     expected.sort();
     assert_eq!(lines, expected);
-    assert_eq!(asked.body, "");
+    assert_eq!(request.body, "");
 }
 
 #[tokio::test]
 async fn paths_arrive_as_they_were_written() {
-    let target = Target::new(|_| answer("200 OK", "")).await;
+    let target = TestServer::new(|_| answer("200 OK", "")).await;
     let port = target.address.port();
-    for (place, path, asked) in [
+    for (authority, path, expected) in [
         (format!("[127.0.0.1]:{port}"), "/health", "/health"),
         (format!("127.0.0.1:{port}"), "//a/../b/./c//", "//a/../b/./c//"),
         (
@@ -258,13 +263,13 @@ async fn paths_arrive_as_they_were_written() {
         (format!("127.0.0.1:{port}"), "?", "/?"),
         (format!(":{port}"), "#part", "/"),
     ] {
-        let url = format!("HTTP://{place}{path}");
-        let (status, said) = said_of(&url, Duration::ZERO).await;
-        assert_eq!(said, format!("HTTP GET {url}: 200 OK Output: "));
+        let url = format!("HTTP://{authority}{path}");
+        let (status, text) = result_and_output(&url, Duration::ZERO).await;
+        assert_eq!(text, format!("HTTP GET {url}: 200 OK Output: "));
         assert_eq!(status, Status::Passing);
-        let head = target.asked().pop().unwrap().head.to_lowercase();
-        assert!(head.starts_with(&format!("get {} http/1.1\r\n", asked.to_lowercase())));
-        assert!(head.contains(&format!("\r\nhost: {place}\r\n")), "{head}");
+        let head = target.requests().pop().unwrap().head.to_lowercase();
+        assert!(head.starts_with(&format!("get {} http/1.1\r\n", expected.to_lowercase())));
+        assert!(head.contains(&format!("\r\nhost: {authority}\r\n")), "{head}");
     }
 }
 
@@ -276,33 +281,33 @@ async fn redirects_within_this_machine_are_followed() {
             _ => Err(io::Error::other("no such name")),
         }
     }
-    let config = knowing(resolver);
-    let other = Target::new(page).await;
+    let config = config_with_resolver(resolver);
+    let other = TestServer::new(page).await;
     let port = other.address.port();
     for host in ["localhost", "127.0.0.1", "me.example", ""] {
         let location = format!("http://{host}:{port}/ok");
-        let target = Target::new(move |_| moved("301", &location)).await;
+        let target = TestServer::new(move |_| moved("301", &location)).await;
         let url = format!("http://{}/", target.address);
-        let verdict = ask(&http(&url, Duration::ZERO), &config).await;
-        assert_eq!(verdict.status, Status::Passing, "{verdict:?}");
+        let result = run_check(&http(&url, Duration::ZERO), &config).await;
+        assert_eq!(result.status, Status::Passing, "{result:?}");
     }
-    assert_eq!(other.asked().len(), 4);
+    assert_eq!(other.requests().len(), 4);
 
     let location = format!("http://other.example:{port}/ok");
     let shown = location.clone();
-    let target = Target::new(move |_| moved("302", &location)).await;
+    let target = TestServer::new(move |_| moved("302", &location)).await;
     let url = format!("http://{}/", target.address);
-    let verdict = ask(&http(&url, Duration::ZERO), &config).await;
-    let why = format!("dial tcp other.example:{port}: no such name");
+    let result = run_check(&http(&url, Duration::ZERO), &config).await;
+    let error = format!("dial tcp other.example:{port}: no such name");
     assert_eq!(
-        String::from_utf8(verdict.output).unwrap(),
-        format!("HTTP GET {url}: 302 Moved Output: redirect to {shown} is not followed: {why}")
+        String::from_utf8(result.output).unwrap(),
+        format!("HTTP GET {url}: 302 Moved Output: redirect to {shown} is not followed: {error}")
     );
-    assert_eq!(verdict.status, Status::Critical);
+    assert_eq!(result.status, Status::Critical);
 }
 
 #[tokio::test]
-async fn a_name_that_comes_to_mean_an_address_out_of_bounds() {
+async fn dns_rebinding_to_a_forbidden_address_is_blocked() {
     static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
     fn rebinding(name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         let guarded = SocketAddr::from(([127, 0, 0, 66], port));
@@ -313,29 +318,29 @@ async fn a_name_that_comes_to_mean_an_address_out_of_bounds() {
             _ => vec![guarded],
         })
     }
-    let config = knowing(rebinding);
-    let target = Target::new(|_| moved("302", "/again")).await;
+    let config = config_with_resolver(rebinding);
+    let target = TestServer::new(|_| moved("302", "/again")).await;
     let port = target.address.port();
     let url = format!("http://rebind.example:{port}/");
-    let verdict = ask(&http(&url, Duration::ZERO), &config).await;
-    let why = "127.0.0.66 is out of bounds, and asked only where enable_link_local_checks is set";
+    let result = run_check(&http(&url, Duration::ZERO), &config).await;
+    let error = "127.0.0.66 is out of bounds; set enable_link_local_checks to allow it";
     assert_eq!(
-        String::from_utf8(verdict.output).unwrap(),
-        format!("HTTP GET {url}: 302 Moved Output: redirect to /again is not followed: {why}")
+        String::from_utf8(result.output).unwrap(),
+        format!("HTTP GET {url}: 302 Moved Output: redirect to /again is not followed: {error}")
     );
     assert_eq!(LOOKUPS.load(Ordering::Relaxed), 2);
-    assert_eq!(target.asked().len(), 1);
-    let verdict = ask(&http(&url, Duration::ZERO), &config).await;
-    assert_eq!(verdict, Verdict::critical(format!("Get {url}: {why}")));
+    assert_eq!(target.requests().len(), 1);
+    let result = run_check(&http(&url, Duration::ZERO), &config).await;
+    assert_eq!(result, ProbeResult::critical(format!("Get {url}: {error}")));
 
-    // Where some addresses may be asked, those are.
-    let target = Target::new(page).await;
+    // A name with a permitted address remains usable.
+    let target = TestServer::new(page).await;
     let url = format!("http://mixed.example:{}/ok", target.address.port());
-    let verdict = ask(&http(&url, Duration::ZERO), &config).await;
-    assert_eq!(verdict.status, Status::Passing, "{verdict:?}");
+    let result = run_check(&http(&url, Duration::ZERO), &config).await;
+    assert_eq!(result.status, Status::Passing, "{result:?}");
 }
 
-/// Takes connections with a certificate of nobody's.
+/// Accepts TLS connections with a self-signed certificate.
 fn self_signed() -> TlsAcceptor {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     acceptor(made.cert.into(), &made.signing_key)
@@ -353,36 +358,36 @@ fn acceptor(certificate: CertificateDer<'static>, key: &KeyPair) -> TlsAcceptor 
 }
 
 #[tokio::test]
-async fn certificates_count_unless_any_will_do() {
-    let target = Target::encrypted(self_signed(), page).await;
+async fn certificates_are_verified_unless_skipped() {
+    let target = TestServer::encrypted(self_signed(), page).await;
     let config = Config::default();
     let check = |skip, path: &str| CheckKind::Http {
         url: format!("https://localhost:{}{path}", target.address.port()),
         tls_skip_verify: skip,
-        every: every(Duration::ZERO),
+        timing: timing(Duration::ZERO),
     };
-    let verdict = ask(&check(true, "/ok"), &config).await;
-    assert_eq!(verdict.status, Status::Passing, "{verdict:?}");
-    assert!(verdict.output.ends_with(b": 200 OK Output: hello"));
-    let verdict = ask(&check(true, "/flood"), &config).await;
-    assert_eq!(verdict.status, Status::Passing);
-    let verdict = ask(&check(false, "/ok"), &config).await;
-    assert_eq!(verdict.status, Status::Critical);
-    let said = String::from_utf8(verdict.output).unwrap();
-    assert!(said.contains("certificate"), "{said}");
-    assert_eq!(target.asked().len(), 2);
+    let result = run_check(&check(true, "/ok"), &config).await;
+    assert_eq!(result.status, Status::Passing, "{result:?}");
+    assert!(result.output.ends_with(b": 200 OK Output: hello"));
+    let result = run_check(&check(true, "/flood"), &config).await;
+    assert_eq!(result.status, Status::Passing);
+    let result = run_check(&check(false, "/ok"), &config).await;
+    assert_eq!(result.status, Status::Critical);
+    let text = String::from_utf8(result.output).unwrap();
+    assert!(text.contains("certificate"), "{text}");
+    assert_eq!(target.requests().len(), 2);
 }
 
-/// Where the test below tells its other self what to ask.
-const ASKED: &str = "CHECKS_ASKED";
+/// The environment variable that passes the URLs to the child process of the next test.
+const URLS_VARIABLE: &str = "CHECKS_TEST_URLS";
 
-/// It starts itself again, since the environment of a process is for whoever starts it.
+/// Runs itself as a child process, since the environment of a running process must not be changed.
 #[tokio::test]
-async fn the_systems_authorities_count_and_its_proxies_do_not() {
-    if let Ok(urls) = std::env::var(ASKED) {
+async fn system_roots_are_used_and_proxies_ignored() {
+    if let Ok(urls) = std::env::var(URLS_VARIABLE) {
         for url in urls.split(' ') {
-            let verdict = ask(&http(url, Duration::ZERO), &Config::default()).await;
-            assert_eq!(verdict.status, Status::Passing, "{verdict:?}");
+            let result = run_check(&http(url, Duration::ZERO), &Config::default()).await;
+            assert_eq!(result.status, Status::Passing, "{result:?}");
         }
         return;
     }
@@ -396,69 +401,70 @@ async fn the_systems_authorities_count_and_its_proxies_do_not() {
     let signed = params.signed_by(&key, &issuer).unwrap();
     let directory = tempfile::tempdir().unwrap();
     let authorities = directory.path().join("authorities.pem");
-    // What a plain `openssl req -x509` makes: an authority's own certificate, trusted as it is.
+    // A certificate as created by `openssl req -x509`: a CA certificate that is its own server
+    // certificate.
     let plain_key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let itself = params.self_signed(&plain_key).unwrap();
     std::fs::write(&authorities, authority.pem() + &itself.pem()).unwrap();
-    let trusted_itself = Target::encrypted(acceptor(itself.into(), &plain_key), page).await;
-    let encrypted = Target::encrypted(acceptor(signed.into(), &key), page).await;
-    let plain = Target::new(page).await;
+    let trusted_itself = TestServer::encrypted(acceptor(itself.into(), &plain_key), page).await;
+    let encrypted = TestServer::encrypted(acceptor(signed.into(), &key), page).await;
+    let plain = TestServer::new(page).await;
     let port = encrypted.address.port();
     let urls = format!(
         "https://localhost:{port}/ok https://localhost:{}/ok http://{}/ok",
         trusted_itself.address.port(),
         plain.address
     );
-    let (nobody, _held) = nobody();
+    let (closed, _held) = closed_port();
     let mut again = tokio::process::Command::new(std::env::current_exe().unwrap());
     again
         .args(["--exact", "--nocapture"])
         .arg(std::thread::current().name().unwrap())
-        .env(ASKED, urls)
+        .env(URLS_VARIABLE, urls)
         .env("SSL_CERT_FILE", &authorities)
         .env_remove("SSL_CERT_DIR");
     for proxy in
         ["http_proxy", "https_proxy", "all_proxy", "HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"]
     {
-        again.env(proxy, format!("http://{nobody}"));
+        again.env(proxy, format!("http://{closed}"));
     }
     let done = again.kill_on_drop(true).output().await.unwrap();
-    let said = String::from_utf8_lossy(&done.stderr);
-    assert!(done.status.success(), "{said}");
+    let text = String::from_utf8_lossy(&done.stderr);
+    assert!(done.status.success(), "{text}");
     for target in [encrypted, trusted_itself, plain] {
-        assert_eq!(target.asked().len(), 1);
+        assert_eq!(target.requests().len(), 1);
     }
 }
 
 #[tokio::test]
-async fn encrypted_and_silent_or_not_encrypted_at_all() {
-    let silent = Target::new(|_| vec![Act::Silence]).await;
-    // It waits for a request that never comes in the clear.
+async fn failed_tls_handshakes_are_critical() {
+    let silent = TestServer::new(|_| vec![Action::Silence]).await;
+    // The server waits for a plaintext request, which never arrives.
     let url = format!("https://{}/", silent.address);
-    let verdict = ask(&http(&url, SHORT), &Config::default()).await;
-    let said = String::from_utf8(verdict.output).unwrap();
-    assert_eq!(said, format!("Get {url}: no answer within 300ms"));
-    assert_eq!(verdict.status, Status::Critical);
+    let result = run_check(&http(&url, SHORT), &Config::default()).await;
+    let text = String::from_utf8(result.output).unwrap();
+    assert_eq!(text, format!("Get {url}: no response within 300ms"));
+    assert_eq!(result.status, Status::Critical);
 }
 
 #[tokio::test]
-async fn checks_of_a_kind_share_one_configuration_while_there_is_one() {
-    let target = Target::encrypted(self_signed(), page).await;
+async fn running_checks_share_a_tls_configuration() {
+    let target = TestServer::encrypted(self_signed(), page).await;
     let config = Config::default();
     let check = CheckKind::Http {
         url: format!("https://{}/ok", target.address),
         tls_skip_verify: true,
-        every: every(Duration::ZERO),
+        timing: timing(Duration::ZERO),
     };
-    let shared = || config.shared.tls.config(crate::checks::tls::Trust::Anyone).unwrap();
-    let checks: Vec<_> = (0..3).map(|_| probe(&check, &config).unwrap().1).collect();
+    let shared = || config.shared.tls.config(crate::checks::tls::Verification::Disabled).unwrap();
+    let checks: Vec<_> = (0..3).map(|_| new_probe(&check, &config).unwrap().1).collect();
     for check in &checks {
-        assert_eq!(check.ask().await.status, Status::Passing);
+        assert_eq!(check.check().await.status, Status::Passing);
     }
     let now = shared();
-    // Ours and one for each check.
+    // The test's reference, and one for each check.
     assert_eq!(Arc::strong_count(&now), 4);
     drop(checks);
     assert_eq!(Arc::strong_count(&now), 1);

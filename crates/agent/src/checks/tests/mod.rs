@@ -1,10 +1,10 @@
-//! Every kind of check against something that behaves, and something that does not.
+//! Tests each kind of check against servers and programs that work, fail, or misbehave.
 
 mod docker;
 mod http;
 mod script;
-mod target;
 mod tcp;
+mod test_server;
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -15,22 +15,22 @@ use tokio::time::{Instant, interval, timeout};
 use super::*;
 use crate::definition::Script;
 
-/// Nothing here takes that long unless it hangs.
+/// The timeout of a test step.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Of an interval that no time is capped by, unless a test says so.
-fn every(timeout: Duration) -> Every {
-    Every { interval: Duration::from_secs(3600), timeout }
+/// A timing with an interval that does not limit the timeout.
+fn timing(timeout: Duration) -> Timing {
+    Timing { interval: Duration::from_secs(3600), timeout }
 }
 
-/// What comes of asking once.
-async fn ask(kind: &CheckKind, config: &Config) -> Verdict {
-    let (_, probe) = probe(kind, config).unwrap();
-    let asked = timeout(DEADLINE, probe.ask()).await;
-    asked.expect("a verdict")
+/// Runs a check once.
+async fn run_check(kind: &CheckKind, config: &Config) -> ProbeResult {
+    let (_, probe) = new_probe(kind, config).unwrap();
+    let result = timeout(DEADLINE, probe.check()).await;
+    result.expect("a verdict")
 }
 
-/// Waits until `found` finds something, which is tried at intervals: other people's processes tell nobody that they end.
+/// Polls `found` until it returns a value, since the end of other processes causes no event.
 async fn wait_for<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
     let waiting = async {
         let mut tries = interval(Duration::from_millis(5));
@@ -45,36 +45,36 @@ async fn wait_for<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
     waited.unwrap_or_else(|_| panic!("no {what}"))
 }
 
-/// An address of this machine at which nobody listens, and what keeps others from it.
-fn nobody() -> (SocketAddr, tokio::net::TcpSocket) {
+/// An address that refuses connections. The socket reserves its port.
+fn closed_port() -> (SocketAddr, tokio::net::TcpSocket) {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     (socket.local_addr().unwrap(), socket)
 }
 
-/// Something that is critical without asking anybody, so that it takes no time of a paused clock.
-fn hopeless(interval: Duration) -> CheckKind {
+/// A check that fails without I/O, so that it works with a paused clock.
+fn failing_check(interval: Duration) -> CheckKind {
     CheckKind::Tcp {
         address: "nowhere".to_owned(),
-        every: Every { interval, timeout: Duration::ZERO },
+        timing: Timing { interval, timeout: Duration::ZERO },
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_interval_lies_between_an_answer_and_the_next_question() {
+async fn next_probe_starts_one_interval_after_a_result() {
     let second = Duration::from_secs(1);
     let cases = [
-        // (interval, chance, first, then)
+        // (interval, random, first, then)
         (10 * second, 0, Duration::ZERO, 10 * second),
         (10 * second, 1 << 63, 5 * second, 10 * second),
         (second / 10, 1 << 63, second / 2, second),
         (Duration::ZERO, 0, Duration::ZERO, second),
     ];
-    for (interval, chance, first, then) in cases {
+    for (interval, random, first, then) in cases {
         let (sender, mut reports) = mpsc::channel(1);
         let begin = Instant::now();
-        let kind = hopeless(interval);
-        let runner = start("c".into(), 7, &kind, &Config::default(), sender, chance);
+        let kind = failing_check(interval);
+        let runner = start("c".into(), 7, &kind, &Config::default(), sender, random);
         for n in 0..3 {
             let report = reports.recv().await.unwrap();
             assert_eq!(report.id, "c");
@@ -91,9 +91,9 @@ async fn an_interval_lies_between_an_answer_and_the_next_question() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reports_are_bounded_whatever_was_asked() {
+async fn report_size_is_bounded() {
     let (sender, mut reports) = mpsc::channel(1);
-    let kind = CheckKind::Tcp { address: "x".repeat(500_000), every: every(Duration::ZERO) };
+    let kind = CheckKind::Tcp { address: "x".repeat(500_000), timing: timing(Duration::ZERO) };
     let _runner = start("c".into(), 0, &kind, &Config::default(), sender, 0);
     let output = reports.recv().await.unwrap().output.to_string();
     assert!(output.starts_with("dial tcp missing port in address xxx"));
@@ -102,12 +102,12 @@ async fn reports_are_bounded_whatever_was_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reports_that_nobody_takes_hold_up_the_next_question() {
+async fn full_report_queue_delays_the_next_probe() {
     let (sender, mut reports) = mpsc::channel(1);
-    let kind = hopeless(Duration::from_secs(1));
+    let kind = failing_check(Duration::from_secs(1));
     let _runner = start("c".into(), 0, &kind, &Config::default(), sender, 0);
     tokio::time::advance(Duration::from_secs(3600)).await;
-    // One lies in the channel, one is held; no more than these come at once.
+    // One report is in the channel and one in the runner; no more may arrive at once.
     let begin = Instant::now();
     for _ in 0..3 {
         reports.recv().await.unwrap();
@@ -116,7 +116,7 @@ async fn reports_that_nobody_takes_hold_up_the_next_question() {
 }
 
 #[tokio::test]
-async fn a_ttl_asks_nobody() {
+async fn ttl_checks_do_not_probe() {
     let (sender, mut reports) = mpsc::channel(1);
     let kind = CheckKind::Ttl(Duration::from_secs(1));
     let _runner = start("c".into(), 0, &kind, &Config::default(), sender, 0);
@@ -124,9 +124,9 @@ async fn a_ttl_asks_nobody() {
 }
 
 #[test]
-fn how_long_a_question_may_take() {
+fn probe_timeouts() {
     let second = Duration::from_secs(1);
-    for (interval, timeout, question, script) in [
+    for (interval, timeout, probe_timeout, script) in [
         (30, 0, 10, 30),
         (5, 0, 5, 30),
         (0, 0, 1, 30),
@@ -134,22 +134,22 @@ fn how_long_a_question_may_take() {
         (30, 30, 10, 30),
         (5, 6, 5, 6),
     ] {
-        let every = Every { interval: interval * second, timeout: timeout * second };
-        assert_eq!(question_time(&every), question * second, "{every:?}");
-        assert_eq!(script_time(&every), script * second, "{every:?}");
+        let timing = Timing { interval: interval * second, timeout: timeout * second };
+        assert_eq!(network_timeout(&timing), probe_timeout * second, "{timing:?}");
+        assert_eq!(script_timeout(&timing), script * second, "{timing:?}");
     }
 }
 
 #[test]
-fn the_first_question_falls_within_the_interval() {
+fn first_probe_starts_within_the_interval() {
     for whole in [Duration::from_secs(1), Duration::MAX / 2, Duration::ZERO] {
-        assert_eq!(part(whole, 0), Duration::ZERO);
-        assert!(part(whole, u64::MAX) <= whole);
+        assert_eq!(fraction(whole, 0), Duration::ZERO);
+        assert!(fraction(whole, u64::MAX) <= whole);
     }
-    assert!(part(Duration::from_secs(10), u64::MAX) < Duration::from_secs(10));
-    assert!(part(Duration::from_secs(10), u64::MAX) > Duration::from_secs(9));
-    // The greatest interval that a definition can hold.
-    let _ = part(Duration::MAX, u64::MAX);
+    assert!(fraction(Duration::from_secs(10), u64::MAX) < Duration::from_secs(10));
+    assert!(fraction(Duration::from_secs(10), u64::MAX) > Duration::from_secs(9));
+    // The longest possible interval.
+    let _ = fraction(Duration::MAX, u64::MAX);
 }
 
 #[test]
@@ -161,11 +161,12 @@ fn the_environment_names_shell_and_engine() {
     assert_eq!(config(&[]).shell, "/bin/sh");
     assert_eq!(config(&[("SHELL", "")]).shell, "/bin/sh");
     assert_eq!(config(&[("SHELL", "/bin/bash")]).shell, "/bin/bash");
-    let plain = |address: &str| Engine::Plain(address.to_owned());
-    let tls = |address: &str, directory: &str| Engine::Tls(address.to_owned(), directory.into());
-    let cases: [(&[(&str, &str)], Engine); 9] = [
-        (&[], Engine::Socket("/var/run/docker.sock".into())),
-        (&[("DOCKER_HOST", "unix:///x/y.sock")], Engine::Socket("/x/y.sock".into())),
+    let plain = |address: &str| DockerHost::Tcp(address.to_owned());
+    let tls =
+        |address: &str, directory: &str| DockerHost::Tls(address.to_owned(), directory.into());
+    let cases: [(&[(&str, &str)], DockerHost); 9] = [
+        (&[], DockerHost::Socket("/var/run/docker.sock".into())),
+        (&[("DOCKER_HOST", "unix:///x/y.sock")], DockerHost::Socket("/x/y.sock".into())),
         (&[("DOCKER_HOST", "tcp://h:1")], plain("h:1")),
         (&[("DOCKER_HOST", "tcp://h/")], plain("h:2375")),
         (&[("DOCKER_HOST", "tcp://[::1]")], plain("[::1]:2375")),
@@ -179,33 +180,33 @@ fn the_environment_names_shell_and_engine() {
         ),
         (
             &[("DOCKER_HOST", "ssh://h")],
-            Engine::Unusable("DOCKER_HOST \"ssh://h\" is of an unknown kind".to_owned()),
+            DockerHost::Invalid("DOCKER_HOST \"ssh://h\" has an unsupported protocol".to_owned()),
         ),
         (
             &[("DOCKER_HOST", "h:1")],
-            Engine::Unusable("DOCKER_HOST \"h:1\" names no protocol".to_owned()),
+            DockerHost::Invalid("DOCKER_HOST \"h:1\" has no protocol".to_owned()),
         ),
     ];
     for (pairs, engine) in cases {
-        assert_eq!(config(pairs).engine, engine);
+        assert_eq!(config(pairs).docker_host, engine);
     }
 }
 
-/// A configuration in which names are what `resolver` says, and in which HTTP checks must not ask 127.0.0.66.
+/// A configuration with this resolver, in which HTTP checks must not connect to 127.0.0.66.
 ///
-/// It stands for the metadata services of clouds: nothing in a test may be sent to one of those, whatever is broken.
-fn knowing(resolver: dial::Resolver) -> Config {
-    let names = dial::Names::of(resolver, |address| {
+/// That address stands for cloud metadata services, because no test may connect to a real one.
+fn config_with_resolver(resolver: dial::LookupFn) -> Config {
+    let names = dial::HostResolver::new(resolver, |address| {
         (address == IpAddr::from([127, 0, 0, 66])).then(|| "out of bounds".to_owned())
     });
-    let tls = tls::Authorities::default();
-    Config { shared: Arc::new(Shared { names, tls }), ..Config::default() }
+    let tls = tls::TlsConfigs::default();
+    Config { shared: Arc::new(Shared { resolver: names, tls }), ..Config::default() }
 }
 
 fn line(text: &str) -> Script {
-    Script::Line(text.to_owned())
+    Script::Shell(text.to_owned())
 }
 
-fn list(words: &[&str]) -> Script {
-    Script::List(words.iter().map(|word| (*word).to_owned()).collect())
+fn list(arguments: &[&str]) -> Script {
+    Script::Args(arguments.iter().map(|word| (*word).to_owned()).collect())
 }

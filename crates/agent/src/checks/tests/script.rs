@@ -2,7 +2,8 @@ use std::path::{Path, PathBuf};
 
 use super::*;
 
-/// Times for scripts that have to get somewhere first: the first that is long enough on this machine decides.
+/// Timeouts to try in turn for scripts that must make some progress first, since machines differ in
+/// speed.
 const TIMES: [Duration; 3] =
     [Duration::from_secs(1), Duration::from_secs(5), Duration::from_secs(25)];
 
@@ -11,7 +12,7 @@ fn config() -> Config {
 }
 
 fn script(script: Script, timeout: Duration) -> CheckKind {
-    CheckKind::Script { script, every: every(timeout) }
+    CheckKind::Script { script, timing: timing(timeout) }
 }
 
 #[tokio::test]
@@ -46,34 +47,34 @@ async fn programs_that_end() {
     ];
     for (what, status, output) in cases {
         let shown = match &what {
-            Script::Line(line) => line.clone(),
-            Script::List(list) => list.join(" "),
+            Script::Shell(line) => line.clone(),
+            Script::Args(list) => list.join(" "),
         };
-        let verdict = ask(&script(what, zero), &config()).await;
-        assert_eq!(verdict.status, status, "{shown}");
-        assert_eq!(String::from_utf8(verdict.output).unwrap(), output, "{shown}");
+        let result = run_check(&script(what, zero), &config()).await;
+        assert_eq!(result.status, status, "{shown}");
+        assert_eq!(String::from_utf8(result.output).unwrap(), output, "{shown}");
     }
 }
 
 #[tokio::test]
-async fn a_shell_that_is_not_there() {
+async fn missing_shell_is_critical() {
     let config = Config::new(|name| (name == "SHELL").then(|| "/no/shell".to_owned()));
-    let verdict = ask(&script(line("true"), Duration::ZERO), &config).await;
-    assert_eq!(verdict.status, Status::Critical);
-    assert!(verdict.output.starts_with(b"Unable to run \"/no/shell\""));
+    let result = run_check(&script(line("true"), Duration::ZERO), &config).await;
+    assert_eq!(result.status, Status::Critical);
+    assert!(result.output.starts_with(b"Unable to run \"/no/shell\""));
 }
 
 #[tokio::test]
-async fn of_a_flood_the_end_is_kept() {
+async fn long_output_keeps_its_tail() {
     let flood = "head -c 5000000 /dev/zero | tr '\\0' a; echo end";
-    let verdict = ask(&script(line(flood), Duration::ZERO), &config()).await;
-    let kept = format!("{}end\n", "a".repeat(4092));
-    let text = format!("Captured 4096 of 5000004 bytes\n...\n{kept}");
-    assert_eq!(verdict.status, Status::Passing);
-    assert!(verdict.output == text.as_bytes());
+    let result = run_check(&script(line(flood), Duration::ZERO), &config()).await;
+    let tail = format!("{}end\n", "a".repeat(4092));
+    let text = format!("Captured 4096 of 5000004 bytes\n...\n{tail}");
+    assert_eq!(result.status, Status::Passing);
+    assert!(result.output == text.as_bytes());
 
     for time in TIMES {
-        let endless = ask(&script(list(&["yes"]), time), &config()).await;
+        let endless = run_check(&script(list(&["yes"]), time), &config()).await;
         assert_eq!(endless.status, Status::Critical);
         let text = String::from_utf8(endless.output).unwrap();
         let killed = format!("Timed out after {time:?} and was killed");
@@ -87,8 +88,9 @@ async fn of_a_flood_the_end_is_kept() {
     panic!("this machine starts no programs");
 }
 
-/// A script that starts a child and a grandchild which ignore what they can, tells their numbers in a file, and waits for them.
-fn family(pids: &Path) -> Script {
+/// A script that starts a child and a grandchild, which ignore signals. All three write their
+/// process ids to a file.
+fn process_tree(pids: &Path) -> Script {
     line(&format!(
         "trap '' TERM HUP INT
          sh -c 'trap \"\" TERM HUP INT; sleep 900 & echo $! >> {0}; echo $$ >> {0}; wait' &
@@ -99,7 +101,7 @@ fn family(pids: &Path) -> Script {
     ))
 }
 
-/// The numbers in the file, of which the last may be on its way.
+/// Returns the complete lines of the file.
 fn numbers(pids: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(pids).unwrap_or_default();
     let lines = text.split_inclusive('\n');
@@ -107,16 +109,13 @@ fn numbers(pids: &Path) -> Vec<String> {
     whole.map(str::to_owned).collect()
 }
 
-/// The numbers in the file, once there are `count`.
-async fn told(pids: &Path, count: usize) -> Vec<String> {
-    wait_for("numbers of processes", || {
-        Some(numbers(pids)).filter(|numbers| numbers.len() == count)
-    })
-    .await
+/// Waits until the file has `count` lines, and returns them.
+async fn read_pids(pids: &Path, count: usize) -> Vec<String> {
+    wait_for("process ids", || Some(numbers(pids)).filter(|numbers| numbers.len() == count)).await
 }
 
-/// Whether this process still runs; one that nobody has reaped doesn't.
-fn runs(pid: &str) -> bool {
+/// Whether the process runs; zombies don't count.
+fn is_running(pid: &str) -> bool {
     let Ok(stat) = std::fs::read_to_string(PathBuf::from("/proc").join(pid).join("stat")) else {
         return false;
     };
@@ -124,22 +123,23 @@ fn runs(pid: &str) -> bool {
     !state.is_some_and(|state| state.starts_with(['Z', 'X']))
 }
 
-async fn end_of(pids: &[String]) {
-    wait_for("end of all processes", || (!pids.iter().any(|pid| runs(pid))).then_some(())).await;
+async fn wait_for_exit(pids: &[String]) {
+    wait_for("end of all processes", || (!pids.iter().any(|pid| is_running(pid))).then_some(()))
+        .await;
 }
 
 #[tokio::test]
-async fn at_the_timeout_the_whole_family_is_killed() {
+async fn timeout_kills_the_process_group() {
     for time in TIMES {
         let directory = tempfile::tempdir().unwrap();
         let pids = directory.path().join("pids");
-        let verdict = ask(&script(family(&pids), time), &config()).await;
-        assert_eq!(verdict.status, Status::Critical);
-        let family = numbers(&pids);
-        end_of(&family).await;
-        if family.len() == 3 {
+        let result = run_check(&script(process_tree(&pids), time), &config()).await;
+        assert_eq!(result.status, Status::Critical);
+        let process_tree = numbers(&pids);
+        wait_for_exit(&process_tree).await;
+        if process_tree.len() == 3 {
             assert_eq!(
-                String::from_utf8(verdict.output).unwrap(),
+                String::from_utf8(result.output).unwrap(),
                 format!("started\nTimed out after {time:?} and was killed")
             );
             return;
@@ -149,86 +149,86 @@ async fn at_the_timeout_the_whole_family_is_killed() {
 }
 
 #[tokio::test]
-async fn nobody_is_left_unburied() {
+async fn no_zombie_processes_remain() {
     let directory = tempfile::tempdir().unwrap();
     let pids = directory.path().join("pids");
     let (sender, _reports) = mpsc::channel(1);
     let sleeper = format!("echo $$ > {}; exec sleep 900", pids.display());
     let kind = script(line(&sleeper), Duration::ZERO);
     let runner = start("c".into(), 0, &kind, &config(), sender, 0);
-    let sleeper = told(&pids, 1).await;
+    let sleeper = read_pids(&pids, 1).await;
     drop(runner);
     let process = Path::new("/proc").join(&sleeper[0]);
     wait_for("end of the process", || (!process.exists()).then_some(())).await;
 }
 
 #[tokio::test]
-async fn dropping_a_runner_kills_the_whole_family() {
+async fn dropping_a_runner_kills_the_process_group() {
     let directory = tempfile::tempdir().unwrap();
     let pids = directory.path().join("pids");
     let (sender, mut reports) = mpsc::channel(1);
-    let kind = script(family(&pids), Duration::ZERO);
+    let kind = script(process_tree(&pids), Duration::ZERO);
     let runner = start("c".into(), 0, &kind, &config(), sender, 0);
-    let family = told(&pids, 3).await;
-    assert!(family.iter().all(|pid| runs(pid)));
+    let process_tree = read_pids(&pids, 3).await;
+    assert!(process_tree.iter().all(|pid| is_running(pid)));
     drop(runner);
-    end_of(&family).await;
+    wait_for_exit(&process_tree).await;
     assert!(reports.recv().await.is_none());
 }
 
 #[test]
-fn the_end_of_the_program_kills_the_whole_family() {
+fn runtime_shutdown_kills_the_process_group() {
     let directory = tempfile::tempdir().unwrap();
     let pids = directory.path().join("pids");
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let program = runtime();
-    let (runner, family) = program.block_on(async {
+    let (runner, process_tree) = program.block_on(async {
         let (sender, _reports) = mpsc::channel(1);
-        let kind = script(family(&pids), Duration::ZERO);
+        let kind = script(process_tree(&pids), Duration::ZERO);
         let runner = start("c".into(), 0, &kind, &config(), sender, 0);
-        (runner, told(&pids, 3).await)
+        (runner, read_pids(&pids, 3).await)
     });
     program.shutdown_background();
-    runtime().block_on(end_of(&family));
+    runtime().block_on(wait_for_exit(&process_tree));
     drop(runner);
 }
 
 #[tokio::test]
-async fn what_runs_on_in_the_background_is_not_waited_for() {
+async fn background_processes_are_not_awaited() {
     let directory = tempfile::tempdir().unwrap();
     let pids = directory.path().join("pids");
     let left = format!("sleep 100 & echo $! > {}; echo done; exit 1", pids.display());
     let begin = Instant::now();
-    let verdict = ask(&script(line(&left), Duration::ZERO), &config()).await;
-    assert_eq!(verdict.output, b"done\n");
-    assert_eq!(verdict.status, Status::Warning);
+    let result = run_check(&script(line(&left), Duration::ZERO), &config()).await;
+    assert_eq!(result.output, b"done\n");
+    assert_eq!(result.status, Status::Warning);
     assert!(begin.elapsed() < Duration::from_secs(20));
-    // It was not killed either: a script may have been meant to start it.
-    let background = told(&pids, 1).await;
-    assert!(runs(&background[0]));
+    // It was not killed, since starting it may have been the purpose of the script.
+    let background = read_pids(&pids, 1).await;
+    assert!(is_running(&background[0]));
     kill(&background[0]);
 }
 
 #[tokio::test]
-async fn late_words_of_the_background_still_count() {
-    // The shell is gone before its child writes, which holds the output until then.
+async fn late_background_output_is_captured() {
+    // The shell exits before its child writes. The child keeps the output open until then.
     let late = "(while kill -0 $$ 2>/dev/null; do :; done; echo late) & echo early";
-    let verdict = ask(&script(line(late), Duration::ZERO), &config()).await;
-    assert_eq!(verdict.status, Status::Passing);
-    assert!(verdict.output.starts_with(b"early\n"), "{verdict:?}");
+    let result = run_check(&script(line(late), Duration::ZERO), &config()).await;
+    assert_eq!(result.status, Status::Passing);
+    assert!(result.output.starts_with(b"early\n"), "{result:?}");
 }
 
 #[tokio::test]
-async fn who_leaves_the_group_cannot_hold_up_the_verdict() {
+async fn process_outside_the_group_cannot_delay_the_result() {
     for time in TIMES {
         let directory = tempfile::tempdir().unwrap();
         let pids = directory.path().join("pids");
         let escape =
             format!("setsid sh -c 'echo $$ > {}; exec sleep 100' & sleep 100", pids.display());
         let begin = Instant::now();
-        let verdict = ask(&script(line(&escape), time), &config()).await;
+        let result = run_check(&script(line(&escape), time), &config()).await;
         let killed = format!("Timed out after {time:?} and was killed");
-        assert_eq!(verdict.output, killed.as_bytes());
+        assert_eq!(result.output, killed.as_bytes());
         assert!(begin.elapsed() < time + Duration::from_secs(20));
         if let [escaped] = &numbers(&pids)[..] {
             kill(escaped);
@@ -238,7 +238,7 @@ async fn who_leaves_the_group_cannot_hold_up_the_verdict() {
     panic!("this machine starts no programs");
 }
 
-/// Ends a process that a script of ours has left.
+/// Kills a process that a test script left running.
 fn kill(pid: &str) {
     use rustix::process::{Pid, Signal, kill_process};
     let pid = Pid::from_raw(pid.parse().unwrap()).unwrap();

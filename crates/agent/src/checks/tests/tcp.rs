@@ -3,18 +3,18 @@ use tokio::net::TcpListener;
 use super::*;
 
 fn tcp(address: &str, timeout: Duration) -> CheckKind {
-    CheckKind::Tcp { address: address.to_owned(), every: every(timeout) }
+    CheckKind::Tcp { address: address.to_owned(), timing: timing(timeout) }
 }
 
 #[tokio::test]
-async fn connections_that_stand_and_that_do_not() {
+async fn successful_and_failed_connections() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (closed, _held) = nobody();
+    let (closed, _held) = closed_port();
     let port = address.port();
     let cases = [
         (format!("127.0.0.1:{port}"), None),
-        // A name with addresses of both families, of which one refuses.
+        // The name has addresses of both families, one of which refuses the connection.
         (format!("localhost:{port}"), None),
         (format!(":{port}"), None),
         (closed.to_string(), Some("connection refused")),
@@ -26,17 +26,17 @@ async fn connections_that_stand_and_that_do_not() {
         ("a b\0c:80".to_owned(), Some("")),
         (format!("{}:80", "x".repeat(100_000)), Some("")),
     ];
-    for (address, why) in cases {
-        let verdict = ask(&tcp(&address, Duration::ZERO), &Config::default()).await;
-        let output = String::from_utf8(verdict.output).unwrap();
-        match why {
+    for (address, error) in cases {
+        let result = run_check(&tcp(&address, Duration::ZERO), &Config::default()).await;
+        let output = String::from_utf8(result.output).unwrap();
+        match error {
             None => {
                 assert_eq!(output, format!("TCP connect {address}: Success"));
-                assert_eq!(verdict.status, Status::Passing);
+                assert_eq!(result.status, Status::Passing);
             }
-            Some(why) => {
-                assert!(output.starts_with("dial tcp ") && output.ends_with(why), "{output}");
-                assert_eq!(verdict.status, Status::Critical);
+            Some(error) => {
+                assert!(output.starts_with("dial tcp ") && output.ends_with(error), "{output}");
+                assert_eq!(result.status, Status::Critical);
             }
         }
     }
@@ -45,26 +45,26 @@ async fn connections_that_stand_and_that_do_not() {
 #[tokio::test]
 async fn the_other_family_is_tried_too() {
     fn both(_: &str, port: u16) -> std::io::Result<Vec<SocketAddr>> {
-        // The first belongs to nobody: connections there end at once or never.
+        // The first address is unassigned: connections to it fail at once or time out.
         let addresses: [std::net::IpAddr; 2] =
             ["100::1", "127.0.0.1"].map(|address| address.parse().unwrap());
         Ok(addresses.map(|address| (address, port).into()).to_vec())
     }
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let config = knowing(both);
-    let verdict = ask(&tcp(&format!("both:{port}"), Duration::ZERO), &config).await;
-    assert_eq!(verdict.status, Status::Passing, "{verdict:?}");
+    let config = config_with_resolver(both);
+    let result = run_check(&tcp(&format!("both:{port}"), Duration::ZERO), &config).await;
+    assert_eq!(result.status, Status::Passing, "{result:?}");
 }
 
 #[tokio::test]
-async fn a_name_that_is_looked_up_for_ever() {
+async fn slow_name_lookup_times_out() {
     fn slow(_: &str, _: u16) -> std::io::Result<Vec<SocketAddr>> {
         std::thread::park_timeout(Duration::from_secs(2));
         Ok(Vec::new())
     }
-    let config = knowing(slow);
-    let verdict = ask(&tcp("slow:80", Duration::from_millis(100)), &config).await;
-    assert_eq!(verdict.output, b"dial tcp slow:80: no connection within 100ms");
-    assert_eq!(verdict.status, Status::Critical);
+    let config = config_with_resolver(slow);
+    let result = run_check(&tcp("slow:80", Duration::from_millis(100)), &config).await;
+    assert_eq!(result.output, b"dial tcp slow:80: no connection within 100ms");
+    assert_eq!(result.status, Status::Critical);
 }

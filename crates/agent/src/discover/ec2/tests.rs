@@ -1,5 +1,5 @@
 use cloud::aws::{Request as Signed, sign};
-use cloud::stand_in::{Reply, Request, StandIn};
+use cloud::mock_server::{MockServer, Request, Response};
 
 use super::*;
 
@@ -14,8 +14,8 @@ fn config() -> Config {
     }
 }
 
-/// Everything of Amazon's at one stand-in, and no credentials lying about.
-fn around(cloud: &StandIn) -> Variables {
+/// An environment that directs all requests to one mock server and has no credentials.
+fn around(cloud: &MockServer) -> Variables {
     Variables::from([
         ("AWS_ENDPOINT_URL_EC2", &cloud.url()[..]),
         ("AWS_EC2_METADATA_SERVICE_ENDPOINT", &cloud.url()),
@@ -46,31 +46,32 @@ fn ips(texts: &[&str]) -> Vec<IpAddr> {
 
 #[tokio::test]
 async fn finds_running_instances_on_every_page() {
-    let cloud = StandIn::start(|request| {
+    let cloud = MockServer::start(|request| {
         if request.body.contains("NextToken=a%26b") {
             let third = instance("10.0.0.3", "running");
-            return Reply::Say(200, page(&[third], "<nextToken></nextToken>"));
+            return Response::Status(200, page(&[third], "<nextToken></nextToken>"));
         }
         let instances = [instance("10.0.0.1", "running"), instance("10.0.0.2", "stopped")];
-        Reply::Say(200, page(&instances, "<nextToken>a&amp;b</nextToken>"))
+        Response::Status(200, page(&instances, "<nextToken>a&amp;b</nextToken>"))
     })
     .await;
     let found = Ec2::new(config(), around(&cloud)).addresses().await;
     assert_eq!(found, Ok(ips(&["10.0.0.1", "10.0.0.3"])));
 
-    let asked = cloud.asked();
-    assert_eq!(asked.len(), 2);
-    let first = &asked[0];
+    let requests = cloud.requests();
+    assert_eq!(requests.len(), 2);
+    let first = &requests[0];
     assert_eq!((first.method.as_str(), first.target.as_str()), ("POST", "/"));
     assert_eq!(
         first.body,
         "Action=DescribeInstances&Version=2016-11-15&Filter.1.Name=tag%3Arole\
          &Filter.1.Value.1=consul%20server&Filter.2.Name=instance-state-name&Filter.2.Value.1=running&MaxResults=1000"
     );
-    let proof = first.header("authorization");
-    assert!(proof.starts_with("AWS4-HMAC-SHA256 Credential=AKID/"));
+    let authorization = first.header("authorization");
+    assert!(authorization.starts_with("AWS4-HMAC-SHA256 Credential=AKID/"));
     assert!(
-        proof.contains("/eu-west-1/ec2/aws4_request, SignedHeaders=content-type;host;x-amz-date,")
+        authorization
+            .contains("/eu-west-1/ec2/aws4_request, SignedHeaders=content-type;host;x-amz-date,")
     );
     // What was signed is what was sent.
     let headers = [("content-type", first.header("content-type")), ("host", first.header("host"))];
@@ -88,91 +89,97 @@ async fn finds_running_instances_on_every_page() {
     };
     let time = first.header("x-amz-date");
     let expected = sign(signed, &credentials, "eu-west-1", "ec2", time);
-    assert_eq!(proof, expected[0].1);
+    assert_eq!(authorization, expected[0].1);
 }
 
 #[tokio::test]
-async fn nothing_found_is_an_answer() {
-    let cloud = StandIn::start(|_| Reply::Say(200, page(&[], ""))).await;
+async fn empty_result_is_not_an_error() {
+    let cloud = MockServer::start(|_| Response::Status(200, page(&[], ""))).await;
     let found = Ec2::new(config(), around(&cloud)).addresses().await;
     assert_eq!(found, Ok(Vec::new()));
 }
 
 #[tokio::test]
-async fn refusals_damage_and_floods_are_errors() {
+async fn rejected_malformed_and_oversized_responses_are_errors() {
     let refusal = "<Response><Errors><Error><Code>AuthFailure</Code><Message>AKID very-secret</Message></Error>\
                    </Errors></Response>";
     let endless = page(&[], "<nextToken>again</nextToken>");
     let deep = "<a>".repeat(100_000);
     let cases = [
-        (Reply::Say(403, refusal.to_owned()), "EC2 refused: status 403 AuthFailure"),
-        (Reply::Say(503, "busy".to_owned()), "EC2 refused: status 503"),
-        (Reply::Say(302, String::new()), "EC2 refused: status 302"),
-        (Reply::Say(200, String::new()), "the answer of EC2 makes no sense: it ends too early"),
-        (Reply::Say(200, page(&[], "")[..200].to_owned()), "the answer of EC2 makes no sense: "),
-        (Reply::Say(200, "<a><b></a></b>".to_owned()), "the answer of EC2 makes no sense: "),
+        (Response::Status(403, refusal.to_owned()), "EC2 returned status 403: AuthFailure"),
+        (Response::Status(503, "busy".to_owned()), "EC2 returned status 503"),
+        (Response::Status(302, String::new()), "EC2 returned status 302"),
         (
-            Reply::Say(200, "<a>&bomb;</a>".to_owned()),
-            "the answer of EC2 makes no sense: it has entities of its own",
+            Response::Status(200, String::new()),
+            "invalid response from EC2: unexpected end of the document",
+        ),
+        (Response::Status(200, page(&[], "")[..200].to_owned()), "invalid response from EC2: "),
+        (Response::Status(200, "<a><b></a></b>".to_owned()), "invalid response from EC2: "),
+        (
+            Response::Status(200, "<a>&bomb;</a>".to_owned()),
+            "invalid response from EC2: custom entities are not supported",
         ),
         (
-            Reply::Say(200, deep),
-            "the answer of EC2 makes no sense: more than 32 elements within one another",
+            Response::Status(200, deep),
+            "invalid response from EC2: elements are nested more than 32 levels deep",
         ),
-        (Reply::Say(200, endless), "the answer of EC2 makes no sense: more than 100 pages"),
-        (Reply::Flood, "the answer of EC2 is larger than 8388608 bytes"),
-        (Reply::HangUp, "asking EC2: "),
+        (Response::Status(200, endless), "invalid response from EC2: more than 100 pages"),
+        (Response::Endless, "response from EC2 exceeds 8388608 bytes"),
+        (Response::Truncated, "request to EC2 failed: "),
     ];
     for (reply, expected) in cases {
         let shown = format!("{reply:.60?}");
-        let cloud = StandIn::start(move |_| reply.clone()).await;
-        let why = Ec2::new(config(), around(&cloud)).addresses().await.unwrap_err().to_string();
-        assert!(why.starts_with(expected), "{shown}: {why}");
-        assert!(!why.contains("secret"), "{why}");
+        let cloud = MockServer::start(move |_| reply.clone()).await;
+        let error = Ec2::new(config(), around(&cloud)).addresses().await.unwrap_err().to_string();
+        assert!(error.starts_with(expected), "{shown}: {error}");
+        assert!(!error.contains("secret"), "{error}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn silence_ends_in_time() {
-    let cloud = StandIn::start(|_| Reply::Silence).await;
-    let why = Ec2::new(config(), around(&cloud)).addresses().await;
-    assert_eq!(why.unwrap_err().to_string(), "asking EC2: no answer within 10 seconds");
+async fn silent_service_times_out() {
+    let cloud = MockServer::start(|_| Response::Never).await;
+    let error = Ec2::new(config(), around(&cloud)).addresses().await;
+    assert_eq!(
+        error.unwrap_err().to_string(),
+        "request to EC2 failed: no response within 10 seconds"
+    );
 }
 
 #[tokio::test]
-async fn nobody_there() {
-    let surroundings = {
-        let gone = StandIn::start(|_| Reply::Silence).await;
-        around(&gone)
+async fn unreachable_service_is_an_error() {
+    let environment = {
+        let stopped = MockServer::start(|_| Response::Never).await;
+        around(&stopped)
     };
-    // The stand-in's socket closes when its task has ended.
+    // The server's socket closes when its task has ended.
     tokio::task::yield_now().await;
-    let why = Ec2::new(config(), surroundings).addresses().await;
-    assert!(why.unwrap_err().to_string().starts_with("asking EC2: "));
+    let error = Ec2::new(config(), environment).addresses().await;
+    assert!(error.unwrap_err().to_string().starts_with("request to EC2 failed: "));
 }
 
-/// Answers as an instance's metadata service of the newer form, and as EC2.
-fn instance_cloud(request: &Request, attempt: usize) -> Reply {
-    let say = |text: &str| Reply::Say(200, text.to_owned());
+/// Responds as the metadata service (version 2) of an instance, and as EC2.
+fn instance_cloud(request: &Request, attempt: usize) -> Response {
+    let ok = |text: &str| Response::Status(200, text.to_owned());
     if request.target == "/latest/api/token" {
         assert_eq!(request.method, "PUT");
         assert_eq!(request.header("x-aws-ec2-metadata-token-ttl-seconds"), "60");
-        return say("metadata-token");
+        return ok("metadata-token");
     }
     if request.method == "GET" && request.header("x-aws-ec2-metadata-token") != "metadata-token" {
-        return Reply::Say(401, String::new());
+        return Response::Status(401, String::new());
     }
     match request.target.as_str() {
-        "/latest/meta-data/placement/region" => Reply::Say(404, String::new()),
-        "/latest/meta-data/placement/availability-zone" => say("ap-south-1b"),
-        "/latest/meta-data/iam/security-credentials/" => say("the-role\n"),
-        "/latest/meta-data/iam/security-credentials/the-role" => say(&format!(
+        "/latest/meta-data/placement/region" => Response::Status(404, String::new()),
+        "/latest/meta-data/placement/availability-zone" => ok("ap-south-1b"),
+        "/latest/meta-data/iam/security-credentials/" => ok("the-role\n"),
+        "/latest/meta-data/iam/security-credentials/the-role" => ok(&format!(
             r#"{{"Code": "Success", "AccessKeyId": "AKID{attempt}", "SecretAccessKey": "s", "Token": "t{attempt}"}}"#
         )),
         "/" if request.header("x-amz-security-token") == format!("t{attempt}") => {
-            say(&page(&[instance("10.0.0.1", "running")], ""))
+            ok(&page(&[instance("10.0.0.1", "running")], ""))
         }
-        _ => Reply::Say(
+        _ => Response::Status(
             403,
             "<Response><Errors><Error><Code>RequestExpired</Code></Error></Errors></Response>"
                 .to_owned(),
@@ -181,32 +188,32 @@ fn instance_cloud(request: &Request, attempt: usize) -> Reply {
 }
 
 #[tokio::test]
-async fn an_instance_asks_its_metadata_afresh_each_time() {
+async fn instance_metadata_is_read_for_each_search() {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
-    // What the metadata service hands out changes from one attempt to the next; the old one has expired then.
+    // The credentials of the metadata service change between attempts, and the old ones expire.
     let attempt = Arc::new(AtomicUsize::new(1));
     let now = Arc::clone(&attempt);
     let cloud =
-        StandIn::start(move |request| instance_cloud(request, now.load(Ordering::SeqCst))).await;
+        MockServer::start(move |request| instance_cloud(request, now.load(Ordering::SeqCst))).await;
     let without = Config { region: String::new(), credentials: None, ..config() };
     let ec2 = Ec2::new(without, around(&cloud));
     for number in 1..=2 {
         attempt.store(number, Ordering::SeqCst);
         assert_eq!(ec2.addresses().await, Ok(ips(&["10.0.0.1"])));
-        let last = cloud.asked().pop().unwrap();
-        let proof = last.header("authorization");
-        assert!(proof.contains(&format!("Credential=AKID{number}/")));
-        assert!(proof.contains("/ap-south-1/ec2/"));
+        let last = cloud.requests().pop().unwrap();
+        let authorization = last.header("authorization");
+        assert!(authorization.contains(&format!("Credential=AKID{number}/")));
+        assert!(authorization.contains("/ap-south-1/ec2/"));
     }
 }
 
 #[tokio::test]
-async fn the_older_metadata_service_has_no_tokens() {
-    let cloud = StandIn::start(|request| match request.target.as_str() {
-        "/latest/meta-data/placement/region" => Reply::Say(200, "us-east-1".to_owned()),
-        "/" => Reply::Say(200, page(&[], "")),
-        _ => Reply::Say(404, String::new()),
+async fn imds_v1_needs_no_token() {
+    let cloud = MockServer::start(|request| match request.target.as_str() {
+        "/latest/meta-data/placement/region" => Response::Status(200, "us-east-1".to_owned()),
+        "/" => Response::Status(200, page(&[], "")),
+        _ => Response::Status(404, String::new()),
     })
     .await;
     let without = Config { region: String::new(), ..config() };
@@ -214,36 +221,37 @@ async fn the_older_metadata_service_has_no_tokens() {
 }
 
 #[tokio::test]
-async fn without_credentials_it_says_where_it_looked() {
-    let cloud = StandIn::start(|_| Reply::Say(404, String::new())).await;
+async fn missing_credentials_error_lists_the_sources() {
+    let cloud = MockServer::start(|_| Response::Status(404, String::new())).await;
     let without = Config { credentials: None, ..config() };
     let ec2 = Ec2::new(without.clone(), around(&cloud));
-    let why = ec2.addresses().await.unwrap_err().to_string();
+    let error = ec2.addresses().await.unwrap_err().to_string();
     assert!(
-        why.starts_with(
-            "no credentials were given, and this machine doesn't get any from a cloud;"
-        ),
-        "{why}"
+        error.starts_with("no credentials are configured, and this machine provides none"),
+        "{error}"
     );
     let off = Variables::from([
         ("AWS_ENDPOINT_URL_EC2", &cloud.url()[..]),
         ("AWS_EC2_METADATA_DISABLED", "true"),
     ]);
-    let why = Ec2::new(without, off).addresses().await;
-    let why = why.unwrap_err().to_string();
-    assert!(why.ends_with("AWS_EC2_METADATA_DISABLED forbids to ask this machine"), "{why}");
+    let error = Ec2::new(without, off).addresses().await;
+    let error = error.unwrap_err().to_string();
+    assert!(
+        error.ends_with("AWS_EC2_METADATA_DISABLED disables the instance metadata service"),
+        "{error}"
+    );
 }
 
-/// As outside of Amazon's machines, and with credentials from a profile.
+/// Outside of EC2, with credentials from a profile.
 #[tokio::test]
 async fn region_and_credentials_of_a_profile() {
-    let cloud = StandIn::start(|request| match request.target.as_str() {
-        "/" => Reply::Say(200, page(&[], "")),
-        _ => Reply::Say(404, String::new()),
+    let cloud = MockServer::start(|request| match request.target.as_str() {
+        "/" => Response::Status(200, page(&[], "")),
+        _ => Response::Status(404, String::new()),
     })
     .await;
-    let room = tempfile::tempdir().unwrap();
-    let file = room.path().join("credentials");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("credentials");
     let profile =
         "[work]\nregion = eu-north-1\naws_access_key_id = FILE\naws_secret_access_key = s\n";
     std::fs::write(&file, profile).unwrap();
@@ -255,22 +263,22 @@ async fn region_and_credentials_of_a_profile() {
     ]);
     let without = Config { region: String::new(), credentials: None, ..config() };
     assert_eq!(Ec2::new(without, variables).addresses().await, Ok(Vec::new()));
-    let proof = cloud.asked().pop().unwrap();
-    let proof = proof.header("authorization");
-    assert!(proof.contains("Credential=FILE/"), "{proof}");
-    assert!(proof.contains("/eu-north-1/ec2/"), "{proof}");
+    let authorization = cloud.requests().pop().unwrap();
+    let authorization = authorization.header("authorization");
+    assert!(authorization.contains("Credential=FILE/"), "{authorization}");
+    assert!(authorization.contains("/eu-north-1/ec2/"), "{authorization}");
 }
 
 #[tokio::test]
-async fn a_busy_service_is_asked_again() {
-    let cloud = StandIn::counting(|_, before| {
+async fn throttled_requests_are_retried() {
+    let cloud = MockServer::start_counting(|_, before| {
         match before {
-        0 => Reply::Say(
+        0 => Response::Status(
             503,
             "<Response><Errors><Error><Code>RequestLimitExceeded</Code></Error></Errors></Response>"
                 .to_owned(),
         ),
-        _ => Reply::Say(200, page(&[instance("10.0.0.1", "running")], "")),
+        _ => Response::Status(200, page(&[instance("10.0.0.1", "running")], "")),
     }
     })
     .await;
@@ -278,7 +286,7 @@ async fn a_busy_service_is_asked_again() {
     assert_eq!(found, Ok(ips(&["10.0.0.1"])));
 }
 
-/// One instance without an IPv4 address doesn't hide the others.
+/// An instance without an IPv4 address doesn't affect the others.
 #[test]
 fn instances_without_ipv4() {
     let running = "<instanceId>i-1</instanceId><instanceState><name>running</name></instanceState>";
@@ -319,15 +327,15 @@ fn options() {
         (&[("tag_key", "a")], "tag key and value are both required for EC2 retry-join"),
         (
             &[tags[0], tags[1], ("region", "x.evil.org/")],
-            "retry_join_ec2.region: \"x.evil.org/\" is no region",
+            "retry_join_ec2.region: invalid region \"x.evil.org/\"",
         ),
         (
             &[tags[0], tags[1], ("access_key_id", "a")],
-            "retry_join_ec2: access_key_id and secret_access_key are needed together",
+            "retry_join_ec2: access_key_id and secret_access_key must be set together",
         ),
         (
             &[tags[0], tags[1], ("access_key_id", "a b"), ("secret_access_key", "s")],
-            "retry_join_ec2.access_key_id is no access key id",
+            "retry_join_ec2.access_key_id: invalid access key id",
         ),
     ];
     for (pairs, problem) in cases {
@@ -336,7 +344,7 @@ fn options() {
     assert!(!format!("{:?}", config()).contains("secret"));
 }
 
-/// Whatever becomes of an answer's bytes, it ends in a page or in a message.
+/// A damaged response is parsed or rejected, and never causes a panic.
 #[test]
 fn damaged_pages_are_refused_or_read() {
     let instances = [instance("10.0.0.1", "running"), instance("10.0.0.2", "stopped")];
@@ -350,7 +358,7 @@ fn damaged_pages_are_refused_or_read() {
         {
             let mut damaged = whole.clone();
             damaged[at] = replacement;
-            let _ = parse_page(&damaged).map_err(|why| why.len());
+            let _ = parse_page(&damaged).map_err(|error| error.len());
             let _ = refusal(&damaged);
         }
     }

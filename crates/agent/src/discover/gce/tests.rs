@@ -1,4 +1,4 @@
-use cloud::stand_in::{Reply, Request, StandIn};
+use cloud::mock_server::{MockServer, Request, Response};
 
 use super::*;
 
@@ -11,8 +11,8 @@ fn config() -> Config {
     }
 }
 
-/// Everything of Google's at one stand-in, and no credentials lying about.
-fn around(cloud: &StandIn) -> Variables {
+/// An environment that directs all requests to one mock server and has no credentials.
+fn around(cloud: &MockServer) -> Variables {
     let url = cloud.url();
     Variables::from([
         ("CLOUDSDK_API_ENDPOINT_OVERRIDES_COMPUTE", &url[..]),
@@ -33,19 +33,19 @@ fn instance(address: &str, status: &str, tag: &str) -> String {
 
 const TOKEN: &str = r#"{"access_token": "the-token", "expires_in": 3599, "token_type": "Bearer"}"#;
 
-/// Answers as an instance's metadata service and as Compute Engine with two zones.
-fn cloud_of_two_zones(request: &Request) -> Reply {
-    let say = |text: &str| Reply::Say(200, text.to_owned());
-    if let Some(fact) = request.target.strip_prefix("/computeMetadata/v1/") {
+/// Responds as the metadata service of an instance, and as Compute Engine with two zones.
+fn cloud_of_two_zones(request: &Request) -> Response {
+    let ok = |text: &str| Response::Status(200, text.to_owned());
+    if let Some(key) = request.target.strip_prefix("/computeMetadata/v1/") {
         assert_eq!(request.header("metadata-flavor"), "Google");
-        return match fact {
-            "project/project-id" => say("found-project"),
-            "instance/service-accounts/default/token" => say(TOKEN),
-            _ => Reply::Say(404, String::new()),
+        return match key {
+            "project/project-id" => ok("found-project"),
+            "instance/service-accounts/default/token" => ok(TOKEN),
+            _ => Response::Status(404, String::new()),
         };
     }
     if request.header("authorization") != "Bearer the-token" {
-        return Reply::Say(
+        return Response::Status(
             401,
             r#"{"error": {"code": 401, "message": "the-token", "errors": [{"reason": "authError"}]}}"#.to_owned(),
         );
@@ -54,10 +54,10 @@ fn cloud_of_two_zones(request: &Request) -> Reply {
     let (_, path) = path.split_once('/').unwrap();
     match path {
         "zones?maxResults=500" => {
-            say(r#"{"items": [{"name": "europe-west1-b"}], "nextPageToken": "p/2"}"#)
+            ok(r#"{"items": [{"name": "europe-west1-b"}], "nextPageToken": "p/2"}"#)
         }
         "zones?maxResults=500&pageToken=p%2F2" => {
-            say(r#"{"items": [{"name": "us-east1-c"}, {"name": "../../evil"}]}"#)
+            ok(r#"{"items": [{"name": "us-east1-c"}, {"name": "../../evil"}]}"#)
         }
         "zones/europe-west1-b/instances?maxResults=500" => {
             let items = [
@@ -67,13 +67,13 @@ fn cloud_of_two_zones(request: &Request) -> Reply {
                 r#"{"status": "RUNNING", "tags": {}}"#.to_owned(),
                 r#"{"status": "RUNNING", "tags": {"items": ["consul"]}}"#.to_owned(),
             ];
-            say(&format!(r#"{{"items": [{}], "nextPageToken": "more"}}"#, items.join(",")))
+            ok(&format!(r#"{{"items": [{}], "nextPageToken": "more"}}"#, items.join(",")))
         }
         "zones/europe-west1-b/instances?maxResults=500&pageToken=more" => {
-            say(&format!(r#"{{"items": [{}]}}"#, instance("10.0.0.4", "RUNNING", "consul")))
+            ok(&format!(r#"{{"items": [{}]}}"#, instance("10.0.0.4", "RUNNING", "consul")))
         }
         "zones/us-east1-c/instances?maxResults=500" => {
-            say(&format!(r#"{{"items": [{}]}}"#, instance("10.0.1.1", "RUNNING", "consul")))
+            ok(&format!(r#"{{"items": [{}]}}"#, instance("10.0.1.1", "RUNNING", "consul")))
         }
         other => panic!("asked for {other}"),
     }
@@ -81,12 +81,12 @@ fn cloud_of_two_zones(request: &Request) -> Reply {
 
 #[tokio::test]
 async fn finds_running_instances_in_every_zone() {
-    let cloud = StandIn::start(cloud_of_two_zones).await;
+    let cloud = MockServer::start(cloud_of_two_zones).await;
     let found = Gce::new(config(), &around(&cloud)).addresses().await;
     assert_eq!(found, Ok(ips(&["10.0.0.1", "10.0.0.4", "10.0.1.1"])));
     assert!(
         cloud
-            .asked()
+            .requests()
             .iter()
             .any(|request| { request.target.starts_with("/compute/v1/projects/the-project/") })
     );
@@ -94,7 +94,7 @@ async fn finds_running_instances_in_every_zone() {
 
 #[tokio::test]
 async fn a_pattern_chooses_zones_by_their_whole_names() {
-    let cloud = StandIn::start(cloud_of_two_zones).await;
+    let cloud = MockServer::start(cloud_of_two_zones).await;
     for (pattern, expected) in
         [("us-.*", &["10.0.1.1"][..]), ("us", &[]), ("us|eu.*", &["10.0.0.1", "10.0.0.4"])]
     {
@@ -105,36 +105,36 @@ async fn a_pattern_chooses_zones_by_their_whole_names() {
         let found = Gce::new(config, &around(&cloud)).addresses().await;
         assert_eq!(found, Ok(ips(expected)), "{pattern}");
     }
-    // No project was configured, so it is that of the instance.
-    let last = cloud.asked().pop().unwrap();
+    // Without a configured project, that of the instance is used.
+    let last = cloud.requests().pop().unwrap();
     assert!(last.target.contains("/found-project/"));
 }
 
 #[tokio::test]
-async fn nothing_found_is_an_answer() {
-    let cloud = StandIn::start(|request| {
+async fn empty_result_is_not_an_error() {
+    let cloud = MockServer::start(|request| {
         let token = request.target.ends_with("/token");
-        Reply::Say(200, if token { TOKEN } else { "{}" }.to_owned())
+        Response::Status(200, if token { TOKEN } else { "{}" }.to_owned())
     })
     .await;
     let found = Gce::new(config(), &around(&cloud)).addresses().await;
     assert_eq!(found, Ok(Vec::new()));
 }
 
-/// One instance without an IPv4 address, or one zone that fails, doesn't hide the others.
+/// An instance without an IPv4 address, or a failing zone, doesn't affect the others.
 #[tokio::test]
-async fn what_has_no_address_is_left_out() {
-    let cloud = StandIn::start(|request| {
+async fn instances_without_an_address_are_skipped() {
+    let cloud = MockServer::start(|request| {
         let of = |interface: &str| {
             format!(
                 r#"{{"name": "i", "status": "RUNNING", "tags": {{"items": ["consul"]}}, "networkInterfaces": [{interface}]}}"#
             )
         };
-        let say = |text: String| Reply::Say(200, text);
+        let ok = |text: String| Response::Status(200, text);
         let path = request.target.split('?').next().unwrap();
         match path.rsplit("/zones").next().unwrap() {
-            "" => say(r#"{"items": [{"name": "a"}, {"name": "b"}, {"name": "c"}]}"#.to_owned()),
-            "/a/instances" => say(format!(
+            "" => ok(r#"{"items": [{"name": "a"}, {"name": "b"}, {"name": "c"}]}"#.to_owned()),
+            "/a/instances" => ok(format!(
                 r#"{{"items": [{}]}}"#,
                 [
                     of(""),
@@ -145,12 +145,12 @@ async fn what_has_no_address_is_left_out() {
                 ]
                 .join(",")
             )),
-            "/b/instances" => Reply::Say(404, String::new()),
-            "/c/instances" => say(format!(
+            "/b/instances" => Response::Status(404, String::new()),
+            "/c/instances" => ok(format!(
                 r#"{{"items": [{}]}}"#,
                 of(r#"{"networkIP": "10.0.0.2"}"#)
             )),
-            _ => say(TOKEN.to_owned()),
+            _ => ok(TOKEN.to_owned()),
         }
     })
     .await;
@@ -159,45 +159,45 @@ async fn what_has_no_address_is_left_out() {
 }
 
 #[tokio::test]
-async fn refusals_damage_and_floods_are_errors() {
+async fn rejected_malformed_and_oversized_responses_are_errors() {
     let refusal =
         r#"{"error": {"code": 403, "message": "the-token", "errors": [{"reason": "forbidden"}]}}"#;
     let cases = [
-        (Reply::Say(403, refusal.to_owned()), "GCE refused: status 403 forbidden"),
-        (Reply::Say(500, "oh".to_owned()), "GCE refused: status 500"),
-        (Reply::Say(200, "{\"items\": [".to_owned()), "the answer of GCE makes no sense: EOF"),
-        (Reply::Say(200, "[".repeat(100_000)), "the answer of GCE makes no sense: "),
+        (Response::Status(403, refusal.to_owned()), "GCE returned status 403: forbidden"),
+        (Response::Status(500, "oh".to_owned()), "GCE returned status 500"),
+        (Response::Status(200, "{\"items\": [".to_owned()), "invalid response from GCE: EOF"),
+        (Response::Status(200, "[".repeat(100_000)), "invalid response from GCE: "),
         (
-            Reply::Say(200, r#"{"nextPageToken": "again"}"#.to_owned()),
-            "the answer of GCE makes no sense: more than 100 pages",
+            Response::Status(200, r#"{"nextPageToken": "again"}"#.to_owned()),
+            "invalid response from GCE: more than 100 pages",
         ),
-        (Reply::Flood, "the answer of GCE is larger than 8388608 bytes"),
-        (Reply::HangUp, "asking GCE: "),
+        (Response::Endless, "response from GCE exceeds 8388608 bytes"),
+        (Response::Truncated, "request to GCE failed: "),
     ];
     for (reply, expected) in cases {
         let shown = format!("{reply:.60?}");
-        let cloud = StandIn::start(move |request| {
+        let cloud = MockServer::start(move |request| {
             if request.target.ends_with("/token") {
-                Reply::Say(200, TOKEN.to_owned())
+                Response::Status(200, TOKEN.to_owned())
             } else {
                 reply.clone()
             }
         })
         .await;
-        let why = Gce::new(config(), &around(&cloud)).addresses().await;
-        let why = why.unwrap_err().to_string();
-        assert!(why.starts_with(expected), "{shown}: {why}");
-        assert!(!why.contains("the-token"), "{why}");
+        let error = Gce::new(config(), &around(&cloud)).addresses().await;
+        let error = error.unwrap_err().to_string();
+        assert!(error.starts_with(expected), "{shown}: {error}");
+        assert!(!error.contains("the-token"), "{error}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn silence_ends_in_time() {
-    let cloud = StandIn::start(|_| Reply::Silence).await;
-    let why = Gce::new(config(), &around(&cloud)).addresses().await;
+async fn silent_service_times_out() {
+    let cloud = MockServer::start(|_| Response::Never).await;
+    let error = Gce::new(config(), &around(&cloud)).addresses().await;
     assert_eq!(
-        why.unwrap_err().to_string(),
-        "asking the GCE metadata service: no answer within 10 seconds"
+        error.unwrap_err().to_string(),
+        "request to the GCE metadata service failed: no response within 10 seconds"
     );
 }
 
@@ -217,15 +217,15 @@ fn options() {
     assert_eq!(config.credentials_file, Some(PathBuf::from("/c.json")));
     assert_eq!(
         read(&[("tag_value", "t"), ("zone_pattern", "(")]).unwrap_err(),
-        "retry_join_gce.zone_pattern: \"(\" is no regular expression"
+        "retry_join_gce.zone_pattern: invalid regular expression \"(\""
     );
     assert_eq!(
         read(&[("tag_value", "t"), ("project_name", "a/b")]).unwrap_err(),
-        "retry_join_gce.project_name: \"a/b\" is no project"
+        "retry_join_gce.project_name: invalid project name \"a/b\""
     );
 }
 
-/// Whatever becomes of an answer's bytes, it ends in a page or in a message.
+/// A damaged response is parsed or rejected, and never causes a panic.
 #[test]
 fn damaged_pages_are_refused_or_read() {
     let whole = format!(

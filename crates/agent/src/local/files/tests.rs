@@ -1,7 +1,7 @@
 use std::fs;
 
 use super::*;
-use crate::definition::Every;
+use crate::definition::Timing;
 
 fn written(batch: Batch) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
@@ -28,7 +28,7 @@ fn check(id: &str) -> Check {
         name: "a name".into(),
         status: "critical".into(),
         notes: "a note".into(),
-        output: "said".into(),
+        output: "an output".into(),
         service_id: "web".into(),
         service_name: "web".into(),
         ..Check::default()
@@ -51,29 +51,29 @@ fn definition(id: &str, kind: Option<CheckKind>) -> CheckDefinition {
 }
 
 fn kinds() -> Vec<CheckKind> {
-    let every = Every { interval: Duration::from_millis(1500), timeout: Duration::from_secs(1) };
-    let line = || Script::Line("exit 0".to_owned());
-    let list = || Script::List(vec!["/bin/true".to_owned(), "x".to_owned()]);
+    let timing = Timing { interval: Duration::from_millis(1500), timeout: Duration::from_secs(1) };
+    let line = || Script::Shell("exit 0".to_owned());
+    let list = || Script::Args(vec!["/bin/true".to_owned(), "x".to_owned()]);
     vec![
         CheckKind::Ttl(Duration::from_secs(10)),
-        CheckKind::Script { script: line(), every },
-        CheckKind::Script { script: list(), every },
-        CheckKind::Http { url: "http://localhost/".to_owned(), tls_skip_verify: true, every },
-        CheckKind::Tcp { address: "localhost:22".to_owned(), every },
+        CheckKind::Script { script: line(), timing },
+        CheckKind::Script { script: list(), timing },
+        CheckKind::Http { url: "http://localhost/".to_owned(), tls_skip_verify: true, timing },
+        CheckKind::Tcp { address: "localhost:22".to_owned(), timing },
         CheckKind::Docker {
             container: "c".to_owned(),
             shell: "/bin/zsh".to_owned(),
             script: list(),
-            every,
+            timing,
         },
     ]
 }
 
 #[test]
-fn the_files_are_the_originals() {
+fn file_format_matches_the_original() {
     let mut batch = Batch::default();
-    batch.add(&Edit::Service { service: Arc::new(service("web")), token: "secret".into() });
-    batch.add(&Edit::Check {
+    batch.add(&FileChange::Service { service: Arc::new(service("web")), token: "secret".into() });
+    batch.add(&FileChange::Check {
         check: Arc::new(check("service:web")),
         definition: Box::new(CheckDefinition {
             success_before_passing: 0,
@@ -89,7 +89,7 @@ fn the_files_are_the_originals() {
     );
     assert_eq!(
         read(&format!("checks/{}", file_name(&"service:web".into()))),
-        r#"{"Check":{"Node":"n1","CheckID":"service:web","Name":"a name","Status":"critical","Notes":"a note","Output":"said","ServiceID":"web","ServiceName":"web","CreateIndex":0,"ModifyIndex":0},"ChkType":{"Script":"","HTTP":"","TCP":"","Interval":0,"DockerContainerID":"","Shell":"","TLSSkipVerify":false,"Timeout":0,"TTL":10000000000,"DeregisterCriticalServiceAfter":90000000000,"Status":"","Notes":"a note"},"Token":"secret"}"#
+        r#"{"Check":{"Node":"n1","CheckID":"service:web","Name":"a name","Status":"critical","Notes":"a note","Output":"an output","ServiceID":"web","ServiceName":"web","CreateIndex":0,"ModifyIndex":0},"ChkType":{"Script":"","HTTP":"","TCP":"","Interval":0,"DockerContainerID":"","Shell":"","TLSSkipVerify":false,"Timeout":0,"TTL":10000000000,"DeregisterCriticalServiceAfter":90000000000,"Status":"","Notes":"a note"},"Token":"secret"}"#
     );
     let state = state_json(&"c".into(), Status::Warning, &"hm".into(), 1_479_000_000);
     assert_eq!(
@@ -99,7 +99,7 @@ fn the_files_are_the_originals() {
 }
 
 #[test]
-fn what_is_kept_comes_back() {
+fn persisted_state_round_trips() {
     let mut batch = Batch::default();
     let mut expected = Vec::new();
     let kinds = kinds().into_iter().map(Some).chain([None]);
@@ -107,12 +107,12 @@ fn what_is_kept_comes_back() {
         let id = format!("c{number}");
         let has_kind = kind.is_some();
         let mut definition = definition(&id, kind);
-        batch.add(&Edit::Check {
+        batch.add(&FileChange::Check {
             check: Arc::new(check(&id)),
             definition: Box::new(definition.clone()),
         });
         if !has_kind {
-            // What says what it was made to say has none of these.
+            // Checks with a fixed status have none of these.
             definition.deregister_after = Duration::ZERO;
             (definition.success_before_passing, definition.failures_before_critical) = (0, 0);
         }
@@ -120,54 +120,58 @@ fn what_is_kept_comes_back() {
     }
     let with_meta =
         Service { meta: [("k".into(), "v".into())].into(), tags: None, ..service("Ä \"x\"") };
-    batch.add(&Edit::Service { service: Arc::new(with_meta.clone()), token: Text::default() });
-    let said = |id: &str| Edit::State {
+    batch
+        .add(&FileChange::Service { service: Arc::new(with_meta.clone()), token: Text::default() });
+    let check_state = |id: &str| FileChange::State {
         id: id.into(),
         status: Status::Passing,
         output: "fine".into(),
         ttl: Duration::from_secs(60),
-        is_news: true,
+        is_changed: true,
     };
-    batch.add(&said("c0"));
-    batch.add(&said("gone"));
-    batch.add(&Edit::NoState("gone".into()));
+    batch.add(&check_state("c0"));
+    batch.add(&check_state("gone"));
+    batch.add(&FileChange::RemoveState("gone".into()));
     let dir = written(batch);
 
-    let mut kept = load(dir.path());
-    kept.checks.sort_by(|a, b| a.id.cmp(&b.id));
-    assert_eq!(kept.checks, expected);
-    let [service] = &kept.services[..] else { panic!("{:?}", kept.services) };
+    let mut persisted = load(dir.path());
+    persisted.checks.sort_by(|a, b| a.id.cmp(&b.id));
+    assert_eq!(persisted.checks, expected);
+    let [service] = &persisted.services[..] else { panic!("{:?}", persisted.services) };
     assert_eq!(service.service, with_meta);
-    let [said] = &kept.states[..] else { panic!("{:?}", kept.states) };
-    assert_eq!((&said.id, said.status), (&"c0".into(), Status::Passing));
-    assert!(said.left > Duration::from_secs(50) && said.left <= Duration::from_secs(60));
+    let [check_state] = &persisted.states[..] else { panic!("{:?}", persisted.states) };
+    assert_eq!((&check_state.id, check_state.status), (&"c0".into(), Status::Passing));
+    assert!(
+        check_state.remaining > Duration::from_secs(50)
+            && check_state.remaining <= Duration::from_secs(60)
+    );
 
     let mut batch = Batch::default();
-    for definition in &kept.checks {
-        batch.add(&Edit::NoCheck(definition.id.clone()));
+    for definition in &persisted.checks {
+        batch.add(&FileChange::RemoveCheck(definition.id.clone()));
     }
-    batch.add(&Edit::NoService("never was".into()));
+    batch.add(&FileChange::RemoveService("never was".into()));
     batch.write(dir.path()).unwrap();
     assert_eq!(load(dir.path()).checks, []);
 }
 
 #[test]
-fn a_check_whose_span_ran_backwards_comes_back() {
-    let every = Every { interval: Duration::ZERO, timeout: Duration::ZERO };
+fn check_with_a_negative_interval_round_trips() {
+    let timing = Timing { interval: Duration::ZERO, timeout: Duration::ZERO };
     let address = "localhost:22".to_owned();
-    for kind in [CheckKind::Ttl(Duration::ZERO), CheckKind::Tcp { address, every }] {
+    for kind in [CheckKind::Ttl(Duration::ZERO), CheckKind::Tcp { address, timing }] {
         let definition = definition("c", Some(kind));
         let file = check_json(&check("c"), &definition);
-        assert_eq!(check_read(&file), Ok(("c".into(), definition)));
+        assert_eq!(parse_check(&file), Ok(("c".into(), definition)));
     }
 }
 
 #[test]
-fn what_was_said_counts_until_it_expires() {
+fn ttl_state_is_valid_until_it_expires() {
     let state = state_json(&"c".into(), Status::Warning, &"hm".into(), 100);
     let left = |now| {
-        let (_, said) = state_read(&state, now).unwrap();
-        said.left.as_secs()
+        let (_, check_state) = parse_state(&state, now).unwrap();
+        check_state.remaining.as_secs()
     };
     assert_eq!(left(99), 1);
     assert_eq!(left(100), 0);
@@ -175,22 +179,22 @@ fn what_was_said_counts_until_it_expires() {
 }
 
 #[test]
-fn what_was_said_is_written_over_what_was_said_before() {
+fn ttl_state_is_overwritten() {
     let dir = tempfile::tempdir().unwrap();
     for length in [1, 3000, 10, 4096, 0] {
         let mut batch = Batch::default();
-        batch.add(&Edit::State {
+        batch.add(&FileChange::State {
             id: "c".into(),
             status: Status::Passing,
             output: "x".repeat(length).into(),
             ttl: Duration::from_secs(60),
-            is_news: true,
+            is_changed: true,
         });
         batch.write(dir.path()).unwrap();
-        let kept = load(dir.path());
-        assert_eq!(kept.states[0].output.len(), length);
+        let persisted = load(dir.path());
+        assert_eq!(persisted.states[0].output.len(), length);
     }
-    // What is too long for anybody to have said it is cut.
+    // A file longer than any output is truncated.
     let file = dir.path().join(STATES).join(file_name(&"c".into()));
     fs::write(&file, " ".repeat(1 << 20)).unwrap();
     overwrite(&file, b"{}").unwrap();
@@ -200,7 +204,7 @@ fn what_was_said_is_written_over_what_was_said_before() {
 #[test]
 fn damaged_files_are_moved_aside() {
     let mut batch = Batch::default();
-    batch.add(&Edit::Service { service: Arc::new(service("good")), token: Text::default() });
+    batch.add(&FileChange::Service { service: Arc::new(service("good")), token: Text::default() });
     let dir = written(batch);
     let at = |name: &str| dir.path().join(name);
     fs::create_dir_all(at("checks/state")).unwrap();
@@ -216,14 +220,14 @@ fn damaged_files_are_moved_aside() {
     let unknown = r#"{"CheckID":"s","Status":"maybe","Expires":99999999999}"#;
     fs::write(at("checks/state").join(name("s")), unknown).unwrap();
 
-    let kept = load(dir.path());
-    assert_eq!(kept.services.len(), 1);
-    assert_eq!((kept.checks.len(), kept.states.len()), (0, 0));
-    let mut aside: Vec<String> = fs::read_dir(at(DAMAGED))
+    let persisted = load(dir.path());
+    assert_eq!(persisted.services.len(), 1);
+    assert_eq!((persisted.checks.len(), persisted.states.len()), (0, 0));
+    let mut quarantine: Vec<String> = fs::read_dir(at(DAMAGED))
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect();
-    aside.sort();
+    quarantine.sort();
     let mut expected = [
         format!("services-{}", name("a copy")),
         format!("services-{}", name("torn")),
@@ -232,22 +236,22 @@ fn damaged_files_are_moved_aside() {
         format!("checks-state-{}", name("s")),
     ];
     expected.sort();
-    assert_eq!(aside, expected);
-    assert!(at("services/notes").exists(), "what isn't ours stays");
+    assert_eq!(quarantine, expected);
+    assert!(at("services/notes").exists(), "unrelated files are left alone");
 }
 
 #[test]
-fn nothing_there_is_nothing_kept() {
+fn missing_directory_loads_as_empty() {
     let dir = tempfile::tempdir().unwrap();
-    let kept = load(&dir.path().join("never"));
-    assert_eq!((kept.services.len(), kept.checks.len()), (0, 0));
+    let persisted = load(&dir.path().join("never"));
+    assert_eq!((persisted.services.len(), persisted.checks.len()), (0, 0));
 }
 
 #[test]
-fn secrets_are_for_the_owner() {
+fn files_are_readable_only_by_their_owner() {
     use std::os::unix::fs::PermissionsExt;
     let mut batch = Batch::default();
-    batch.add(&Edit::Service { service: Arc::new(service("web")), token: "secret".into() });
+    batch.add(&FileChange::Service { service: Arc::new(service("web")), token: "secret".into() });
     let dir = written(batch);
     let mode = |name: &str| {
         let metadata = fs::metadata(dir.path().join(name)).unwrap();
@@ -258,17 +262,13 @@ fn secrets_are_for_the_owner() {
 }
 
 #[test]
-fn the_page_about_these_files_is_true() {
-    let page = include_str!("../../../../../docs/agent-files.md");
-    let example = |kind: &str| {
-        let begin = format!("```json {kind}\n");
-        let (_, rest) = page.split_once(&begin).unwrap();
-        rest.split_once("\n```").unwrap().0
-    };
-    let (_, service) = service_read(example("service").as_bytes()).unwrap();
+fn documented_examples_match() {
+    let page = include_str!("../../../../../docs/data-directory.md");
+    let example = |kind: &str| manual::example(page, &format!("json {kind}"));
+    let (_, service) = parse_service(example("service").as_bytes()).unwrap();
     let again = service_json(&service.service, &service.token);
     assert_eq!(String::from_utf8(again).unwrap(), example("service"));
-    let (_, definition) = check_read(example("check").as_bytes()).unwrap();
+    let (_, definition) = parse_check(example("check").as_bytes()).unwrap();
     let of_web = Check {
         name: "Service 'web' check".into(),
         notes: "".into(),
@@ -278,32 +278,32 @@ fn the_page_about_these_files_is_true() {
     };
     let again = check_json(&of_web, &definition);
     assert_eq!(String::from_utf8(again).unwrap(), example("check"));
-    let (_, said) = state_read(example("state").as_bytes(), 1_479_796_419).unwrap();
-    assert_eq!(said.left, Duration::from_secs(10));
-    let again = state_json(&said.id, said.status, &said.output, 1_479_796_429);
+    let (_, check_state) = parse_state(example("state").as_bytes(), 1_479_796_419).unwrap();
+    assert_eq!(check_state.remaining, Duration::from_secs(10));
+    let again = state_json(&check_state.id, check_state.status, &check_state.output, 1_479_796_429);
     assert_eq!(String::from_utf8(again).unwrap(), example("state"));
 }
 
 #[test]
-fn a_service_comes_after_its_checks_and_goes_before_them() {
+fn service_is_written_after_its_checks_and_removed_before_them() {
     let mut batch = Batch::default();
     let service = Arc::new(Service { id: Text::from("web"), ..Service::default() });
     let check = Arc::new(Check { check_id: Text::from("alive"), ..Check::default() });
-    for edit in [
-        Edit::Service { service, token: Text::default() },
-        Edit::Check { check, definition: Box::default() },
-        Edit::NoCheck(Text::from("old")),
-        Edit::NoService(Text::from("old")),
+    for file_change in [
+        FileChange::Service { service, token: Text::default() },
+        FileChange::Check { check, definition: Box::default() },
+        FileChange::RemoveCheck(Text::from("old")),
+        FileChange::RemoveService(Text::from("old")),
     ] {
-        batch.add(&edit);
+        batch.add(&file_change);
     }
     let order: Vec<(String, bool)> = batch
-        .in_order()
-        .map(|(place, content)| {
-            let folder = place.parent().unwrap().display().to_string();
-            (folder, content.bytes.is_some())
+        .in_write_order()
+        .map(|(relative_path, content)| {
+            let directory = relative_path.parent().unwrap().display().to_string();
+            (directory, content.bytes.is_some())
         })
         .collect();
     let expected = [(CHECKS, true), (SERVICES, true), (SERVICES, false), (CHECKS, false)];
-    assert_eq!(order, expected.map(|(folder, kept)| (folder.to_owned(), kept)));
+    assert_eq!(order, expected.map(|(directory, persisted)| (directory.to_owned(), persisted)));
 }

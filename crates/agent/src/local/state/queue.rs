@@ -1,56 +1,58 @@
-//! What waits to be told, each thing once, in the order in which it came up.
+//! The queue of catalog updates, in order and without duplicates.
 
 use std::collections::BTreeMap;
 
 use model::Text;
 
-/// Something that the catalog has to be told of; the keys are lower-cased ids.
+/// An item to synchronise with the catalog. Keys are lower-case ids.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::local) enum Item {
-    /// The node by itself.
+    /// The node's own entry.
     Node,
-    /// A service, or that there is none.
+    /// A service, registered or removed.
     Service(Text),
-    /// A check, or that there is none.
+    /// A check, registered or removed.
     Check(Text),
 }
 
-/// What waits.
+/// A queue of items.
 ///
-/// Positions only grow, so whoever remembers the position of what it waits for knows that it's done when all that wait, or are on their way, have higher ones.
+/// Positions only increase. An item is done when all items that wait or are being sent have higher
+/// positions than it had.
 #[derive(Debug, Clone, Default)]
 pub(in crate::local) struct Queue {
     by_position: BTreeMap<u64, Item>,
     positions: BTreeMap<Item, u64>,
-    newest: u64,
-    marks: u64,
+    last_position: u64,
+    enqueue_count: u64,
 }
 
 impl Queue {
-    /// Puts something at the end, unless it waits already; its position comes back.
-    pub(in crate::local) fn mark(&mut self, item: Item) -> u64 {
-        self.marks += 1;
+    /// Appends an item unless it is queued already, and returns its position.
+    pub(in crate::local) fn enqueue(&mut self, item: Item) -> u64 {
+        self.enqueue_count += 1;
         if let Some(position) = self.positions.get(&item) {
             return *position;
         }
-        self.newest += 1;
-        self.put(self.newest, item);
-        self.newest
+        self.last_position += 1;
+        self.insert(self.last_position, item);
+        self.last_position
     }
 
-    /// Puts something back where it was, unless it came up again in the meantime.
-    pub(in crate::local) fn put_back(&mut self, position: u64, item: Item) {
+    /// Returns an item to its former position, unless it was queued again in the meantime.
+    pub(in crate::local) fn requeue(&mut self, position: u64, item: Item) {
         if !self.positions.contains_key(&item) {
-            self.put(position, item);
+            self.insert(position, item);
         }
     }
 
-    fn put(&mut self, position: u64, item: Item) {
+    fn insert(&mut self, position: u64, item: Item) {
         self.by_position.insert(position, item.clone());
         self.positions.insert(item, position);
     }
 
-    /// Takes what has waited longest. The node itself comes last, because whatever is told of its services and checks tells of it as well.
+    /// Removes the first item. The node's own entry comes last, since every registration of a
+    /// service or check contains it.
     pub(in crate::local) fn pop(&mut self) -> Option<(u64, Item)> {
         let mut first = self.by_position.iter();
         let other = first.by_ref().find(|(_, item)| **item != Item::Node);
@@ -63,44 +65,44 @@ impl Queue {
         Some((position, item))
     }
 
-    /// Takes something out, and says where it was.
+    /// Removes an item and returns its position.
     pub(in crate::local) fn remove(&mut self, item: &Item) -> Option<u64> {
         let position = self.positions.remove(item)?;
         self.by_position.remove(&position);
         Some(position)
     }
 
-    /// Whether it waits.
+    /// Whether the item is queued.
     pub(in crate::local) fn contains(&self, item: &Item) -> bool {
         self.positions.contains_key(item)
     }
 
-    /// Where it waits; 0, which is before everything, if it does not.
+    /// The position of an item; 0, which is before all others, if it is not queued.
     pub(in crate::local) fn position(&self, item: &Item) -> u64 {
         self.positions.get(item).copied().unwrap_or(0)
     }
 
-    /// The highest position that was ever given.
-    pub(in crate::local) fn newest(&self) -> u64 {
-        self.newest
+    /// The highest position assigned so far.
+    pub(in crate::local) fn last_position(&self) -> u64 {
+        self.last_position
     }
 
-    /// How often something came up, whether or not it waited already.
-    pub(in crate::local) fn marks(&self) -> u64 {
-        self.marks
+    /// How often an item was enqueued, including items that were queued already.
+    pub(in crate::local) fn enqueue_count(&self) -> u64 {
+        self.enqueue_count
     }
 
-    /// The lowest position that waits.
-    pub(in crate::local) fn oldest(&self) -> Option<u64> {
+    /// The position of the first queued item.
+    pub(in crate::local) fn first_position(&self) -> Option<u64> {
         self.by_position.first_key_value().map(|(at, _)| *at)
     }
 
-    /// Whether nothing waits.
+    /// Whether the queue is empty.
     pub(in crate::local) fn is_empty(&self) -> bool {
         self.by_position.is_empty()
     }
 
-    /// All that waits.
+    /// The queued items.
     pub(in crate::local) fn items(&self) -> impl Iterator<Item = &Item> {
         self.positions.keys()
     }

@@ -1,10 +1,10 @@
 use super::*;
-use crate::definition::{Every, Script};
+use crate::definition::{Script, Timing};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A state and its clock.
-struct World {
+/// A local state with its own clock.
+struct Fixture {
     state: State,
     now: Instant,
 }
@@ -21,19 +21,19 @@ fn config() -> LocalConfig {
     }
 }
 
-impl World {
+impl Fixture {
     fn new() -> Self {
         Self::with(&config())
     }
 
     fn with(config: &LocalConfig) -> Self {
-        let mut world = Self { state: State::new(config), now: Instant::now() };
-        world.synced();
-        world
+        let mut fixture = Self { state: State::new(config), now: Instant::now() };
+        fixture.drain_queue();
+        fixture
     }
 
-    /// Lets time pass, and happen what happens by itself.
-    fn pass(&mut self, time: Duration) {
+    /// Advances the clock, and processes all deadlines in between.
+    fn advance(&mut self, time: Duration) {
         let end = self.now + time;
         while let Some(at) = self.state.next_deadline().filter(|at| *at <= end) {
             self.now = at.max(self.now);
@@ -43,15 +43,16 @@ impl World {
         self.state.tick(self.now);
     }
 
-    /// What waits to be told, in order, without what the catalog does by itself; nothing waits afterwards.
-    fn synced(&mut self) -> Vec<String> {
+    /// Drains the queue of catalog updates, and returns them in order, without those that follow
+    /// from others.
+    fn drain_queue(&mut self) -> Vec<String> {
         let mut items = Vec::new();
         while let Some((_, item)) = self.state.queue.pop() {
-            let gone = self.state.gone.remove(&item);
-            let verb = if gone.is_some() { "-" } else { "" };
-            for check in gone.into_iter().flat_map(|gone| gone.checks) {
+            let removal = self.state.removals.remove(&item);
+            let verb = if removal.is_some() { "-" } else { "" };
+            for check in removal.into_iter().flat_map(|removal| removal.checks) {
                 let item = Item::Check(check);
-                if self.state.gone.remove(&item).is_some() {
+                if self.state.removals.remove(&item).is_some() {
                     self.state.queue.remove(&item);
                 }
             }
@@ -73,27 +74,27 @@ impl World {
         self.state.register_check(definition, self.now).unwrap();
     }
 
-    fn say(&mut self, id: &str, status: Status, output: &str) {
+    fn update_ttl(&mut self, id: &str, status: Status, output: &str) {
         self.state.update_ttl(&id.into(), status, output.into(), self.now).unwrap();
     }
 
     fn report(&mut self, id: &str, status: Status) {
-        let generation = self.state.checks[&Text::from(id).lower()].generation;
+        let generation = self.state.checks[&Text::from(id).to_lowercase()].generation;
         let id = id.into();
         self.state.report(&id, generation, status, "output".into(), self.now);
     }
 
     fn reload(&mut self, definitions: Definitions) -> Result<(), LocalError> {
-        self.state.reload(definitions, Pairs::new(), self.now)
+        self.state.reload(definitions, TextMap::new(), self.now)
     }
 
-    fn says(&self, id: &str) -> (String, String) {
-        let check = &self.state.checks[&Text::from(id).lower()].check;
+    fn status_and_output(&self, id: &str) -> (String, String) {
+        let check = &self.state.checks[&Text::from(id).to_lowercase()].check;
         (check.status.to_string(), check.output.to_string())
     }
 
     fn status(&self, id: &str) -> String {
-        self.says(id).0
+        self.status_and_output(id).0
     }
 
     fn ids(&self) -> Vec<String> {
@@ -102,24 +103,24 @@ impl World {
         services.chain(checks).map(|id| id.to_string()).collect()
     }
 
-    fn edits(&mut self) -> Vec<Edit> {
+    fn file_changes(&mut self) -> Vec<FileChange> {
         let effects = self.state.take_effects().into_iter();
         effects
             .filter_map(|effect| match effect {
-                Effect::Keep(edit) => Some(edit),
-                Effect::Run { .. } | Effect::Halt(_) => None,
+                Effect::Persist(file_change) => Some(file_change),
+                Effect::StartCheck { .. } | Effect::StopCheck(_) => None,
             })
             .collect()
     }
 
-    /// What is run, and what no longer.
+    /// Returns the checks that were started and stopped.
     fn runs(&mut self) -> Vec<String> {
         let effects = self.state.take_effects().into_iter();
         effects
             .filter_map(|effect| match effect {
-                Effect::Run { id, .. } => Some(format!("run {id}")),
-                Effect::Halt(key) => Some(format!("halt {key}")),
-                Effect::Keep(_) => None,
+                Effect::StartCheck { id, .. } => Some(format!("run {id}")),
+                Effect::StopCheck(key) => Some(format!("halt {key}")),
+                Effect::Persist(_) => None,
             })
             .collect()
     }
@@ -142,20 +143,23 @@ fn ttl(id: &str) -> CheckDefinition {
     }
 }
 
-fn every() -> Every {
-    Every { interval: SECOND, timeout: SECOND }
+fn timing() -> Timing {
+    Timing { interval: SECOND, timeout: SECOND }
 }
 
 fn tcp(id: &str) -> CheckDefinition {
     CheckDefinition {
-        kind: Some(CheckKind::Tcp { address: "127.0.0.1:1".to_owned(), every: every() }),
+        kind: Some(CheckKind::Tcp { address: "127.0.0.1:1".to_owned(), timing: timing() }),
         ..ttl(id)
     }
 }
 
 fn script(id: &str) -> CheckDefinition {
     CheckDefinition {
-        kind: Some(CheckKind::Script { script: Script::Line("true".to_owned()), every: every() }),
+        kind: Some(CheckKind::Script {
+            script: Script::Shell("true".to_owned()),
+            timing: timing(),
+        }),
         ..ttl(id)
     }
 }
@@ -170,149 +174,150 @@ fn critical() -> (String, String) {
 
 #[test]
 fn a_service_names_its_checks() {
-    let mut world = World::new();
-    world.service("one", vec![ttl("ignored")]);
+    let mut fixture = Fixture::new();
+    fixture.service("one", vec![ttl("ignored")]);
     let incomplete = CheckDefinition::default();
-    world.service("two", vec![ttl(""), incomplete, tcp("x")]);
-    world.service("none", vec![CheckDefinition::default()]);
+    fixture.service("two", vec![ttl(""), incomplete, tcp("x")]);
+    fixture.service("none", vec![CheckDefinition::default()]);
     assert_eq!(
-        world.ids(),
+        fixture.ids(),
         ["none", "one", "two", "service:one", "service:two:1", "service:two:2"]
     );
-    let check = Arc::clone(&world.state.checks()[&Text::from("service:two:2")]);
+    let check = Arc::clone(&fixture.state.checks()[&Text::from("service:two:2")]);
     assert_eq!(check.name, "Service 'web' check");
     assert_eq!((&check.service_id, &check.service_name), (&"two".into(), &"web".into()));
     assert_eq!(check.node, "n1");
     assert_eq!(
-        world.synced(),
+        fixture.drain_queue(),
         ["one", "check service:one", "two", "check service:two:1", "check service:two:2", "none"]
     );
-    assert_eq!(world.state.checks[&Text::from("service:one")].token, "of web");
+    assert_eq!(fixture.state.checks[&Text::from("service:one")].token, "of web");
 }
 
 #[test]
 fn ids_default_to_names() {
-    let mut world = World::new();
+    let mut fixture = Fixture::new();
     let mut definition = service("", Vec::new());
-    world.state.register_service(definition.clone(), world.now).unwrap();
+    fixture.state.register_service(definition.clone(), fixture.now).unwrap();
     let check = CheckDefinition { id: Text::default(), ..ttl("mem") };
     let check = CheckDefinition { name: "mem".into(), ..check };
-    world.check(check);
-    assert_eq!(world.ids(), ["web", "mem"]);
+    fixture.check(check);
+    assert_eq!(fixture.ids(), ["web", "mem"]);
     definition.service.name = Text::default();
-    let refused = world.state.register_service(definition, world.now);
+    let refused = fixture.state.register_service(definition, fixture.now);
     assert_eq!(refused.unwrap_err().to_string(), "Service name missing");
 }
 
 #[test]
-fn registered_anew_a_service_keeps_what_its_checks_said() {
-    let mut world = World::new();
-    world.service("web", vec![ttl("a"), ttl("b")]);
-    world.say("service:web:1", Status::Passing, "fine");
-    world.service("web", vec![tcp("a"), ttl("b"), ttl("c")]);
-    assert_eq!(world.says("service:web:1"), ("passing".into(), "fine".into()));
-    assert_eq!(world.says("service:web:3"), critical());
-    // Checks that it mentions no longer stay.
-    world.service("web", vec![ttl("a")]);
-    assert_eq!(world.ids().len(), 5);
+fn reregistered_service_keeps_its_check_results() {
+    let mut fixture = Fixture::new();
+    fixture.service("web", vec![ttl("a"), ttl("b")]);
+    fixture.update_ttl("service:web:1", Status::Passing, "fine");
+    fixture.service("web", vec![tcp("a"), ttl("b"), ttl("c")]);
+    assert_eq!(fixture.status_and_output("service:web:1"), ("passing".into(), "fine".into()));
+    assert_eq!(fixture.status_and_output("service:web:3"), critical());
+    // Checks that the new definition doesn't contain remain.
+    fixture.service("web", vec![ttl("a")]);
+    assert_eq!(fixture.ids().len(), 5);
 }
 
 #[test]
-fn a_check_registered_anew_says_what_it_says_at_first() {
-    let mut world = World::new();
-    world.check(tcp("c"));
-    world.report("c", Status::Passing);
-    assert_eq!(world.status("c"), "passing");
-    world.check(tcp("c"));
-    assert_eq!(world.says("c"), critical());
+fn reregistered_check_has_its_initial_status() {
+    let mut fixture = Fixture::new();
+    fixture.check(tcp("c"));
+    fixture.report("c", Status::Passing);
+    assert_eq!(fixture.status("c"), "passing");
+    fixture.check(tcp("c"));
+    assert_eq!(fixture.status_and_output("c"), critical());
     let definition = CheckDefinition { status: Some(Status::Warning), ..tcp("c") };
-    world.check(definition);
-    assert_eq!(world.status("c"), "warning");
+    fixture.check(definition);
+    assert_eq!(fixture.status("c"), "warning");
 }
 
 #[test]
-fn what_was_said_of_a_check_counts_for_its_time_if_it_is_kept() {
+fn persisted_ttl_state_is_valid_for_its_ttl() {
     for (keeps, status) in [(true, "passing"), (false, "critical")] {
-        let mut world =
-            World::with(&LocalConfig { data_dir: keeps.then(|| "unused".into()), ..config() });
-        world.check(ttl("c"));
-        world.say("c", Status::Passing, "fine");
-        world.pass(9 * SECOND);
-        world.check(ttl("c"));
-        assert_eq!(world.status("c"), status);
-        world.pass(11 * SECOND);
-        assert_eq!(world.status("c"), "critical");
-        world.check(ttl("c"));
-        assert_eq!(world.says("c"), critical());
+        let mut fixture =
+            Fixture::with(&LocalConfig { data_dir: keeps.then(|| "unused".into()), ..config() });
+        fixture.check(ttl("c"));
+        fixture.update_ttl("c", Status::Passing, "fine");
+        fixture.advance(9 * SECOND);
+        fixture.check(ttl("c"));
+        assert_eq!(fixture.status("c"), status);
+        fixture.advance(11 * SECOND);
+        assert_eq!(fixture.status("c"), "critical");
+        fixture.check(ttl("c"));
+        assert_eq!(fixture.status_and_output("c"), critical());
     }
 }
 
 #[test]
-fn silence_is_critical() {
-    let mut world = World::new();
-    world.check(CheckDefinition { status: Some(Status::Passing), ..ttl("c") });
-    world.pass(10 * SECOND);
-    assert_eq!(world.says("c"), ("critical".into(), "TTL expired".into()));
-    world.say("c", Status::Warning, "so so");
-    world.pass(9 * SECOND);
-    assert_eq!(world.says("c"), ("warning".into(), "so so".into()));
-    world.say("c", Status::Passing, "better");
-    world.pass(9 * SECOND);
-    assert_eq!(world.status("c"), "passing");
-    world.pass(SECOND);
+fn expired_ttl_is_critical() {
+    let mut fixture = Fixture::new();
+    fixture.check(CheckDefinition { status: Some(Status::Passing), ..ttl("c") });
+    fixture.advance(10 * SECOND);
+    assert_eq!(fixture.status_and_output("c"), ("critical".into(), "TTL expired".into()));
+    fixture.update_ttl("c", Status::Warning, "so so");
+    fixture.advance(9 * SECOND);
+    assert_eq!(fixture.status_and_output("c"), ("warning".into(), "so so".into()));
+    fixture.update_ttl("c", Status::Passing, "better");
+    fixture.advance(9 * SECOND);
+    assert_eq!(fixture.status("c"), "passing");
+    fixture.advance(SECOND);
     let output = "TTL expired (last output before timeout follows): better";
-    assert_eq!(world.says("c"), ("critical".into(), output.into()));
-    world.say("c", Status::Passing, "late");
-    assert_eq!(world.says("c"), ("passing".into(), "late".into()));
-    let unknown = world.state.update_ttl(&"x".into(), Status::Passing, "".into(), world.now);
+    assert_eq!(fixture.status_and_output("c"), ("critical".into(), output.into()));
+    fixture.update_ttl("c", Status::Passing, "late");
+    assert_eq!(fixture.status_and_output("c"), ("passing".into(), "late".into()));
+    let unknown = fixture.state.update_ttl(&"x".into(), Status::Passing, "".into(), fixture.now);
     assert_eq!(unknown.unwrap_err().to_string(), "CheckID \"x\" does not have associated TTL");
-    world.check(tcp("t"));
-    let other = world.state.update_ttl(&"t".into(), Status::Passing, "".into(), world.now);
+    fixture.check(tcp("t"));
+    let other = fixture.state.update_ttl(&"t".into(), Status::Passing, "".into(), fixture.now);
     assert!(matches!(other, Err(LocalError::NotTtl(_))));
 }
 
 #[test]
 fn long_outputs_are_cut_once() {
-    let mut world = World::new();
-    world.check(ttl("c"));
-    world.say("c", Status::Passing, &"x".repeat(5000));
-    let (_, output) = world.says("c");
+    let mut fixture = Fixture::new();
+    fixture.check(ttl("c"));
+    fixture.update_ttl("c", Status::Passing, &"x".repeat(5000));
+    let (_, output) = fixture.status_and_output("c");
     let end = " ... (captured 4096 of 5000 bytes)";
     assert_eq!(output, "x".repeat(4096) + end);
-    world.say("c", Status::Passing, &output);
-    assert_eq!(world.says("c").1, output);
+    fixture.update_ttl("c", Status::Passing, &output);
+    assert_eq!(fixture.status_and_output("c").1, output);
 }
 
 #[test]
-fn what_a_runner_has_cut_is_not_cut_again() {
-    let mut world = World::new();
-    world.check(tcp("c"));
-    let generation = world.state.checks[&Text::from("c")].generation;
+fn runner_output_is_not_truncated_twice() {
+    let mut fixture = Fixture::new();
+    fixture.check(tcp("c"));
+    let generation = fixture.state.checks[&Text::from("c")].generation;
     let output = format!("HTTP GET {}: 200 OK Output: {}", "u".repeat(200), "x".repeat(4096));
-    let said = Text::from(output.as_str());
-    let now = world.now;
-    world.state.report(&"c".into(), generation, Status::Passing, said, now);
-    assert_eq!(world.says("c"), ("passing".to_owned(), output));
+    let reported = Text::from(output.as_str());
+    let now = fixture.now;
+    fixture.state.report(&"c".into(), generation, Status::Passing, reported, now);
+    assert_eq!(fixture.status_and_output("c"), ("passing".to_owned(), output));
 }
 
 #[test]
-fn nobody_waits_for_what_is_no_news() {
-    let mut world = World::new();
-    world.check(ttl("c"));
-    let now = world.now;
-    let mut say = |status, output: &str| {
+fn unchanged_state_does_not_wait_for_a_sync() {
+    let mut fixture = Fixture::new();
+    fixture.check(ttl("c"));
+    let now = fixture.now;
+    let mut update_ttl = |status, output: &str| {
         let output = output.into();
-        let said = world.state.update_ttl(&"c".into(), status, output, now);
-        said.unwrap()
+        let reported = fixture.state.update_ttl(&"c".into(), status, output, now);
+        reported.unwrap()
     };
-    assert!(say(Status::Passing, "") > 0);
-    // It still waits to be told, since no server answers, and is not tried again for what follows.
-    assert_eq!(say(Status::Passing, ""), 0);
-    assert_eq!(say(Status::Passing, "new"), 0);
-    assert!(say(Status::Warning, "new") > 0);
+    assert!(update_ttl(Status::Passing, "") > 0);
+    // It is still queued, since no server responds. Updates without changes don't trigger another
+    // attempt.
+    assert_eq!(update_ttl(Status::Passing, ""), 0);
+    assert_eq!(update_ttl(Status::Passing, "new"), 0);
+    assert!(update_ttl(Status::Warning, "new") > 0);
     let mut maintain = |enable| {
         let maintenance = Maintenance::new(None, enable, Text::default());
-        world.state.node_maintenance(maintenance, now).unwrap()
+        fixture.state.node_maintenance(maintenance, now).unwrap()
     };
     assert!(maintain(true) > 0);
     assert_eq!(maintain(true), 0);
@@ -321,51 +326,52 @@ fn nobody_waits_for_what_is_no_news() {
 }
 
 #[test]
-fn a_status_is_told_at_once_and_an_output_later() {
-    let mut world = World::new();
-    world.check(ttl("c"));
-    world.say("c", Status::Passing, "one");
-    assert_eq!(world.synced(), ["check c"]);
+fn status_syncs_at_once_and_output_is_deferred() {
+    let mut fixture = Fixture::new();
+    fixture.check(ttl("c"));
+    fixture.update_ttl("c", Status::Passing, "one");
+    assert_eq!(fixture.drain_queue(), ["check c"]);
     for number in 0..30 {
-        world.say("c", Status::Passing, &format!("{number}"));
-        world.pass(5 * SECOND - Duration::from_millis(1));
-        assert_eq!(world.synced(), [""; 0], "no sooner than half of five minutes");
+        fixture.update_ttl("c", Status::Passing, &format!("{number}"));
+        fixture.advance(5 * SECOND - Duration::from_millis(1));
+        assert_eq!(fixture.drain_queue(), [""; 0], "no sooner than half of five minutes");
     }
-    let mut told = 0;
+    let mut syncs = 0;
     for number in 0..120 {
-        world.say("c", Status::Passing, &format!("{number}"));
-        world.pass(5 * SECOND);
-        told += world.synced().len();
+        fixture.update_ttl("c", Status::Passing, &format!("{number}"));
+        fixture.advance(5 * SECOND);
+        syncs += fixture.drain_queue().len();
     }
-    assert!((1..=4).contains(&told), "{told}");
-    // The same again is no news.
-    world.pass(SECOND);
-    let (_, output) = world.says("c");
-    let before = world.state.queue.marks();
-    world.say("c", Status::Passing, &output);
-    assert_eq!(world.state.queue.marks(), before);
-    // A new status takes the output along.
-    world.say("c", Status::Passing, "new");
-    assert_eq!(world.state.outputs.len(), 1);
-    world.say("c", Status::Warning, "newer");
-    assert_eq!(world.synced(), ["check c"]);
-    assert!(world.state.outputs.is_empty());
+    assert!((1..=4).contains(&syncs), "{syncs}");
+    // An identical update is no change.
+    fixture.advance(SECOND);
+    let (_, output) = fixture.status_and_output("c");
+    let before = fixture.state.queue.enqueue_count();
+    fixture.update_ttl("c", Status::Passing, &output);
+    assert_eq!(fixture.state.queue.enqueue_count(), before);
+    // An update of the status contains the new output.
+    fixture.update_ttl("c", Status::Passing, "new");
+    assert_eq!(fixture.state.output_deadlines.len(), 1);
+    fixture.update_ttl("c", Status::Warning, "newer");
+    assert_eq!(fixture.drain_queue(), ["check c"]);
+    assert!(fixture.state.output_deadlines.is_empty());
 }
 
 #[test]
-fn without_an_interval_outputs_are_told_at_once() {
-    let mut world = World::with(&LocalConfig { check_update_interval: Duration::ZERO, ..config() });
-    world.check(ttl("c"));
-    world.synced();
-    world.say("c", Status::Critical, "new");
-    assert_eq!(world.synced(), ["check c"]);
+fn output_syncs_at_once_without_an_update_interval() {
+    let mut fixture =
+        Fixture::with(&LocalConfig { check_update_interval: Duration::ZERO, ..config() });
+    fixture.check(ttl("c"));
+    fixture.drain_queue();
+    fixture.update_ttl("c", Status::Critical, "new");
+    assert_eq!(fixture.drain_queue(), ["check c"]);
 }
 
 #[test]
-fn results_may_have_to_come_in_a_row() {
+fn thresholds_require_consecutive_results() {
     use Status::{Critical, Passing, Warning};
-    let mut world = World::new();
-    world.check(CheckDefinition {
+    let mut fixture = Fixture::new();
+    fixture.check(CheckDefinition {
         success_before_passing: 2,
         failures_before_critical: 3,
         ..tcp("c")
@@ -389,102 +395,102 @@ fn results_may_have_to_come_in_a_row() {
         (Critical, "warning"),
     ];
     for (number, (result, status)) in results.into_iter().enumerate() {
-        world.report("c", result);
-        assert_eq!(world.status("c"), status, "result {number}");
+        fixture.report("c", result);
+        assert_eq!(fixture.status("c"), status, "result {number}");
     }
-    world.check(tcp("one"));
+    fixture.check(tcp("one"));
     for (result, status) in [(Passing, "passing"), (Critical, "critical"), (Passing, "passing")] {
-        world.report("one", result);
-        assert_eq!(world.status("one"), status);
+        fixture.report("one", result);
+        assert_eq!(fixture.status("one"), status);
     }
 }
 
 #[test]
-fn reports_of_earlier_runners_are_not_heard() {
-    let mut world = World::new();
-    world.check(tcp("c"));
-    let before = world.state.checks[&Text::from("c")].generation;
-    world.check(tcp("c"));
-    let report = |world: &mut World, generation| {
-        let now = world.now;
+fn reports_of_earlier_runners_are_ignored() {
+    let mut fixture = Fixture::new();
+    fixture.check(tcp("c"));
+    let before = fixture.state.checks[&Text::from("c")].generation;
+    fixture.check(tcp("c"));
+    let report = |fixture: &mut Fixture, generation| {
+        let now = fixture.now;
         let output = "".into();
-        world.state.report(&"c".into(), generation, Status::Passing, output, now);
+        fixture.state.report(&"c".into(), generation, Status::Passing, output, now);
     };
-    report(&mut world, before);
-    assert_eq!(world.status("c"), "critical");
-    report(&mut world, before + 1);
-    assert_eq!(world.status("c"), "passing");
-    world.state.report(&"none".into(), 1, Status::Passing, "".into(), world.now);
+    report(&mut fixture, before);
+    assert_eq!(fixture.status("c"), "critical");
+    report(&mut fixture, before + 1);
+    assert_eq!(fixture.status("c"), "passing");
+    fixture.state.report(&"none".into(), 1, Status::Passing, "".into(), fixture.now);
 }
 
 #[test]
-fn a_service_that_is_critical_for_too_long_goes() {
-    let mut world = World::new();
+fn service_that_stays_critical_is_deregistered() {
+    let mut fixture = Fixture::new();
     let definition = CheckDefinition { deregister_after: SECOND, ..ttl("") };
-    world.service("web", vec![definition.clone(), tcp("")]);
-    // What it says at first doesn't count.
-    world.pass(9 * SECOND);
-    world.say("service:web:1", Status::Passing, "");
-    world.pass(10 * SECOND);
-    assert_eq!(world.status("service:web:1"), "critical");
-    world.pass(59 * SECOND);
-    assert_eq!(world.ids().len(), 3);
-    // Back in time.
-    world.say("service:web:1", Status::Passing, "");
-    world.pass(9 * SECOND);
-    world.say("service:web:1", Status::Critical, "");
-    world.synced();
-    world.pass(59 * SECOND);
-    assert_eq!(world.ids().len(), 3);
-    world.pass(31 * SECOND);
-    assert_eq!(world.ids(), [""; 0]);
-    assert_eq!(world.synced(), ["-web"], "its checks go with it");
+    fixture.service("web", vec![definition.clone(), tcp("")]);
+    // The initial status starts no timer.
+    fixture.advance(9 * SECOND);
+    fixture.update_ttl("service:web:1", Status::Passing, "");
+    fixture.advance(10 * SECOND);
+    assert_eq!(fixture.status("service:web:1"), "critical");
+    fixture.advance(59 * SECOND);
+    assert_eq!(fixture.ids().len(), 3);
+    // The service recovers before the deadline.
+    fixture.update_ttl("service:web:1", Status::Passing, "");
+    fixture.advance(9 * SECOND);
+    fixture.update_ttl("service:web:1", Status::Critical, "");
+    fixture.drain_queue();
+    fixture.advance(59 * SECOND);
+    assert_eq!(fixture.ids().len(), 3);
+    fixture.advance(31 * SECOND);
+    assert_eq!(fixture.ids(), [""; 0]);
+    assert_eq!(fixture.drain_queue(), ["-web"], "its checks go with it");
 }
 
 #[test]
 fn the_clock_of_a_critical_check_is_started_by_any_registration_of_a_service() {
-    let mut world = World::new();
+    let mut fixture = Fixture::new();
     let definition = CheckDefinition { deregister_after: 60 * SECOND, ..tcp("") };
-    world.service("a", vec![definition.clone()]);
-    world.pass(600 * SECOND);
-    assert_eq!(world.ids().len(), 2, "what it says at first starts no clock");
-    world.service("b", Vec::new());
-    world.pass(59 * SECOND);
-    assert_eq!(world.ids().len(), 3);
-    // Its own starts it anew.
-    world.service("a", vec![definition.clone()]);
-    world.pass(59 * SECOND);
-    assert_eq!(world.ids().len(), 3);
-    world.pass(31 * SECOND);
-    assert_eq!(world.ids(), ["b"]);
-    // A check of the node takes nothing away.
-    world.check(CheckDefinition { id: "node".into(), ..definition });
-    world.service("b", Vec::new());
-    world.pass(600 * SECOND);
-    assert_eq!(world.ids().len(), 2);
+    fixture.service("a", vec![definition.clone()]);
+    fixture.advance(600 * SECOND);
+    assert_eq!(fixture.ids().len(), 2, "the initial status starts no timer");
+    fixture.service("b", Vec::new());
+    fixture.advance(59 * SECOND);
+    assert_eq!(fixture.ids().len(), 3);
+    // Registering the service again restarts its timer.
+    fixture.service("a", vec![definition.clone()]);
+    fixture.advance(59 * SECOND);
+    assert_eq!(fixture.ids().len(), 3);
+    fixture.advance(31 * SECOND);
+    assert_eq!(fixture.ids(), ["b"]);
+    // A check of the node deregisters nothing.
+    fixture.check(CheckDefinition { id: "node".into(), ..definition });
+    fixture.service("b", Vec::new());
+    fixture.advance(600 * SECOND);
+    assert_eq!(fixture.ids().len(), 2);
 }
 
 #[test]
-fn services_are_looked_for_every_half_minute() {
-    let mut world = World::new();
+fn critical_services_are_reaped_every_30_seconds() {
+    let mut fixture = Fixture::new();
     for (id, after) in [("a", 60), ("b", 61), ("c", 91)] {
         let definition = CheckDefinition { deregister_after: after * SECOND, ..tcp("") };
-        world.service(id, vec![definition]);
-        world.report(&format!("service:{id}"), Status::Critical);
+        fixture.service(id, vec![definition]);
+        fixture.report(&format!("service:{id}"), Status::Critical);
     }
-    world.pass(60 * SECOND);
-    assert_eq!(world.state.services.len(), 2);
-    world.pass(29 * SECOND);
-    assert_eq!(world.state.services.len(), 2);
-    world.pass(SECOND);
-    assert_eq!(world.state.services.len(), 1);
-    world.pass(30 * SECOND);
-    assert_eq!(world.state.services.len(), 0);
+    fixture.advance(60 * SECOND);
+    assert_eq!(fixture.state.services.len(), 2);
+    fixture.advance(29 * SECOND);
+    assert_eq!(fixture.state.services.len(), 2);
+    fixture.advance(SECOND);
+    assert_eq!(fixture.state.services.len(), 1);
+    fixture.advance(30 * SECOND);
+    assert_eq!(fixture.state.services.len(), 0);
 }
 
 #[test]
 fn a_servers_own_service_stays() {
-    let mut world = World::with(&LocalConfig {
+    let mut fixture = Fixture::with(&LocalConfig {
         own_service: Some(Service {
             id: "consul".into(),
             name: "consul".into(),
@@ -493,61 +499,61 @@ fn a_servers_own_service_stays() {
         }),
         ..config()
     });
-    let refused = world.state.deregister_service(&"CONSUL".into());
+    let refused = fixture.state.deregister_service(&"CONSUL".into());
     assert_eq!(refused.unwrap_err().to_string(), "Deregistering the CONSUL service is not allowed");
-    // A file may describe it otherwise, for as long as it does.
+    // A configuration file may redefine it while it contains the definition.
     let definition = CheckDefinition { deregister_after: SECOND, ..ttl("") };
     let mut described = service("consul", vec![definition]);
     described.service.tags = Some(vec!["eu".into()]);
     let definitions = Definitions { services: vec![described], ..Definitions::default() };
-    world.reload(definitions).unwrap();
-    world.pass(600 * SECOND);
-    assert_eq!(world.ids(), ["consul", "service:consul"]);
-    world.synced();
-    world.reload(Definitions::default()).unwrap();
-    assert_eq!(world.ids(), ["consul"]);
-    assert_eq!(world.state.services()[&Text::from("consul")].port, 8300);
-    assert_eq!(world.synced(), ["consul", "-check service:consul"]);
+    fixture.reload(definitions).unwrap();
+    fixture.advance(600 * SECOND);
+    assert_eq!(fixture.ids(), ["consul", "service:consul"]);
+    fixture.drain_queue();
+    fixture.reload(Definitions::default()).unwrap();
+    assert_eq!(fixture.ids(), ["consul"]);
+    assert_eq!(fixture.state.services()[&Text::from("consul")].port, 8300);
+    assert_eq!(fixture.drain_queue(), ["consul", "-check service:consul"]);
 }
 
 #[test]
-fn what_is_removed_is_removed_from_the_catalog_even_if_it_was_never_here() {
-    let mut world = World::new();
-    world.service("web", vec![ttl("")]);
-    world.check(of("web", ttl("c")));
-    world.synced();
-    world.check(of("web", ttl("d")));
-    world.state.deregister_service(&"WEB".into()).unwrap();
-    assert_eq!(world.ids(), [""; 0]);
-    // Nobody knows where the catalog has the one that was on its way.
-    assert_eq!(world.synced(), ["-check d", "-web"]);
-    world.state.deregister_service(&"x".into()).unwrap();
-    world.state.deregister_check(&"y".into()).unwrap();
-    assert_eq!(world.synced(), ["-x", "-check y"]);
-    world.state.deregister_check(&"SerfHealth".into()).unwrap();
-    assert_eq!(world.synced(), [""; 0], "that one is the leader's");
+fn deregistering_an_unknown_item_reaches_the_catalog() {
+    let mut fixture = Fixture::new();
+    fixture.service("web", vec![ttl("")]);
+    fixture.check(of("web", ttl("c")));
+    fixture.drain_queue();
+    fixture.check(of("web", ttl("d")));
+    fixture.state.deregister_service(&"WEB".into()).unwrap();
+    assert_eq!(fixture.ids(), [""; 0]);
+    // The update of one check was pending, so the catalog may not have it under this service.
+    assert_eq!(fixture.drain_queue(), ["-check d", "-web"]);
+    fixture.state.deregister_service(&"x".into()).unwrap();
+    fixture.state.deregister_check(&"y".into()).unwrap();
+    assert_eq!(fixture.drain_queue(), ["-x", "-check y"]);
+    fixture.state.deregister_check(&"SerfHealth".into()).unwrap();
+    assert_eq!(fixture.drain_queue(), [""; 0], "the leader manages this entry");
     for empty in
-        [world.state.deregister_check(&"".into()), world.state.deregister_service(&"".into())]
+        [fixture.state.deregister_check(&"".into()), fixture.state.deregister_service(&"".into())]
     {
         assert!(empty.unwrap_err().to_string().ends_with("ID missing"));
     }
 }
 
 #[test]
-fn what_comes_back_is_not_removed() {
-    let mut world = World::new();
-    world.service("web", vec![ttl("")]);
-    world.state.deregister_service(&"web".into()).unwrap();
-    world.service("Web", vec![ttl("")]);
-    assert_eq!(world.synced(), ["web", "check service:web"]);
-    assert_eq!(world.ids(), ["Web", "service:Web"]);
+fn reregistration_cancels_a_pending_removal() {
+    let mut fixture = Fixture::new();
+    fixture.service("web", vec![ttl("")]);
+    fixture.state.deregister_service(&"web".into()).unwrap();
+    fixture.service("Web", vec![ttl("")]);
+    assert_eq!(fixture.drain_queue(), ["web", "check service:web"]);
+    assert_eq!(fixture.ids(), ["Web", "service:Web"]);
 }
 
 #[test]
-fn checks_need_a_service_and_a_way() {
-    let mut world = World::new();
+fn checks_need_an_existing_service_and_a_kind() {
+    let mut fixture = Fixture::new();
     let mut refused = |definition| {
-        let outcome = world.state.register_check(definition, world.now);
+        let outcome = fixture.state.register_check(definition, fixture.now);
         outcome.unwrap_err().to_string()
     };
     assert_eq!(refused(of("x", ttl("c"))), "ServiceID \"x\" does not exist");
@@ -559,56 +565,56 @@ fn checks_need_a_service_and_a_way() {
     assert!(refused(ttl(&"x".repeat(5000))).contains("4096 bytes"));
     let large = CheckDefinition { notes: "x".repeat(1 << 20).into(), ..ttl("c") };
     assert!(refused(large).contains("larger than"));
-    assert_eq!(world.ids(), [""; 0]);
+    assert_eq!(fixture.ids(), [""; 0]);
 }
 
 #[test]
-fn there_are_only_so_many() {
-    let mut world = World::new();
+fn number_of_items_is_limited() {
+    let mut fixture = Fixture::new();
     for number in 0..ITEMS_MAX {
-        world.check(ttl(&number.to_string()));
+        fixture.check(ttl(&number.to_string()));
     }
-    let one_more = world.state.register_check(ttl("x"), world.now);
+    let one_more = fixture.state.register_check(ttl("x"), fixture.now);
     assert!(one_more.unwrap_err().to_string().contains("65536 checks"));
-    world.check(ttl("7"));
+    fixture.check(ttl("7"));
     let with_checks = service("web", vec![ttl("")]);
-    assert!(world.state.register_service(with_checks, world.now).is_err());
-    assert!(world.state.services.is_empty());
-    world.synced();
-    // Nor do wishes to forget pile up without end.
+    assert!(fixture.state.register_service(with_checks, fixture.now).is_err());
+    assert!(fixture.state.services.is_empty());
+    fixture.drain_queue();
+    // The number of pending removals is limited, too.
     for number in 0..3 * ITEMS_MAX {
         let id = format!("unknown {number}").into();
-        world.state.deregister_check(&id).unwrap();
+        fixture.state.deregister_check(&id).unwrap();
     }
-    assert_eq!(world.state.gone.len(), 2 * ITEMS_MAX);
+    assert_eq!(fixture.state.removals.len(), 2 * ITEMS_MAX);
 }
 
 #[test]
 fn scripts_of_files_are_run_wherever_those_of_the_api_are_refused() {
-    let mut world = World::new();
-    assert_eq!(world.state.api_scripts, ApiScripts::Refused);
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.state.api_scripts, ApiScripts::Refused);
     let definitions = Definitions {
         services: vec![service("web", vec![ttl(""), script("")])],
         checks: vec![script("c")],
     };
-    world.reload(definitions).unwrap();
-    assert_eq!(world.ids().len(), 4);
+    fixture.reload(definitions).unwrap();
+    assert_eq!(fixture.ids().len(), 4);
 }
 
 #[test]
 fn maintenance_is_a_critical_check() {
-    let mut world = World::new();
-    world.service("Web", vec![tcp("")]);
-    world.synced();
+    let mut fixture = Fixture::new();
+    fixture.service("Web", vec![tcp("")]);
+    fixture.drain_queue();
     let begin = |reason: Option<&str>| Maintenance::Begin {
         reason: reason.map(Text::from),
         token: "ops".into(),
     };
-    let now = world.now;
-    world.state.node_maintenance(begin(Some("broken")), now).unwrap();
-    world.state.node_maintenance(begin(Some("again")), now).unwrap();
-    world.state.service_maintenance(&"web".into(), begin(None), now).unwrap();
-    let checks = world.state.checks();
+    let now = fixture.now;
+    fixture.state.node_maintenance(begin(Some("broken")), now).unwrap();
+    fixture.state.node_maintenance(begin(Some("again")), now).unwrap();
+    fixture.state.service_maintenance(&"web".into(), begin(None), now).unwrap();
+    let checks = fixture.state.checks();
     let check = &checks[&Text::from("_node_maintenance")];
     assert_eq!((&check.name, &check.notes), (&"Node Maintenance Mode".into(), &"broken".into()));
     assert_eq!((&check.status, &check.service_id), (&"critical".into(), &"".into()));
@@ -619,148 +625,151 @@ fn maintenance_is_a_critical_check() {
         "Maintenance mode is enabled for this service, but no reason was provided. This is a default message."
     );
     assert_eq!((&check.service_id, &check.service_name), (&"Web".into(), &"web".into()));
-    let unknown = world.state.service_maintenance(&"x".into(), begin(None), now);
+    let unknown = fixture.state.service_maintenance(&"x".into(), begin(None), now);
     assert_eq!(unknown.unwrap_err().to_string(), "No service registered with ID \"x\"");
-    world.synced();
-    world.state.node_maintenance(Maintenance::End, now).unwrap();
-    world.state.node_maintenance(Maintenance::End, now).unwrap();
-    world.state.service_maintenance(&"web".into(), Maintenance::End, now).unwrap();
-    assert_eq!(world.synced(), ["-check _node_maintenance", "-check _service_maintenance:web"]);
+    fixture.drain_queue();
+    fixture.state.node_maintenance(Maintenance::End, now).unwrap();
+    fixture.state.node_maintenance(Maintenance::End, now).unwrap();
+    fixture.state.service_maintenance(&"web".into(), Maintenance::End, now).unwrap();
+    assert_eq!(
+        fixture.drain_queue(),
+        ["-check _node_maintenance", "-check _service_maintenance:web"]
+    );
 }
 
 #[test]
 fn a_reload_makes_nothing_flap() {
-    let mut world = World::new();
+    let mut fixture = Fixture::new();
     let definitions = |port| {
-        let mut kept = service("kept", vec![tcp("")]);
-        kept.service.port = port;
+        let mut persisted = service("kept", vec![tcp("")]);
+        persisted.service.port = port;
         Definitions {
-            services: vec![kept, service("dropped", vec![ttl("")])],
+            services: vec![persisted, service("dropped", vec![ttl("")])],
             checks: vec![of("kept", tcp("c")), ttl("d")],
         }
     };
-    world.reload(definitions(1)).unwrap();
-    world.service("api", vec![ttl("")]);
-    world.check(of("dropped", ttl("on dropped")));
+    fixture.reload(definitions(1)).unwrap();
+    fixture.service("api", vec![ttl("")]);
+    fixture.check(of("dropped", ttl("on dropped")));
     for id in ["service:kept", "c"] {
-        world.report(id, Status::Passing);
+        fixture.report(id, Status::Passing);
     }
-    world.say("service:api", Status::Passing, "");
-    world.say("d", Status::Warning, "");
-    world.synced();
-    world.runs();
+    fixture.update_ttl("service:api", Status::Passing, "");
+    fixture.update_ttl("d", Status::Warning, "");
+    fixture.drain_queue();
+    fixture.runs();
 
-    world.reload(definitions(1)).unwrap();
-    assert_eq!(world.synced(), [""; 0], "nothing has changed");
-    assert_eq!(world.runs(), [""; 0], "and what runs, runs");
+    fixture.reload(definitions(1)).unwrap();
+    assert_eq!(fixture.drain_queue(), [""; 0], "nothing has changed");
+    assert_eq!(fixture.runs(), [""; 0], "running checks are not restarted");
 
     let mut less = definitions(2);
     less.services.pop();
     less.checks[1] = tcp("d");
-    world.reload(less).unwrap();
+    fixture.reload(less).unwrap();
     assert_eq!(
-        world.synced(),
+        fixture.drain_queue(),
         ["kept", "-dropped"],
-        "the status stays also where another way leads to it"
+        "the status survives a change of the check's kind"
     );
-    assert_eq!(world.runs(), ["run d", "halt on dropped", "halt service:dropped"]);
+    assert_eq!(fixture.runs(), ["run d", "halt on dropped", "halt service:dropped"]);
     for id in ["service:kept", "c", "service:api"] {
-        assert_eq!(world.status(id), "passing");
+        assert_eq!(fixture.status(id), "passing");
     }
-    assert_eq!(world.status("d"), "warning");
+    assert_eq!(fixture.status("d"), "warning");
 }
 
 #[test]
-fn a_check_moves_to_another_service_with_what_it_said() {
-    let mut world = World::new();
+fn check_keeps_its_result_when_moved_to_another_service() {
+    let mut fixture = Fixture::new();
     let definitions = |service_id: &str| Definitions {
         services: vec![service(service_id, Vec::new())],
         checks: vec![of(service_id, tcp("c"))],
     };
-    world.reload(definitions("old")).unwrap();
-    world.report("c", Status::Passing);
-    world.synced();
-    world.runs();
-    world.reload(definitions("new")).unwrap();
-    assert_eq!(world.status("c"), "passing");
-    assert_eq!(world.ids(), ["new", "c"]);
-    assert_eq!(world.synced(), ["new", "check c", "-old"]);
-    assert_eq!(world.runs(), [""; 0]);
+    fixture.reload(definitions("old")).unwrap();
+    fixture.report("c", Status::Passing);
+    fixture.drain_queue();
+    fixture.runs();
+    fixture.reload(definitions("new")).unwrap();
+    assert_eq!(fixture.status("c"), "passing");
+    assert_eq!(fixture.ids(), ["new", "c"]);
+    assert_eq!(fixture.drain_queue(), ["new", "check c", "-old"]);
+    assert_eq!(fixture.runs(), [""; 0]);
     let bad = Definitions { services: Vec::new(), checks: vec![of("new", tcp("c"))] };
-    let why = world.reload(bad).unwrap_err().to_string();
-    assert_eq!(why, "Failed to register check 'c': ServiceID \"new\" does not exist");
-    assert_eq!(world.ids(), ["new", "c"]);
+    let error = fixture.reload(bad).unwrap_err().to_string();
+    assert_eq!(error, "Failed to register check 'c': ServiceID \"new\" does not exist");
+    assert_eq!(fixture.ids(), ["new", "c"]);
 }
 
 #[test]
 fn a_reload_that_fails_changes_nothing() {
-    let mut world = World::new();
+    let mut fixture = Fixture::new();
     let good = Definitions { services: vec![service("a", Vec::new())], ..Definitions::default() };
-    world.reload(good).unwrap();
-    world.synced();
+    fixture.reload(good).unwrap();
+    fixture.drain_queue();
     let bad =
         Definitions { services: vec![service("b", Vec::new())], checks: vec![of("a", ttl("c"))] };
-    let why = world.reload(bad).unwrap_err().to_string();
-    assert_eq!(why, "Failed to register check 'c': ServiceID \"a\" does not exist");
-    assert_eq!(world.ids(), ["a"]);
-    assert_eq!(world.synced(), [""; 0]);
+    let error = fixture.reload(bad).unwrap_err().to_string();
+    assert_eq!(error, "Failed to register check 'c': ServiceID \"a\" does not exist");
+    assert_eq!(fixture.ids(), ["a"]);
+    assert_eq!(fixture.drain_queue(), [""; 0]);
     let nameless =
         Definitions { services: vec![ServiceDefinition::default()], ..Definitions::default() };
-    let why = world.reload(nameless).unwrap_err().to_string();
-    assert_eq!(why, "Failed to register service '': Service name missing");
+    let error = fixture.reload(nameless).unwrap_err().to_string();
+    assert_eq!(error, "Failed to register service '': Service name missing");
 }
 
 #[test]
-fn a_reload_tells_of_new_metadata() {
-    let mut world = World::new();
-    let meta = Pairs::from([("rack".into(), "7".into())]);
-    world.state.reload(Definitions::default(), meta.clone(), world.now).unwrap();
-    assert_eq!(world.synced(), ["node"]);
-    world.state.reload(Definitions::default(), meta, world.now).unwrap();
-    assert_eq!(world.synced(), [""; 0]);
+fn reload_syncs_new_node_metadata() {
+    let mut fixture = Fixture::new();
+    let meta = TextMap::from([("rack".into(), "7".into())]);
+    fixture.state.reload(Definitions::default(), meta.clone(), fixture.now).unwrap();
+    assert_eq!(fixture.drain_queue(), ["node"]);
+    fixture.state.reload(Definitions::default(), meta, fixture.now).unwrap();
+    assert_eq!(fixture.drain_queue(), [""; 0]);
 }
 
 #[test]
-fn files_win_over_what_was_registered_and_purge_it() {
-    let mut world = World::new();
-    world.service("web", vec![ttl("")]);
-    world.check(ttl("c"));
-    world.say("c", Status::Passing, "");
-    world.edits();
+fn configured_definitions_replace_persisted_ones() {
+    let mut fixture = Fixture::new();
+    fixture.service("web", vec![ttl("")]);
+    fixture.check(ttl("c"));
+    fixture.update_ttl("c", Status::Passing, "");
+    fixture.file_changes();
     let definitions =
         Definitions { services: vec![service("web", vec![ttl("")])], checks: vec![ttl("c")] };
-    world.reload(definitions).unwrap();
+    fixture.reload(definitions).unwrap();
     assert_eq!(
-        world.edits(),
+        fixture.file_changes(),
         [
-            Edit::NoService("web".into()),
-            Edit::NoCheck("service:web".into()),
-            Edit::NoCheck("c".into()),
+            FileChange::RemoveService("web".into()),
+            FileChange::RemoveCheck("service:web".into()),
+            FileChange::RemoveCheck("c".into()),
         ]
     );
-    assert_eq!(world.status("c"), "passing");
-    world.reload(Definitions::default()).unwrap();
-    assert_eq!(world.ids(), [""; 0]);
+    assert_eq!(fixture.status("c"), "passing");
+    fixture.reload(Definitions::default()).unwrap();
+    assert_eq!(fixture.ids(), [""; 0]);
     assert_eq!(
-        world.edits(),
-        [Edit::NoState("service:web".into()), Edit::NoState("c".into())],
-        "also where nothing counts that was said before this start"
+        fixture.file_changes(),
+        [FileChange::RemoveState("service:web".into()), FileChange::RemoveState("c".into())],
+        "even if state from before this start is ignored"
     );
 }
 
 #[test]
-fn what_is_kept_on_disk_is_restored() {
-    let said = |id: &str, left| super::super::files::Said {
+fn persisted_state_is_restored() {
+    let reported = |id: &str, left| super::super::files::PersistedCheckState {
         id: id.into(),
         status: Status::Passing,
         output: "before".into(),
-        left,
+        remaining: left,
     };
     let definitions = Definitions {
         services: vec![service("file", vec![ttl("")])],
         checks: vec![of("api", ttl("on api"))],
     };
-    let kept = Kept {
+    let persisted = PersistedState {
         services: vec![service("file", Vec::new()), service("api", Vec::new())],
         checks: vec![
             of("file", ttl("service:file")),
@@ -771,64 +780,64 @@ fn what_is_kept_on_disk_is_restored() {
             CheckDefinition { kind: None, ..ttl("_node_maintenance") },
         ],
         states: vec![
-            said("said", 5 * SECOND),
-            said("on api", Duration::MAX),
-            said("No check", SECOND),
-            said("long ago", Duration::ZERO),
+            reported("said", 5 * SECOND),
+            reported("on api", Duration::MAX),
+            reported("No check", SECOND),
+            reported("long ago", Duration::ZERO),
         ],
         results: Vec::new(),
     };
-    let mut world = World::new();
-    let now = world.now;
-    world.state.load(definitions, kept, now).unwrap();
+    let mut fixture = Fixture::new();
+    let now = fixture.now;
+    fixture.state.load(definitions, persisted, now).unwrap();
     assert_eq!(
-        world.ids(),
+        fixture.ids(),
         ["api", "file", "_node_maintenance", "on api", "said", "script", "service:file", "tcp"]
     );
-    assert_eq!(world.says("tcp"), critical());
-    assert_eq!(world.says("said"), ("passing".into(), "before".into()));
-    assert_eq!(world.says("on api"), ("passing".into(), "before".into()));
-    assert_eq!(world.says("_node_maintenance"), critical());
-    let (status, output) = world.says("script");
+    assert_eq!(fixture.status_and_output("tcp"), critical());
+    assert_eq!(fixture.status_and_output("said"), ("passing".into(), "before".into()));
+    assert_eq!(fixture.status_and_output("on api"), ("passing".into(), "before".into()));
+    assert_eq!(fixture.status_and_output("_node_maintenance"), critical());
+    let (status, output) = fixture.status_and_output("script");
     assert_eq!(status, "critical");
     assert!(output.contains("enable_script_checks"), "{output}");
-    let effects = world.state.take_effects();
-    let edits = effects.iter().filter_map(|effect| match effect {
-        Effect::Keep(edit) => Some(edit.clone()),
-        Effect::Run { .. } | Effect::Halt(_) => None,
+    let effects = fixture.state.take_effects();
+    let file_changes = effects.iter().filter_map(|effect| match effect {
+        Effect::Persist(file_change) => Some(file_change.clone()),
+        Effect::StartCheck { .. } | Effect::StopCheck(_) => None,
     });
     assert_eq!(
-        edits.collect::<Vec<_>>(),
+        file_changes.collect::<Vec<_>>(),
         [
-            Edit::NoState("long ago".into()),
-            Edit::NoService("file".into()),
-            Edit::NoCheck("service:file".into()),
-            Edit::NoState("lost".into()),
-            Edit::NoCheck("lost".into()),
-            Edit::NoState("No check".into()),
+            FileChange::RemoveState("long ago".into()),
+            FileChange::RemoveService("file".into()),
+            FileChange::RemoveCheck("service:file".into()),
+            FileChange::RemoveState("lost".into()),
+            FileChange::RemoveCheck("lost".into()),
+            FileChange::RemoveState("No check".into()),
         ],
-        "what was read is not written again"
+        "restored state is not written again"
     );
-    let runs = effects.iter().filter(|effect| matches!(effect, Effect::Run { .. }));
+    let runs = effects.iter().filter(|effect| matches!(effect, Effect::StartCheck { .. }));
     assert_eq!(runs.count(), 1, "and no script is run");
-    world.pass(10 * SECOND - Duration::from_millis(1));
-    assert_eq!(world.status("said"), "passing", "its time begins anew");
-    world.pass(SECOND);
-    assert_eq!(world.status("said"), "critical");
-    world.pass(600 * SECOND);
-    assert_eq!(world.ids().len(), 8, "a script that is not run takes no service away");
+    fixture.advance(10 * SECOND - Duration::from_millis(1));
+    assert_eq!(fixture.status("said"), "passing", "the TTL restarts");
+    fixture.advance(SECOND);
+    assert_eq!(fixture.status("said"), "critical");
+    fixture.advance(600 * SECOND);
+    assert_eq!(fixture.ids().len(), 8, "a script that is not run takes no service away");
 }
 
-/// Starts an agent with what an earlier one has kept of these checks.
-fn restarted(world: &World, definitions: Definitions, checks: &[CheckDefinition]) -> World {
-    let kept = Kept {
+/// Restarts an agent with the persisted checks and results of an earlier one.
+fn restarted(fixture: &Fixture, definitions: Definitions, checks: &[CheckDefinition]) -> Fixture {
+    let persisted = PersistedState {
         checks: checks.to_vec(),
-        results: world.state.results(world.now),
-        ..Kept::default()
+        results: fixture.state.results(fixture.now),
+        ..PersistedState::default()
     };
-    let mut next = World::new();
-    next.now = world.now;
-    next.state.load(definitions, kept, next.now).unwrap();
+    let mut next = Fixture::new();
+    next.now = fixture.now;
+    next.state.load(definitions, persisted, next.now).unwrap();
     next
 }
 
@@ -836,53 +845,53 @@ fn restarted(world: &World, definitions: Definitions, checks: &[CheckDefinition]
 fn a_good_result_counts_until_the_first_one_after_a_restart() {
     let checks = ["well", "warns", "ill", "new", "said"];
     let definitions = checks.map(|id| if id == "said" { ttl(id) } else { tcp(id) });
-    let mut world = World::new();
+    let mut fixture = Fixture::new();
     for definition in &definitions {
-        world.check(definition.clone());
+        fixture.check(definition.clone());
     }
-    world.report("well", Status::Passing);
-    world.report("warns", Status::Warning);
-    world.report("ill", Status::Passing);
-    world.report("ill", Status::Critical);
+    fixture.report("well", Status::Passing);
+    fixture.report("warns", Status::Warning);
+    fixture.report("ill", Status::Passing);
+    fixture.report("ill", Status::Critical);
     let defined = Definitions { services: Vec::new(), checks: vec![tcp("well")] };
     for from_files in [Definitions::default(), defined] {
-        let mut next = restarted(&world, from_files, &definitions);
+        let mut next = restarted(&fixture, from_files, &definitions);
         let statuses = checks.map(|id| next.status(id));
         let expected = ["passing", "warning", "critical", "critical", "critical"];
         assert_eq!(statuses, expected);
-        assert_eq!(next.says("well").1, "output");
+        assert_eq!(next.status_and_output("well").1, "output");
         next.report("well", Status::Critical);
         assert_eq!(next.status("well"), "critical");
     }
 
-    // What is asked in another way has another answer.
+    // A result does not apply to a changed definition.
     let changed = CheckDefinition {
-        kind: Some(CheckKind::Tcp { address: "127.0.0.1:2".to_owned(), every: every() }),
+        kind: Some(CheckKind::Tcp { address: "127.0.0.1:2".to_owned(), timing: timing() }),
         ..tcp("well")
     };
-    let next = restarted(&world, Definitions::default(), &[changed]);
-    assert_eq!(next.says("well"), critical());
+    let next = restarted(&fixture, Definitions::default(), &[changed]);
+    assert_eq!(next.status_and_output("well"), critical());
 }
 
 #[test]
 fn a_good_result_counts_for_an_interval_and_a_bit() {
-    let interval = every().interval;
-    let mut world = World::new();
-    world.check(tcp("c"));
-    world.report("c", Status::Passing);
-    let left = |world: &World| {
-        let results = world.state.results(world.now);
-        results.first().map(|result| result.left)
+    let interval = timing().interval;
+    let mut fixture = Fixture::new();
+    fixture.check(tcp("c"));
+    fixture.report("c", Status::Passing);
+    let left = |fixture: &Fixture| {
+        let results = fixture.state.results(fixture.now);
+        results.first().map(|result| result.remaining)
     };
-    assert_eq!(left(&world), Some(interval + RESTART_TIME));
-    world.now += interval;
-    assert_eq!(left(&world), Some(RESTART_TIME));
-    // The next one takes its time.
-    world.now += interval;
-    assert_eq!(left(&world), Some(RESTART_TIME));
+    assert_eq!(left(&fixture), Some(interval + RESTART_TIME));
+    fixture.now += interval;
+    assert_eq!(left(&fixture), Some(RESTART_TIME));
+    // The next run may take longer than the interval.
+    fixture.now += interval;
+    assert_eq!(left(&fixture), Some(RESTART_TIME));
 
-    // One restart after the other doesn't make it any younger.
-    let mut next = restarted(&world, Definitions::default(), &[tcp("c")]);
+    // Repeated restarts don't extend the validity.
+    let mut next = restarted(&fixture, Definitions::default(), &[tcp("c")]);
     next.now += SECOND;
     assert_eq!(left(&next), Some(RESTART_TIME - SECOND));
     next.now += RESTART_TIME;
@@ -895,34 +904,35 @@ fn a_good_result_counts_for_an_interval_and_a_bit() {
 #[test]
 fn a_status_that_was_given_counts_like_a_result() {
     let given = |status| CheckDefinition { status: Some(status), ..tcp("c") };
-    let mut world = World::new();
-    world.check(given(Status::Passing));
-    let next = restarted(&world, Definitions::default(), &[tcp("c")]);
+    let mut fixture = Fixture::new();
+    fixture.check(given(Status::Passing));
+    let next = restarted(&fixture, Definitions::default(), &[tcp("c")]);
     assert_eq!(next.status("c"), "passing");
-    world.check(given(Status::Critical));
-    assert_eq!(world.state.results(world.now), []);
+    fixture.check(given(Status::Critical));
+    assert_eq!(fixture.state.results(fixture.now), []);
 }
 
 #[test]
-fn kept_scripts_run_again_where_somebody_was_let_in_for_them() {
+fn persisted_scripts_run_again_only_if_authorized() {
     for (api_scripts, expected) in [
         (ApiScripts::Refused, ["critical", "critical"]),
-        (ApiScripts::Admitted, ["critical", "runs"]),
+        (ApiScripts::Authorized, ["critical", "runs"]),
         (ApiScripts::Allowed, ["runs", "runs"]),
     ] {
-        let mut world = World::with(&LocalConfig { api_scripts, ..config() });
+        let mut fixture = Fixture::with(&LocalConfig { api_scripts, ..config() });
         let with_token = CheckDefinition { token: "t".into(), ..script("lent") };
-        let kept = Kept { checks: vec![script("own"), with_token], ..Kept::default() };
-        let now = world.now;
-        world.state.load(Definitions::default(), kept, now).unwrap();
-        let effects = world.state.take_effects();
+        let persisted =
+            PersistedState { checks: vec![script("own"), with_token], ..PersistedState::default() };
+        let now = fixture.now;
+        fixture.state.load(Definitions::default(), persisted, now).unwrap();
+        let effects = fixture.state.take_effects();
         let found = ["own", "lent"].map(|id| {
             let is_run =
-                |effect: &Effect| matches!(effect, Effect::Run { id: it, .. } if *it == id);
+                |effect: &Effect| matches!(effect, Effect::StartCheck { id: it, .. } if *it == id);
             if effects.iter().any(is_run) {
                 "runs"
             } else {
-                assert_eq!(world.status(id), "critical");
+                assert_eq!(fixture.status(id), "critical");
                 "critical"
             }
         });
@@ -931,66 +941,66 @@ fn kept_scripts_run_again_where_somebody_was_let_in_for_them() {
 }
 
 #[test]
-fn what_is_registered_is_kept() {
-    let mut world = World::new();
-    world.service("web", vec![ttl("")]);
-    world.say("service:web", Status::Passing, "fine");
-    let kinds: Vec<&str> = world.edits().iter().map(kind).collect();
+fn registrations_are_persisted() {
+    let mut fixture = Fixture::new();
+    fixture.service("web", vec![ttl("")]);
+    fixture.update_ttl("service:web", Status::Passing, "fine");
+    let kinds: Vec<&str> = fixture.file_changes().iter().map(kind).collect();
     assert_eq!(kinds, ["service", "check", "state"]);
-    world.state.deregister_service(&"web".into()).unwrap();
-    let kinds: Vec<&str> = world.edits().iter().map(kind).collect();
+    fixture.state.deregister_service(&"web".into()).unwrap();
+    let kinds: Vec<&str> = fixture.file_changes().iter().map(kind).collect();
     assert_eq!(kinds, ["no service", "no check", "no state"]);
-    let mut world = World::with(&LocalConfig { data_dir: None, ..config() });
-    world.service("web", vec![ttl("")]);
-    world.say("service:web", Status::Passing, "fine");
-    world.state.deregister_service(&"web".into()).unwrap();
-    assert_eq!(world.edits(), []);
+    let mut fixture = Fixture::with(&LocalConfig { data_dir: None, ..config() });
+    fixture.service("web", vec![ttl("")]);
+    fixture.update_ttl("service:web", Status::Passing, "fine");
+    fixture.state.deregister_service(&"web".into()).unwrap();
+    assert_eq!(fixture.file_changes(), []);
 }
 
 #[test]
-fn what_was_said_under_another_spelling_of_an_id_is_not_kept_twice() {
-    let mut world = World::new();
-    world.check(ttl("C"));
-    world.say("C", Status::Passing, "fine");
-    world.edits();
-    world.check(ttl("c"));
-    assert_eq!(world.status("c"), "passing");
-    let edits = world.edits();
-    assert!(edits.contains(&Edit::NoCheck("C".into())), "{edits:?}");
-    assert!(edits.contains(&Edit::NoState("C".into())), "{edits:?}");
+fn ids_that_differ_in_case_share_one_ttl_state() {
+    let mut fixture = Fixture::new();
+    fixture.check(ttl("C"));
+    fixture.update_ttl("C", Status::Passing, "fine");
+    fixture.file_changes();
+    fixture.check(ttl("c"));
+    assert_eq!(fixture.status("c"), "passing");
+    let file_changes = fixture.file_changes();
+    assert!(file_changes.contains(&FileChange::RemoveCheck("C".into())), "{file_changes:?}");
+    assert!(file_changes.contains(&FileChange::RemoveState("C".into())), "{file_changes:?}");
 }
 
-fn kind(edit: &Edit) -> &'static str {
-    match edit {
-        Edit::Service { .. } => "service",
-        Edit::Check { .. } => "check",
-        Edit::State { .. } => "state",
-        Edit::NoService(_) => "no service",
-        Edit::NoCheck(_) => "no check",
-        Edit::NoState(_) => "no state",
+fn kind(file_change: &FileChange) -> &'static str {
+    match file_change {
+        FileChange::Service { .. } => "service",
+        FileChange::Check { .. } => "check",
+        FileChange::State { .. } => "state",
+        FileChange::RemoveService(_) => "no service",
+        FileChange::RemoveCheck(_) => "no check",
+        FileChange::RemoveState(_) => "no state",
     }
 }
 
 #[test]
 fn a_renamed_service_renames_its_checks() {
-    let mut world = World::new();
-    world.service("a", vec![ttl("")]);
-    world.check(of("a", ttl("c")));
-    world.synced();
+    let mut fixture = Fixture::new();
+    fixture.service("a", vec![ttl("")]);
+    fixture.check(of("a", ttl("c")));
+    fixture.drain_queue();
     let mut definition = service("a", Vec::new());
     definition.service.name = "db".into();
-    world.state.register_service(definition, world.now).unwrap();
-    for check in world.state.checks().values() {
+    fixture.state.register_service(definition, fixture.now).unwrap();
+    for check in fixture.state.checks().values() {
         assert_eq!(check.service_name, "db");
     }
-    assert_eq!(world.synced(), ["check c", "check service:a", "a"]);
+    assert_eq!(fixture.drain_queue(), ["check c", "check service:a", "a"]);
 }
 
 #[test]
-fn figures_count() {
-    let mut world = World::with(&LocalConfig { api_scripts: ApiScripts::Allowed, ..config() });
-    world.service("web", vec![ttl(""), tcp(""), script("")]);
-    world.check(script("c"));
-    let figures = LocalFigures { check_monitors: 2, check_ttls: 1, checks: 4, services: 1 };
-    assert_eq!(world.state.figures(), figures);
+fn counts_services_and_checks() {
+    let mut fixture = Fixture::with(&LocalConfig { api_scripts: ApiScripts::Allowed, ..config() });
+    fixture.service("web", vec![ttl(""), tcp(""), script("")]);
+    fixture.check(script("c"));
+    let counts = LocalCounts { check_monitors: 2, check_ttls: 1, checks: 4, services: 1 };
+    assert_eq!(fixture.state.counts(), counts);
 }

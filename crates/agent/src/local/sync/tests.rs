@@ -2,7 +2,7 @@ use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
 use super::super::LocalConfig;
-use super::super::naive::Naive;
+use super::super::mock_servers::ModelCatalog;
 use super::*;
 use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition, Status};
 
@@ -21,9 +21,9 @@ fn config() -> LocalConfig {
     }
 }
 
-/// What can be done to a state.
+/// A random operation on a state.
 #[derive(Debug, Clone)]
-enum Deed {
+enum Operation {
     Service {
         id: String,
         name: String,
@@ -32,19 +32,19 @@ enum Deed {
         overridable: bool,
         token: String,
     },
-    NoService(String),
+    RemoveService(String),
     Check {
         id: String,
         service: String,
         token: String,
     },
-    NoCheck(String),
-    Say(String, Status, String),
+    RemoveCheck(String),
+    UpdateTtl(String, Status, String),
     Push(Outcome),
 }
 
 fn id() -> impl Strategy<Value = String> {
-    // Some differ in their case alone.
+    // Some differ only in case.
     prop::sample::select(vec!["a", "A", "b", "c"]).prop_map(str::to_owned)
 }
 
@@ -62,7 +62,7 @@ fn status() -> impl Strategy<Value = Status> {
 }
 
 fn outcome() -> impl Strategy<Value = Outcome> {
-    prop::sample::select(vec![Outcome::Done, Outcome::Refused, Outcome::Failed])
+    prop::sample::select(vec![Outcome::Done, Outcome::Rejected, Outcome::Failed])
 }
 
 fn check_id() -> impl Strategy<Value = String> {
@@ -70,19 +70,19 @@ fn check_id() -> impl Strategy<Value = String> {
     prop::sample::select(ids.to_vec()).prop_map(str::to_owned)
 }
 
-fn deed() -> impl Strategy<Value = Deed> {
+fn operation() -> impl Strategy<Value = Operation> {
     let name = prop::sample::select(vec!["web", "db"]).prop_map(str::to_owned);
     let service = (id(), name, tags(), 0..3_usize, any::<bool>(), token());
     prop_oneof![
-        4 => service.prop_map(|(id, name, tags, checks, overridable, token)| Deed::Service {
+        4 => service.prop_map(|(id, name, tags, checks, overridable, token)| Operation::Service {
             id, name, tags, checks, overridable, token,
         }),
-        2 => id().prop_map(Deed::NoService),
+        2 => id().prop_map(Operation::RemoveService),
         2 => (check_id(), prop_oneof![Just(String::new()), id()], token())
-            .prop_map(|(id, service, token)| Deed::Check { id, service, token }),
-        1 => check_id().prop_map(Deed::NoCheck),
-        4 => (check_id(), status(), "[ab]").prop_map(|(id, status, said)| Deed::Say(id, status, said)),
-        4 => outcome().prop_map(Deed::Push),
+            .prop_map(|(id, service, token)| Operation::Check { id, service, token }),
+        1 => check_id().prop_map(Operation::RemoveCheck),
+        4 => (check_id(), status(), "[ab]").prop_map(|(id, status, output)| Operation::UpdateTtl(id, status, output)),
+        4 => outcome().prop_map(Operation::Push),
     ]
 }
 
@@ -90,10 +90,10 @@ fn ttl() -> CheckDefinition {
     CheckDefinition { kind: Some(CheckKind::Ttl(1000 * SECOND)), ..CheckDefinition::default() }
 }
 
-/// Does it; what can't be done isn't.
-fn perform(state: &mut State, naive: &mut Naive, deed: Deed, now: Instant) {
-    match deed {
-        Deed::Service { id, name, tags, checks, overridable, token } => {
+/// Performs an operation; invalid ones are ignored.
+fn perform(state: &mut State, model: &mut ModelCatalog, operation: Operation, now: Instant) {
+    match operation {
+        Operation::Service { id, name, tags, checks, overridable, token } => {
             let tags = tags.map(|tags| tags.into_iter().map(Text::from).collect());
             let definition = ServiceDefinition {
                 service: Service {
@@ -108,10 +108,10 @@ fn perform(state: &mut State, naive: &mut Naive, deed: Deed, now: Instant) {
             };
             state.register_service(definition, now).unwrap();
         }
-        Deed::NoService(id) => {
+        Operation::RemoveService(id) => {
             state.deregister_service(&id.into()).unwrap();
         }
-        Deed::Check { id, service, token } => {
+        Operation::Check { id, service, token } => {
             let definition = CheckDefinition {
                 id: id.as_str().into(),
                 name: id.into(),
@@ -121,25 +121,25 @@ fn perform(state: &mut State, naive: &mut Naive, deed: Deed, now: Instant) {
             };
             let _ = state.register_check(definition, now);
         }
-        Deed::NoCheck(id) => {
+        Operation::RemoveCheck(id) => {
             state.deregister_check(&id.into()).unwrap();
         }
-        Deed::Say(id, status, output) => {
+        Operation::UpdateTtl(id, status, output) => {
             let _ = state.update_ttl(&id.into(), status, output.into(), now);
         }
-        Deed::Push(outcome) => {
+        Operation::Push(outcome) => {
             if let Some(push) = state.next_push() {
                 if outcome == Outcome::Done {
-                    // What it refuses is found out by comparing.
-                    let _ = naive.apply(&push.command);
+                    // A rejected command is found by the next comparison.
+                    let _ = model.apply(&push.command);
                 }
-                state.settle(push, outcome);
+                state.finish_push(push, outcome);
             }
         }
     }
 }
 
-fn naive() -> impl Strategy<Value = Naive> {
+fn model() -> impl Strategy<Value = ModelCatalog> {
     let service = (id(), prop::sample::select(vec!["web", "db"]), tags(), any::<bool>());
     let service = service.prop_map(|(id, name, tags, enable_tag_override)| Service {
         id: id.into(),
@@ -158,22 +158,22 @@ fn naive() -> impl Strategy<Value = Naive> {
         ..Check::default()
     });
     (any::<bool>(), vec(service, 0..4), vec(check, 0..4)).prop_map(
-        |(is_there, services, checks)| {
-            let mut naive = Naive::default();
-            if is_there {
-                naive.node = Some(Node::default());
+        |(is_present, services, checks)| {
+            let mut model = ModelCatalog::default();
+            if is_present {
+                model.node = Some(Node::default());
                 for service in services {
-                    naive.services.insert(service.id.lower(), service);
+                    model.services.insert(service.id.to_lowercase(), service);
                 }
                 for check in checks {
-                    let service = naive.services.get(&check.service_id.lower());
+                    let service = model.services.get(&check.service_id.to_lowercase());
                     if service.is_some() || check.service_id.is_empty() {
-                        naive.checks.insert(check.check_id.lower(), check);
+                        model.checks.insert(check.check_id.to_lowercase(), check);
                     }
                 }
-                naive.checks.insert("serfhealth".into(), serf_health());
+                model.checks.insert("serfhealth".into(), serf_health());
             }
-            naive
+            model
         },
     )
 }
@@ -182,107 +182,110 @@ fn serf_health() -> Check {
     Check { check_id: SERF_HEALTH.into(), output: "the leader's".into(), ..Check::default() }
 }
 
-/// Compares, and tells all that is found; the servers take everything.
-fn sync(state: &mut State, naive: &mut Naive) -> usize {
-    let differences = compare(state, &naive.catalog());
-    state.take_over(differences);
+/// Compares and pushes all differences to servers that accept everything, and returns the number of
+/// commands.
+fn sync(state: &mut State, model: &mut ModelCatalog) -> usize {
+    let differences = compare(state, &model.catalog());
+    state.apply_differences(differences);
     let mut pushes = 0;
     while let Some(push) = state.next_push() {
-        naive.apply(&push.command).expect("nothing that is told is refused");
-        state.settle(push, Outcome::Done);
+        model.apply(&push.command).expect("no push is rejected");
+        state.finish_push(push, Outcome::Done);
         pushes += 1;
     }
     pushes
 }
 
-/// Whether the catalog has this node's services and checks, and nothing else but the leader's check.
-fn assert_true(state: &State, naive: &Naive, had_serf_health: bool) {
-    let node = naive.node.as_ref().expect("the node is there");
+/// Asserts that the catalog has this node's services and checks, and otherwise only the leader's
+/// check.
+fn assert_in_sync(state: &State, model: &ModelCatalog, had_serf_health: bool) {
+    let node = model.node.as_ref().expect("the node is there");
     assert!(is_same_node(&state.node, node));
     let here: Vec<&Service> = state.services.values().map(|it| &*it.service).collect();
-    assert_eq!(naive.services.values().collect::<Vec<_>>(), here);
-    let mut checks = naive.checks.clone();
+    assert_eq!(model.services.values().collect::<Vec<_>>(), here);
+    let mut checks = model.checks.clone();
     let serf_health = checks.remove(&Text::from("serfhealth"));
     assert_eq!(serf_health.is_some(), had_serf_health);
     if had_serf_health {
-        assert_eq!(serf_health, Some(self::serf_health()), "it is the leader's");
+        assert_eq!(serf_health, Some(self::serf_health()), "the leader manages this entry");
     }
     assert_eq!(checks.len(), state.checks.len());
-    for (key, checked) in &state.checks {
-        assert!(is_same_check(checked, &checks[key]), "{:?}", checks[key]);
+    for (key, local_check) in &state.checks {
+        assert!(is_same_check(local_check, &checks[key]), "{:?}", checks[key]);
     }
-    assert!(state.queue.is_empty() && state.gone.is_empty());
+    assert!(state.queue.is_empty() && state.removals.is_empty());
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever happened here, whatever got lost on its way and whatever others wrote there: comparing once makes the catalog true.
+    /// One comparison makes the catalog consistent, whatever changed locally, was lost in transit,
+    /// or was written by others.
     #[test]
-    fn comparing_makes_the_catalog_true(
-        deeds in vec(deed(), 0..30),
-        mut there in naive(),
-        meddled in any::<bool>(),
+    fn comparison_brings_the_catalog_in_sync(
+        operations in vec(operation(), 0..30),
+        mut remote in model(),
+        externally_modified in any::<bool>(),
     ) {
         let now = Instant::now();
         let mut state = State::new(&config());
-        let mut naive = there.clone();
-        for deed in deeds {
-            perform(&mut state, &mut naive, deed, now);
+        let mut model = remote.clone();
+        for operation in operations {
+            perform(&mut state, &mut model, operation, now);
         }
-        if !meddled {
-            there = naive;
+        if !externally_modified {
+            remote = model;
         }
-        let had_serf_health = there.checks.contains_key(&Text::from("serfhealth"));
+        let had_serf_health = remote.checks.contains_key(&Text::from("serfhealth"));
         let older = |key: &Text| state.services.get(key).is_some_and(|here| here.has_new_tags);
-        let tags = there.services.iter().filter(|(key, _)| !older(key));
+        let tags = remote.services.iter().filter(|(key, _)| !older(key));
         let tags: BTreeMap<_, _> = tags.map(|(key, it)| (key.clone(), it.tags.clone())).collect();
-        sync(&mut state, &mut there);
-        assert_true(&state, &there, had_serf_health);
-        for (key, offered) in &state.services {
-            if offered.service.enable_tag_override && let Some(tags) = tags.get(key) {
-                prop_assert_eq!(&offered.service.tags, tags, "the catalog's tags count, unless they are older");
+        sync(&mut state, &mut remote);
+        assert_in_sync(&state, &remote, had_serf_health);
+        for (key, local_service) in &state.services {
+            if local_service.service.enable_tag_override && let Some(tags) = tags.get(key) {
+                prop_assert_eq!(&local_service.service.tags, tags, "the catalog's tags count, unless they are older");
             }
         }
-        prop_assert_eq!(sync(&mut state, &mut there), 0, "once is enough");
+        prop_assert_eq!(sync(&mut state, &mut remote), 0, "once is enough");
     }
 
-    /// As long as nothing gets lost and nobody else writes, telling what changes is enough.
+    /// While nothing is lost and no one else writes, pushing changes keeps the catalog consistent.
     #[test]
-    fn telling_changes_keeps_the_catalog_true(deeds in vec(deed(), 0..30)) {
+    fn pushing_changes_keeps_the_catalog_in_sync(operations in vec(operation(), 0..30)) {
         let now = Instant::now();
         let mut state = State::new(&config());
-        let mut naive = Naive::default();
-        naive.checks.insert("serfhealth".into(), serf_health());
-        sync(&mut state, &mut naive);
-        for deed in deeds {
-            let deed = match deed {
-                Deed::Push(Outcome::Refused) => Deed::Push(Outcome::Done),
+        let mut model = ModelCatalog::default();
+        model.checks.insert("serfhealth".into(), serf_health());
+        sync(&mut state, &mut model);
+        for operation in operations {
+            let operation = match operation {
+                Operation::Push(Outcome::Rejected) => Operation::Push(Outcome::Done),
                 other => other,
             };
-            perform(&mut state, &mut naive, deed, now);
+            perform(&mut state, &mut model, operation, now);
         }
         while let Some(push) = state.next_push() {
-            naive.apply(&push.command).expect("nothing that is told is refused");
-            state.settle(push, Outcome::Done);
+            model.apply(&push.command).expect("no push is rejected");
+            state.finish_push(push, Outcome::Done);
         }
-        assert_true(&state, &naive, true);
+        assert_in_sync(&state, &model, true);
     }
 
-    /// Positions tell when something is done.
+    /// Positions indicate when an item is synchronised.
     #[test]
-    fn what_has_a_lower_position_is_done(deeds in vec(deed(), 0..20)) {
+    fn items_before_the_first_queue_position_are_synced(operations in vec(operation(), 0..20)) {
         let now = Instant::now();
         let mut state = State::new(&config());
-        let mut naive = Naive::default();
-        for deed in deeds {
-            perform(&mut state, &mut naive, deed, now);
+        let mut model = ModelCatalog::default();
+        for operation in operations {
+            perform(&mut state, &mut model, operation, now);
         }
         let items: Vec<Item> = state.queue.items().cloned().collect();
         let positions: BTreeMap<_, _> = items.into_iter().map(|item| (state.queue.position(&item), item)).collect();
         while let Some(push) = state.next_push() {
-            state.settle(push, Outcome::Done);
-            let oldest = state.queue.oldest().unwrap_or(u64::MAX);
+            state.finish_push(push, Outcome::Done);
+            let oldest = state.queue.first_position().unwrap_or(u64::MAX);
             for (position, item) in &positions {
                 if *position < oldest {
                     prop_assert!(!state.queue.contains(item));
@@ -291,7 +294,7 @@ proptest! {
         }
     }
 
-    /// More agents take more time, in steps of one interval for each doubling.
+    /// Intervals grow by one step with each doubling of the number of agents.
     #[test]
     fn intervals_grow_with_the_logarithm(members in 0..100_000_usize) {
         let expected = match members {
@@ -310,9 +313,9 @@ proptest! {
         prop_assert_eq!(scaled(SECOND, members), SECOND * expected);
     }
 
-    /// Pairs of ids and tokens never change who speaks for what.
+    /// Each item is sent with its own token.
     #[test]
-    fn everything_is_told_with_its_own_token(tokens in btree_map("[a-d]", token(), 0..4)) {
+    fn each_item_is_pushed_with_its_own_token(tokens in btree_map("[a-d]", token(), 0..4)) {
         let mut state = State::new(&config());
         for (id, token) in &tokens {
             let definition = CheckDefinition { id: id.as_str().into(), token: token.as_str().into(), ..ttl() };
@@ -324,7 +327,7 @@ proptest! {
                 let own = match &*tokens[&check.check_id.to_string()] { "" => "agent", own => own };
                 prop_assert_eq!(&push.token, &Text::from(own));
             }
-            state.settle(push, Outcome::Done);
+            state.finish_push(push, Outcome::Done);
         }
     }
 }
@@ -351,15 +354,15 @@ fn a_service_takes_its_checks_along() {
     assert_eq!(registration.checks.len(), 2);
     assert_eq!(registration.node.tagged_addresses, Some(config().tagged_addresses));
     assert_eq!(push.token, "t");
-    state.settle(push, Outcome::Failed);
+    state.finish_push(push, Outcome::Failed);
     assert_eq!(state.queue.items().count(), 4, "nothing is forgotten");
     let push = state.next_push().unwrap();
-    state.settle(push, Outcome::Done);
+    state.finish_push(push, Outcome::Done);
     let push = state.next_push().unwrap();
     assert_eq!(push.token, "u");
-    state.settle(push, Outcome::Done);
+    state.finish_push(push, Outcome::Done);
     assert!(state.next_push().is_none());
-    // What follows goes alone.
+    // Later updates are sent alone.
     state.update_ttl(&"service:web:2".into(), Status::Passing, "".into(), now).unwrap();
     let push = state.next_push().unwrap();
     let Command::Register(registration) = &push.command else { panic!("{push:?}") };
@@ -368,92 +371,92 @@ fn a_service_takes_its_checks_along() {
 }
 
 #[test]
-fn what_is_refused_waits_for_a_comparison_and_the_node_goes_with_the_agents_own_token() {
+fn rejected_items_wait_for_a_comparison_and_the_node_uses_the_agent_token() {
     let mut state = State::new(&config());
-    let mut naive = Naive::default();
+    let mut model = ModelCatalog::default();
     let check = CheckDefinition { id: "c".into(), token: "bad".into(), ..ttl() };
     state.register_check(check, Instant::now()).unwrap();
-    state.take_over(compare(&state, &naive.catalog()));
-    // The check's token need not be good for the node.
+    state.apply_differences(compare(&state, &model.catalog()));
+    // The check's token may lack permission for the node.
     let push = state.next_push().unwrap();
     assert_eq!(push.token, "agent");
-    naive.apply(&push.command).unwrap();
-    state.settle(push, Outcome::Done);
+    model.apply(&push.command).unwrap();
+    state.finish_push(push, Outcome::Done);
     let push = state.next_push().unwrap();
     assert_eq!(push.token, "bad");
-    state.settle(push, Outcome::Refused);
+    state.finish_push(push, Outcome::Rejected);
     assert!(state.next_push().is_none());
-    let differences = compare(&state, &naive.catalog());
+    let differences = compare(&state, &model.catalog());
     assert_eq!(differences.items, [Item::Check("c".into())].into());
 }
 
 #[test]
-fn what_changes_on_its_way_is_told_again() {
+fn item_changed_during_a_push_is_pushed_again() {
     let now = Instant::now();
     let mut state = State::new(&config());
     let check = CheckDefinition { id: "c".into(), ..ttl() };
     state.register_check(check, now).unwrap();
     let push = state.next_push().unwrap();
     state.update_ttl(&"c".into(), Status::Passing, "".into(), now).unwrap();
-    state.settle(push, Outcome::Done);
+    state.finish_push(push, Outcome::Done);
     let push = state.next_push().unwrap();
     state.deregister_check(&"c".into()).unwrap();
-    state.settle(push, Outcome::Done);
+    state.finish_push(push, Outcome::Done);
     let push = state.next_push().unwrap();
     assert!(matches!(push.command, Command::Deregister(_)));
-    // Registered again before the servers have answered.
+    // Registered again before the servers respond.
     let check = CheckDefinition { id: "c".into(), ..ttl() };
     state.register_check(check, now).unwrap();
-    state.settle(push, Outcome::Done);
+    state.finish_push(push, Outcome::Done);
     let push = state.next_push().unwrap();
     assert!(matches!(push.command, Command::Register(_)));
-    state.settle(push, Outcome::Done);
-    assert!(state.next_push().is_none() && state.gone.is_empty());
+    state.finish_push(push, Outcome::Done);
+    assert!(state.next_push().is_none() && state.removals.is_empty());
 }
 
 #[test]
 fn a_service_that_is_back_at_once_leaves_no_check_behind() {
     let now = Instant::now();
     let mut state = State::new(&config());
-    let mut naive = Naive::default();
+    let mut model = ModelCatalog::default();
     let definition = |checks| ServiceDefinition {
         service: Service { name: "web".into(), ..Service::default() },
         checks,
         ..ServiceDefinition::default()
     };
     state.register_service(definition(vec![ttl()]), now).unwrap();
-    sync(&mut state, &mut naive);
+    sync(&mut state, &mut model);
     state.deregister_service(&"web".into()).unwrap();
     state.register_service(definition(vec![]), now).unwrap();
     while let Some(push) = state.next_push() {
-        naive.apply(&push.command).unwrap();
-        state.settle(push, Outcome::Done);
+        model.apply(&push.command).unwrap();
+        state.finish_push(push, Outcome::Done);
     }
-    assert_eq!(naive.lines(), ["web 0"]);
+    assert_eq!(model.lines(), ["web 0"]);
 }
 
 #[test]
-fn an_output_that_waits_is_no_difference() {
+fn deferred_output_is_not_a_difference() {
     let now = Instant::now();
     let mut state = State::new(&config());
-    let mut naive = Naive::default();
+    let mut model = ModelCatalog::default();
     let check = CheckDefinition { id: "c".into(), ..ttl() };
     state.register_check(check, now).unwrap();
-    sync(&mut state, &mut naive);
+    sync(&mut state, &mut model);
     state.update_ttl(&"c".into(), Status::Critical, "new".into(), now).unwrap();
-    assert_eq!(sync(&mut state, &mut naive), 0);
-    // Other differences take it along.
-    naive.checks.clear();
-    assert_eq!(sync(&mut state, &mut naive), 1);
-    assert_eq!(naive.checks[&Text::from("c")].output, "new");
-    assert_eq!(state.next_deadline(), Some(now + 1000 * SECOND), "nothing waits any more");
+    assert_eq!(sync(&mut state, &mut model), 0);
+    // Other differences cause an update that contains it.
+    model.checks.clear();
+    assert_eq!(sync(&mut state, &mut model), 1);
+    assert_eq!(model.checks[&Text::from("c")].output, "new");
+    assert_eq!(state.next_deadline(), Some(now + 1000 * SECOND), "the queue is empty");
 }
 
 #[test]
 fn tags_that_were_adopted_survive_a_reload_of_the_same() {
     let now = Instant::now();
     let mut state = State::new(&config());
-    let mut naive = Naive::default();
+    let mut model = ModelCatalog::default();
     let definitions = |tag: &str| super::super::Definitions {
         services: vec![ServiceDefinition {
             service: Service {
@@ -469,10 +472,10 @@ fn tags_that_were_adopted_survive_a_reload_of_the_same() {
     let meta = config().node_meta;
     let key = Text::from("web");
     state.reload(definitions("a"), meta.clone(), now).unwrap();
-    sync(&mut state, &mut naive);
+    sync(&mut state, &mut model);
     let changed = Some(vec!["changed".into()]);
-    naive.services.get_mut(&key).unwrap().tags = changed.clone();
-    assert_eq!(sync(&mut state, &mut naive), 0);
+    model.services.get_mut(&key).unwrap().tags = changed.clone();
+    assert_eq!(sync(&mut state, &mut model), 0);
     state.reload(definitions("a"), meta.clone(), now).unwrap();
     assert_eq!(state.services[&key].service.tags, changed);
     assert!(state.next_push().is_none());
@@ -485,7 +488,7 @@ fn tags_that_were_adopted_survive_a_reload_of_the_same() {
 fn tags_that_were_just_defined_are_not_exchanged_for_older_ones() {
     let now = Instant::now();
     let mut state = State::new(&config());
-    let mut naive = Naive::default();
+    let mut model = ModelCatalog::default();
     let key = Text::from("web");
     let definition = |tag: &str| ServiceDefinition {
         service: Service {
@@ -497,32 +500,32 @@ fn tags_that_were_just_defined_are_not_exchanged_for_older_ones() {
         ..ServiceDefinition::default()
     };
     state.register_service(definition("a"), now).unwrap();
-    sync(&mut state, &mut naive);
-    // Asked for before the new definition came, answered after it.
-    let catalog = naive.catalog();
+    sync(&mut state, &mut model);
+    // Requested before the new definition, received after it.
+    let catalog = model.catalog();
     state.register_service(definition("b"), now).unwrap();
-    state.take_over(compare(&state, &catalog));
+    state.apply_differences(compare(&state, &catalog));
     let b = Some(vec![Text::from("b")]);
     assert_eq!(state.services[&key].service.tags, b);
-    assert_eq!(sync(&mut state, &mut naive), 1);
-    assert_eq!(naive.services[&key].tags, b);
-    // Once they are told, those of the catalog count.
+    assert_eq!(sync(&mut state, &mut model), 1);
+    assert_eq!(model.services[&key].tags, b);
+    // After they are sent, the catalog's tags apply.
     let changed = Some(vec![Text::from("changed")]);
-    naive.services.get_mut(&key).unwrap().tags = changed.clone();
-    assert_eq!(sync(&mut state, &mut naive), 0);
+    model.services.get_mut(&key).unwrap().tags = changed.clone();
+    assert_eq!(sync(&mut state, &mut model), 0);
     assert_eq!(state.services[&key].service.tags, changed);
-    // So they do if the catalog had the new ones anyhow.
+    // Likewise if the catalog already had the new ones.
     state.register_service(definition("c"), now).unwrap();
-    naive.services.get_mut(&key).unwrap().tags = Some(vec!["c".into()]);
-    state.take_over(compare(&state, &naive.catalog()));
+    model.services.get_mut(&key).unwrap().tags = Some(vec!["c".into()]);
+    state.apply_differences(compare(&state, &model.catalog()));
     assert!(state.next_push().is_none());
-    naive.services.get_mut(&key).unwrap().tags = changed.clone();
-    assert_eq!(sync(&mut state, &mut naive), 0);
+    model.services.get_mut(&key).unwrap().tags = changed.clone();
+    assert_eq!(sync(&mut state, &mut model), 0);
     assert_eq!(state.services[&key].service.tags, changed);
 }
 
 #[test]
-fn many_small_checks_go_in_pieces() {
+fn many_small_checks_are_pushed_in_batches() {
     let now = Instant::now();
     let mut state = State::new(&config());
     let web = ServiceDefinition {
@@ -531,20 +534,20 @@ fn many_small_checks_go_in_pieces() {
         ..ServiceDefinition::default()
     };
     state.register_service(web, now).unwrap();
-    let mut told = 0;
+    let mut synced = 0;
     while let Some(push) = state.next_push() {
         if let Command::Register(registration) = &push.command {
             let size = registration.checks.iter().map(size_of_check);
             assert!(size.sum::<usize>() <= CHECKS_BYTES_MAX);
-            told += registration.checks.len();
+            synced += registration.checks.len();
         }
-        state.settle(push, Outcome::Done);
+        state.finish_push(push, Outcome::Done);
     }
-    assert_eq!(told, 300);
+    assert_eq!(synced, 300);
 }
 
 #[test]
-fn many_large_checks_go_in_pieces() {
+fn many_large_checks_are_pushed_in_batches() {
     let now = Instant::now();
     let mut state = State::new(&config());
     let definition = ServiceDefinition {
@@ -553,36 +556,36 @@ fn many_large_checks_go_in_pieces() {
         ..ServiceDefinition::default()
     };
     state.register_service(definition, now).unwrap();
-    let mut naive = Naive::default();
-    assert_eq!(sync(&mut state, &mut naive), 4);
-    assert_eq!(naive.checks.len(), 5);
+    let mut model = ModelCatalog::default();
+    assert_eq!(sync(&mut state, &mut model), 4);
+    assert_eq!(model.checks.len(), 5);
 }
 
 #[test]
-fn errors_hold_up_the_rest_or_not() {
-    let of = |error: Error| Outcome::of(&Err::<(), _>(error.from_afar()));
-    assert_eq!(of(Error::PermissionDenied), Outcome::Refused);
-    assert_eq!(of(Error::AclNotFound), Outcome::Refused);
-    assert_eq!(of(Error::invalid("x")), Outcome::Refused);
+fn errors_are_classified_as_failed_or_rejected() {
+    let of = |error: Error| Outcome::of(&Err::<(), _>(error.into_remote()));
+    assert_eq!(of(Error::PermissionDenied), Outcome::Rejected);
+    assert_eq!(of(Error::AclNotFound), Outcome::Rejected);
+    assert_eq!(of(Error::invalid("x")), Outcome::Rejected);
     assert_eq!(of(Error::NoLeader), Outcome::Failed);
     assert_eq!(of(Error::OutcomeUnknown), Outcome::Failed);
     assert_eq!(Outcome::of(&Ok(())), Outcome::Done);
 }
 
 #[test]
-fn what_the_servers_do_not_know_need_not_be_forgotten() {
+fn deregistering_an_item_unknown_to_the_servers_succeeds() {
     let push = |command| Push { command, token: Text::default(), covers: Vec::new() };
     let forget = push(Command::Deregister(Deregistration {
         node: Text::from("n"),
-        what: Deregister::Service(Text::from("web")),
+        target: DeregisterTarget::Service(Text::from("web")),
     }));
     let register = push(Command::Register(Box::default()));
     for (error, forgotten, registered) in [
-        (Error::invalid("Unknown service 'web'"), Outcome::Done, Outcome::Refused),
-        (Error::PermissionDenied, Outcome::Refused, Outcome::Refused),
+        (Error::invalid("Unknown service 'web'"), Outcome::Done, Outcome::Rejected),
+        (Error::PermissionDenied, Outcome::Rejected, Outcome::Rejected),
         (Error::NoLeader, Outcome::Failed, Outcome::Failed),
     ] {
-        let answer = Err::<(), _>(error.from_afar());
+        let answer = Err::<(), _>(error.into_remote());
         assert_eq!(forget.outcome(&answer), forgotten, "{answer:?}");
         assert_eq!(register.outcome(&answer), registered, "{answer:?}");
     }
@@ -605,7 +608,7 @@ fn everything_is_compared_at_once_and_then_every_minute_or_two() {
 }
 
 #[test]
-fn what_failed_is_tried_again_sooner_if_a_server_came_up() {
+fn new_server_shortens_the_retry_delay() {
     for seed in 0..50 {
         let now = Instant::now();
         let mut schedule = Schedule::new(now, seed);
@@ -616,13 +619,13 @@ fn what_failed_is_tried_again_sooner_if_a_server_came_up() {
         schedule.servers_changed(now, 1);
         assert!(wait(&schedule) < 3 * SECOND);
 
-        // The news came before the failure did.
+        // The server joined before the failure.
         let mut schedule = Schedule::new(now, seed);
         schedule.servers_changed(now, 1);
         schedule.comparison_failed(now, 1);
         assert!(wait(&schedule) < 3 * SECOND);
 
-        // News from before it was begun count for nothing.
+        // EventRecord from before it was begun count for nothing.
         let mut schedule = Schedule::new(now, seed);
         schedule.servers_changed(now, 1);
         assert_eq!(schedule.next(now, false), Some(Task::Compare));
@@ -637,9 +640,9 @@ fn what_failed_is_tried_again_sooner_if_a_server_came_up() {
         assert!(retry >= 15 * SECOND && retry < 30 * SECOND, "{retry:?}");
         assert_eq!(schedule.next(now + retry, true), Some(Task::Push));
         schedule.push_failed(now, 1);
-        schedule.want();
-        assert_eq!(schedule.next(now, true), Some(Task::Push), "a change is told at once");
-        // While all is well, new servers change nothing.
+        schedule.request_push();
+        assert_eq!(schedule.next(now, true), Some(Task::Push), "a change is pushed at once");
+        // New servers make no difference unless something has failed.
         let mut schedule = Schedule::new(now, seed);
         schedule.compared(now, 1);
         schedule.servers_changed(now, 1);

@@ -1,4 +1,4 @@
-//! Servers and local agents as the protocol has them, in this task, on its time; they fail when they are told to.
+//! Simulated servers and local agents behind the HTTP API, in the test's own task and time, with configurable faults.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +23,7 @@ struct Pair {
     session: String,
     lock_index: u64,
     modified: u64,
-    /// Nobody locks it before.
+    /// The end of the lock-delay.
     free_at: Option<Instant>,
 }
 
@@ -33,7 +33,7 @@ struct Session {
     ends_at: Instant,
 }
 
-/// A check of a local agent.
+/// A check at a local agent.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Check {
     pub(crate) name: String,
@@ -48,19 +48,19 @@ pub(crate) struct Check {
 struct Node {
     services: BTreeMap<String, String>,
     checks: BTreeMap<String, Check>,
-    /// Nobody answers there.
+    /// Whether it is unreachable.
     is_away: bool,
-    /// So many registrations are refused.
+    /// The number of registrations that are still to be rejected.
     refused: u32,
 }
 
-/// What comes as a snapshot.
+/// The response to a snapshot request.
 #[derive(Debug, Clone)]
 pub(crate) enum Sent {
     Whole(Vec<u8>),
-    /// It stops halfway and never goes on.
+    /// The transfer hangs halfway.
     Stuck(Vec<u8>),
-    /// It breaks off halfway.
+    /// The connection is reset halfway.
     Broken(Vec<u8>),
 }
 
@@ -73,19 +73,19 @@ struct State {
     made: u64,
     are_servers_away: bool,
     sent: Sent,
-    /// How far the pieces of a snapshot are apart.
+    /// The time between the chunks of a snapshot.
     pace: Duration,
     asked: Vec<String>,
 }
 
-/// A cluster.
+/// The simulated cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct Cluster {
     state: Arc<Mutex<State>>,
     news: Arc<Notify>,
 }
 
-/// The way to one local agent.
+/// The connection to a local agent.
 #[derive(Debug)]
 struct Line {
     cluster: Cluster,
@@ -111,7 +111,7 @@ impl Cluster {
     pub(crate) fn client(&self, node: &str) -> Client {
         self.state().nodes.insert(node.to_owned(), Node::default());
         let line = Line { cluster: self.clone(), node: node.to_owned() };
-        Client::over(line, Config::default()).unwrap()
+        Client::with_transport(line, Config::default()).unwrap()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -122,13 +122,13 @@ impl Cluster {
         change(self.state().nodes.get_mut(node).unwrap())
     }
 
-    /// What it sends as a snapshot from now on.
+    /// Sets the response to snapshot requests.
     pub(crate) fn sends(&self, sent: Sent) {
         self.state().sent = sent;
     }
 
-    /// All of a snapshot comes at once from now on, for tests whose time can't be skipped.
-    pub(crate) fn hurries(&self) {
+    /// Sends snapshots without delays, for tests in real time.
+    pub(crate) fn stop_throttling(&self) {
         self.state().pace = Duration::ZERO;
     }
 
@@ -141,7 +141,7 @@ impl Cluster {
         self.node(node, |node| node.is_away = is_away);
     }
 
-    /// A local agent that keeps nothing on disk.
+    /// Restarts a local agent, which loses its state.
     pub(crate) fn restart_agent(&self, node: &str) {
         self.node(node, |node| *node = Node::default());
     }
@@ -150,7 +150,7 @@ impl Cluster {
         self.node(node, |node| node.refused = count);
     }
 
-    /// All of the state becomes another one.
+    /// Replaces the whole state, like a restore.
     pub(crate) fn restore(&self) {
         let mut state = self.state();
         state.keys.clear();
@@ -166,7 +166,7 @@ impl Cluster {
         self.news.notify_waiters();
     }
 
-    /// Writes a key as anybody may.
+    /// Writes a key.
     pub(crate) fn set(&self, key: &str, value: &str) {
         let mut state = self.state();
         state.index += 1;
@@ -175,7 +175,7 @@ impl Cluster {
         state.keys.insert(key.to_owned(), pair);
     }
 
-    /// Ends the session that holds a key, as a node that fails would.
+    /// Invalidates the session that holds a key, like a node failure.
     pub(crate) fn invalidate_holder(&self, key: &str) {
         let mut state = self.state();
         let session = state.keys[key].session.clone();
@@ -206,7 +206,7 @@ impl Cluster {
         self.node(node, |node| node.services.values().cloned().collect())
     }
 
-    /// A check of a node whose name ends so.
+    /// Returns the check of a node whose name has this suffix.
     pub(crate) fn check(&self, node: &str, name: &str) -> Option<Check> {
         self.node(node, |node| {
             let mut checks = node.checks.values();
@@ -214,7 +214,7 @@ impl Cluster {
         })
     }
 
-    /// How often something was asked that begins so.
+    /// Returns the number of requests whose line has this prefix.
     pub(crate) fn asked(&self, line: &str) -> usize {
         let state = self.state();
         (state.asked.iter()).filter(|asked| asked.starts_with(line)).count()
@@ -297,7 +297,7 @@ impl Cluster {
             tokio::select! {
                 biased;
                 () = news => {}
-                // Sessions run out by themselves.
+                // Sessions expire without a request.
                 () = sleep(Duration::from_millis(500)) => {}
             }
         }
@@ -349,7 +349,7 @@ impl Pair {
     }
 }
 
-/// Base64, since a value is carried so.
+/// Encodes a value with base64.
 fn encoded(value: &[u8]) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::new();
@@ -366,7 +366,7 @@ fn encoded(value: &[u8]) -> String {
 }
 
 impl State {
-    /// Ends the sessions whose time is up.
+    /// Removes expired sessions.
     fn expire(&mut self) {
         let now = Instant::now();
         let over: Vec<String> = (self.sessions.iter())
@@ -390,8 +390,8 @@ impl State {
         self.expire();
         match verb {
             "create" => {
-                let wish: Value = serde_json::from_slice(body).unwrap();
-                assert_eq!(wish["TTL"], "15s");
+                let session_request: Value = serde_json::from_slice(body).unwrap();
+                assert_eq!(session_request["TTL"], "15s");
                 self.made += 1;
                 let id = format!("session-{}", self.made);
                 let ttl = Duration::from_secs(15);
@@ -481,11 +481,11 @@ enum Answered {
 impl Transport for Line {
     fn send(&self, request: Request) -> BoxFuture<'_, io::Result<Response>> {
         Box::pin(async move {
-            // Nothing comes back in the moment in which it is asked.
+            // A response takes at least a moment.
             sleep(Duration::from_millis(1)).await;
             let (parts, body) = request.into_parts();
             let Body::Whole(body) = body else {
-                panic!("nothing here sends a stream");
+                panic!("the agent never sends a streamed body");
             };
             let (method, uri) = (parts.method, parts.uri);
             let answer = self.cluster.answer(&self.node, &method, &uri, &body);

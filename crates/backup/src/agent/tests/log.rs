@@ -1,4 +1,4 @@
-//! What is told to the log of this thread.
+//! Captures the log of the current thread.
 
 use std::fmt::{Debug, Write as _};
 use std::sync::{Arc, Mutex};
@@ -7,7 +7,7 @@ use tracing::field::{Field, Visit};
 use tracing::subscriber::{DefaultGuard, set_default};
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
-/// What was told from [`Log::begin`] on, as long as this lives.
+/// Captures log lines while it exists.
 pub(crate) struct Log {
     lines: Arc<Mutex<Vec<String>>>,
     _guard: DefaultGuard,
@@ -20,12 +20,12 @@ impl Log {
         Self { lines, _guard: guard }
     }
 
-    /// All lines, each with its level.
+    /// Returns all lines, each with its level.
     pub(crate) fn lines(&self) -> Vec<String> {
         self.lines.lock().unwrap().clone()
     }
 
-    /// How many lines say this.
+    /// Returns the number of lines that contain this text.
     pub(crate) fn count(&self, text: &str) -> usize {
         self.lines().iter().filter(|line| line.contains(text)).count()
     }

@@ -1,4 +1,4 @@
-//! A store in memory that does what it is told to.
+//! A store in memory with configurable faults.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -12,33 +12,33 @@ use futures::stream::{self, StreamExt};
 use tokio::time::{Instant, sleep};
 
 use crate::Name;
-use crate::stores::{Content, Store, StoreError, Stored, Upload};
+use crate::stores::{Content, Store, StoreError, StoredSnapshot, Upload};
 
-/// What goes wrong.
+/// A fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     Begin,
-    /// From the second piece on.
+    /// Writes fail from the second chunk on.
     Write,
-    /// The second piece is never taken.
+    /// The write of the second chunk hangs.
     Hang,
     Publish,
-    /// It is done, and nobody is told.
+    /// Publishing succeeds but returns an error.
     LostAnswer,
-    /// Takes a minute for it.
+    /// Publishing takes a minute.
     SlowPublish,
-    /// What is read isn't what was written.
+    /// The stored content is corrupt.
     Corrupt,
-    /// What is read is another snapshot.
+    /// The store returns a different snapshot.
     Another,
-    /// What is read ends early, and nobody says so.
+    /// The content is truncated without an error.
     Short,
     Read,
-    /// It breaks off while it is read.
+    /// Reading fails with an error in the middle.
     BreakOff,
     List,
     Remove,
-    /// The oldest one can't be removed.
+    /// The oldest snapshot can't be removed.
     Hold,
     Note,
 }
@@ -48,16 +48,16 @@ struct State {
     snapshots: BTreeMap<Name, Vec<u8>>,
     notes: BTreeMap<Name, Bytes>,
     faults: Vec<Fault>,
-    /// When each was published.
+    /// The publication time of each snapshot.
     published: Vec<(Name, Instant)>,
     removed: Vec<Name>,
-    /// How many are being written.
+    /// The number of uploads in progress.
     unfinished: usize,
-    /// Another snapshot than any that is written.
+    /// The content for [`Fault::Another`].
     another: Vec<u8>,
 }
 
-/// The store. Clones are the same.
+/// The store; clones share its state.
 #[derive(Debug, Clone)]
 pub(crate) struct Memory {
     name: &'static str,
@@ -85,7 +85,7 @@ impl Memory {
         self.state().another = archive;
     }
 
-    /// Puts a snapshot there.
+    /// Adds an empty snapshot.
     pub(crate) fn put(&self, id: u64) {
         let name = Name { id, encrypted: false };
         self.state().snapshots.insert(name, Vec::new());
@@ -120,7 +120,7 @@ impl Memory {
         if self.has(fault) {
             return Err(StoreError::Failed {
                 what: format!("cannot {what}"),
-                why: "told to fail".to_owned(),
+                why: "injected failure".to_owned(),
             });
         }
         Ok(())
@@ -136,21 +136,21 @@ impl Store for Memory {
         self.name.to_owned()
     }
 
-    fn list(&self) -> BoxFuture<'_, Result<Vec<Stored>, StoreError>> {
+    fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>> {
         Box::pin(async {
             self.check(Fault::List, "list")?;
             let state = self.state();
-            let stored = |(&name, content): (&Name, &Vec<u8>)| Stored {
+            let stored = |(&name, content): (&Name, &Vec<u8>)| StoredSnapshot {
                 name,
                 size: content.len() as u64,
-                written: SystemTime::UNIX_EPOCH,
+                modified_at: SystemTime::UNIX_EPOCH,
                 has_note: state.notes.contains_key(&name),
             };
             Ok(state.snapshots.iter().map(stored).collect())
         })
     }
 
-    fn begin(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
+    fn begin_upload(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
         Box::pin(async move {
             self.check(Fault::Begin, "begin")?;
             self.state().unfinished += 1;
@@ -259,7 +259,7 @@ impl Upload for Writing {
         })
     }
 
-    fn abandon(self: Box<Self>) -> BoxFuture<'static, ()> {
+    fn abort(self: Box<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move { drop(self) })
     }
 }

@@ -1,4 +1,4 @@
-//! Whose requests to Amazon's S3 are: the settings' keys, or those that Amazon's own tools would find.
+//! Credentials for S3: those in the settings, or else those that the AWS CLI would use.
 
 use std::sync::Arc;
 
@@ -9,12 +9,12 @@ use object_store::CredentialProvider;
 use object_store::aws::{AwsCredential, AwsCredentialProvider};
 
 use super::super::StoreError;
-use super::super::told::refused;
+use super::super::errors::credentials_error;
 use super::{S3, SESSION_NAME};
-use crate::location::Environment;
+use crate::location::EnvLookup;
 
-/// Where this store's credentials come from. What the settings name goes before all else.
-pub(super) fn source(s3: &S3, environment: Environment<'_>) -> Result<Source, StoreError> {
+/// Returns the source of the credentials. The settings take precedence.
+pub(super) fn credential_source(s3: &S3, environment: EnvLookup<'_>) -> Result<Source, StoreError> {
     let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
     let keys = match (given(&s3.access_key_id), given(&s3.secret_access_key)) {
         (Some(access_key_id), Some(secret)) => Some(Credentials {
@@ -25,18 +25,18 @@ pub(super) fn source(s3: &S3, environment: Environment<'_>) -> Result<Source, St
         (None, None) => None,
         _ => {
             return Err(StoreError::settings(
-                "S3 needs both the access key id and the secret access key, or neither",
+                "S3 requires both the access key id and the secret access key, or neither",
             ));
         }
     };
-    // Where the environment has a token, its role is meant for that.
+    // `AWS_ROLE_ARN` then belongs to the token.
     let has_token = environment("AWS_WEB_IDENTITY_TOKEN_FILE").is_some();
     let role_of_environment = || environment("AWS_ROLE_ARN").filter(|_| !has_token);
     let session = given(&s3.role_session_name).or_else(|| environment("AWS_ROLE_SESSION_NAME"));
     let metadata = given(&s3.iam_endpoint)
-        // Those who set the address of IAM itself get what they got with the original: it has nothing to be asked there.
+        // Some users of the original set the endpoint of IAM itself, which has no metadata service. As there, it has no effect.
         .filter(|endpoint| !endpoint.trim_start_matches("https://").starts_with("iam."));
-    let metadata = metadata.map(|text| super::address(&text)).transpose()?;
+    let metadata = metadata.map(|text| super::parse_endpoint(&text)).transpose()?;
     let settings = aws::Settings {
         keys,
         session_token: given(&s3.session_token).map(Secret::new),
@@ -45,18 +45,18 @@ pub(super) fn source(s3: &S3, environment: Environment<'_>) -> Result<Source, St
         web_identity_token_file: given(&s3.web_identity_token_file).map(Into::into),
         metadata_endpoint: metadata.map(String::from),
     };
-    Source::find(&settings, environment).map_err(StoreError::settings)
+    Source::resolve(&settings, environment).map_err(StoreError::settings)
 }
 
-/// The source's credentials, as the library asks for them.
+/// Returns a credentials provider for the library.
 pub(super) fn provider(source: Source, sts: Sts) -> AwsCredentialProvider {
-    Arc::new(Current(Provider::new(source, sts)))
+    Arc::new(CredentialsAdapter(Provider::new(source, sts)))
 }
 
 #[derive(Debug)]
-struct Current(Provider);
+struct CredentialsAdapter(Provider);
 
-impl CredentialProvider for Current {
+impl CredentialProvider for CredentialsAdapter {
     type Credential = AwsCredential;
 
     fn get_credential<'here, 'call>(
@@ -67,7 +67,7 @@ impl CredentialProvider for Current {
     {
         Box::pin(async {
             let current = self.0.credentials().await;
-            let current = current.map_err(|why: Error| refused("S3", &why))?;
+            let current = current.map_err(|why: Error| credentials_error("S3", &why))?;
             let token = current.session_token.as_ref();
             Ok(Arc::new(AwsCredential {
                 key_id: current.access_key_id.clone(),

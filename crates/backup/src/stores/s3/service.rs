@@ -1,11 +1,11 @@
-//! What S3 wants of requests and means by answers, where that isn't plain HTTP.
+//! Adapts requests and responses where S3 deviates from plain HTTP.
 //!
 //! | S3 | here |
 //! | --- | --- |
-//! | A bucket with Object Lock takes objects and parts only with a checksum: `Content-MD5` or `x-amz-checksum-…` ([PutObject], [UploadPart]). | Each upload has `Content-MD5`, which every store that speaks S3 knows. |
-//! | Some refusals with status 400 are passing ones, which Amazon's tools retry ([retry behavior], botocore's `_retry.json`). | They get status 503, which the library retries. |
-//! | Credentials that have ended are refused with status 400. | They get status 401: a retry needs a new signature. |
-//! | [CompleteMultipartUpload] answers 200 at once, sends white space while it works, and may then say that it failed. | The answer is read to its end; a failure gets a failure's status. |
+//! | A bucket with Object Lock requires a checksum for objects and parts: `Content-MD5` or `x-amz-checksum-…` ([PutObject], [UploadPart]). | Each upload has `Content-MD5`, which all S3-compatible stores support. |
+//! | Some transient errors have status 400; AWS tools retry them ([retry behavior], botocore's `_retry.json`). | They are converted to status 503, which the library retries. |
+//! | Expired credentials are rejected with status 400. | They are converted to status 401: a retry needs a new signature. |
+//! | [CompleteMultipartUpload] responds with status 200 immediately, sends white space while it works, and may then report an error. | The response is read to its end; an error is converted to an error status. |
 //!
 //! [PutObject]: https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObject.html
 //! [UploadPart]: https://docs.aws.amazon.com/AmazonS3/latest/API/API_UploadPart.html
@@ -21,12 +21,12 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
 };
 
+use super::super::errors::xml_element;
 use super::super::http::Connector;
-use super::super::told::element;
 
 const CONTENT_MD5: HeaderName = HeaderName::from_static("content-md5");
 
-/// Makes clients that speak to S3.
+/// Creates HTTP clients for S3.
 #[derive(Debug)]
 pub(super) struct S3Connector(pub(super) Connector);
 
@@ -54,7 +54,7 @@ impl HttpService for S3Service {
 impl S3Service {
     async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         if request.method() == Method::PUT {
-            // Signatures cover `x-amz-…` headers, and no others need to be signed.
+            // The signature must cover all `x-amz-…` headers; others may be unsigned.
             let digest = content_md5(request.body()).await?;
             request.headers_mut().insert(CONTENT_MD5, digest);
         }
@@ -67,17 +67,17 @@ impl S3Service {
         }
         let (mut parts, body) = answer.into_parts();
         let text = body.bytes().await?;
-        parts.status = meant(status, &String::from_utf8_lossy(&text));
+        parts.status = effective_status(status, &String::from_utf8_lossy(&text));
         Ok(HttpResponse::from_parts(parts, text.into()))
     }
 }
 
-/// The status that HTTP has for what S3 says.
-fn meant(status: StatusCode, text: &str) -> StatusCode {
+/// Returns the HTTP status that matches the error code in the response.
+fn effective_status(status: StatusCode, text: &str) -> StatusCode {
     if status.is_success() && !text.contains("<Error>") {
         return status;
     }
-    match element(text, "Code").unwrap_or_default() {
+    match xml_element(text, "Code").unwrap_or_default() {
         "BadDigest"
         | "IncompleteBody"
         | "InternalError"
@@ -102,7 +102,7 @@ fn meant(status: StatusCode, text: &str) -> StatusCode {
 }
 
 async fn content_md5(body: &HttpRequestBody) -> Result<HeaderValue, HttpError> {
-    // A copy shares the bytes.
+    // The clone shares the bytes.
     let mut body = Box::pin(body.clone());
     let mut digest = Md5::new();
     while let Some(frame) = poll_fn(|context| body.as_mut().poll_frame(context)).await {
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn statuses_mean_what_the_code_says() {
+    fn the_status_follows_the_error_code() {
         for (status, code, expected) in [
             (400, "RequestTimeout", 503),
             (400, "BadDigest", 503),
@@ -130,10 +130,10 @@ mod tests {
         ] {
             let text = format!("<?xml version=\"1.0\"?>\n  <Error><Code>{code}</Code></Error>");
             let status = StatusCode::from_u16(status).unwrap();
-            assert_eq!(meant(status, &text).as_u16(), expected, "{code}");
+            assert_eq!(effective_status(status, &text).as_u16(), expected, "{code}");
         }
         let joined =
             "<CompleteMultipartUploadResult><ETag>e</ETag></CompleteMultipartUploadResult>";
-        assert_eq!(meant(StatusCode::OK, joined), StatusCode::OK);
+        assert_eq!(effective_status(StatusCode::OK, joined), StatusCode::OK);
     }
 }

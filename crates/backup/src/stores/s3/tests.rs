@@ -1,4 +1,4 @@
-use super::super::{AzureCloud, Destination, open_with};
+use super::super::{AzureCloud, StoreSettings, open_with};
 use super::*;
 use crate::stores::{Azure, Gcs};
 
@@ -17,11 +17,11 @@ fn amazon() -> S3 {
 }
 
 #[test]
-fn where_a_bucket_is() {
+fn resolves_bucket_endpoints() {
     let elsewhere = |endpoint: &str| S3 { endpoint: endpoint.into(), ..amazon() };
-    let of = |s3: &S3, environment: Environment<'_>| {
-        let place = s3.place(environment).unwrap();
-        (place.endpoint, place.is_host, place.sts.endpoint)
+    let of = |s3: &S3, environment: EnvLookup<'_>| {
+        let place = s3.endpoints(environment).unwrap();
+        (place.endpoint, place.is_virtual_hosted, place.sts.endpoint)
     };
     for (s3, endpoint, is_host) in [
         (amazon(), "https://b.s3.eu-west-1.amazonaws.com", true),
@@ -71,8 +71,8 @@ fn where_a_bucket_is() {
 }
 
 #[test]
-fn settings_that_cannot_be() {
-    let open = |s3: S3| open_with(&Destination::S3(s3), &nothing, Patience::default());
+fn invalid_settings_are_rejected() {
+    let open = |s3: S3| open_with(&StoreSettings::S3(s3), &nothing, Timeouts::default());
     assert!(open(amazon()).is_ok());
     let bad = |change: fn(&mut S3)| {
         let mut s3 = amazon();
@@ -94,7 +94,7 @@ fn settings_that_cannot_be() {
         s3.web_identity_token_file = "/token".into();
     });
     let azure = |azure: Azure| {
-        let opened = open_with(&Destination::Azure(azure), &nothing, Patience::default());
+        let opened = open_with(&StoreSettings::Azure(azure), &nothing, Timeouts::default());
         opened.map(|store| store.describe())
     };
     let good = Azure {
@@ -115,7 +115,7 @@ fn settings_that_cannot_be() {
     ] {
         assert!(matches!(azure(bad), Err(StoreError::Settings(_))));
     }
-    let gcs = Destination::Gcs(Gcs::default());
-    let opened = open_with(&gcs, &nothing, Patience::default()).map(|store| store.describe());
+    let gcs = StoreSettings::Gcs(Gcs::default());
+    let opened = open_with(&gcs, &nothing, Timeouts::default()).map(|store| store.describe());
     assert!(matches!(opened, Err(StoreError::Settings(_))));
 }

@@ -1,6 +1,6 @@
 use super::*;
 
-/// A home with the files of Amazon's tools.
+/// A home directory with AWS configuration files.
 struct Home(tempfile::TempDir);
 
 impl Home {
@@ -12,7 +12,7 @@ impl Home {
         Self(home)
     }
 
-    /// The source in a few words, or why there is none.
+    /// Returns a summary of the source, or the error.
     fn source(&self, settings: &Settings, variables: &[(&str, &str)]) -> String {
         let home = self.0.path().to_str().unwrap();
         let mut given = vec![("HOME", home)];
@@ -21,7 +21,7 @@ impl Home {
             let found = given.iter().find(|(known, _)| *known == name);
             found.map(|(_, value)| (*value).to_owned())
         };
-        match Source::find(settings, &environment) {
+        match Source::resolve(settings, &environment) {
             Ok(source) => shown(&source),
             Err(why) => format!("error: {why}").replace(home, "~"),
         }
@@ -36,14 +36,14 @@ fn shown(source: &Source) -> String {
     let of = |role: &Role| {
         let id = role.external_id.as_ref().map(|id| format!(" for {id}"));
         let id = id.unwrap_or_default();
-        format!("{} as {}{id}, {} s", role.arn, role.session, role.duration)
+        format!("{} as {}{id}, {} s", role.arn, role.session_name, role.duration)
     };
     match source {
         Source::Keys(keys) => {
             let token = keys.session_token.as_ref().map(Secret::reveal);
             format!("keys {}{}", keys.access_key_id, token.unwrap_or_default())
         }
-        Source::Role { role, with } => format!("{}, then {}", shown(with), of(role)),
+        Source::AssumedRole { role, base: with } => format!("{}, then {}", shown(with), of(role)),
         Source::WebIdentity { role, file } => {
             format!("token {}, then {}", file.display(), of(role))
         }
@@ -57,9 +57,9 @@ const KEYS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "ENV"), ("AWS_SECRET_ACCE
 const EKS: [(&str, &str); 2] = [("AWS_WEB_IDENTITY_TOKEN_FILE", "/t"), ("AWS_ROLE_ARN", "arn:k")];
 const ECS: (&str, &str) = ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "/v2/x");
 
-/// Each source is removed after it was found, so that the next one is.
+/// Removes each source after it was found, so that the next one is found.
 #[test]
-fn the_order() {
+fn sources_are_tried_in_order() {
     let credentials = "[default]\naws_access_key_id = FILE\naws_secret_access_key = s\n";
     let config = "[default]\naws_access_key_id = CONFIG\naws_secret_access_key = s\n";
     let process = "credential_process = /opt/get it\n";
@@ -99,21 +99,20 @@ fn a_profile_is_chosen_by_name() {
     assert_eq!(of("region"), "instance http://169.254.169.254");
     assert_eq!(
         of("bakcup"),
-        "error: the profile \"bakcup\" is not in ~/.aws/config or ~/.aws/credentials; there are: bad, default, half, \
+        "error: profile \"bakcup\" not found in ~/.aws/config or ~/.aws/credentials; available profiles: bad, default, half, \
          person, region, staging"
     );
-    // Whoever has keys in the environment needs no profile.
+    // Keys in the environment take precedence over a missing profile.
     assert_eq!(home.of(&[("AWS_PROFILE", "bakcup"), KEYS[0], KEYS[1]]), "keys ENV");
     assert_eq!(
         of("half"),
-        "error: the profile \"half\" has one of aws_access_key_id and aws_secret_access_key; it needs both"
+        "error: profile \"half\" sets only one of aws_access_key_id and aws_secret_access_key; set both"
     );
-    assert!(
-        of("bad")
-            .starts_with("error: an access key, its secret or its token in the profile \"bad\"")
-    );
-    assert!(of("person").starts_with("error: the profile \"person\" signs in through a browser"));
-    // The default profile need not be there, even if it is named.
+    assert!(of("bad").starts_with(
+        "error: invalid access key id, secret key or session token in profile \"bad\""
+    ));
+    assert!(of("person").starts_with("error: profile \"person\" requires a browser sign-in"));
+    // The default profile may be missing even if it is named.
     let home = Home::new("", "");
     assert_eq!(home.of(&[("AWS_PROFILE", "default")]), "instance http://169.254.169.254");
 }
@@ -142,19 +141,19 @@ fn roles_of_profiles() {
         ("self", "keys SELF, then arn:s as consul, 3600 s"),
         (
             "loop",
-            "error: the profile \"back\" has no keys at its end: its source_profile leads back to \"loop\"",
+            "error: profile \"back\" has no credentials: its source_profile leads back to \"loop\"",
         ),
-        ("both", "error: the profile \"both\" has both source_profile and credential_source"),
+        ("both", "error: profile \"both\" sets both source_profile and credential_source"),
         (
             "none",
-            "error: the profile \"none\" has role_arn, but neither source_profile nor credential_source",
+            "error: profile \"none\" sets role_arn, but neither source_profile nor credential_source",
         ),
-        ("bare", "error: the profile \"bare\" needs credentials in its source_profile \"region\""),
-        ("env", "error: credential_source of the profile \"env\": the environment has no keys"),
+        ("bare", "error: profile \"bare\" requires credentials in its source_profile \"region\""),
+        ("env", "error: credential_source of profile \"env\": no keys in the environment"),
         ("ec2", "instance http://169.254.169.254, then arn:e as consul, 3600 s"),
         (
             "odd",
-            "error: credential_source of the profile \"odd\": \"Moon\" is none of Environment, EcsContainer and \
+            "error: credential_source of profile \"odd\": unknown source \"Moon\": expected Environment, EcsContainer or \
              Ec2InstanceMetadata",
         ),
         ("web", "token /w, then arn:w as web, 3600 s"),
@@ -165,17 +164,17 @@ fn roles_of_profiles() {
     }
     let gone = home.of(&[("AWS_PROFILE", "gone")]);
     assert!(
-        gone.starts_with("error: source_profile of the profile \"gone\": \"nowhere\" is not in ~"),
+        gone.starts_with("error: source_profile of profile \"gone\": \"nowhere\" not found in ~"),
         "{gone}"
     );
     let code = home.of(&[("AWS_PROFILE", "code")]);
-    assert!(code.contains("wants a code of a person"), "{code}");
-    // Keys of the environment go before the profile, also before one that is for them.
+    assert!(code.contains("requires an MFA code"), "{code}");
+    // Keys in the environment take precedence over any profile, even one with `credential_source = Environment`.
     assert_eq!(home.of(&[("AWS_PROFILE", "env"), KEYS[0], KEYS[1]]), "keys ENV");
 }
 
 #[test]
-fn the_settings_go_before_all() {
+fn explicit_settings_take_precedence() {
     let home = Home::new("", "[default]\naws_access_key_id = FILE\naws_secret_access_key = s\n");
     let keys = Settings {
         keys: Some(Credentials {
@@ -197,7 +196,7 @@ fn the_settings_go_before_all() {
     assert_eq!(home.source(&token, &KEYS), "token /s, then arn:r as nightly, 3600 s");
     assert_eq!(
         home.of(&EKS[..1]),
-        "error: AWS_WEB_IDENTITY_TOKEN_FILE proves who may take on a role; name the role as well"
+        "error: AWS_WEB_IDENTITY_TOKEN_FILE requires a role; set its ARN as well"
     );
 }
 
@@ -231,11 +230,16 @@ fn this_machine() {
     let config = "[default]\nec2_metadata_service_endpoint = http://imds.test\n";
     assert_eq!(Home::new(config, "").of(&[]), "instance http://imds.test");
     let off = of("AWS_EC2_METADATA_DISABLED", "True");
-    assert!(off.ends_with("AWS_EC2_METADATA_DISABLED forbids to ask this machine"), "{off}");
+    assert!(
+        off.ends_with("AWS_EC2_METADATA_DISABLED disables the instance metadata service"),
+        "{off}"
+    );
     assert_eq!(
         of("AWS_ACCESS_KEY_ID", "a"),
-        "error: the environment has one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; set both or neither"
+        "error: only one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY is set; set both or neither"
     );
     let bad = home.of(&[("AWS_ACCESS_KEY_ID", "a\nb"), KEYS[1]]);
-    assert!(bad.starts_with("error: an access key, its secret or its token in the environment"));
+    assert!(bad.starts_with(
+        "error: invalid access key id, secret key or session token in the environment"
+    ));
 }

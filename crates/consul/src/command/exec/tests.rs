@@ -1,12 +1,12 @@
 use std::sync::Mutex;
 
 use super::*;
-use crate::command::stub::{Asked, Reply, Stub};
-use crate::console::tests::{Printed, consul};
+use crate::command::mock_agent::{MockAgent, MockResponse, ReceivedRequest};
+use crate::console::tests::{Output, consul};
 
 const SELF: &str = r#"{"Config":{"NodeName":"n1","Datacenter":"dc1"}}"#;
 
-/// Indexes for answers, whose headers live for ever.
+/// Headers of the responses to successive polls.
 const INDEXES: [&[(&str, &str)]; 4] = [
     &[("X-Consul-Index", "10")],
     &[("X-Consul-Index", "11")],
@@ -14,30 +14,30 @@ const INDEXES: [&[(&str, &str)]; 4] = [
     &[("X-Consul-Index", "13")],
 ];
 
-/// What agents write: what is there at each look, the last for ever after.
-type Looks = &'static [&'static [(&'static str, &'static str)]];
+/// Keys and values that exist at each poll; the last entry holds for all later polls.
+type KeyPolls = &'static [&'static [(&'static str, &'static str)]];
 
-/// An agent below whose `_rexec/s/` these keys appear; a refusal is the answer to the request with that line.
-fn agent(looks: Looks, refusal: Option<(&'static str, u16, &'static str)>) -> Stub {
+/// A mock agent with these keys below `_rexec/s/`. It rejects the request with the given line, if any.
+fn agent(looks: KeyPolls, refusal: Option<(&'static str, u16, &'static str)>) -> MockAgent {
     let looked = Mutex::new(0);
-    Stub::tcp(move |asked| {
-        let line = asked.line.as_str();
+    MockAgent::tcp(move |received| {
+        let line = received.line.as_str();
         if let Some((refused, status, text)) = refusal
             && line == refused
         {
-            return Reply::status(status, text);
+            return MockResponse::status(status, text);
         }
         if line == "GET /v1/agent/self" {
-            return Reply::ok(SELF);
+            return MockResponse::ok(SELF);
         }
         if line.starts_with("PUT /v1/session/create") {
-            return Reply::ok(r#"{"ID":"s"}"#);
+            return MockResponse::ok(r#"{"ID":"s"}"#);
         }
         if line.starts_with("PUT /v1/event/fire/_rexec") {
-            return Reply::ok(r#"{"ID":"e"}"#);
+            return MockResponse::ok(r#"{"ID":"e"}"#);
         }
         if line.starts_with("GET /v1/health/service/consul") {
-            return Reply::ok(
+            return MockResponse::ok(
                 r#"[{"Node":{"Node":"far1"},"Service":{"Service":"consul"},"Checks":null}]"#,
             );
         }
@@ -47,33 +47,36 @@ fn agent(looks: Looks, refusal: Option<(&'static str, u16, &'static str)>) -> St
             *looked += 1;
             let mut keys = vec!["_rexec/s/job".to_owned()];
             keys.extend(looks[at].iter().map(|(key, _)| format!("_rexec/s/{key}")));
-            return Reply { headers: INDEXES[at], ..Reply::ok(serde_json::to_vec(&keys).unwrap()) };
+            return MockResponse {
+                headers: INDEXES[at],
+                ..MockResponse::ok(serde_json::to_vec(&keys).unwrap())
+            };
         }
         if let Some(key) = line.strip_prefix("GET /v1/kv/_rexec/s/") {
             let key = key.split('?').next().unwrap();
             let found = looks.iter().flat_map(|look| look.iter()).find(|(known, _)| *known == key);
             let value = STANDARD.encode_to_string(found.unwrap().1);
-            return Reply::ok(format!(r#"[{{"Key":"_rexec/s/{key}","Value":"{value}"}}]"#));
+            return MockResponse::ok(format!(r#"[{{"Key":"_rexec/s/{key}","Value":"{value}"}}]"#));
         }
-        Reply::ok("true")
+        MockResponse::ok("true")
     })
 }
 
-/// Runs the command against this agent; time is short, for nothing else comes.
-fn exec(agent: &Stub, arguments: &[&str]) -> (Printed, Vec<Asked>) {
+/// Runs the command against this agent, with a short -wait since no further results will arrive.
+fn exec(agent: &MockAgent, arguments: &[&str]) -> (Output, Vec<ReceivedRequest>) {
     let address = format!("-http-addr={}", agent.address);
     let line = [&["exec", &address, "-wait=300ms", "-wait-repl=0s"], arguments].concat();
     let printed = consul(&line, b"#!/bin/sh\nuptime\n", &[]);
-    (printed, agent.asked())
+    (printed, agent.requests())
 }
 
-/// Without the looks, whose number depends on the machine.
-fn changes(asked: &[Asked]) -> Vec<&str> {
-    let lines = asked.iter().map(|asked| asked.line.as_str());
+/// Returns the request lines without `GET`: the number of polls depends on timing.
+fn changes(received: &[ReceivedRequest]) -> Vec<&str> {
+    let lines = received.iter().map(|received| received.line.as_str());
     lines.filter(|line| !line.starts_with("GET ")).collect()
 }
 
-const TWO_NODES: Looks = &[
+const TWO_NODES: KeyPolls = &[
     &[],
     &[("srv1/ack", ""), ("srv1/out/00000", "hello\n")],
     &[
@@ -88,10 +91,10 @@ const TWO_NODES: Looks = &[
 ];
 
 #[test]
-fn shows_what_nodes_say() {
+fn prints_output_and_exit_codes() {
     let agent = agent(TWO_NODES, None);
-    let (printed, asked) = exec(&agent, &["echo", "hello", "-n"]);
-    // Blanks are left out at the end of a piece and nowhere else, as with the original.
+    let (printed, received) = exec(&agent, &["echo", "hello", "-n"]);
+    // Only the end of each chunk is trimmed, as in the original.
     let expected = [
         "    srv1: hello",
         "    srv1:",
@@ -107,8 +110,8 @@ fn shows_what_nodes_say() {
     ]
     .join("\n");
     let expected = expected.as_str();
-    assert_eq!((printed.status, printed.output.as_str()), (0, expected));
-    assert_eq!(printed.errors, "");
+    assert_eq!((printed.status, printed.stdout.as_str()), (0, expected));
+    assert_eq!(printed.stderr, "");
     let expected = [
         "PUT /v1/session/create",
         "PUT /v1/kv/_rexec/s/job?acquire=s",
@@ -116,10 +119,10 @@ fn shows_what_nodes_say() {
         "PUT /v1/session/destroy/s",
         "DELETE /v1/kv/_rexec/s/?recurse=",
     ];
-    assert_eq!(changes(&asked), expected);
+    assert_eq!(changes(&received), expected);
     let body = |line: &str| {
-        let asked = asked.iter().find(|asked| asked.line.starts_with(line)).unwrap();
-        String::from_utf8(asked.body.clone()).unwrap()
+        let received = received.iter().find(|received| received.line.starts_with(line)).unwrap();
+        String::from_utf8(received.body.clone()).unwrap()
     };
     assert_eq!(
         body("PUT /v1/session/create"),
@@ -130,10 +133,10 @@ fn shows_what_nodes_say() {
 }
 
 #[test]
-fn says_more_if_asked_to() {
+fn verbose_output() {
     let agent = agent(TWO_NODES, None);
     let (printed, _) = exec(&agent, &["-verbose", "true"]);
-    let mut lines: Vec<&str> = printed.output.lines().collect();
+    let mut lines: Vec<&str> = printed.stdout.lines().collect();
     let took = lines.pop().unwrap();
     assert!(took.starts_with("Completed in ") && took.ends_with(" seconds"), "{took}");
     let expected = [
@@ -153,22 +156,22 @@ fn says_more_if_asked_to() {
 fn filters_go_into_the_event_and_a_script_into_the_job() {
     let agent = agent(&[&[]], None);
     let flags = ["-node=^n1$", "-service=web", "-tag=v1", "-"];
-    let (printed, asked) = exec(&agent, &flags);
+    let (printed, received) = exec(&agent, &flags);
     assert_eq!(
-        (printed.status, printed.output.as_str()),
+        (printed.status, printed.stdout.as_str()),
         (0, "0 / 0 node(s) completed / acknowledged\n")
     );
-    // Who gets no answer is told why that may be, beside the output that scripts read.
-    assert!(printed.errors.contains("\"disable_remote_exec\": false"), "{}", printed.errors);
-    let fired = asked.iter().find(|asked| asked.line.starts_with("PUT /v1/event"));
+    // The hint about the usual reason goes to standard error, apart from the output that scripts read.
+    assert!(printed.stderr.contains("\"disable_remote_exec\": false"), "{}", printed.stderr);
+    let fired = received.iter().find(|received| received.line.starts_with("PUT /v1/event"));
     assert_eq!(fired.unwrap().line, "PUT /v1/event/fire/_rexec?node=%5En1%24&service=web&tag=v1");
-    let job = asked.iter().find(|asked| asked.line.starts_with("PUT /v1/kv/"));
+    let job = received.iter().find(|received| received.line.starts_with("PUT /v1/kv/"));
     assert_eq!(job.unwrap().body, br#"{"Script":"IyEvYmluL3NoCnVwdGltZQo=","Wait":300000000}"#);
 }
 
 #[test]
-fn the_status_says_whether_it_went_well_everywhere() {
-    const CASES: [(Looks, &str, u8); 3] = [
+fn the_exit_status_is_2_if_a_node_failed() {
+    const CASES: [(KeyPolls, &str, u8); 3] = [
         (
             &[&[("a/ack", ""), ("a/exit", "0"), ("b/ack", ""), ("b/exit", "3")]],
             "==> a: finished with exit code 0\n==> b: finished with exit code 3\n2 / 2 node(s) completed / acknowledged\n",
@@ -184,36 +187,37 @@ fn the_status_says_whether_it_went_well_everywhere() {
     for (looks, output, status) in CASES {
         let agent = agent(looks, None);
         let (printed, _) = exec(&agent, &["true"]);
-        assert_eq!((printed.output.as_str(), printed.status), (output, status));
-        assert_eq!(printed.errors, "");
+        assert_eq!((printed.stdout.as_str(), printed.status), (output, status));
+        assert_eq!(printed.stderr, "");
     }
 }
 
 #[test]
-fn elsewhere_the_session_lives_on_a_server() {
+fn in_another_datacenter_the_session_is_bound_to_a_server() {
     let agent = agent(&[&[("a/ack", ""), ("a/exit", "0")]], None);
-    let (printed, asked) =
+    let (printed, received) =
         exec(&agent, &["-datacenter=dc2", "-prefix=/_rexec/", "-verbose", "true"]);
-    assert_eq!(printed.status, 0, "{}", printed.output);
+    assert_eq!(printed.status, 0, "{}", printed.stdout);
     let begins = "Remote exec in foreign datacenter, using Session TTL\nBinding session to remote node far1@dc2\n";
-    assert!(printed.output.starts_with(begins), "{}", printed.output);
-    for asked in &asked[1..] {
-        assert!(asked.line.contains("dc=dc2"), "{}", asked.line);
+    assert!(printed.stdout.starts_with(begins), "{}", printed.stdout);
+    for received in &received[1..] {
+        assert!(received.line.contains("dc=dc2"), "{}", received.line);
     }
-    let session = asked.iter().find(|asked| asked.line.starts_with("PUT /v1/session/create"));
+    let session =
+        received.iter().find(|received| received.line.starts_with("PUT /v1/session/create"));
     assert_eq!(
         String::from_utf8(session.unwrap().body.clone()).unwrap(),
         r#"{"Name":"Remote Exec via n1@dc1","Node":"far1","Checks":[],"Behavior":"delete","TTL":"15s"}"#
     );
 
     let agent = self::agent(&[&[]], None);
-    let (printed, asked) = exec(&agent, &["-datacenter=dc1", "true"]);
+    let (printed, received) = exec(&agent, &["-datacenter=dc1", "true"]);
     assert_eq!(printed.status, 0);
-    assert!(!asked.iter().any(|asked| asked.line.contains("/health/")));
+    assert!(!received.iter().any(|received| received.line.contains("/health/")));
 }
 
 #[test]
-fn says_what_the_agent_refuses_and_clears_up() {
+fn reports_rejected_requests_and_cleans_up() {
     for (line, output, cleared) in [
         (
             "GET /v1/agent/self",
@@ -242,22 +246,22 @@ fn says_what_the_agent_refuses_and_clears_up() {
         ),
     ] {
         let agent = agent(&[&[]], Some((line, 500, "no")));
-        let (printed, asked) = exec(&agent, &["true"]);
-        assert_eq!((printed.status, printed.output.as_str()), (1, output), "{line}");
-        let ends = changes(&asked).into_iter();
+        let (printed, received) = exec(&agent, &["true"]);
+        assert_eq!((printed.status, printed.stdout.as_str()), (1, output), "{line}");
+        let ends = changes(&received).into_iter();
         let ends = ends.filter(|line| line.contains("/destroy/") || line.starts_with("DELETE "));
         assert_eq!(ends.count(), cleared, "{line}");
     }
     let agent = agent(&[&[]], Some(("PUT /v1/kv/_rexec/s/job?acquire=s", 200, "false")));
     let (printed, _) = exec(&agent, &["true"]);
     let expected = "Failed to create job file: failed to acquire key _rexec/s/job\n";
-    assert_eq!((printed.status, printed.output.as_str()), (1, expected));
+    assert_eq!((printed.status, printed.stdout.as_str()), (1, expected));
 }
 
 #[test]
-fn what_makes_no_sense_is_not_asked() {
+fn invalid_arguments_send_no_request() {
     for (arguments, begins) in [
-        (&[][..], "Must specify a command to execute\n\nUsage: consul exec "),
+        (&[][..], "Must specify a command to execute\n"),
         (
             &["-node=(", "true"],
             "Failed to compile node filter regexp: error parsing regexp: missing closing ): `(`\n",
@@ -265,12 +269,12 @@ fn what_makes_no_sense_is_not_asked() {
         (&["-tag=v1", "true"], "Cannot provide tag filter without service filter.\n"),
     ] {
         let agent = agent(&[&[]], None);
-        let (printed, asked) = exec(&agent, arguments);
-        assert_eq!((printed.status, asked.len()), (1, 0), "{arguments:?}");
-        assert!(printed.output.starts_with(begins), "{}", printed.output);
+        let (printed, received) = exec(&agent, arguments);
+        assert_eq!((printed.status, received.len()), (1, 0), "{arguments:?}");
+        assert!(printed.stdout.starts_with(begins), "{}", printed.stdout);
     }
-    // Nothing came in.
+    // Standard input is empty.
     let printed = consul(&["exec", "-"], b"", &[]);
     assert_eq!(printed.status, 1);
-    assert!(printed.output.starts_with("Must specify a command to execute\n"));
+    assert!(printed.stdout.starts_with("Must specify a command to execute\n"));
 }

@@ -1,6 +1,6 @@
-//! The list that `kv import` reads: the form of `kv export`, and of the HTTP interface's answers.
+//! Decodes the input of `kv import`: the format of `kv export` or of the HTTP API.
 //!
-//! Every entry is checked before the first is written, since other tools keep keys in lists of other forms.
+//! Every entry is validated before the first is written, since other tools use similar formats.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -10,32 +10,32 @@ use model::VALUE_MAX;
 use serde::de::{Deserializer as _, IgnoredAny, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-/// What the errors of the original begin with.
-const UNREADABLE: &str = "Cannot unmarshal data";
+/// Start of the original's error messages.
+const DECODE_ERROR: &str = "Cannot unmarshal data";
 
-/// The longest key, as it stands in a URL: an agent takes heads of requests up to 64 KiB, headers included.
+/// Maximum length of a key in a URL. Agents accept up to 64 KiB for the request line and all headers.
 const KEY_MAX: usize = 60 << 10;
 
-/// Reads the whole list.
+/// Decodes the JSON array.
 ///
 /// # Errors
-/// What is wrong, and in which entry.
+/// The first invalid entry, with its number.
 pub(super) fn decode(bytes: &[u8]) -> Result<Vec<KvPut>, String> {
-    let text = wire::text::decode(bytes).map_err(|why| format!("{UNREADABLE}: {why}"))?;
+    let text = wire::text::decode(bytes).map_err(|why| format!("{DECODE_ERROR}: {why}"))?;
     if text.trim().is_empty() {
         return Err("Error! Empty DATA argument".to_owned());
     }
     let mut json = serde_json::Deserializer::from_str(&text);
-    let list = json.deserialize_any(List);
+    let list = json.deserialize_any(EntriesVisitor);
     let list = list.and_then(|list| json.end().map(|()| list));
     list.map_err(|why| {
-        let hint = if why.is_eof() { "; the data is cut off" } else { "" };
-        format!("{UNREADABLE}: {why}{hint}")
+        let hint = if why.is_eof() { "; the data is truncated" } else { "" };
+        format!("{DECODE_ERROR}: {why}{hint}")
     })?
 }
 
-/// Pairs of entries with the same key and different content, the earlier one first.
-pub(super) fn repeated(puts: &[KvPut]) -> Vec<(usize, usize)> {
+/// Returns pairs of entries with the same key and different content, the earlier entry first.
+pub(super) fn conflicting_duplicates(puts: &[KvPut]) -> Vec<(usize, usize)> {
     let mut seen = HashMap::with_capacity(puts.len());
     let mut repeated = Vec::new();
     for (index, put) in puts.iter().enumerate() {
@@ -49,15 +49,15 @@ pub(super) fn repeated(puts: &[KvPut]) -> Vec<(usize, usize)> {
     repeated
 }
 
-/// Reads one entry after the other, so that only one is held as JSON; an error is that of the first wrong entry.
-struct List;
+/// Decodes one entry at a time, so that only one is in memory as JSON. Returns the error of the first invalid entry.
+struct EntriesVisitor;
 
-impl<'de> Visitor<'de> for List {
+impl<'de> Visitor<'de> for EntriesVisitor {
     type Value = Result<Vec<KvPut>, String>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(
-            r#"a list as kv export prints it: [{"key": "a", "flags": 0, "value": "base64"}]"#,
+            r#"an array in the format of kv export: [{"key": "a", "flags": 0, "value": "base64"}]"#,
         )
     }
 
@@ -76,103 +76,105 @@ impl<'de> Visitor<'de> for List {
     }
 }
 
-/// Reads the entry of this number.
+/// Decodes entry `number`, counted from 1.
 fn entry(json: Value, number: usize) -> Result<KvPut, String> {
-    let wrong = |why: String| format!("{UNREADABLE}: entry {number}: {why}");
+    let wrong = |why: String| format!("{DECODE_ERROR}: entry {number}: {why}");
     let Value::Object(mut fields) = json else {
         return Err(wrong(format!(
-            r#"expected an object with "key", "flags" and "value", found {}; another tool may have written this list"#,
-            kind(&json)
+            r#"expected an object with "key", "flags" and "value", found {}; the data may be from another tool"#,
+            json_type(&json)
         )));
     };
     let key = key(&mut fields).map_err(wrong)?;
-    let wrong = |why: String| format!("{UNREADABLE}: entry {number} (key {key:?}): {why}");
+    let wrong = |why: String| format!("{DECODE_ERROR}: entry {number} (key {key:?}): {why}");
     let (flags, text) = content(&mut fields).map_err(wrong)?;
     let value = base64_simd::STANDARD.decode_to_vec(text).map_err(|_| {
         format!(
-            "Error base 64 decoding value for key {key}: illegal base64 data in entry {number}; values must be in \
-             base64, as kv export writes them"
+            "Error base 64 decoding value for key {key}: illegal base64 data in entry {number}; values must be \
+             base64-encoded, as in the output of kv export"
         )
     })?;
     if value.len() > VALUE_MAX {
         let size = value.len();
-        return Err(wrong(format!("the value has {size} bytes, and servers take {VALUE_MAX}")));
+        return Err(wrong(format!("value of {size} bytes exceeds the limit of {VALUE_MAX} bytes")));
     }
     Ok(KvPut { key, value: value.into(), flags, condition: PutCondition::Always })
 }
 
 fn key(fields: &mut Map<String, Value>) -> Result<String, String> {
-    let key = match take(fields, "key")? {
+    let key = match take_field(fields, "key")? {
         Some(Value::String(key)) => key,
-        Some(other) => return Err(format!(r#""key" must be a string, not {}"#, kind(&other))),
+        Some(other) => return Err(format!(r#""key" must be a string, not {}"#, json_type(&other))),
         None => {
             let names: Vec<&str> = fields.keys().take(5).map(String::as_str).collect();
-            return Err(format!(r#"it has no "key", only {names:?}"#));
+            return Err(format!(r#"missing "key", found only {names:?}"#));
         }
     };
     if key.is_empty() {
         return Err(r#""key" is empty"#.to_owned());
     }
-    let lengths = key.bytes().map(|byte| if is_plain(byte) { 1 } else { 3 });
+    let lengths = key.bytes().map(|byte| if is_unreserved(byte) { 1 } else { 3 });
     if lengths.sum::<usize>() > KEY_MAX {
-        return Err(format!("the key is too long: {} bytes", key.len()));
+        return Err(format!("key of {} bytes is too long", key.len()));
     }
     Ok(key)
 }
 
-/// The flags of an entry, and its value in base64.
+/// Returns the flags of an entry and its base64-encoded value.
 fn content(fields: &mut Map<String, Value>) -> Result<(u64, String), String> {
     for name in ["namespace", "partition"] {
-        match take(fields, name)? {
+        match take_field(fields, name)? {
             None | Some(Value::Null) => {}
             Some(Value::String(text)) if matches!(&*text, "" | "default") => {}
             Some(other) => {
-                return Err(format!("it belongs to the {name} {other}, and there are none here"));
+                return Err(format!("{name} {other} is not supported"));
             }
         }
     }
-    let flags = match take(fields, "flags")? {
+    let flags = match take_field(fields, "flags")? {
         None | Some(Value::Null) => 0,
         Some(flags) => flags.as_u64().ok_or_else(|| {
-            format!(r#""flags" must be a whole number from 0 to {}, not {flags}"#, u64::MAX)
+            format!(r#""flags" must be an integer from 0 to {}, not {flags}"#, u64::MAX)
         })?,
     };
-    match take(fields, "value")? {
-        // The HTTP interface shows an empty value so.
+    match take_field(fields, "value")? {
+        // The HTTP API returns null for an empty value.
         Some(Value::Null) => Ok((flags, String::new())),
         Some(Value::String(mut text)) => {
-            // Many programs break lines of base64.
+            // Many programs wrap base64 text.
             text.retain(|c| !matches!(c, '\n' | '\r'));
             Ok((flags, text))
         }
-        Some(other) => Err(format!(r#""value" must be a string in base64, not {}"#, kind(&other))),
-        None => Err(r#"it has no "value"; an empty one is """#.to_owned()),
+        Some(other) => {
+            Err(format!(r#""value" must be a base64 string, not {}"#, json_type(&other)))
+        }
+        None => Err(r#"missing "value"; use "" for an empty one"#.to_owned()),
     }
 }
 
-/// Takes a field out, whichever case its name is in.
-fn take(fields: &mut Map<String, Value>, name: &str) -> Result<Option<Value>, String> {
+/// Removes and returns a field; the case of its name doesn't matter.
+fn take_field(fields: &mut Map<String, Value>, name: &str) -> Result<Option<Value>, String> {
     let spelled: Vec<String> =
         fields.keys().filter(|key| key.eq_ignore_ascii_case(name)).cloned().collect();
     match &spelled[..] {
         [] => Ok(None),
         [one] => Ok(fields.remove(one)),
-        several => Err(format!("it has {name:?} more than once: {several:?}")),
+        several => Err(format!("duplicate field {name:?}: {several:?}")),
     }
 }
 
-/// Whether the client writes this byte of a key into a URL as it is.
-fn is_plain(byte: u8) -> bool {
+/// Returns whether this byte is unreserved (RFC 3986, section 2.3), so that the client doesn't percent-encode it.
+fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
 }
 
-fn kind(json: &Value) -> &'static str {
+fn json_type(json: &Value) -> &'static str {
     match json {
         Value::Null => "null",
         Value::Bool(_) => "a boolean",
         Value::Number(_) => "a number",
         Value::String(_) => "a string",
-        Value::Array(_) => "a list",
+        Value::Array(_) => "an array",
         Value::Object(_) => "an object",
     }
 }
@@ -182,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exports_and_answers_of_agents_are_read() {
+    fn decodes_exports_and_api_responses() {
         let put = |key: &str, value: &'static str, flags| KvPut {
             key: key.to_owned(),
             value: value.into(),
@@ -205,60 +207,60 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_with_its_entry() {
+    fn errors_name_the_entry() {
         let long_key = format!(r#"[{{"key": "{}", "value": ""}}]"#, "k".repeat(61 << 10));
         let large = base64_simd::STANDARD.encode_to_string(vec![0; VALUE_MAX + 1]);
         let large = format!(r#"[{{"key": "k", "value": "{large}"}}]"#);
         let cases = [
-            // consulate's dump, its values as they are.
+            // The output of consulate, with plain values.
             (
                 r#"[["db/pass",0,"hunter22"]]"#,
-                r#"entry 1: expected an object with "key", "flags" and "value", found a list; another tool may have written this list"#,
+                r#"entry 1: expected an object with "key", "flags" and "value", found an array; the data may be from another tool"#,
             ),
             (
                 r#"{"db/pass": "hunter22"}"#,
-                "invalid type: map, expected a list as kv export prints it",
+                "invalid type: map, expected an array in the format of kv export",
             ),
             (
                 "{\"key\":\"a\",\"value\":\"\"}\n{\"key\":\"b\",\"value\":\"\"}",
-                "invalid type: map, expected a list as kv export prints it",
+                "invalid type: map, expected an array in the format of kv export",
             ),
             (r#""YQ==""#, "invalid type: string"),
             (r#"["a"]"#, "entry 1: expected an object"),
-            (r#"[{"db/pass": "x"}]"#, r#"entry 1: it has no "key", only ["db/pass"]"#),
+            (r#"[{"db/pass": "x"}]"#, r#"entry 1: missing "key", found only ["db/pass"]"#),
             (
                 r#"[{"key":"a","value":""},{"key":"b"}]"#,
-                r#"entry 2 (key "b"): it has no "value"; an empty one is """#,
+                r#"entry 2 (key "b"): missing "value"; use "" for an empty one"#,
             ),
             (r#"[{"key":"","value":""}]"#, r#"entry 1: "key" is empty"#),
             (r#"[{"key":1,"value":""}]"#, r#"entry 1: "key" must be a string, not a number"#),
             (
                 r#"[{"key":"a","value":"hunter2!"}]"#,
-                "Error base 64 decoding value for key a: illegal base64 data in entry 1; values must be in base64",
+                "Error base 64 decoding value for key a: illegal base64 data in entry 1; values must be base64-encoded",
             ),
             (r#"[{"key":"a","value":"YQ"}]"#, "illegal base64 data"),
             (
                 r#"[{"key":"a","value":5}]"#,
-                r#"entry 1 (key "a"): "value" must be a string in base64, not a number"#,
+                r#"entry 1 (key "a"): "value" must be a base64 string, not a number"#,
             ),
             (
                 r#"[{"key":"a","flags":-1,"value":""}]"#,
-                r#""flags" must be a whole number from 0 to 18446744073709551615, not -1"#,
+                r#""flags" must be an integer from 0 to 18446744073709551615, not -1"#,
             ),
             (r#"[{"key":"a","flags":"7","value":""}]"#, r#"not "7""#),
             (r#"[{"key":"a","flags":1.5,"value":""}]"#, "not 1.5"),
             (
                 r#"[{"key":"a","Key":"b","value":""}]"#,
-                r#"entry 1: it has "key" more than once: ["Key", "key"]"#,
+                r#"entry 1: duplicate field "key": ["Key", "key"]"#,
             ),
             (
                 r#"[{"key":"a","value":"","namespace":"team-a"}]"#,
-                r#"it belongs to the namespace "team-a", and there are none here"#,
+                r#"namespace "team-a" is not supported"#,
             ),
-            (&long_key, "entry 1: the key is too long: 62464 bytes"),
-            (&large, "the value has 524289 bytes, and servers take 524288"),
-            (r#"[{"key":"a","value":""},{"ke"#, "the data is cut off"),
-            (r#"[{"key":"a","value":""}"#, "the data is cut off"),
+            (&long_key, "entry 1: key of 62464 bytes is too long"),
+            (&large, "value of 524289 bytes exceeds the limit of 524288 bytes"),
+            (r#"[{"key":"a","value":""},{"ke"#, "the data is truncated"),
+            (r#"[{"key":"a","value":""}"#, "the data is truncated"),
             (r#"[{"key":"a","value":""}] x"#, "trailing characters"),
             (" \n", "Error! Empty DATA argument"),
             ("\u{feff}", "Error! Empty DATA argument"),
@@ -272,8 +274,8 @@ mod tests {
     }
 
     #[test]
-    fn keys_with_two_values_are_found() {
+    fn finds_duplicate_keys_with_different_values() {
         let list = br#"[{"key":"a","value":"YQ=="},{"key":"b","value":""},{"key":"b","value":""},{"key":"a","value":""}]"#;
-        assert_eq!(repeated(&decode(list).unwrap()), [(0, 3)]);
+        assert_eq!(conflicting_duplicates(&decode(list).unwrap()), [(0, 3)]);
     }
 }

@@ -1,4 +1,4 @@
-//! What a snapshot is worth and what it would change, before anybody restores it: `verify`, `diff`, `restore -dry-run`.
+//! `consul snapshot verify`, `diff` and `restore -dry-run`: check a snapshot and what a restore would change.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -6,38 +6,38 @@ use std::fs::File;
 use std::io::Write as _;
 
 use backup::seal::Identities;
-use backup::{Change, Difference, Proof, Subject, Unreadable};
+use backup::{Change, Difference, ItemKind, SnapshotDigest, SnapshotError};
 use client::{Client, QueryOptions};
 use futures::TryStreamExt;
 use model::RestorePart;
 use serde_json::json;
 
 use super::progress::Progress;
-use super::source::{self, Held, Source};
-use super::{FORMAT, about_places, only_argument, printable, save, wants_json};
+use super::source::{self, SnapshotCopy, Source};
+use super::{FORMAT, describe_with_file, file_argument, printable, save, wants_json};
 use crate::command::kv::pretty_json;
-use crate::command::{OK, http};
+use crate::command::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 use daemon::config::reason;
 
-/// The exit code that tells a difference from a failure.
+/// Exit status if the snapshots differ.
 const DIFFERENT: u8 = 2;
 
 const NAMES: &[Flag] = &[Flag::new(
     "names",
     Value::Uint(20),
     "number",
-    "How many of a kind are named one by one; more are counted by the first part of their names.",
+    "Maximum number of names to list for each kind of change; more are counted by their first path segment.",
 )];
 
 pub(in crate::command) const VERIFY: Syntax = Syntax {
     name: "snapshot verify",
     arguments: "FILE",
-    summary: "Proves a snapshot file by loading it",
-    about: about_places!(
-        "Loads a snapshot file into a store of its own, as a restore would, compares what was loaded with what the \
-         file says, and tells what a cluster would have. No server is needed."
+    summary: "Verify that a snapshot can be restored",
+    about: describe_with_file!(
+        "Load a snapshot into a temporary store, as a restore does, compare the result with the file, and print the \
+         number of entries. No agent is needed."
     ),
     example: "consul snapshot verify backup.snap\n\
               consul snapshot verify -identity=key.txt s3://backups/dc1.snap.age\n\
@@ -48,17 +48,17 @@ pub(in crate::command) const VERIFY: Syntax = Syntax {
 pub(in crate::command) const DIFF: Syntax = Syntax {
     name: "snapshot diff",
     arguments: "FILE [FILE]",
-    summary: "Shows how two snapshots differ",
-    about: about_places!(
-        "Shows what would be added, changed and removed if the second snapshot took the place of the first. With \
-         -live the second is what the cluster has now. Indexes don't count, and tokens are shown by their names. The \
-         exit code is 0 when the two hold the same, 2 when they differ, and 1 when they can't be compared."
+    summary: "Show the differences between two snapshots",
+    about: describe_with_file!(
+        "Print what is added, changed and removed from the first snapshot to the second. With -live, the second is the \
+         current state of the cluster. Indexes are ignored, and tokens are listed by name. The exit status is 0 without \
+         differences, 2 with differences, and 1 if the snapshots can't be compared."
     ),
     example: "consul snapshot diff monday.snap tuesday.snap\n\
               consul snapshot diff -live monday.snap\n\
               consul snapshot diff -format=json monday.snap tuesday.snap",
     flags: &[
-        &[Flag::switch("live", false, "Compares with what the cluster has now.")],
+        &[Flag::switch("live", false, "Compare with the current state of the cluster.")],
         FORMAT,
         NAMES,
         source::IDENTITY,
@@ -68,67 +68,80 @@ pub(in crate::command) const DIFF: Syntax = Syntax {
     ],
 };
 
-/// For `snapshot restore`.
+/// Flags of `snapshot restore -dry-run`.
 pub(super) const DRY_RUN: &[Flag] = &[
     Flag::switch(
         "dry-run",
         false,
-        "Changes nothing, and shows what the restore would add, change and remove. The exit code is 2 if there is any of it.",
+        "Print what the restore would add, change and remove, without changing anything. The exit status is 2 if it would \
+         change something.",
     ),
     Flag::new(
         "names",
         Value::Uint(20),
         "number",
-        "With -dry-run: how many of a kind are named one by one.",
+        "Maximum number of names to list for each kind of change, with -dry-run.",
     ),
-    Flag::new("format", Value::Text("pretty"), "format", "With -dry-run: pretty or json."),
+    Flag::new(
+        "format",
+        Value::Text("pretty"),
+        "format",
+        "Output format with -dry-run: pretty or json.",
+    ),
 ];
 
 pub(in crate::command) fn verify(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let outcome = only_argument(parsed).and_then(|file| {
+    let file = match file_argument(parsed) {
+        Ok(file) => file,
+        Err(why) => return usage_error(console, &VERIFY, why),
+    };
+    let outcome = (|| -> Result<_, String> {
         let as_json = wants_json(parsed)?;
         let identities = source::identities(parsed)?;
         let location = source::location(file, console)?;
         let Source { reader, .. } = Source::open(&location, identities.as_ref(), console)?;
-        let loaded =
-            backup::prove(reader).map_err(|why| format!("Error verifying snapshot: {why}"))?;
+        let loaded = backup::verify_restore(reader)
+            .map_err(|why| format!("Error verifying snapshot: {why}"))?;
         Ok((loaded, as_json))
-    });
+    })();
     match outcome {
-        Ok((proof, true)) => console.say(proof_json(&proof)),
-        Ok((proof, false)) => console.say(proof_text(&proof)),
-        Err(why) => return http::failed(console, why),
+        Ok((proof, true)) => console.println(proof_json(&proof)),
+        Ok((proof, false)) => console.println(proof_text(&proof)),
+        Err(why) => return http::fail(console, why),
     }
     OK
 }
 
 pub(in crate::command) fn diff(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let (first, second) = match (&parsed.arguments[..], parsed.switch("live")) {
+        ([first], true) => (first, None),
+        ([first, second], false) => (first, Some(second)),
+        (_, true) => {
+            return usage_error(console, &DIFF, "Exactly one FILE is required with -live");
+        }
+        (_, false) => {
+            let message = "Two FILE arguments are required, or one with -live";
+            return usage_error(console, &DIFF, message);
+        }
+    };
+    if first == "-" && second.is_some_and(|second| second == "-") {
+        return usage_error(console, &DIFF, "Only one FILE can be standard input");
+    }
     let outcome = (|| {
         let as_json = wants_json(parsed)?;
-        let (first, second) = match (&parsed.arguments[..], parsed.switch("live")) {
-            ([first], true) => (first, None),
-            ([first, second], false) => (first, Some(second)),
-            (_, true) => return Err("With -live exactly one FILE is needed".to_owned()),
-            (_, false) => {
-                return Err("Two FILE arguments are needed, or one with -live".to_owned());
-            }
-        };
-        if first == "-" && second.is_some_and(|second| second == "-") {
-            return Err("Only one of the two can be standard input".to_owned());
-        }
         let identities = source::identities(parsed)?;
-        let one = Held::take(&source::location(first, console)?, console)?;
+        let one = SnapshotCopy::fetch(&source::location(first, console)?, console)?;
         let other = match second {
-            Some(second) => Held::take(&source::location(second, console)?, console)?,
-            None => now(&http::query_options(parsed), parsed, console)?,
+            Some(second) => SnapshotCopy::fetch(&source::location(second, console)?, console)?,
+            None => live_snapshot(&http::query_options(parsed), parsed, console)?,
         };
-        let difference = compared(&one, &other, identities.as_ref())?;
+        let difference = compare(&one, &other, identities.as_ref())?;
         Ok((difference, as_json))
     })();
-    show(outcome, parsed, console)
+    print_difference(outcome, parsed, console)
 }
 
-/// What a restore of this file, or of a part of it, would change.
+/// Prints what a restore of this snapshot, or of a part of it, would change.
 pub(super) fn dry_run(
     file: &str,
     part: Option<&RestorePart>,
@@ -138,20 +151,20 @@ pub(super) fn dry_run(
     let outcome = wants_json(parsed).and_then(|as_json| {
         let identities = source::identities(parsed)?;
         let identities = identities.as_ref();
-        let wanted = Held::take(&source::location(file, console)?, console)?;
-        let would_fail = |why: Unreadable| format!("A restore would fail: {why}");
-        // What can't be restored has nothing to show.
-        (wanted.open(identities)).and_then(backup::prove).map_err(would_fail)?;
-        // What the leader has is what would be replaced.
+        let wanted = SnapshotCopy::fetch(&source::location(file, console)?, console)?;
+        let would_fail = |why: SnapshotError| format!("This snapshot can't be restored: {why}");
+        // A snapshot that can't be restored would change nothing.
+        (wanted.open(identities)).and_then(backup::verify_restore).map_err(would_fail)?;
+        // Compare with the leader's state, which the restore would replace.
         let leader = QueryOptions {
             datacenter: parsed.text("datacenter").to_owned(),
             ..QueryOptions::default()
         };
-        let present = now(&leader, parsed, console)?;
+        let present = live_snapshot(&leader, parsed, console)?;
         let difference = match part {
-            None => compared(&present, &wanted, identities)?,
+            None => compare(&present, &wanted, identities)?,
             Some(part) => {
-                let open = |held: &Held| held.open(identities);
+                let open = |held: &SnapshotCopy| held.open(identities);
                 let (present, wanted) = (open(&present), open(&wanted));
                 (present.and_then(|present| backup::diff_part(present, wanted?, part)))
                     .map_err(would_fail)?
@@ -159,20 +172,20 @@ pub(super) fn dry_run(
         };
         Ok((difference, as_json))
     });
-    show(outcome, parsed, console)
+    print_difference(outcome, parsed, console)
 }
 
-fn show(
+fn print_difference(
     outcome: Result<(Difference, bool), String>,
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> u8 {
     let (difference, as_json) = match outcome {
         Ok(found) => found,
-        Err(why) => return http::failed(console, why),
+        Err(why) => return http::fail(console, why),
     };
     let names = usize::try_from(parsed.uint("names")).unwrap_or(usize::MAX);
-    console.say(if as_json {
+    console.println(if as_json {
         difference_json(&difference)
     } else {
         difference_text(&difference, names)
@@ -180,15 +193,19 @@ fn show(
     if difference.is_empty() { OK } else { DIFFERENT }
 }
 
-/// What the cluster has now, as a file without a name.
-fn now(options: &QueryOptions, parsed: &Parsed, console: &mut Console<'_>) -> Result<Held, String> {
-    let client = http::client(parsed, console).map_err(|why| http::cannot_connect(&why))?;
+/// Saves the current state of the cluster to an unnamed temporary file.
+fn live_snapshot(
+    options: &QueryOptions,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<SnapshotCopy, String> {
+    let client = http::client(parsed, console).map_err(|why| http::connect_error(&why))?;
     let progress = Progress::new("Saving", None, console);
-    let saved = http::wait_for(saved(&client, options, progress))?;
-    Ok(Held::of(saved))
+    let saved = http::block_on(download(&client, options, progress))?;
+    Ok(SnapshotCopy::from_file(saved))
 }
 
-async fn saved(
+async fn download(
     client: &Client,
     options: &QueryOptions,
     progress: Progress,
@@ -199,27 +216,25 @@ async fn saved(
         .map_err(|why| format!("Error saving snapshot: {why}"))?;
     let writing = |why| format!("Error saving snapshot: {}", reason(&why));
     let mut scratch = tempfile::tempfile().map_err(writing)?;
-    let mut pieces = save::checked(download, progress);
+    let mut pieces = save::verified_content(download, progress);
     while let Some(piece) = pieces.try_next().await.map_err(|why| why.to_string())? {
         scratch.write_all(&piece).map_err(writing)?;
     }
     Ok(scratch)
 }
 
-fn compared(
-    first: &Held,
-    second: &Held,
+fn compare(
+    first: &SnapshotCopy,
+    second: &SnapshotCopy,
     identities: Option<&Identities>,
 ) -> Result<Difference, String> {
     backup::diff(|| first.open(identities), || second.open(identities))
         .map_err(|why| format!("Error comparing snapshots: {why}"))
 }
 
-fn proof_text(proof: &Proof) -> String {
-    let mut text = format!(
-        "Verified snapshot to index {}: it was loaded, and all of it is there.\n\n",
-        proof.meta.index
-    );
+fn proof_text(proof: &SnapshotDigest) -> String {
+    let mut text =
+        format!("Verified snapshot to index {}: it can be restored.\n\n", proof.meta.index);
     for (what, count) in &proof.digest.counts {
         let _ = writeln!(text, "{what:13}{count}");
     }
@@ -227,7 +242,7 @@ fn proof_text(proof: &Proof) -> String {
     text
 }
 
-fn proof_json(proof: &Proof) -> String {
+fn proof_json(proof: &SnapshotDigest) -> String {
     let value = json!({
         "ID": proof.meta.id,
         "Index": proof.meta.index,
@@ -249,7 +264,7 @@ fn difference_text(difference: &Difference, names: usize) -> String {
         return "No difference".to_owned();
     }
     let mut text = String::new();
-    for subject in Subject::ALL {
+    for subject in ItemKind::ALL {
         let count = |change| difference.count(subject, change);
         let same = difference.same.get(&subject).copied().unwrap_or(0);
         if CHANGES.iter().all(|(change, ..)| count(*change) == 0) {
@@ -274,7 +289,7 @@ fn difference_text(difference: &Difference, names: usize) -> String {
                     let _ = writeln!(text, "  {sign} {count} under {}", printable(prefix));
                 }
             }
-            if let Some(more) = difference.unnamed.get(&(subject, change)) {
+            if let Some(more) = difference.unlisted.get(&(subject, change)) {
                 let _ = writeln!(text, "  {sign} {more} more");
             }
         }
@@ -283,14 +298,14 @@ fn difference_text(difference: &Difference, names: usize) -> String {
     text
 }
 
-/// A name up to its first slash, the slash included.
+/// Returns a name up to and including its first slash.
 fn first_part(name: &str) -> &str {
     name.find('/').map_or(name, |at| &name[..=at])
 }
 
 fn difference_json(difference: &Difference) -> String {
     let mut value = json!({ "Same": difference.is_empty() });
-    for subject in Subject::ALL {
+    for subject in ItemKind::ALL {
         let mut of_it = json!({ "SameCount": difference.same.get(&subject).copied().unwrap_or(0) });
         for (change, _, word) in CHANGES {
             let named: Vec<&String> = difference
@@ -310,7 +325,7 @@ fn difference_json(difference: &Difference) -> String {
     pretty_json(&value, b"   ")
 }
 
-/// A word as the name of a field.
+/// Capitalizes a word, for the names of JSON fields.
 fn title(word: &str) -> String {
     let mut letters = word.chars();
     let first = letters.next().map(|letter| letter.to_ascii_uppercase());
@@ -323,18 +338,18 @@ mod tests {
 
     fn difference() -> Difference {
         let mut difference = Difference::default();
-        difference.same.insert(Subject::Key, 7);
-        let keys = difference.changes.entry(Subject::Key).or_default();
+        difference.same.insert(ItemKind::Key, 7);
+        let keys = difference.changes.entry(ItemKind::Key).or_default();
         for name in ["app/a", "app/b", "db/x\n"] {
             keys.insert(name.to_owned(), Change::Added);
         }
         keys.insert("old".to_owned(), Change::Removed);
-        difference.unnamed.insert((Subject::Node, Change::Changed), 3);
+        difference.unlisted.insert((ItemKind::Node, Change::Changed), 3);
         difference
     }
 
     #[test]
-    fn for_people() {
+    fn formats_differences_as_text() {
         assert_eq!(
             difference_text(&difference(), 3),
             "nodes: 0 added, 3 changed, 0 removed, 0 the same\n  ~ 3 more\n\
@@ -349,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn for_programs() {
+    fn formats_differences_as_json() {
         let value: serde_json::Value =
             serde_json::from_str(&difference_json(&difference())).unwrap();
         assert_eq!(value["Same"], false);

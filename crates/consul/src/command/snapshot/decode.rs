@@ -1,36 +1,39 @@
-//! `consul snapshot decode`: a snapshot as lines of JSON.
+//! `consul snapshot decode`: prints the records of a snapshot as JSON lines.
 
 use std::io::{BufWriter, Write};
 
 use backup::{DecodeError, Options};
 use serde_json::json;
 
-use super::source::{self, Held};
-use super::{about_places, only_argument};
-use crate::command::{OK, http};
+use super::source::{self, SnapshotCopy};
+use super::{describe_with_file, file_argument};
+use crate::command::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
 pub(in crate::command) const DECODE: Syntax = Syntax {
     name: "snapshot decode",
     arguments: "FILE",
-    summary: "Prints all that is in a snapshot as lines of JSON",
-    about: about_places!(
-        "Proves that a snapshot file is sound and prints each of its records as a line of JSON, in the order of the \
-         file, after a line with what the file says of itself. Values of keys are in base64. What is printed holds \
-         every secret of the cluster. No server is needed."
+    summary: "Print the records of a snapshot as JSON",
+    about: describe_with_file!(
+        "Verify a snapshot and print its metadata and then each record as a line of JSON, in the order of the file. \
+         Values of keys are base64-encoded. The output contains every secret of the cluster. No agent is needed."
     ),
     example: "consul snapshot decode backup.snap | jq -r 'select(.Type == \"KVS\").Data.Key'",
     flags: &[source::IDENTITY],
 };
 
 pub(in crate::command) fn decode(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let outcome = only_argument(parsed).and_then(|file| {
+    let file = match file_argument(parsed) {
+        Ok(file) => file,
+        Err(why) => return usage_error(console, &DECODE, why),
+    };
+    let outcome = (|| {
         let identities = source::identities(parsed)?;
-        let held = Held::take(&source::location(file, console)?, console)?;
+        let held = SnapshotCopy::fetch(&source::location(file, console)?, console)?;
         let refused = |why: &dyn std::fmt::Display| format!("Error decoding snapshot: {why}");
         let open = || held.open(identities.as_ref()).map_err(|why| refused(&why));
-        // What isn't sound is refused before anything of it is printed.
+        // Verify the whole snapshot before printing anything.
         let report = backup::inspect(open()?, &Options::default()).map_err(|why| refused(&why))?;
         let meta = &report.meta;
         let data = json!({
@@ -40,20 +43,20 @@ pub(in crate::command) fn decode(parsed: &Parsed, console: &mut Console<'_>) -> 
             "Version": meta.version,
             "Size": meta.size,
         });
-        console.say(json!({"Data": data, "Type": "SnapshotHeader"}));
-        let mut output = BufWriter::with_capacity(64 << 10, &mut *console.output);
+        console.println(json!({"Data": data, "Type": "SnapshotHeader"}));
+        let mut output = BufWriter::with_capacity(64 << 10, &mut *console.stdout);
         match backup::decode(open()?, &mut output) {
             Ok(()) => Ok(()),
-            // A reader that has gone away has seen enough.
+            // A closed pipe is no error.
             Err(DecodeError::Write(why)) if why.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
             Err(why) => {
                 let _ = output.flush();
                 Err(refused(&why))
             }
         }
-    });
+    })();
     match outcome {
         Ok(()) => OK,
-        Err(why) => http::failed(console, why),
+        Err(why) => http::fail(console, why),
     }
 }

@@ -1,23 +1,23 @@
-//! `consul snapshot inspect`: what is in a snapshot, and whether it is sound.
+//! `consul snapshot inspect`: verifies a snapshot and counts its records.
 
 use std::fmt::Display;
 
-use backup::{KeyDetails, Options, Report, Tally};
+use backup::{KeyDetails, Options, Report, Usage};
 use serde_json::json;
 
 use super::source::{self, Source};
-use super::{FORMAT, about_places, human, only_argument, printable, wants_json};
+use super::{FORMAT, describe_with_file, file_argument, human_size, printable, wants_json};
 use crate::command::kv::pretty_json;
-use crate::command::{OK, http};
+use crate::command::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
 pub(in crate::command) const INSPECT: Syntax = Syntax {
     name: "snapshot inspect",
     arguments: "FILE",
-    summary: "Shows what is in a snapshot file",
-    about: about_places!(
-        "Proves that a snapshot file is sound and shows what is in it. No server is needed."
+    summary: "Display information about a Consul snapshot file",
+    about: describe_with_file!(
+        "Verify a snapshot and print its metadata and the number and size of its records. No agent is needed."
     ),
     example: "consul snapshot inspect backup.snap\n\
               consul snapshot inspect -kvdetails -kvdepth=1 backup.snap\n\
@@ -25,18 +25,18 @@ pub(in crate::command) const INSPECT: Syntax = Syntax {
     flags: &[
         FORMAT,
         &[
-            Flag::switch("kvdetails", false, "Also counts keys by the beginning of their names."),
+            Flag::switch("kvdetails", false, "Count keys by prefix as well."),
             Flag::new(
                 "kvdepth",
                 Value::Uint(2),
                 "number",
-                "With -kvdetails: how many parts of a name count.",
+                "Number of path segments of the prefixes, with -kvdetails.",
             ),
             Flag::new(
                 "kvfilter",
                 Value::Text(""),
                 "prefix",
-                "With -kvdetails: only keys that begin with this.",
+                "Count only keys with this prefix. Implies -kvdetails.",
             ),
         ],
         source::IDENTITY,
@@ -44,31 +44,35 @@ pub(in crate::command) const INSPECT: Syntax = Syntax {
 };
 
 pub(in crate::command) fn inspect(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    // Who names a prefix wants to see the keys.
+    // A prefix implies key details.
     let wants_keys = parsed.switch("kvdetails") || !parsed.text("kvfilter").is_empty();
     let keys = wants_keys.then(|| KeyDetails {
         depth: usize::try_from(parsed.uint("kvdepth")).unwrap_or(usize::MAX),
         filter: parsed.text("kvfilter").as_bytes().to_vec(),
     });
     let options = Options { keys };
-    let outcome = only_argument(parsed).and_then(|file| {
+    let file = match file_argument(parsed) {
+        Ok(file) => file,
+        Err(why) => return usage_error(console, &INSPECT, why),
+    };
+    let outcome = (|| {
         let render = if wants_json(parsed)? { as_json } else { as_text };
         let identities = source::identities(parsed)?;
         let location = source::location(file, console)?;
         let Source { reader, .. } = Source::open(&location, identities.as_ref(), console)?;
         let refused = |why: &dyn Display| format!("Error verifying snapshot: {why}");
         let report = backup::inspect(reader, &options).map_err(|why| refused(&why))?;
-        // What can be read is shown even of a state that a restore would refuse.
-        console.say(render(&report, &options));
+        // Print the counts even if the state can't be restored.
+        console.println(render(&report, &options));
         report.fault.map_or(Ok(()), |why| Err(refused(&why)))
-    });
+    })();
     match outcome {
         Ok(()) => OK,
-        Err(why) => http::failed(console, why),
+        Err(why) => http::fail(console, why),
     }
 }
 
-/// The five lines that tools read, then the counts.
+/// Formats the five lines of the original, which tools parse, then the counts.
 fn as_text(report: &Report, options: &Options) -> String {
     let meta = &report.meta;
     let mut text = format!(
@@ -86,20 +90,23 @@ fn as_text(report: &Report, options: &Options) -> String {
         text.push_str(&table("Key Name", &report.keys));
     }
     if !report.skipped.is_empty() {
-        text.push_str("\nSkipped: types of other releases. A restore refuses them unless -skip-unknown is given.\n");
+        text.push_str(
+            "\nSkipped: record types of other releases. A restore requires -skip-unknown.\n",
+        );
         text.push_str(&table("Type", &report.skipped));
     }
     if let Err(why) = meta.check_restorable(report.state_size) {
-        text.push_str(&format!("\nA restore would fail: {why}\n"));
+        text.push_str(&format!("\nThis snapshot can't be restored: {why}\n"));
     }
     text.truncate(text.trim_end().len());
     text
 }
 
-fn table(title: &str, tallies: &[Tally]) -> String {
+fn table(title: &str, tallies: &[Usage]) -> String {
     let rule = || ["----".to_owned(), "----".to_owned(), "----".to_owned()];
-    let row = |tally: &Tally| [printable(&tally.name), tally.count.to_string(), human(tally.size)];
-    let total = Tally {
+    let row =
+        |tally: &Usage| [printable(&tally.name), tally.count.to_string(), human_size(tally.size)];
+    let total = Usage {
         name: "Total".to_owned(),
         count: tallies.iter().map(|tally| tally.count).sum(),
         size: total_size(tallies),
@@ -116,7 +123,7 @@ fn table(title: &str, tallies: &[Tally]) -> String {
 }
 
 fn as_json(report: &Report, options: &Options) -> String {
-    let list = |tallies: &[Tally]| -> serde_json::Value {
+    let list = |tallies: &[Usage]| -> serde_json::Value {
         tallies
             .iter()
             .map(|tally| json!({"Name": tally.name, "Sum": tally.size, "Count": tally.count}))
@@ -142,6 +149,6 @@ fn as_json(report: &Report, options: &Options) -> String {
     pretty_json(&value, b"   ")
 }
 
-fn total_size(tallies: &[Tally]) -> u64 {
+fn total_size(tallies: &[Usage]) -> u64 {
     tallies.iter().map(|tally| tally.size).sum()
 }

@@ -1,72 +1,71 @@
-//! `consul snapshot list` and `show`: what a store of snapshots has, what is known of it, and how long it is kept.
+//! `consul snapshot list` and `show`: the snapshots in a store, their verification and their expiry.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use backup::stores::{self, Destination, Patience, Store, StoreError, Stored};
-use backup::{Kept, Note, Retention, location};
+use backup::stores::{self, Store, StoreError, StoreSettings, StoredSnapshot, Timeouts};
+use backup::{Expiry, Note, Retention, location};
 use futures::{StreamExt, stream};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value as Json, json};
 
-use super::{FORMAT, human, printable, wants_json};
+use super::{FORMAT, human_size, printable, wants_json};
 use crate::command::kv::pretty_json;
 use crate::command::table::Table;
-use crate::command::{OK, http};
+use crate::command::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
-/// The snapshot agent's rules, by its names for them, in place of those that it noted.
+/// Flags that replace the snapshot agent's retention rules; they have the same names as its own flags.
 const RULES: &[Flag] = &[
     Flag::new(
         "retain",
         Value::Uint(0),
         "number",
-        "To tell until when each snapshot is kept by other rules than those that the agent noted: its -retain, which is \
-         how many of the newest are kept.",
+        "Compute expiry times for this number of latest snapshots to keep, instead of the snapshot agent's own rules.",
     ),
     Flag::new(
         "retain-hourly",
         Value::Uint(0),
         "number",
-        "The same with its -retain-hourly: for how many hours the newest of each is kept.",
+        "Compute expiry times for this number of hourly snapshots to keep.",
     ),
     Flag::new(
         "retain-daily",
         Value::Uint(0),
         "number",
-        "The same with its -retain-daily: for how many days the newest of each is kept.",
+        "Compute expiry times for this number of daily snapshots to keep.",
     ),
     Flag::new(
         "retain-weekly",
         Value::Uint(0),
         "number",
-        "The same with its -retain-weekly: for how many weeks the newest of each is kept.",
+        "Compute expiry times for this number of weekly snapshots to keep.",
     ),
     Flag::new(
         "retain-monthly",
         Value::Uint(0),
         "number",
-        "The same with its -retain-monthly: for how many months the newest of each is kept.",
+        "Compute expiry times for this number of monthly snapshots to keep.",
     ),
     Flag::new(
         "interval",
         Value::Duration(""),
         "duration",
-        "How often the agent goes on saving. When not given it is what the agent noted, else the time between the last \
-         two snapshots.",
+        "Expected time between future snapshots. Defaults to the snapshot agent's interval, or to the time between the \
+         last two snapshots.",
     ),
 ];
 
-/// The help's last paragraph.
-macro_rules! about_stores {
+/// Appends the possible values of STORE to the description of a command.
+macro_rules! describe_with_store {
     ($about:literal) => {
         concat!(
             $about,
-            "\n\nA store is a folder, or the beginning of names in a cloud: s3://bucket/prefix, gs://bucket/prefix, \
-             az://container/prefix, az://account.blob.core.windows.net/container/prefix. Credentials come from the \
-             environment, as for consul snapshot save."
+            "\n\nSTORE is a directory or the URL of a prefix in cloud storage: s3://bucket/prefix, gs://bucket/prefix, \
+             az://container/prefix or az://account.blob.core.windows.net/container/prefix. Credentials come from the \
+             environment, as for 'consul snapshot save'."
         )
     };
 }
@@ -74,12 +73,11 @@ macro_rules! about_stores {
 pub(in crate::command) const LIST: Syntax = Syntax {
     name: "snapshot list",
     arguments: "STORE",
-    summary: "Lists the snapshots in a folder or a bucket",
-    about: about_stores!(
-        "Lists the snapshots that the snapshot agent keeps in a store, the newest first: how old and how large they \
-         are, when the agent proved that they can be restored, and until when each is kept if the agent goes on as it \
-         does. What it proved and by which rules it keeps snapshots is in the note that it writes beside each. Files \
-         that aren't called as the agent calls them are not listed."
+    summary: "List the snapshots in a store",
+    about: describe_with_store!(
+        "List the snapshots that the snapshot agent keeps in a store, newest first, with age, size, time of verification \
+         and expected expiry. Verification and retention rules are read from the notes that the agent writes next to \
+         each snapshot. Files with other names than the agent's are ignored."
     ),
     example: "consul snapshot list /var/backups/consul\n\
               consul snapshot list -retain=30 -retain-monthly=12 -interval=1h s3://backups/consul-snapshot\n\
@@ -90,10 +88,10 @@ pub(in crate::command) const LIST: Syntax = Syntax {
 pub(in crate::command) const SHOW: Syntax = Syntax {
     name: "snapshot show",
     arguments: "STORE/NAME",
-    summary: "Shows what is known of one snapshot in a store",
-    about: about_stores!(
-        "Shows what is known of one of the snapshots that the snapshot agent keeps in a store, without reading the \
-         snapshot itself: age, size, what the agent's proof came to, what it holds, and until when it is kept."
+    summary: "Show details of a snapshot in a store",
+    about: describe_with_store!(
+        "Show details of a snapshot that the snapshot agent keeps in a store: age, size, result of the verification, \
+         number of entries and expected expiry. The snapshot itself isn't read."
     ),
     example: "consul snapshot show /var/backups/consul/consul-1479503772206993731.snap\n\
               consul snapshot show -format=json s3://backups/consul-snapshot/consul-1479503772206993731.snap",
@@ -101,49 +99,59 @@ pub(in crate::command) const SHOW: Syntax = Syntax {
 };
 
 pub(in crate::command) fn list(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let outcome = argument(parsed, "STORE").and_then(|store| {
-        let as_json = wants_json(parsed)?;
-        if store == "-" {
-            return Err("A store is a folder or a place in a cloud; - is neither".to_owned());
+    let store = match required_argument(parsed, "STORE") {
+        Ok("-") => {
+            let message = "STORE must be a directory or a URL, not standard input";
+            return usage_error(console, &LIST, message);
         }
-        let destination =
-            location::place(store, &console.lookup()).map_err(|why| format!("Error: {why}"))?;
-        let known = http::wait_for(look(&destination, console, |_| true))?;
+        Ok(store) => store,
+        Err(why) => return usage_error(console, &LIST, why),
+    };
+    let outcome = (|| {
+        let as_json = wants_json(parsed)?;
+        let destination = location::parse_store(store, &console.env_lookup())
+            .map_err(|why| format!("Error: {why}"))?;
+        let known = http::block_on(read_store(&destination, console, |_| true))?;
         let now = Timestamp::now();
-        let rows = rows(known, &Said::read(parsed), now);
+        let rows = rows(known, &RetentionOverrides::read(parsed), now);
         Ok(if as_json { list_json(&rows, now) } else { list_text(&rows, now) })
-    });
-    say(outcome, console)
+    })();
+    print_outcome(outcome, console)
 }
 
 pub(in crate::command) fn show(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let outcome = argument(parsed, "STORE/NAME").and_then(|text| {
+    let text = match required_argument(parsed, "STORE/NAME") {
+        Ok(text) => text,
+        Err(why) => return usage_error(console, &SHOW, why),
+    };
+    let outcome = (|| {
         let as_json = wants_json(parsed)?;
-        let (destination, name) = location::place_and_name(text, &console.lookup())
+        let (destination, name) = location::parse_stored_snapshot(text, &console.env_lookup())
             .map_err(|why| format!("Error: {why}"))?;
-        let known = http::wait_for(look(&destination, console, |stored| stored.name == name))?;
+        let known =
+            http::block_on(read_store(&destination, console, |stored| stored.name == name))?;
         let now = Timestamp::now();
-        let rows = rows(known, &Said::read(parsed), now);
+        let rows = rows(known, &RetentionOverrides::read(parsed), now);
         let row = rows.into_iter().find(|row| row.stored.name == name);
-        let row = row.ok_or_else(|| format!("Error: {name} is not there"))?;
+        let row = row.ok_or_else(|| format!("Error: snapshot {name} not found"))?;
         Ok(if as_json {
             pretty_json(&row_json(&row, now, true), b"   ")
         } else {
             show_text(&row, now)
         })
-    });
-    say(outcome, console)
+    })();
+    print_outcome(outcome, console)
 }
 
-fn say(outcome: Result<String, String>, console: &mut Console<'_>) -> u8 {
+fn print_outcome(outcome: Result<String, String>, console: &mut Console<'_>) -> u8 {
     match outcome {
-        Ok(text) => console.say(text),
-        Err(why) => return http::failed(console, why),
+        Ok(text) => console.println(text),
+        Err(why) => return http::fail(console, why),
     }
     OK
 }
 
-fn argument<'a>(parsed: &'a Parsed, what: &str) -> Result<&'a str, String> {
+fn required_argument<'a>(parsed: &'a Parsed, what: &str) -> Result<&'a str, String> {
     match &parsed.arguments[..] {
         [text] if !text.is_empty() => Ok(text),
         [] | [_] => Err(format!("Missing {what} argument")),
@@ -151,31 +159,31 @@ fn argument<'a>(parsed: &'a Parsed, what: &str) -> Result<&'a str, String> {
     }
 }
 
-/// What is told of snapshots of which nothing is told.
+/// The agent's note on a snapshot, which has the result of the verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Proven {
-    /// No note lies beside it.
-    Untold,
-    /// What the agent noted.
-    Noted(Box<Note>),
-    /// A note lies there that can't be read.
+enum NoteState {
+    /// There is no note.
+    Missing,
+    /// The decoded note.
+    Present(Box<Note>),
+    /// The note can't be read or decoded; contains the error.
     Unreadable(String),
 }
 
-/// How many notes are read at once.
+/// Number of notes to read concurrently.
 const READS: usize = 8;
 
-/// All snapshots of a store, the oldest first, and what is noted of the newest and of those that are `wanted`.
-async fn look(
-    destination: &Destination,
+/// Lists the snapshots of a store, oldest first, and reads the notes of the newest one and of those that are `wanted`.
+async fn read_store(
+    destination: &StoreSettings,
     console: &Console<'_>,
-    wanted: impl Fn(&Stored) -> bool,
-) -> Result<Vec<(Stored, Proven)>, String> {
+    wanted: impl Fn(&StoredSnapshot) -> bool,
+) -> Result<Vec<(StoredSnapshot, NoteState)>, String> {
     let failed = |why: StoreError| format!("Error: {why}");
-    let store = stores::open_with(destination, &console.lookup(), Patience::default());
+    let store = stores::open_with(destination, &console.env_lookup(), Timeouts::default());
     let store = store.map_err(failed)?;
-    if let Destination::Local(folder) = destination {
-        // Where nothing was written yet there is no folder; whoever asks for one has mistyped it.
+    if let StoreSettings::Local(folder) = destination {
+        // The store treats a missing directory as empty, but here it is probably a typo.
         std::fs::read_dir(folder).map_err(|why| {
             let why = daemon::config::reason(&why);
             format!("Error: cannot list the snapshots in {}: {why}", folder.display())
@@ -188,33 +196,33 @@ async fn look(
         let reads = stored.has_note && (is_newest || wanted(&stored));
         let store = &store;
         async move {
-            let proven = if reads { read_note(&**store, &stored).await } else { Proven::Untold };
-            (stored, proven)
+            let note = if reads { read_note(&**store, &stored).await } else { NoteState::Missing };
+            (stored, note)
         }
     });
     Ok(stream::iter(reading).buffered(READS).collect().await)
 }
 
-async fn read_note(store: &dyn Store, stored: &Stored) -> Proven {
+async fn read_note(store: &dyn Store, stored: &StoredSnapshot) -> NoteState {
     match store.read_note(stored.name).await {
         Ok(Some(text)) => match Note::decode(&text) {
-            Ok(note) => Proven::Noted(Box::new(note)),
-            Err(why) => Proven::Unreadable(why.to_string()),
+            Ok(note) => NoteState::Present(Box::new(note)),
+            Err(why) => NoteState::Unreadable(why.to_string()),
         },
-        // Rotation took it meanwhile.
-        Ok(None) => Proven::Untold,
-        Err(why) => Proven::Unreadable(why.to_string()),
+        // Deleted by the agent in the meantime.
+        Ok(None) => NoteState::Missing,
+        Err(why) => NoteState::Unreadable(why.to_string()),
     }
 }
 
-/// By which rules somebody says that the agent keeps snapshots.
+/// Retention rules from the command line.
 #[derive(Debug, Default)]
-struct Said {
+struct RetentionOverrides {
     retention: Option<Retention>,
     interval: Option<Duration>,
 }
 
-impl Said {
+impl RetentionOverrides {
     fn read(parsed: &Parsed) -> Self {
         const NAMES: [&str; 5] =
             ["retain", "retain-hourly", "retain-daily", "retain-weekly", "retain-monthly"];
@@ -229,48 +237,52 @@ impl Said {
     }
 }
 
-/// A snapshot with all that is known of it.
+/// A snapshot with its note and its expiry.
 #[derive(Debug)]
 struct Row {
-    stored: Stored,
-    proven: Proven,
-    /// Only where the rules are known.
-    kept: Option<Kept>,
+    stored: StoredSnapshot,
+    note: NoteState,
+    /// `None` if the retention rules are unknown.
+    kept: Option<Expiry>,
 }
 
-/// The newest first.
-fn rows(known: Vec<(Stored, Proven)>, said: &Said, now: Timestamp) -> Vec<Row> {
+/// Computes the expiry of each snapshot; returns the newest first.
+fn rows(
+    known: Vec<(StoredSnapshot, NoteState)>,
+    overrides: &RetentionOverrides,
+    now: Timestamp,
+) -> Vec<Row> {
     let names: Vec<backup::Name> = known.iter().map(|(stored, _)| stored.name).collect();
-    // The newest note knows best what holds now; the newest snapshot may still be without one.
-    let noted = known.iter().rev().find_map(|(_, proven)| match proven {
-        Proven::Noted(note) => note.rules,
-        Proven::Untold | Proven::Unreadable(_) => None,
+    // The newest note has the current rules. The newest snapshot may not have a note yet.
+    let noted = known.iter().rev().find_map(|(_, note)| match note {
+        NoteState::Present(note) => note.rules,
+        NoteState::Missing | NoteState::Unreadable(_) => None,
     });
-    let retention = said.retention.or(noted.map(|rules| rules.retention));
+    let retention = overrides.retention.or(noted.map(|rules| rules.retention));
     let kept = retention.map_or_else(BTreeMap::new, |retention| {
-        let interval = said.interval.or(noted.map(|rules| rules.interval));
-        // An agent that saves once is started by somebody else, as often as he likes.
+        let interval = overrides.interval.or(noted.map(|rules| rules.interval));
+        // An interval of 0 means one-shot mode, where cron or a timer decides how often the agent runs.
         let interval = interval.filter(|interval| !interval.is_zero());
-        let interval = interval.unwrap_or_else(|| gap(&names));
-        backup::forecast(&retention, &names, interval, now)
+        let interval = interval.unwrap_or_else(|| last_interval(&names));
+        backup::predict_expiry(&retention, &names, interval, now)
     });
-    let rows = known.into_iter().rev().map(|(stored, proven)| Row {
+    let rows = known.into_iter().rev().map(|(stored, note)| Row {
         kept: kept.get(&stored.name).copied(),
         stored,
-        proven,
+        note,
     });
     rows.collect()
 }
 
-/// The time between the last two, or the agent's default for an interval.
-fn gap(names: &[backup::Name]) -> Duration {
+/// Returns the time between the last two snapshots, or the snapshot agent's default interval.
+fn last_interval(names: &[backup::Name]) -> Duration {
     match names {
         [.., before, last] if last.id > before.id => Duration::from_nanos(last.id - before.id),
         _ => Duration::from_secs(3600),
     }
 }
 
-fn begun(stored: &Stored) -> Timestamp {
+fn start_time(stored: &StoredSnapshot) -> Timestamp {
     Timestamp::from_nanosecond(stored.name.id.into()).unwrap_or(Timestamp::MAX)
 }
 
@@ -285,8 +297,8 @@ fn list_text(rows: &[Row], now: Timestamp) -> String {
     }
     for row in rows {
         let name = row.stored.name.to_string();
-        let age = age(begun(&row.stored), now);
-        let (size, verified) = (human(row.stored.size), verified(&row.proven));
+        let age = age(start_time(&row.stored), now);
+        let (size, verified) = (human_size(row.stored.size), verified(&row.note));
         match row.kept {
             Some(kept) => table.row([&name, &age, &size, &verified, &kept_until(kept)]),
             None => table.row([&name, &age, &size, &verified]),
@@ -296,25 +308,25 @@ fn list_text(rows: &[Row], now: Timestamp) -> String {
 }
 
 fn show_text(row: &Row, now: Timestamp) -> String {
-    let Row { stored, proven, kept } = row;
+    let Row { stored, note, kept } = row;
     let mut text = String::new();
     let mut line = |label: &str, value: &str| {
         let _ = writeln!(text, "{label:13}{value}");
     };
-    let begun = begun(stored);
+    let started = start_time(stored);
     line("Name", &stored.name.to_string());
-    line("Begun", &format!("{} ({} ago)", minute(begun), age(begun, now)));
-    line("Size", &human(stored.size));
+    line("Started", &format!("{} ({} ago)", minute(started), age(started, now)));
+    line("Size", &human_size(stored.size));
     let encrypted = if stored.name.encrypted { "yes" } else { "no" };
     line("Encrypted", encrypted);
-    line("Verified", &verified(proven));
+    line("Verified", &verified(note));
     if let Some(kept) = kept {
         line("Kept until", &kept_until(*kept));
     }
-    if let Proven::Noted(note) = proven {
+    if let NoteState::Present(note) = note {
         line("Index", &note.summary.index.to_string());
         line("Term", &note.summary.term.to_string());
-        line("State size", &human(note.summary.state_size));
+        line("State size", &human_size(note.summary.state_size));
         line("Digest", &printable(&note.summary.digest));
         for (what, count) in &note.summary.counts {
             line(&printable(what), &count.to_string());
@@ -324,36 +336,36 @@ fn show_text(row: &Row, now: Timestamp) -> String {
     text
 }
 
-/// When it was proved, or why it isn't.
-fn verified(proven: &Proven) -> String {
-    match proven {
-        Proven::Untold => "no".to_owned(),
-        Proven::Noted(note) => match &note.failure {
+/// Returns the time of the verification, or why there is none.
+fn verified(note: &NoteState) -> String {
+    match note {
+        NoteState::Missing => "no".to_owned(),
+        NoteState::Present(note) => match &note.failure {
             None => minute(note.checked_at),
             Some(why) => format!("FAILED {}: {}", minute(note.checked_at), printable(why)),
         },
-        Proven::Unreadable(why) => format!("unknown: {}", printable(why)),
+        NoteState::Unreadable(why) => format!("unknown: {}", printable(why)),
     }
 }
 
-fn kept_until(kept: Kept) -> String {
+fn kept_until(kept: Expiry) -> String {
     match kept {
-        Kept::Always => "for ever".to_owned(),
-        Kept::Until(at) => minute(at),
-        Kept::Beyond(at) => format!("after {}", minute(at)),
+        Expiry::Never => "forever".to_owned(),
+        Expiry::At(at) => minute(at),
+        Expiry::After(at) => format!("after {}", minute(at)),
     }
 }
 
-/// In UTC, since the days of the rules are those as well.
+/// Formats a time in UTC, like the days of the retention rules.
 fn minute(at: Timestamp) -> String {
     at.strftime("%Y-%m-%d %H:%MZ").to_string()
 }
 
-/// How old something is, in the two largest units that say something.
+/// Formats an age in its two largest units.
 fn age(then: Timestamp, now: Timestamp) -> String {
     let span: SignedDuration = now.duration_since(then);
     if span.is_negative() {
-        // A clock is off, here or there.
+        // The clocks of the two machines differ.
         return "in the future".to_owned();
     }
     let seconds = span.as_secs();
@@ -373,23 +385,23 @@ fn list_json(rows: &[Row], now: Timestamp) -> String {
 }
 
 fn row_json(row: &Row, now: Timestamp, in_full: bool) -> Json {
-    let Row { stored, proven, kept } = row;
-    let begun = begun(stored);
-    let written = Timestamp::try_from(stored.written).map(|at| at.to_string());
+    let Row { stored, note, kept } = row;
+    let started = start_time(stored);
+    let written = Timestamp::try_from(stored.modified_at).map(|at| at.to_string());
     let mut value = json!({
         "Name": stored.name.to_string(),
-        // Too large for the numbers of many programs.
+        // As a string, since it exceeds the precision of a JSON number in many programs.
         "ID": stored.name.id.to_string(),
-        "Begun": begun.to_string(),
-        "AgeSeconds": now.duration_since(begun).as_secs(),
+        "Begun": started.to_string(),
+        "AgeSeconds": now.duration_since(started).as_secs(),
         "Written": written.ok(),
         "Size": stored.size,
         "Encrypted": stored.name.encrypted,
         "Verified": false,
     });
-    match proven {
-        Proven::Untold => {}
-        Proven::Noted(note) => {
+    match note {
+        NoteState::Missing => {}
+        NoteState::Present(note) => {
             value["Verified"] = json!(note.failure.is_none());
             value["CheckedAt"] = json!(note.checked_at.to_string());
             if let Some(why) = &note.failure {
@@ -403,13 +415,13 @@ fn row_json(row: &Row, now: Timestamp, in_full: bool) -> Json {
                 value["Counts"] = json!(note.summary.counts);
             }
         }
-        Proven::Unreadable(why) => value["NoteUnreadable"] = json!(why),
+        NoteState::Unreadable(why) => value["NoteUnreadable"] = json!(why),
     }
     match kept {
         None => {}
-        Some(Kept::Always) => value["KeptUntil"] = Json::Null,
-        Some(Kept::Until(at)) => value["KeptUntil"] = json!(at.to_string()),
-        Some(Kept::Beyond(at)) => value["KeptLongerThan"] = json!(at.to_string()),
+        Some(Expiry::Never) => value["KeptUntil"] = Json::Null,
+        Some(Expiry::At(at)) => value["KeptUntil"] = json!(at.to_string()),
+        Some(Expiry::After(at)) => value["KeptLongerThan"] = json!(at.to_string()),
     }
     value
 }
@@ -419,7 +431,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ages_for_people() {
+    fn formats_ages() {
         let now = Timestamp::from_second(1_000_000_000).unwrap();
         for (seconds, text) in [
             (-1, "in the future"),
@@ -439,11 +451,11 @@ mod tests {
     }
 
     #[test]
-    fn the_interval_is_that_of_the_last_two() {
+    fn the_interval_is_the_time_between_the_last_two() {
         let name = |id| backup::Name { id, encrypted: false };
         let hour = Duration::from_secs(3600);
-        assert_eq!(gap(&[]), hour);
-        assert_eq!(gap(&[name(1)]), hour);
-        assert_eq!(gap(&[name(1), name(4), name(9)]), Duration::from_nanos(5));
+        assert_eq!(last_interval(&[]), hour);
+        assert_eq!(last_interval(&[name(1)]), hour);
+        assert_eq!(last_interval(&[name(1), name(4), name(9)]), Duration::from_nanos(5));
     }
 }

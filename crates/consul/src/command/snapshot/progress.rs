@@ -1,4 +1,4 @@
-//! How far a snapshot has come, for whoever watches.
+//! The progress bar for long transfers of snapshots.
 
 use std::time::{Duration, Instant};
 
@@ -6,36 +6,36 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::console::Console;
 
-/// A bar on standard error for work that takes more than a second, if somebody is there to see it.
+/// A progress bar on standard error, shown after a second if that is a terminal.
 pub(super) struct Progress {
-    begun: Instant,
-    what: &'static str,
+    started: Instant,
+    label: &'static str,
     total: Option<u64>,
     done: u64,
-    shown: bool,
+    enabled: bool,
     bar: Option<ProgressBar>,
 }
 
 impl Progress {
     pub(super) fn new(what: &'static str, total: Option<u64>, console: &Console<'_>) -> Self {
         Self {
-            begun: Instant::now(),
-            what,
+            started: Instant::now(),
+            label: what,
             total,
             done: 0,
-            shown: console.errors_is_terminal,
+            enabled: console.stderr_is_terminal,
             bar: None,
         }
     }
 
-    /// Learns how much there is in all.
-    pub(super) fn expect(&mut self, total: Option<u64>) {
+    /// Sets the total number of bytes, if it is known.
+    pub(super) fn set_total(&mut self, total: Option<u64>) {
         self.total = total;
     }
 
     pub(super) fn advance(&mut self, more: usize) {
         self.done += more as u64;
-        if self.shown && self.bar.is_none() && self.begun.elapsed() > Duration::from_secs(1) {
+        if self.enabled && self.bar.is_none() && self.started.elapsed() > Duration::from_secs(1) {
             self.bar = Some(self.start_bar());
         }
         if let Some(bar) = &self.bar {
@@ -52,14 +52,14 @@ impl Progress {
         if let Ok(style) = ProgressStyle::with_template(template) {
             bar.set_style(style.progress_chars("=> "));
         }
-        bar.set_message(self.what);
-        // What came before the bar would look like a burst.
+        bar.set_message(self.label);
+        // Otherwise the bytes before this moment would distort the rate.
         bar.set_position(self.done);
         bar.reset_eta();
         bar
     }
 
-    /// Takes the bar away; what is left of it would only be in the way of the result.
+    /// Removes the bar, to keep it out of the result.
     pub(super) fn finish(&self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();

@@ -1,4 +1,4 @@
-//! `consul snapshot redact`: a snapshot without its secrets, for whoever helps.
+//! `consul snapshot redact`: removes the secrets from a snapshot, to share it with support.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Seek};
@@ -9,8 +9,8 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 
 use super::source::{self, Source};
-use super::{about_places, save};
-use crate::command::{FAILED, OK, http};
+use super::{describe_with_file, save};
+use crate::command::{FAILED, OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 use daemon::config::reason;
@@ -18,12 +18,12 @@ use daemon::config::reason;
 pub(in crate::command) const REDACT: Syntax = Syntax {
     name: "snapshot redact",
     arguments: "FILE FILE",
-    summary: "Takes the secrets out of a snapshot, to show it to others",
-    about: about_places!(
-        "Reads the first snapshot and writes the second, which lacks what nobody else should see: values of keys, \
-         tokens, what checks said, and metadata. Names, sizes, indexes, locks and rules stay, so that whoever helps \
-         sees what there is and how it hangs together. Look through the names before you pass the file on. The result \
-         is a snapshot: it can be inspected, compared and restored. No server is needed."
+    summary: "Remove the secrets from a snapshot",
+    about: describe_with_file!(
+        "Read the first FILE and write a copy without secrets to the second: without values of keys, ACL tokens, output \
+         of checks and metadata. Names, sizes, indexes, locks and rules remain, for debugging. Check the names before \
+         you share the file. The result is a valid snapshot, which can be inspected, compared and restored. No agent is \
+         needed."
     ),
     example: "consul snapshot redact backup.snap redacted.snap\n\
               consul snapshot redact -identity=key.txt -encrypt-to=age1… backup.snap.age ticket.snap.age",
@@ -31,25 +31,31 @@ pub(in crate::command) const REDACT: Syntax = Syntax {
 };
 
 pub(in crate::command) fn redact(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    // Where the snapshot itself goes to standard output, nothing else may.
+    // If the snapshot goes to standard output, print messages to standard error.
     let to_output = parsed.arguments.get(1).is_some_and(|to| to == "-");
-    let outcome = redacted(parsed, console);
+    let [from, to] = &parsed.arguments[..] else {
+        let message = "Two FILE arguments are required: the input and the output";
+        return usage_error(console, &REDACT, message);
+    };
+    let outcome = write_redacted(from, to, parsed, console);
     let (text, status) = match outcome {
-        Ok(redacted) => (told(&redacted), OK),
+        Ok(redacted) => (summary(&redacted), OK),
         Err(why) => (why, FAILED),
     };
     if to_output {
-        console.note(text);
+        console.eprintln(text);
     } else {
-        console.say(text);
+        console.println(text);
     }
     status
 }
 
-fn redacted(parsed: &Parsed, console: &mut Console<'_>) -> Result<Redacted, String> {
-    let [from, to] = &parsed.arguments[..] else {
-        return Err("Two FILE arguments are needed: what to read, and what to write".to_owned());
-    };
+fn write_redacted(
+    from: &str,
+    to: &str,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Redacted, String> {
     let identities = source::identities(parsed)?;
     let recipients = save::recipients(parsed)?;
     let from = source::location(from, console)?;
@@ -60,12 +66,12 @@ fn redacted(parsed: &Parsed, console: &mut Console<'_>) -> Result<Redacted, Stri
     let redacted = backup::redact(reader, BufWriter::new(&mut scratch))
         .map_err(|why| format!("Error redacting snapshot: {why}"))?;
     scratch.rewind().map_err(writing)?;
-    http::wait_for(save::store(pieces(scratch), &recipients, &to, console))?;
+    http::block_on(save::store(read_chunks(scratch), &recipients, &to, console))?;
     Ok(redacted)
 }
 
-/// A file from where it stands to its end. The errors are for people as they are.
-fn pieces(file: File) -> Content {
+/// Returns the rest of a file as a stream. The errors are complete messages for the user.
+fn read_chunks(file: File) -> Content {
     const PIECE_SIZE: usize = 256 << 10;
     let pieces = stream::try_unfold(file, async |mut file| {
         let mut piece = vec![0; PIECE_SIZE];
@@ -78,11 +84,12 @@ fn pieces(file: File) -> Content {
     pieces.boxed()
 }
 
-fn told(redacted: &Redacted) -> String {
+/// Formats the result, with the number of omitted records.
+fn summary(redacted: &Redacted) -> String {
     let mut text = format!("Redacted snapshot to index {}", redacted.meta.index);
-    for (kind, count) in &redacted.left_out {
+    for (kind, count) in &redacted.omitted {
         let kind = TypeName(*kind);
-        text.push_str(&format!("\nLeft out {count} records of type {kind}"));
+        text.push_str(&format!("\nOmitted {count} records of type {kind}"));
     }
     text
 }

@@ -1,4 +1,4 @@
-//! `consul snapshot save`: the state of a cluster in a file, which appears only when it is whole and sound.
+//! `consul snapshot save`: saves the state of a cluster to a file, which is created only once it is complete and verified.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -6,7 +6,7 @@ use std::io::{self, Seek, Write};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use backup::seal::{Recipient, sealed};
+use backup::seal::{Recipient, encrypt};
 use backup::stores::{Content, Upload};
 use backup::{ArchiveError, Location, Options, Report};
 use bytes::Bytes;
@@ -17,29 +17,28 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::progress::Progress;
-use super::{about_places, only_argument, source};
-use crate::command::{FAILED, OK, http};
+use super::{describe_with_file, file_argument, source};
+use crate::command::{FAILED, OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 use daemon::config::reason;
 
-/// For whatever writes a snapshot.
+/// Flag for commands that write a snapshot.
 pub(super) const ENCRYPT_TO: &[Flag] = &[Flag::new(
     "encrypt-to",
-    Value::Many,
+    Value::List,
     "recipient",
-    "Encrypts the snapshot in the age format, so that only the owner of this public key can open it: age1…, as \
-     age-keygen prints it. Given several times, any one of the owners can.",
+    "Encrypt the snapshot to this age public key (age1…). Any of several recipients can decrypt it.",
 )];
 
 pub(in crate::command) const SAVE: Syntax = Syntax {
     name: "snapshot save",
     arguments: "FILE",
-    summary: "Saves the state of a cluster to a file",
-    about: about_places!(
-        "Saves the whole state of the cluster to a file: keys, services, sessions, tokens and queries. The file \
-         appears under its name only when it is complete, checked and safely stored; what had the name before keeps \
-         it until then. Only its owner may read it."
+    summary: "Save the state of a cluster to a snapshot",
+    about: describe_with_file!(
+        "Save the state of the cluster to a snapshot: catalog, keys, sessions, ACL tokens and prepared queries. An \
+         existing file is replaced only after the new snapshot is complete, verified and on disk. Only the owner can \
+         read the file."
     ),
     example: "consul snapshot save backup.snap\n\
               consul snapshot save -append-filename=dc,version backup.snap\n\
@@ -51,8 +50,8 @@ pub(in crate::command) const SAVE: Syntax = Syntax {
             "append-filename",
             Value::Text(""),
             "parts",
-            "Puts something of the agent between the file's name and its extension: any of version, dc, node and \
-             status (leader, follower or client), with commas in between. The name that came of it is told.",
+            "Append properties of the agent to the file name, in front of its extension: a comma-separated list of \
+             version, dc, node and status (leader, follower or client).",
         )],
         http::AGENT,
         http::DATACENTER,
@@ -61,34 +60,42 @@ pub(in crate::command) const SAVE: Syntax = Syntax {
 };
 
 pub(in crate::command) fn save(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    // Where the snapshot itself goes to standard output, nothing else may.
+    // If the snapshot goes to standard output, print messages to standard error.
     let to_output = parsed.arguments == ["-"];
-    let outcome = Wish::read(parsed, console).and_then(|wish| {
-        let client = http::client(parsed, console).map_err(|why| http::cannot_connect(&why))?;
-        http::wait_for(save_to(wish, &client, parsed, console))
-    });
+    let request = match SaveRequest::read(parsed, console) {
+        Ok(request) => request,
+        Err(why) if to_output => {
+            console.eprintln(why);
+            console.eprintln(SAVE.hint());
+            return FAILED;
+        }
+        Err(why) => return usage_error(console, &SAVE, why),
+    };
+    let client = http::client(parsed, console).map_err(|why| http::connect_error(&why));
+    let outcome =
+        client.and_then(|client| http::block_on(save_to(request, &client, parsed, console)));
     match (outcome, to_output) {
-        (Ok(saved), false) => console.say(saved),
-        (Ok(saved), true) => console.note(saved),
-        (Err(why), false) => return http::failed(console, why),
+        (Ok(saved), false) => console.println(saved),
+        (Ok(saved), true) => console.eprintln(saved),
+        (Err(why), false) => return http::fail(console, why),
         (Err(why), true) => {
-            console.note(why);
+            console.eprintln(why);
             return FAILED;
         }
     }
     OK
 }
 
-/// What somebody wants to have saved where.
-struct Wish {
+/// The parsed command line.
+struct SaveRequest {
     location: Location,
     recipients: Vec<Recipient>,
     name_parts: Vec<NamePart>,
 }
 
-impl Wish {
+impl SaveRequest {
     fn read(parsed: &Parsed, console: &Console<'_>) -> Result<Self, String> {
-        let location = source::location(only_argument(parsed)?, console)?;
+        let location = source::location(file_argument(parsed)?, console)?;
         let recipients = recipients(parsed)?;
         let name_parts = match parsed.text("append-filename") {
             "" => Vec::new(),
@@ -98,21 +105,21 @@ impl Wish {
                 .collect::<Result<Vec<_>, _>>()?,
         };
         if location == Location::Standard && !name_parts.is_empty() {
-            return Err("-append-filename needs a file; standard output has no name".to_owned());
+            return Err("-append-filename can't be used with standard output".to_owned());
         }
         Ok(Self { location, recipients, name_parts })
     }
 }
 
-/// Whom the flags want a snapshot to be encrypted to.
+/// Parses the recipients of `-encrypt-to`.
 pub(super) fn recipients(parsed: &Parsed) -> Result<Vec<Recipient>, String> {
-    let given = parsed.in_order().filter(|(name, _)| *name == "encrypt-to");
+    let given = parsed.given_flags().filter(|(name, _)| *name == "encrypt-to");
     given
         .map(|(_, text)| (text.parse()).map_err(|why| format!("Error in -encrypt-to: {why}")))
         .collect()
 }
 
-/// Something of the agent that is asked, for the name of a file.
+/// A property of the agent to append to the file name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NamePart {
     Version,
@@ -130,13 +137,13 @@ impl NamePart {
             "status" => Self::Status,
             other => {
                 return Err(format!(
-                    "Unknown part {other:?} in -append-filename: there are version, dc, node and status"
+                    "Unknown part {other:?} in -append-filename: expected version, dc, node or status"
                 ));
             }
         })
     }
 
-    fn of(self, agent: &About) -> &str {
+    fn of(self, agent: &AgentInfo) -> &str {
         match self {
             Self::Version => &agent.version,
             Self::Datacenter => &agent.datacenter,
@@ -146,17 +153,17 @@ impl NamePart {
     }
 }
 
-/// What an agent says of itself.
-struct About {
+/// Properties of the agent that file names can contain.
+struct AgentInfo {
     version: String,
     datacenter: String,
     node: String,
     status: &'static str,
 }
 
-impl About {
-    async fn ask(client: &Client) -> Result<Self, client::Error> {
-        let (node, datacenter) = client.agent_place().await?;
+impl AgentInfo {
+    async fn fetch(client: &Client) -> Result<Self, client::Error> {
+        let (node, datacenter) = client.agent_node_and_datacenter().await?;
         let stats: BTreeMap<_, _> = client.agent_stats().await?;
         let stat = |section: &str, name: &str| {
             let section = stats.get(section);
@@ -176,10 +183,10 @@ impl About {
     }
 }
 
-/// A file's name with more in front of its extension.
-fn appended(name: &str, parts: &[&str]) -> String {
+/// Inserts `parts` in front of the extension of a file name.
+fn append_parts(name: &str, parts: &[&str]) -> String {
     let (stem, extension) = match name.rfind('.') {
-        // What begins with a dot has no extension by that.
+        // A leading dot doesn't start an extension.
         None | Some(0) => (name, ""),
         Some(dot) => name.split_at(dot),
     };
@@ -191,41 +198,42 @@ fn appended(name: &str, parts: &[&str]) -> String {
 }
 
 async fn save_to(
-    wish: Wish,
+    request: SaveRequest,
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<String, String> {
-    let Wish { mut location, recipients, name_parts } = wish;
+    let SaveRequest { mut location, recipients, name_parts } = request;
     let saving = |why| format!("Error saving snapshot: {why}");
     let has_parts = !name_parts.is_empty();
     if has_parts {
-        let agent = About::ask(client).await.map_err(saving)?;
+        let agent = AgentInfo::fetch(client).await.map_err(saving)?;
         let parts: Vec<&str> = name_parts.iter().map(|part| part.of(&agent)).collect();
-        location = location.renamed(|name| appended(name, &parts));
+        location = location.map_file_name(|name| append_parts(name, &parts));
     }
-    // The request comes first: a refused one must not leave a trace.
+    // Send the request before creating any file, so that a rejected one leaves none behind.
     let download = client.snapshot_save(&http::query_options(parsed)).await.map_err(saving)?;
     let index = download.meta.index;
     let progress = Progress::new("Saving", None, console);
-    store(checked(download, progress), &recipients, &location, console).await?;
+    store(verified_content(download, progress), &recipients, &location, console).await?;
     let saved = format!("Saved and verified snapshot to index {index}");
     Ok(if has_parts { format!("{saved} in {location}") } else { saved })
 }
 
-fn creating(file: &Path, why: &io::Error) -> String {
+fn create_error(file: &Path, why: &io::Error) -> String {
     let file = file.display();
     format!("Error creating snapshot file: open {file}: {}", reason(why))
 }
 
-/// `file` is the one that was to be written, or the folder of one without a name.
-fn writing(file: &Path, why: &io::Error) -> String {
+/// Formats a write error. `file` is the target, or the directory of an unnamed temporary file.
+fn write_error(file: &Path, why: &io::Error) -> String {
     let file = file.display();
     format!("Error writing snapshot file: write {file}: {}", reason(why))
 }
 
-/// Stores a snapshot, encrypted if there are recipients. It has its name when this returns without an error, and no name
-/// otherwise; nor has it one if a signal ends the program.
+/// Writes a snapshot to its location, encrypted if there are recipients.
+///
+/// The file or object exists only if this returns without an error, even if a signal ends the program.
 pub(super) async fn store(
     content: Content,
     recipients: &[Recipient],
@@ -233,41 +241,43 @@ pub(super) async fn store(
     console: &mut Console<'_>,
 ) -> Result<(), String> {
     let mut sink = Sink::begin(location, console).await?;
-    let content = if recipients.is_empty() { content } else { sealed(content, recipients) };
+    let content = if recipients.is_empty() { content } else { encrypt(content, recipients) };
     if let Sink::Scratch { .. } = sink {
-        // What goes to a stream of the console is only collected at first; a signal ends the program without more ado.
-        fill(&mut sink, content).await?;
+        // This only fills a temporary file before output goes to a stream, so signals may end the program directly.
+        write_content(&mut sink, content).await?;
         return match sink.publish().await? {
-            Some(held) => held
+            Some(snapshot) => snapshot
                 .copy_to(console)
                 .map_err(|why| format!("Error writing snapshot file: {}", reason(&why))),
             None => Ok(()),
         };
     }
-    if let Err(why) = http::unless_stopped(fill(&mut sink, content)).await {
-        // Parts of an object would lie in the store, unseen and paid for. Who doesn't want to wait for that says so again.
+    if let Err(why) = http::interruptible(write_content(&mut sink, content)).await {
+        // Delete the uploaded parts of an object, which would be invisible but billed. A second signal skips that.
         let abandoning = async {
             sink.abandon().await;
             Ok(())
         };
-        let _ = http::unless_stopped(abandoning).await;
+        let _ = http::interruptible(abandoning).await;
         return Err(why);
     }
-    http::unless_stopped(sink.publish()).await.map(drop)
+    http::interruptible(sink.publish()).await.map(drop)
 }
 
-async fn fill(sink: &mut Sink, mut content: Content) -> Result<(), String> {
+async fn write_content(sink: &mut Sink, mut content: Content) -> Result<(), String> {
     while let Some(piece) = content.try_next().await.map_err(|why| why.to_string())? {
         sink.write(piece).await?;
     }
     Ok(())
 }
 
-/// A snapshot as it arrives; it ends without an error only if it is sound. The errors are for people as they are.
-pub(super) fn checked(download: SnapshotDownload, progress: Progress) -> Content {
-    let state = (download, progress, Some(Check::begin()));
+/// Returns the stream of a download that ends with an error unless the snapshot is valid.
+///
+/// The errors are complete messages for the user.
+pub(super) fn verified_content(download: SnapshotDownload, progress: Progress) -> Content {
+    let state = (download, progress, Some(Verifier::begin()));
     let pieces = futures::stream::try_unfold(state, async |(mut download, mut progress, check)| {
-        // Gone when the verdict was good.
+        // The verifier is gone once it has accepted the snapshot.
         let Some(mut check) = check else {
             return Ok(None);
         };
@@ -276,7 +286,7 @@ pub(super) fn checked(download: SnapshotDownload, progress: Progress) -> Content
             .await
             .map_err(|why| io::Error::other(format!("Error writing snapshot file: {why}")))?;
         if let Some(piece) = &piece
-            && check.pass(piece.clone()).await
+            && check.feed(piece.clone()).await
         {
             progress.advance(piece.len());
             let state = (download, progress, Some(check));
@@ -286,30 +296,28 @@ pub(super) fn checked(download: SnapshotDownload, progress: Progress) -> Content
         check.finish().await?;
         match piece {
             None => Ok(None),
-            // Who judges reads to the end, so it can't have liked what has more behind it.
-            Some(_) => {
-                Err(io::Error::other("Error verifying snapshot file: it goes on behind its end"))
-            }
+            // The verifier stopped reading early but found no error.
+            Some(_) => Err(io::Error::other("Error verifying snapshot file: trailing data")),
         }
     });
     pieces.boxed()
 }
 
-/// A thread that reads a snapshot which passes by.
-struct Check {
+/// A thread that verifies a snapshot while it is downloaded.
+struct Verifier {
     sender: Option<mpsc::Sender<Bytes>>,
-    verdict: JoinHandle<Result<Report, ArchiveError>>,
+    result: JoinHandle<Result<Report, ArchiveError>>,
 }
 
-impl Check {
+impl Verifier {
     fn begin() -> Self {
-        let (sender, pieces) = backup::to_thread();
+        let (sender, pieces) = backup::pipe_to_thread();
         let work = move || backup::inspect(pieces, &Options::default());
-        Self { sender: Some(sender), verdict: tokio::task::spawn_blocking(work) }
+        Self { sender: Some(sender), result: tokio::task::spawn_blocking(work) }
     }
 
-    /// Whether the thread wants to see more.
-    async fn pass(&mut self, piece: Bytes) -> bool {
+    /// Passes a chunk to the thread; returns false if it has stopped reading.
+    async fn feed(&mut self, piece: Bytes) -> bool {
         match &self.sender {
             Some(sender) => sender.send(piece).await.is_ok(),
             None => false,
@@ -318,7 +326,7 @@ impl Check {
 
     async fn finish(mut self) -> io::Result<()> {
         self.sender = None;
-        let fault = match self.verdict.await {
+        let fault = match self.result.await {
             Ok(Ok(report)) => report.fault,
             Ok(Err(why)) => Some(why.to_string()),
             Err(ended) => match ended.try_into_panic() {
@@ -333,18 +341,18 @@ impl Check {
     }
 }
 
-/// What a snapshot is written to before it is known to be good.
+/// The temporary destination of a snapshot until it is verified.
 enum Sink {
-    /// A file without its name.
+    /// A temporary file, to be renamed to `path`.
     File { scratch: NamedTempFile, path: PathBuf },
-    /// A file that never gets a name; what is in it goes to a stream in the end, where nothing can be taken back.
+    /// An unnamed temporary file, to be copied to a stream, which can't be undone.
     Scratch { scratch: File, to: Option<File> },
-    /// An object that isn't there yet.
+    /// An upload, to be completed.
     Object(Box<dyn Upload>),
 }
 
-/// A good snapshot that is still to be written to a device, a pipe, or standard output.
-struct Held {
+/// A verified snapshot that has yet to be written to a device, a pipe or standard output.
+struct VerifiedSnapshot {
     scratch: File,
     to: Option<File>,
 }
@@ -355,7 +363,7 @@ impl Sink {
             Location::Standard => Self::scratch(None),
             Location::File(path) => Self::file(path),
             Location::Object(object) => object
-                .begin(&console.lookup())
+                .begin_upload(&console.env_lookup())
                 .await
                 .map(Self::Object)
                 .map_err(|why| format!("Error writing snapshot: {why}")),
@@ -363,13 +371,14 @@ impl Sink {
     }
 
     fn scratch(to: Option<File>) -> Result<Self, String> {
-        let scratch = tempfile::tempfile().map_err(|why| creating(&std::env::temp_dir(), &why))?;
+        let scratch =
+            tempfile::tempfile().map_err(|why| create_error(&std::env::temp_dir(), &why))?;
         Ok(Self::Scratch { scratch, to })
     }
 
     fn file(file: &Path) -> Result<Self, String> {
-        let failed = |why: io::Error| creating(file, &why);
-        // A link is followed, so that it is its target that is replaced.
+        let failed = |why: io::Error| create_error(file, &why);
+        // Follow links, so that the target is replaced and not the link.
         let path = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
         if let Ok(metadata) = fs::metadata(&path) {
             let kind = metadata.file_type();
@@ -378,14 +387,14 @@ impl Sink {
             }
             if kind.is_char_device() || kind.is_block_device() || kind.is_fifo() || kind.is_socket()
             {
-                // It can't be replaced, only written to.
+                // Devices and pipes are written to instead of replaced.
                 let device = fs::OpenOptions::new().write(true).open(&path);
                 return Self::scratch(Some(device.map_err(failed)?));
             }
         }
         let scratch = tempfile::Builder::new()
             .prefix(".consul-snapshot-")
-            .tempfile_in(folder_of(&path))
+            .tempfile_in(parent_directory(&path))
             .map_err(failed)?;
         Ok(Self::File { scratch, path })
     }
@@ -393,10 +402,10 @@ impl Sink {
     async fn write(&mut self, piece: Bytes) -> Result<(), String> {
         match self {
             Self::File { scratch, path } => {
-                scratch.write_all(&piece).map_err(|why| writing(path, &why))
+                scratch.write_all(&piece).map_err(|why| write_error(path, &why))
             }
             Self::Scratch { scratch, .. } => {
-                scratch.write_all(&piece).map_err(|why| writing(&std::env::temp_dir(), &why))
+                scratch.write_all(&piece).map_err(|why| write_error(&std::env::temp_dir(), &why))
             }
             Self::Object(upload) => {
                 upload.write(piece).await.map_err(|why| format!("Error writing snapshot: {why}"))
@@ -404,16 +413,16 @@ impl Sink {
         }
     }
 
-    /// Gives the snapshot its name, if it can have one.
-    async fn publish(self) -> Result<Option<Held>, String> {
+    /// Renames the temporary file or completes the upload. Returns a snapshot that has yet to be written to a stream.
+    async fn publish(self) -> Result<Option<VerifiedSnapshot>, String> {
         match self {
             Self::File { scratch, path } => {
-                publish(scratch, &path).map_err(|why| writing(&path, &why))?;
+                publish(scratch, &path).map_err(|why| write_error(&path, &why))?;
                 Ok(None)
             }
             Self::Scratch { mut scratch, to } => {
-                scratch.rewind().map_err(|why| writing(&std::env::temp_dir(), &why))?;
-                Ok(Some(Held { scratch, to }))
+                scratch.rewind().map_err(|why| write_error(&std::env::temp_dir(), &why))?;
+                Ok(Some(VerifiedSnapshot { scratch, to }))
             }
             Self::Object(upload) => {
                 let published = upload.publish().await;
@@ -425,33 +434,33 @@ impl Sink {
 
     async fn abandon(self) {
         match self {
-            // The files go with their handles.
+            // Closing the temporary files deletes them.
             Self::File { .. } | Self::Scratch { .. } => {}
-            Self::Object(upload) => upload.abandon().await,
+            Self::Object(upload) => upload.abort().await,
         }
     }
 }
 
-impl Held {
+impl VerifiedSnapshot {
     fn copy_to(mut self, console: &mut Console<'_>) -> io::Result<()> {
         match &mut self.to {
             Some(device) => io::copy(&mut self.scratch, device).map(drop),
             None => {
-                io::copy(&mut self.scratch, console.output)?;
-                console.output.flush()
+                io::copy(&mut self.scratch, console.stdout)?;
+                console.stdout.flush()
             }
         }
     }
 }
 
-/// Gives a complete file its name, so that after a power cut there is the old file or the new one.
+/// Renames a complete file atomically: after a power failure, `path` is either the old file or the new one.
 fn publish(scratch: NamedTempFile, path: &Path) -> io::Result<()> {
     scratch.as_file().sync_all()?;
     scratch.persist(path).map_err(|why| why.error)?;
-    File::open(folder_of(path))?.sync_all()
+    File::open(parent_directory(path))?.sync_all()
 }
 
-fn folder_of(path: &Path) -> &Path {
+fn parent_directory(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),

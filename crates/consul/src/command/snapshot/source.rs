@@ -1,4 +1,4 @@
-//! What commands read snapshots from: a file, standard input or an object; encrypted or not.
+//! Input of the snapshot commands: a file, standard input or an object in cloud storage, encrypted or not.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -6,29 +6,28 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use backup::seal::{Identities, Opened};
-use backup::{ArchiveError, Location, Unreadable};
+use backup::seal::{Identities, SnapshotReader};
+use backup::{ArchiveError, Location, SnapshotError};
 
 use super::progress::Progress;
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Value};
 use daemon::config::reason;
 
-/// For whatever reads a snapshot.
+/// Flag for commands that read a snapshot.
 pub(super) const IDENTITY: &[Flag] = &[Flag::new(
     "identity",
     Value::Text(""),
     "file",
-    "With what an encrypted snapshot is opened: a file of secret keys, as age-keygen writes it. Snapshots that aren't \
-     encrypted need none.",
+    "Identity file to decrypt the snapshot with: age secret keys from 'consul keygen -snapshot' or age-keygen.",
 )];
 
-/// The place that a word of the command line names.
+/// Parses a FILE argument.
 pub(super) fn location(word: &str, console: &Console<'_>) -> Result<Location, String> {
-    Location::parse(word, &console.lookup()).map_err(|why| format!("Error: {why}"))
+    Location::parse(word, &console.env_lookup()).map_err(|why| format!("Error: {why}"))
 }
 
-/// What opens encrypted snapshots, if the flags name it.
+/// Reads the identity file of `-identity`, if it is given.
 pub(super) fn identities(parsed: &Parsed) -> Result<Option<Identities>, String> {
     let file = parsed.text("identity");
     if file.is_empty() {
@@ -39,11 +38,11 @@ pub(super) fn identities(parsed: &Parsed) -> Result<Option<Identities>, String> 
         .map_err(|why| format!("Error reading identity file {file}: {why}"))
 }
 
-/// A snapshot that is read once, from front to end.
+/// A snapshot that is read once, as a stream.
 pub(super) struct Source<'a> {
-    /// What it holds, decrypted.
-    pub(super) reader: Opened<Box<dyn Read + Send + 'a>>,
-    /// How long it is, if that is known before.
+    /// The decrypted content.
+    pub(super) reader: SnapshotReader<Box<dyn Read + Send + 'a>>,
+    /// The size of the file, if it is known.
     pub(super) size: Option<u64>,
 }
 
@@ -53,34 +52,35 @@ impl<'a> Source<'a> {
         identities: Option<&Identities>,
         console: &'a mut Console<'_>,
     ) -> Result<Self, String> {
-        let (reader, size) = raw(location, console)?;
-        let reader = Opened::new(reader, identities).map_err(|why| opening(location, &why))?;
+        let (reader, size) = open_raw(location, console)?;
+        let reader =
+            SnapshotReader::new(reader, identities).map_err(|why| open_error(location, &why))?;
         Ok(Self { reader, size })
     }
 }
 
 type Raw<'a> = Box<dyn Read + Send + 'a>;
 
-fn raw<'a>(
+fn open_raw<'a>(
     location: &Location,
     console: &'a mut Console<'_>,
 ) -> Result<(Raw<'a>, Option<u64>), String> {
     Ok(match location {
-        Location::Standard => (Box::new(&mut *console.input), None),
+        Location::Standard => (Box::new(&mut *console.stdin), None),
         Location::File(path) => {
             let (file, metadata) = open_file(path)?;
             let size = metadata.is_file().then_some(metadata.len());
             (Box::new(file), size)
         }
         Location::Object(object) => {
-            let reader = object.reader(&console.lookup());
-            let reader = reader.map_err(|why| opening(location, &why))?;
+            let reader = object.reader(&console.env_lookup());
+            let reader = reader.map_err(|why| open_error(location, &why))?;
             (Box::new(reader), None)
         }
     })
 }
 
-fn opening(location: &Location, why: &dyn std::fmt::Display) -> String {
+fn open_error(location: &Location, why: &dyn std::fmt::Display) -> String {
     format!("Error opening snapshot file: {location}: {why}")
 }
 
@@ -100,68 +100,68 @@ fn open_file(path: &Path) -> Result<(File, fs::Metadata), String> {
         })
 }
 
-/// A snapshot that can be read more than once, as it came: what is encrypted is encrypted here as well.
+/// A snapshot that can be read several times. An encrypted one stays encrypted here.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct SnapshotCopy {
     file: Arc<File>,
 }
 
-impl Held {
-    /// Takes hold of a snapshot. What is no file of this machine is copied into one without a name.
-    pub(super) fn take(location: &Location, console: &mut Console<'_>) -> Result<Self, String> {
+impl SnapshotCopy {
+    /// Opens a local file, or downloads anything else into an unnamed temporary file.
+    pub(super) fn fetch(location: &Location, console: &mut Console<'_>) -> Result<Self, String> {
         if let Location::File(path) = location {
             let (file, metadata) = open_file(path)?;
             if metadata.is_file() {
-                return Ok(Self::of(file));
+                return Ok(Self::from_file(file));
             }
         }
         let mut progress = Progress::new("Reading", None, console);
-        let (mut reader, _) = raw(location, console)?;
+        let (mut reader, _) = open_raw(location, console)?;
         let failed =
             |why: io::Error| format!("Error reading snapshot file: {location}: {}", reason(&why));
         let mut scratch = tempfile::tempfile().map_err(failed)?;
-        let mut counted = Counted { inner: &mut reader, progress: &mut progress };
+        let mut counted = ProgressReader { inner: &mut reader, progress: &mut progress };
         io::copy(&mut counted, &mut scratch).map_err(failed)?;
-        Ok(Self::of(scratch))
+        Ok(Self::from_file(scratch))
     }
 
-    /// Takes hold of a file that nobody writes to any more.
-    pub(super) fn of(file: File) -> Self {
+    /// Wraps a file that is complete.
+    pub(super) fn from_file(file: File) -> Self {
         Self { file: Arc::new(file) }
     }
 
-    /// Reads it from its beginning.
+    /// Returns a new reader at the start of the snapshot.
     pub(super) fn open(
         &self,
         identities: Option<&Identities>,
-    ) -> Result<Opened<impl Read + Send + use<>>, Unreadable> {
-        let whole = Whole { file: Arc::clone(&self.file), at: 0 };
-        Opened::new(whole, identities)
-            .map_err(|why| Unreadable::Archive(ArchiveError::Source(why.into())))
+    ) -> Result<SnapshotReader<impl Read + Send + use<>>, SnapshotError> {
+        let whole = FileReader { file: Arc::clone(&self.file), offset: 0 };
+        SnapshotReader::new(whole, identities)
+            .map_err(|why| SnapshotError::Archive(ArchiveError::Source(why.into())))
     }
 }
 
-/// A reader of its own of a file that others read as well.
-struct Whole {
+/// A reader with its own position in a shared file.
+struct FileReader {
     file: Arc<File>,
-    at: u64,
+    offset: u64,
 }
 
-impl Read for Whole {
+impl Read for FileReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let read = self.file.read_at(out, self.at)?;
-        self.at += read as u64;
+        let read = self.file.read_at(out, self.offset)?;
+        self.offset += read as u64;
         Ok(read)
     }
 }
 
-/// Tells how much was read.
-struct Counted<'a, R> {
+/// A reader that updates the progress bar.
+struct ProgressReader<'a, R> {
     inner: R,
     progress: &'a mut Progress,
 }
 
-impl<R: Read> Read for Counted<'_, R> {
+impl<R: Read> Read for ProgressReader<'_, R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(out)?;
         self.progress.advance(read);

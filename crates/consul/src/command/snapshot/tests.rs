@@ -1,4 +1,4 @@
-//! The commands against stand-ins for agents.
+//! Tests of the snapshot commands with mock agents.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,110 +11,116 @@ use serde_json::json;
 
 use super::*;
 use crate::command::OK;
-use crate::command::stub::{Reply, Stub};
+use crate::command::mock_agent::{MockAgent, MockResponse};
 use crate::console::Console;
-use crate::console::tests::{Printed, consul};
+use crate::console::tests::{Output, consul};
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fixtures/snapshots").join(name)
 }
 
-fn saving(reply: Reply) -> Stub {
-    Stub::tcp(move |_| Reply { headers: &[("X-Consul-Index", "68")], ..reply.clone() })
+fn saving(reply: MockResponse) -> MockAgent {
+    MockAgent::tcp(move |_| MockResponse { headers: &[("X-Consul-Index", "68")], ..reply.clone() })
 }
 
-fn run(stub: &Stub, words: &[&str], input: &[u8]) -> Printed {
-    let address = format!("-http-addr={}", stub.address);
+fn run(mock: &MockAgent, words: &[&str], input: &[u8]) -> Output {
+    let address = format!("-http-addr={}", mock.address);
     consul(&[&["snapshot", words[0], &address], &words[1..]].concat(), input, &[])
 }
 
-fn names_in(room: &Path) -> Vec<String> {
-    let entries = fs::read_dir(room).unwrap();
+fn names_in(dir: &Path) -> Vec<String> {
+    let entries = fs::read_dir(dir).unwrap();
     entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
 
 #[test]
-fn saves_whole_files_that_only_the_owner_reads() {
+fn saves_a_file_that_only_the_owner_can_read() {
     let archive = fs::read(fixture("full-0.7.1.snap")).unwrap();
-    let stub = saving(Reply::ok(archive.clone()));
-    let room = tempfile::tempdir().unwrap();
-    let file = room.path().join("a.snap");
+    let mock = saving(MockResponse::ok(archive.clone()));
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("a.snap");
     fs::write(&file, "old").unwrap();
     fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).unwrap();
-    let link = room.path().join("link.snap");
+    let link = dir.path().join("link.snap");
     std::os::unix::fs::symlink(&file, &link).unwrap();
 
-    let printed = run(&stub, &["save", "-stale", link.to_str().unwrap()], b"");
+    let printed = run(&mock, &["save", "-stale", link.to_str().unwrap()], b"");
     assert_eq!(
-        (printed.output.as_str(), printed.status),
+        (printed.stdout.as_str(), printed.status),
         ("Saved and verified snapshot to index 68\n", 0)
     );
     assert_eq!(fs::read(&file).unwrap(), archive);
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
-    assert_eq!(stub.lines(), ["GET /v1/snapshot?stale="]);
-    let mut names = names_in(room.path());
+    assert_eq!(mock.request_lines(), ["GET /v1/snapshot?stale="]);
+    let mut names = names_in(dir.path());
     names.sort();
     assert_eq!(names, ["a.snap", "link.snap"]);
 }
 
 #[test]
-fn a_failed_save_leaves_no_trace() {
+fn a_failed_save_leaves_no_file() {
     let archive = fs::read(fixture("full-0.7.1.snap")).unwrap();
     let broken = fs::read(fixture("edge/crash-state-truncated.snap")).unwrap();
     let cases = [
         (
-            Reply::status(403, "Permission denied"),
+            MockResponse::status(403, "Permission denied"),
             "Error saving snapshot: Unexpected response code: 403 (Permission denied)\n",
         ),
-        (Reply { cut: Some(1000), ..Reply::ok(archive.clone()) }, "Error writing snapshot file: "),
         (
-            Reply::ok(&archive[..1000]),
+            MockResponse { truncate_to: Some(1000), ..MockResponse::ok(archive.clone()) },
+            "Error writing snapshot file: ",
+        ),
+        (
+            MockResponse::ok(&archive[..1000]),
             "Error verifying snapshot file: failed to read snapshot file: ",
         ),
-        (Reply::ok(broken), "Error verifying snapshot file: unexpected EOF (record "),
-        (Reply::ok(""), "Error verifying snapshot file: failed to decompress snapshot: EOF\n"),
+        (MockResponse::ok(broken), "Error verifying snapshot file: unexpected EOF (record "),
+        (
+            MockResponse::ok(""),
+            "Error verifying snapshot file: failed to decompress snapshot: EOF\n",
+        ),
     ];
     for (reply, problem) in cases {
-        let stub = saving(reply);
-        let room = tempfile::tempdir().unwrap();
-        let file = room.path().join("a.snap");
-        let printed = run(&stub, &["save", file.to_str().unwrap()], b"");
+        let mock = saving(reply);
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("a.snap");
+        let printed = run(&mock, &["save", file.to_str().unwrap()], b"");
         assert_eq!(printed.status, 1);
-        assert!(printed.output.starts_with(problem), "{}", printed.output);
-        assert_eq!(names_in(room.path()), [""; 0]);
+        assert!(printed.stdout.starts_with(problem), "{}", printed.stdout);
+        assert_eq!(names_in(dir.path()), [""; 0]);
 
         fs::write(&file, "old").unwrap();
-        assert_eq!(run(&stub, &["save", file.to_str().unwrap()], b"").status, 1);
+        assert_eq!(run(&mock, &["save", file.to_str().unwrap()], b"").status, 1);
         assert_eq!(fs::read(&file).unwrap(), b"old");
-        assert_eq!(names_in(room.path()), ["a.snap"]);
+        assert_eq!(names_in(dir.path()), ["a.snap"]);
 
-        let printed = run(&stub, &["save", "-"], b"");
-        assert_eq!((printed.output.as_str(), printed.status), ("", 1));
-        assert!(printed.errors.starts_with(problem), "{}", printed.errors);
+        let printed = run(&mock, &["save", "-"], b"");
+        assert_eq!((printed.stdout.as_str(), printed.status), ("", 1));
+        assert!(printed.stderr.starts_with(problem), "{}", printed.stderr);
     }
 }
 
 #[test]
-fn saves_to_standard_output_and_refuses_odd_places() {
+fn saves_to_standard_output_and_devices() {
     let archive = fs::read(fixture("empty.snap")).unwrap();
-    let stub = saving(Reply::ok(archive.clone()));
+    let mock = saving(MockResponse::ok(archive.clone()));
     let mut output = Vec::new();
     let mut errors = Vec::new();
     let mut console = Console {
-        input: &mut io::empty(),
-        output: &mut output,
-        errors: &mut errors,
-        output_is_terminal: false,
-        errors_is_terminal: false,
-        environment: [("CONSUL_HTTP_ADDR".to_owned(), stub.address.clone())].into(),
+        stdin: &mut io::empty(),
+        stdout: &mut output,
+        stderr: &mut errors,
+        stdout_is_terminal: false,
+        stderr_is_terminal: false,
+        env: [("CONSUL_HTTP_ADDR".to_owned(), mock.address.clone())].into(),
     };
     let line = ["snapshot", "save", "-"].map(str::to_owned);
     assert_eq!(crate::command::dispatch(&line, &mut console), OK);
     assert_eq!(output, archive);
     assert_eq!(errors, b"Saved and verified snapshot to index 68\n");
 
-    assert_eq!(run(&stub, &["save", "/dev/null"], b"").status, OK);
+    assert_eq!(run(&mock, &["save", "/dev/null"], b"").status, OK);
     assert!(fs::metadata("/dev/null").unwrap().file_type().is_char_device());
     let cases = [
         (
@@ -124,101 +130,108 @@ fn saves_to_standard_output_and_refuses_odd_places() {
         ("/", "Error creating snapshot file: open /: is a directory\n"),
     ];
     for (file, problem) in cases {
-        assert_eq!(run(&stub, &["save", file], b"").output, problem);
+        assert_eq!(run(&mock, &["save", file], b"").stdout, problem);
     }
 }
 
 #[test]
 fn restores_from_a_file_or_standard_input() {
-    let stub = Stub::tcp(|_| Reply::ok(""));
+    let mock = MockAgent::tcp(|_| MockResponse::ok(""));
     let path = fixture("large-10k.snap");
     let archive = fs::read(&path).unwrap();
-    let printed = run(&stub, &["restore", path.to_str().unwrap()], b"");
-    assert_eq!((printed.output.as_str(), printed.status), ("Restored snapshot\n", 0));
-    let printed = run(&stub, &["restore", "-skip-unknown", "-datacenter=d", "-"], &archive);
-    assert_eq!((printed.output.as_str(), printed.status), ("Restored snapshot\n", 0));
-    let asked = stub.asked();
-    assert!(asked.iter().all(|asked| asked.body == archive));
-    assert_eq!(asked[0].line, "PUT /v1/snapshot");
-    assert_eq!(asked[1].line, "PUT /v1/snapshot?dc=d&skip-unknown=");
+    let printed = run(&mock, &["restore", path.to_str().unwrap()], b"");
+    assert_eq!((printed.stdout.as_str(), printed.status), ("Restored snapshot\n", 0));
+    let printed = run(&mock, &["restore", "-skip-unknown", "-datacenter=d", "-"], &archive);
+    assert_eq!((printed.stdout.as_str(), printed.status), ("Restored snapshot\n", 0));
+    let received = mock.requests();
+    assert!(received.iter().all(|received| received.body == archive));
+    assert_eq!(received[0].line, "PUT /v1/snapshot");
+    assert_eq!(received[1].line, "PUT /v1/snapshot?dc=d&skip-unknown=");
 }
 
 #[test]
 fn restores_a_part() {
     let archive = fs::read(fixture("full-0.7.1.snap")).unwrap();
     let empty = fs::read(fixture("empty.snap")).unwrap();
-    let stub = Stub::tcp(move |asked| {
-        if asked.line.starts_with("PUT ") {
-            return Reply::ok(r#"{"Skipped": []}"#);
+    let mock = MockAgent::tcp(move |received| {
+        if received.line.starts_with("PUT ") {
+            return MockResponse::ok(r#"{"Skipped": []}"#);
         }
-        Reply { headers: &[("X-Consul-Index", "68")], ..Reply::ok(empty.clone()) }
+        MockResponse { headers: &[("X-Consul-Index", "68")], ..MockResponse::ok(empty.clone()) }
     });
-    let asked = |words: &[&str]| {
+    let run_restore = |words: &[&str]| {
         let line = [&["restore"], words, &["-"]].concat();
-        let printed = run(&stub, &line, &archive);
-        (printed.output, stub.lines().concat())
+        let printed = run(&mock, &line, &archive);
+        (printed.stdout, mock.request_lines().concat())
     };
     let part = "PUT /v1/snapshot/part?";
     assert_eq!(
-        asked(&["-only=queries,kv"]),
+        run_restore(&["-only=queries,kv"]),
         (
             "Restored kv, queries of the snapshot\n".to_owned(),
             format!("{part}only=kv%2Cqueries&mode=replace")
         )
     );
     assert_eq!(
-        asked(&["-skip=catalog,sessions,acl,queries", "-kv-prefix=a", "-kv-prefix=b", "-merge"]).1,
+        run_restore(&[
+            "-skip=catalog,sessions,acl,queries",
+            "-kv-prefix=a",
+            "-kv-prefix=b",
+            "-merge"
+        ])
+        .1,
         format!("{part}only=kv&mode=merge&kv-prefix=a&kv-prefix=b")
     );
     assert_eq!(
-        asked(&["-kv-prefix=a/", "-into-prefix=b/"]).1,
+        run_restore(&["-kv-prefix=a/", "-into-prefix=b/"]).1,
         format!("{part}only=kv&mode=replace&kv-prefix=a%2F&into-prefix=b%2F")
     );
     for (words, problem) in [
-        (&["-merge"][..], "No part is named: "),
-        (&["-only=kv", "-skip=kv"], "Only one of -only and -skip"),
+        (&["-merge"][..], "No part selected: "),
+        (&["-only=kv", "-skip=kv"], "-only and -skip can't be combined"),
         (&["-only=kv,nodes"], "Error: unknown part \"nodes\": "),
         (&["-only="], "Error: unknown part \"\": "),
-        (&["-only=acl", "-kv-prefix=a"], "-kv-prefix is given, but"),
-        (&["-only=kv", "-into-prefix=a"], "-into-prefix needs exactly one"),
-        (&["-kv-prefix=a", "-into-prefix="], "With an empty -into-prefix"),
-        (&["-skip=catalog,sessions,acl,kv,queries"], "Error: nothing is left"),
+        (&["-only=acl", "-kv-prefix=a"], "-kv-prefix requires the part kv"),
+        (&["-only=kv", "-into-prefix=a"], "-into-prefix requires exactly one"),
+        (&["-kv-prefix=a", "-into-prefix="], "An empty -into-prefix"),
+        (&["-skip=catalog,sessions,acl,kv,queries"], "Error: nothing to restore"),
     ] {
-        let (output, lines) = asked(words);
+        let (output, lines) = run_restore(words);
         assert!(output.starts_with(problem), "{words:?}: {output}");
         assert_eq!(lines, "");
     }
 
-    // Told before: what it would change in a cluster that has nothing.
-    let told = |words: &[&str]| {
+    // A dry run against an empty cluster.
+    let dry_run = |words: &[&str]| {
         let line = [&["restore", "-dry-run"], words, &["-"]].concat();
-        let printed = run(&stub, &line, &archive);
-        stub.asked();
-        (printed.status, printed.output)
+        let printed = run(&mock, &line, &archive);
+        mock.requests();
+        (printed.status, printed.stdout)
     };
-    let (status, all) = told(&[]);
+    let (status, all) = dry_run(&[]);
     assert_eq!(status, 2);
     assert!(all.contains("\nkeys: 24 added") && all.contains("\ntokens: "), "{all}");
-    let (status, keys) = told(&["-only=kv"]);
+    let (status, keys) = dry_run(&["-only=kv"]);
     assert_eq!(status, 2);
     assert!(keys.starts_with("keys: 24 added, 0 changed, 0 removed"), "{keys}");
     assert!(!keys.contains("tokens: "), "{keys}");
-    let (status, moved) = told(&["-kv-prefix=tomb/", "-into-prefix=moved/"]);
+    let (status, moved) = dry_run(&["-kv-prefix=tomb/", "-into-prefix=moved/"]);
     assert_eq!(status, 2);
     assert!(moved.contains("  + moved/") && !moved.contains("tomb/"), "{moved}");
-    assert_eq!(told(&["-kv-prefix=no such prefix"]), (0, "No difference\n".to_owned()));
-    let (status, why) = told(&["-only=sessions"]);
+    assert_eq!(dry_run(&["-kv-prefix=no such prefix"]), (0, "No difference\n".to_owned()));
+    let (status, why) = dry_run(&["-only=sessions"]);
     assert_eq!(status, 1);
-    assert!(why.starts_with("A restore would fail: "), "{why}");
+    assert!(why.starts_with("This snapshot can't be restored: "), "{why}");
 }
 
 #[test]
-fn says_why_a_restore_failed() {
-    let stub =
-        Stub::tcp(|_| Reply::status(500, "failed to decompress snapshot: gzip: invalid header"));
-    let printed = run(&stub, &["restore", "-"], b"x");
+fn reports_errors_of_a_restore() {
+    let mock = MockAgent::tcp(|_| {
+        MockResponse::status(500, "failed to decompress snapshot: gzip: invalid header")
+    });
+    let printed = run(&mock, &["restore", "-"], b"x");
     assert_eq!(
-        printed.output,
+        printed.stdout,
         "Error restoring snapshot: Unexpected response code: 500 (failed to decompress snapshot: gzip: invalid header)\n"
     );
     let cases: &[(&[&str], &str)] = &[
@@ -235,19 +248,19 @@ fn says_why_a_restore_failed() {
     for (words, problem) in cases {
         let line: Vec<&str> = std::iter::once(&"snapshot").chain(*words).copied().collect();
         let printed = consul(&line, b"", &[]);
-        assert_eq!((printed.output.as_str(), printed.status), (*problem, 1), "{words:?}");
+        assert_eq!((printed.stdout.as_str(), printed.status), (*problem, 1), "{words:?}");
     }
     let printed = consul(&["snapshot", "restore", "-stale", "a"], b"", &[]);
-    assert_eq!(printed.errors.lines().next(), Some("flag provided but not defined: -stale"));
+    assert_eq!(printed.stderr.lines().next(), Some("flag provided but not defined: -stale"));
 }
 
 #[test]
-fn inspects_without_a_server() {
+fn inspects_without_an_agent() {
     let path = fixture("full-0.7.1.snap");
     let printed = consul(&["snapshot", "inspect", path.to_str().unwrap()], b"", &[]);
     assert_eq!(printed.status, 0);
     assert_eq!(
-        printed.output,
+        printed.stdout,
         "ID           2-68-1795329324463\n\
          Size         141161\n\
          Index        68\n\
@@ -270,58 +283,58 @@ fn inspects_without_a_server() {
     let archive = fs::read(fixture("from-1.4.0.snap")).unwrap();
     let printed = consul(&["snapshot", "inspect", "-"], &archive, &[]);
     assert_eq!(printed.status, 0);
-    let (_, skipped) = printed.output.split_once("\nSkipped: ").unwrap();
-    assert!(skipped.contains("\nACLToken "), "{}", printed.output);
+    let (_, skipped) = printed.stdout.split_once("\nSkipped: ").unwrap();
+    assert!(skipped.contains("\nACLToken "), "{}", printed.stdout);
 }
 
 #[test]
-fn inspects_keys_and_speaks_json() {
+fn inspects_keys_and_prints_json() {
     let path = fixture("full-0.7.1.snap");
     let path = path.to_str().unwrap();
     let words = ["snapshot", "inspect", "-kvdetails", "-kvdepth=1", "-kvfilter=tomb/", path];
     let printed = consul(&words, b"", &[]);
-    let (_, keys) = printed.output.split_once("\nKey Name ").unwrap();
-    assert!(keys.contains("\ntomb "), "{}", printed.output);
+    let (_, keys) = printed.stdout.split_once("\nKey Name ").unwrap();
+    assert!(keys.contains("\ntomb "), "{}", printed.stdout);
 
     let words = ["snapshot", "inspect", "-kvdetails", "-format=json", path];
-    let json: serde_json::Value = serde_json::from_str(&consul(&words, b"", &[]).output).unwrap();
+    let json: serde_json::Value = serde_json::from_str(&consul(&words, b"", &[]).stdout).unwrap();
     assert_eq!(json["Meta"]["ID"], "2-68-1795329324463");
     assert_eq!(json["Stats"][0], json!({"Name": "KVS", "Sum": 134_145, "Count": 24}));
     assert_eq!(json["TotalSize"], 141_161);
     assert_eq!(json["TotalSizeKV"], 134_145, "{json}");
     let printed = consul(&["snapshot", "inspect", "-format=xml", path], b"", &[]);
     assert_eq!(
-        (printed.output.as_str(), printed.status),
-        ("Unknown format xml: it is pretty or json\n", 1)
+        (printed.stdout.as_str(), printed.status),
+        ("Unknown format \"xml\": expected pretty or json\n", 1)
     );
 }
 
 #[test]
-fn inspecting_a_bad_file_is_a_failure_and_no_more() {
+fn inspecting_an_invalid_file_fails() {
     let printed = consul(&["snapshot", "inspect", "-"], b"", &[]);
     assert_eq!(
-        (printed.output.as_str(), printed.status),
+        (printed.stdout.as_str(), printed.status),
         ("Error verifying snapshot: failed to decompress snapshot: EOF\n", 1)
     );
     let edge = fs::read(fixture("edge/reject-meta-version-2.snap")).unwrap();
     let printed = consul(&["snapshot", "inspect", "-"], &edge, &[]);
     assert!(
         printed
-            .output
-            .ends_with("\nA restore would fail: Raft error when restoring snapshot: unsupported snapshot version 2\n"),
+            .stdout
+            .ends_with("\nThis snapshot can't be restored: Raft error when restoring snapshot: unsupported snapshot version 2\n"),
         "{}",
-        printed.output
+        printed.stdout
     );
     for file in fs::read_dir(fixture("edge")).unwrap() {
         let path = file.unwrap().path();
         let printed = consul(&["snapshot", "inspect", path.to_str().unwrap()], b"", &[]);
-        let refused = printed.output.contains("Error verifying snapshot: ");
-        assert_eq!(printed.status == 1, refused, "{path:?}: {}", printed.output);
+        let refused = printed.stdout.contains("Error verifying snapshot: ");
+        assert_eq!(printed.status == 1, refused, "{path:?}: {}", printed.stdout);
     }
 }
 
 #[test]
-fn sizes_for_people() {
+fn formats_sizes() {
     let cases = [
         (0, "0"),
         (1, "1B"),
@@ -334,33 +347,33 @@ fn sizes_for_people() {
         (u64::MAX, "16777216TB"),
     ];
     for (size, text) in cases {
-        assert_eq!(human(size), text, "{size}");
+        assert_eq!(human_size(size), text, "{size}");
     }
 }
 
 #[test]
-fn names_cannot_steer_the_terminal() {
+fn control_characters_in_names_are_escaped() {
     assert_eq!(printable("a/ü\u{1b}[31m\n"), "a/ü\\u{1b}[31m\\n");
 }
 
-/// A key pair that was made for these tests.
+/// An age key pair for these tests.
 const RECIPIENT: &str = "age13zkp9lppt3c53kcdv6nk5w24re9cu3d7c2ps353sefk9t9g70fvse2svtf";
 const IDENTITY: &str =
     "# a comment\nAGE-SECRET-KEY-1RJ2JAYD44W0XMDYKVDGN6E24XLW70CL8QYWNYQM8FU9RZGTQJH5S8A9ESF\n";
 
 #[test]
-fn what_is_encrypted_is_opened_with_its_identity_alone() {
+fn encrypted_snapshots_require_their_identity() {
     let archive = fs::read(fixture("full-0.7.1.snap")).unwrap();
-    let stub = saving(Reply::ok(archive.clone()));
-    let room = tempfile::tempdir().unwrap();
-    let path = |name: &str| room.path().join(name).to_str().unwrap().to_owned();
+    let mock = saving(MockResponse::ok(archive.clone()));
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let (file, key) = (path("a.snap.age"), path("key.txt"));
     fs::write(&key, IDENTITY).unwrap();
     let identity = format!("-identity={key}");
 
-    let printed = run(&stub, &["save", "-encrypt-to", RECIPIENT, &file], b"");
+    let printed = run(&mock, &["save", "-encrypt-to", RECIPIENT, &file], b"");
     assert_eq!(
-        (printed.output.as_str(), printed.status),
+        (printed.stdout.as_str(), printed.status),
         ("Saved and verified snapshot to index 68\n", 0)
     );
     let sealed = fs::read(&file).unwrap();
@@ -379,9 +392,10 @@ fn what_is_encrypted_is_opened_with_its_identity_alone() {
         let printed = consul(&line, b"", &[]);
         assert_eq!(printed.status, 1, "{words:?}");
         assert!(
-            words[0] == "redact" || printed.output.contains("encrypted; give -identity FILE"),
+            words[0] == "redact"
+                || printed.stdout.contains("encrypted; specify the key with -identity FILE"),
             "{words:?}: {}",
-            printed.output
+            printed.stdout
         );
     }
     let open = |words: &[&str]| {
@@ -389,46 +403,46 @@ fn what_is_encrypted_is_opened_with_its_identity_alone() {
         consul(&line, &sealed, &[])
     };
     assert_eq!(
-        open(&["inspect", &file]).output,
-        consul(&["snapshot", "inspect", plain], b"", &[]).output
+        open(&["inspect", &file]).stdout,
+        consul(&["snapshot", "inspect", plain], b"", &[]).stdout
     );
     assert_eq!(open(&["verify", "-"]).status, 0);
-    assert_eq!(open(&["diff", plain, &file]).output, "No difference\n");
-    assert_eq!(open(&["diff", "-", &file]).output, "No difference\n");
-    let address = format!("-http-addr={}", stub.address);
-    stub.asked();
+    assert_eq!(open(&["diff", plain, &file]).stdout, "No difference\n");
+    assert_eq!(open(&["diff", "-", &file]).stdout, "No difference\n");
+    let address = format!("-http-addr={}", mock.address);
+    mock.requests();
     assert_eq!(open(&["restore", &address, &file]).status, 0);
-    assert_eq!(stub.asked()[0].body, archive);
+    assert_eq!(mock.requests()[0].body, archive);
 
-    // Half of it is sent before it shows that it was cut; the servers must not take it for a whole one.
+    // The truncation is noticed only at the end; the server must not accept what was sent until then.
     fs::write(&file, &sealed[..sealed.len() - 1]).unwrap();
     let printed = open(&["restore", &address, &file]);
     assert_eq!(printed.status, 1);
-    assert!(printed.output.starts_with("Error reading snapshot file: "), "{}", printed.output);
+    assert!(printed.stdout.starts_with("Error reading snapshot file: "), "{}", printed.stdout);
 
     for (flag, problem) in [
         ("-encrypt-to=age1x", "Error in -encrypt-to: "),
         ("-append-filename=when", "Unknown part \"when\""),
     ] {
-        let printed = run(&stub, &["save", flag, &file], b"");
+        let printed = run(&mock, &["save", flag, &file], b"");
         assert_eq!(printed.status, 1);
-        assert!(printed.output.starts_with(problem), "{}", printed.output);
+        assert!(printed.stdout.starts_with(problem), "{}", printed.stdout);
     }
     let printed = open(&["inspect", "-identity=/nonexistent", &file]);
     assert!(
-        printed.output.starts_with("Error reading identity file /nonexistent: "),
+        printed.stdout.starts_with("Error reading identity file /nonexistent: "),
         "{}",
-        printed.output
+        printed.stdout
     );
 }
 
 #[test]
-fn decodes_to_lines() {
+fn decodes_to_json_lines() {
     let plain = fixture("full-0.7.1.snap");
     let printed = consul(&["snapshot", "decode", plain.to_str().unwrap()], b"", &[]);
     assert_eq!(printed.status, 0);
     let lines: Vec<serde_json::Value> =
-        (printed.output.lines()).map(|line| serde_json::from_str(line).unwrap()).collect();
+        (printed.stdout.lines()).map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(lines.len(), 64);
     assert_eq!(
         lines[0],
@@ -442,79 +456,79 @@ fn decodes_to_lines() {
     let cut = fs::read(plain).unwrap();
     let printed = consul(&["snapshot", "decode", "-"], &cut[..cut.len() - 1], &[]);
     assert_eq!(printed.status, 1);
-    assert!(printed.output.starts_with("Error decoding snapshot: "), "{}", printed.output);
+    assert!(printed.stdout.starts_with("Error decoding snapshot: "), "{}", printed.stdout);
 }
 
 #[test]
 fn redacts() {
-    let room = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let plain = fixture("full-0.7.1.snap");
     let plain = plain.to_str().unwrap();
-    let redacted = room.path().join("r.snap");
+    let redacted = dir.path().join("r.snap");
     let redacted = redacted.to_str().unwrap();
     let printed = consul(&["snapshot", "redact", plain, redacted], b"", &[]);
-    assert_eq!((printed.output.as_str(), printed.status), ("Redacted snapshot to index 68\n", 0));
+    assert_eq!((printed.stdout.as_str(), printed.status), ("Redacted snapshot to index 68\n", 0));
     assert_eq!(consul(&["snapshot", "verify", redacted], b"", &[]).status, 0);
     assert_eq!(consul(&["snapshot", "diff", plain, redacted], b"", &[]).status, 2);
     let newer = fs::read(fixture("from-1.4.0.snap")).unwrap();
     let printed = consul(&["snapshot", "redact", "-", redacted], &newer, &[]);
-    assert!(printed.output.contains("\nLeft out "), "{}", printed.output);
+    assert!(printed.stdout.contains("\nOmitted "), "{}", printed.stdout);
     for (words, problem) in [
-        (&[plain][..], "Two FILE arguments are needed"),
+        (&[plain][..], "Two FILE arguments are required"),
         (&["/nonexistent", redacted], "Error opening snapshot file: open /nonexistent: "),
         (&[plain, "/nonexistent/r"], "Error creating snapshot file: open /nonexistent/r: "),
     ] {
         let printed = consul(&[&["snapshot", "redact"], words].concat(), b"", &[]);
         assert_eq!(printed.status, 1);
-        assert!(printed.output.starts_with(problem), "{}", printed.output);
+        assert!(printed.stdout.starts_with(problem), "{}", printed.stdout);
     }
 }
 
 #[test]
-fn names_tell_of_the_agent() {
+fn appends_properties_of_the_agent_to_the_file_name() {
     let archive = fs::read(fixture("empty.snap")).unwrap();
-    let stub = Stub::tcp(move |asked| {
-        if asked.line == "GET /v1/agent/self" {
-            return Reply::ok(
+    let mock = MockAgent::tcp(move |received| {
+        if received.line == "GET /v1/agent/self" {
+            return MockResponse::ok(
                 r#"{"Config": {"NodeName": "a/b", "Datacenter": "dc1"},
                     "Stats": {"build": {"version": "0.7.1"}, "consul": {"server": "true", "leader": "false"}}}"#,
             );
         }
-        Reply { headers: &[("X-Consul-Index", "7")], ..Reply::ok(archive.clone()) }
+        MockResponse { headers: &[("X-Consul-Index", "7")], ..MockResponse::ok(archive.clone()) }
     });
-    let room = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for (parts, file, expected) in [
         ("version,dc,node,status", "x.snap", "x-0.7.1-dc1-a_b-follower.snap"),
         ("dc", "y.tar.gz", "y.tar-dc1.gz"),
         ("dc,version", ".z", ".z-dc1-0.7.1"),
     ] {
-        let file = room.path().join(file);
+        let file = dir.path().join(file);
         let parts = format!("-append-filename={parts}");
-        let printed = run(&stub, &["save", &parts, file.to_str().unwrap()], b"");
-        let expected = room.path().join(expected);
+        let printed = run(&mock, &["save", &parts, file.to_str().unwrap()], b"");
+        let expected = dir.path().join(expected);
         let expected_line =
             format!("Saved and verified snapshot to index 7 in {}\n", expected.display());
-        assert_eq!((printed.output, printed.status), (expected_line, 0));
+        assert_eq!((printed.stdout, printed.status), (expected_line, 0));
         assert!(expected.exists() && !file.exists());
     }
-    let printed = run(&stub, &["save", "-append-filename=dc", "-"], b"");
+    let printed = run(&mock, &["save", "-append-filename=dc", "-"], b"");
     assert_eq!(printed.status, 1);
 }
 
 type Objects = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
 
-/// A bucket that has what was put into it, and asks nobody who he is.
-fn bucket() -> (Stub, Objects) {
+/// A mock S3 bucket that accepts any credentials.
+fn bucket() -> (MockAgent, Objects) {
     let objects = Objects::default();
     let held = Arc::clone(&objects);
-    let stub = Stub::tcp(move |asked| {
-        let (method, target) = asked.line.split_once(' ').unwrap();
+    let mock = MockAgent::tcp(move |received| {
+        let (method, target) = received.line.split_once(' ').unwrap();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let mut held = held.lock().unwrap();
         match (method, held.get(path)) {
             ("PUT", _) => {
-                held.insert(path.to_owned(), asked.body.clone());
-                Reply { headers: &[("ETag", "\"e\"")], ..Reply::ok("") }
+                held.insert(path.to_owned(), received.body.clone());
+                MockResponse { headers: &[("ETag", "\"e\"")], ..MockResponse::ok("") }
             }
             ("GET", _) if query.contains("list-type=2") => {
                 let prefix = format!("{path}/");
@@ -526,27 +540,27 @@ fn bucket() -> (Stub, Objects) {
                         body.len()
                     )
                 });
-                Reply::ok(format!(
+                MockResponse::ok(format!(
                     "<?xml version=\"1.0\"?><ListBucketResult><IsTruncated>false</IsTruncated>{}</ListBucketResult>",
                     contents.collect::<String>()
                 ))
             }
-            ("GET", Some(body)) => Reply {
+            ("GET", Some(body)) => MockResponse {
                 headers: &[("ETag", "\"e\""), ("Last-Modified", "Mon, 01 Jan 2024 00:00:00 GMT")],
-                ..Reply::ok(body.clone())
+                ..MockResponse::ok(body.clone())
             },
-            ("GET", None) => Reply::status(
+            ("GET", None) => MockResponse::status(
                 404,
                 "<?xml version=\"1.0\"?><Error><Code>NoSuchKey</Code><Message>no such key</Message></Error>",
             ),
-            _ => Reply::status(405, ""),
+            _ => MockResponse::status(405, ""),
         }
     });
-    (stub, objects)
+    (mock, objects)
 }
 
 #[test]
-fn objects_in_a_cloud_are_files_as_well() {
+fn reads_and_writes_cloud_storage() {
     let archive = fs::read(fixture("full-0.7.1.snap")).unwrap();
     let (bucket, objects) = bucket();
     let endpoint = format!("http://{}", bucket.address);
@@ -556,7 +570,7 @@ fn objects_in_a_cloud_are_files_as_well() {
         ("AWS_SECRET_ACCESS_KEY", "secret"),
     ];
     let url = "s3://backups/a/b.snap";
-    let with = |stub: Option<&Stub>, words: &[&str]| {
+    let with = |stub: Option<&MockAgent>, words: &[&str]| {
         let address = stub.map(|stub| format!("-http-addr={}", stub.address));
         let line: Vec<&str> = ["snapshot", words[0]]
             .into_iter()
@@ -566,17 +580,17 @@ fn objects_in_a_cloud_are_files_as_well() {
         consul(&line, b"", &environment)
     };
 
-    // What isn't sound never gets its name.
-    let broken = saving(Reply::ok(&archive[..1000]));
+    // An invalid snapshot never becomes an object.
+    let broken = saving(MockResponse::ok(&archive[..1000]));
     let printed = with(Some(&broken), &["save", url]);
     assert_eq!(printed.status, 1);
-    assert!(printed.output.starts_with("Error verifying snapshot file: "), "{}", printed.output);
+    assert!(printed.stdout.starts_with("Error verifying snapshot file: "), "{}", printed.stdout);
     assert!(objects.lock().unwrap().is_empty());
 
-    let stub = saving(Reply::ok(archive.clone()));
-    let printed = with(Some(&stub), &["save", url]);
+    let mock = saving(MockResponse::ok(archive.clone()));
+    let printed = with(Some(&mock), &["save", url]);
     assert_eq!(
-        (printed.output.as_str(), printed.status),
+        (printed.stdout.as_str(), printed.status),
         ("Saved and verified snapshot to index 68\n", 0)
     );
     assert_eq!(objects.lock().unwrap()["/backups/a/b.snap"], archive);
@@ -592,53 +606,52 @@ fn objects_in_a_cloud_are_files_as_well() {
         (&["diff", url, "s3://backups/a/consul-1479503772206993731.snap"], 2),
     ] {
         let printed = with(None, words);
-        assert_eq!(printed.status, status, "{words:?}: {}", printed.output);
+        assert_eq!(printed.status, status, "{words:?}: {}", printed.stdout);
     }
-    stub.asked();
-    assert_eq!(with(Some(&stub), &["restore", url]).output, "Restored snapshot\n");
-    assert_eq!(stub.asked()[0].body, archive);
-    assert_eq!(with(Some(&stub), &["diff", "-live", url]).output, "No difference\n");
+    mock.requests();
+    assert_eq!(with(Some(&mock), &["restore", url]).stdout, "Restored snapshot\n");
+    assert_eq!(mock.requests()[0].body, archive);
+    assert_eq!(with(Some(&mock), &["diff", "-live", url]).stdout, "No difference\n");
 
-    let listed = with(None, &["list", "s3://backups/a"]).output;
+    let listed = with(None, &["list", "s3://backups/a"]).stdout;
     assert_eq!(listed.lines().count(), 2, "{listed}");
     assert!(listed.contains("consul-1479503772206993731.snap"), "{listed}");
 
     let printed = with(None, &["inspect", "s3://backups/nothing"]);
     assert_eq!(printed.status, 1);
     assert!(
-        printed.output.starts_with("Error opening snapshot file: s3://backups/nothing: "),
+        printed.stdout.starts_with("Error opening snapshot file: s3://backups/nothing: "),
         "{}",
-        printed.output
+        printed.stdout
     );
     let printed = consul(&["snapshot", "inspect", url], b"", &[("HOME", "/nonexistent")]);
     assert_eq!(printed.status, 1);
-    assert!(printed.output.contains("region"), "{}", printed.output);
+    assert!(printed.stdout.contains("region"), "{}", printed.stdout);
     for (words, problem) in [
-        (&["inspect", "http://x/y"][..], "Error: http:// is no place for snapshots"),
-        (&["list", "-"], "A store is a folder"),
+        (&["inspect", "http://x/y"][..], "Error: unsupported URL scheme http://"),
+        (&["list", "-"], "STORE must be a directory or a URL"),
         (&["list"], "Missing STORE argument"),
-        (&["show", "s3://backups/a/b.snap"], "Error: \"b.snap\" is not the name of a snapshot"),
-        (&["show", "s3://backups/a/consul-1.snap"], "Error: consul-1.snap is not there"),
+        (&["show", "s3://backups/a/b.snap"], "Error: \"b.snap\" is not a snapshot name"),
+        (&["show", "s3://backups/a/consul-1.snap"], "Error: snapshot consul-1.snap not found"),
     ] {
         let printed = with(None, words);
         assert_eq!(printed.status, 1, "{words:?}");
-        assert!(printed.output.starts_with(problem), "{}", printed.output);
+        assert!(printed.stdout.starts_with(problem), "{}", printed.stdout);
     }
 }
 
-/// A folder with four snapshots: one that was proved, one whose proof failed, one with a note that makes no sense, and one
-/// without.
+/// A directory with four snapshots: verified, with a failed verification, with an invalid note, and without a note.
 fn kept_snapshots() -> tempfile::TempDir {
-    let room = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let begin = 1_704_067_200_000_000_000_u64;
     let proof = backup::digest(&fs::read(fixture("empty.snap")).unwrap()[..]).unwrap();
     for hour in 0..4_u64 {
         let id = begin + hour * 3_600_000_000_000;
-        let file = room.path().join(format!("consul-{id}.snap"));
+        let file = dir.path().join(format!("consul-{id}.snap"));
         fs::write(&file, vec![0; 2048]).unwrap();
         let note = backup::Note {
             id,
-            summary: backup::Summary::of(&proof),
+            summary: backup::Summary::from_digest(&proof),
             size: 2048,
             checked_at: jiff::Timestamp::from_second(1_704_067_260).unwrap(),
             failure: (hour == 1).then(|| "the object is cut off\u{1b}".to_owned()),
@@ -654,18 +667,18 @@ fn kept_snapshots() -> tempfile::TempDir {
         };
         fs::write(file.with_extension("snap.json"), note).unwrap();
     }
-    fs::write(room.path().join("other"), "").unwrap();
-    room
+    fs::write(dir.path().join("other"), "").unwrap();
+    dir
 }
 
 #[test]
-fn lists_what_a_store_has() {
-    let room = kept_snapshots();
-    let folder = room.path().to_str().unwrap();
+fn lists_a_store() {
+    let dir = kept_snapshots();
+    let folder = dir.path().to_str().unwrap();
     let printed = consul(&["snapshot", "list", folder], b"", &[]);
     assert_eq!(printed.status, 0);
-    let lines: Vec<&str> = printed.output.lines().collect();
-    assert!(lines[0].starts_with("Name "), "{}", printed.output);
+    let lines: Vec<&str> = printed.stdout.lines().collect();
+    assert!(lines[0].starts_with("Name "), "{}", printed.stdout);
     assert!(lines[0].ends_with("  Verified  Kept until") || lines[0].ends_with("  Kept until"));
     assert!(
         lines[1].starts_with("consul-1704078000000000000.snap ") && lines[1].contains("  no  ")
@@ -679,7 +692,7 @@ fn lists_what_a_store_has() {
     assert!(lines[4].contains("  2KB   2024-01-01 00:01Z  "), "{}", lines[4]);
 
     let words = ["snapshot", "list", "-format=json", folder];
-    let json: serde_json::Value = serde_json::from_str(&consul(&words, b"", &[]).output).unwrap();
+    let json: serde_json::Value = serde_json::from_str(&consul(&words, b"", &[]).stdout).unwrap();
     assert_eq!(json.as_array().unwrap().len(), 4);
     assert_eq!(json[3]["ID"], "1704067200000000000");
     assert_eq!(json[3]["Verified"], true);
@@ -688,23 +701,23 @@ fn lists_what_a_store_has() {
     assert_eq!(json[2]["KeptUntil"], json[3]["KeptUntil"]);
 
     let words = ["snapshot", "list", "-retain=0", folder];
-    assert!(consul(&words, b"", &[]).output.contains("  for ever\n"));
+    assert!(consul(&words, b"", &[]).stdout.contains("  forever\n"));
     let nothing = tempfile::tempdir().unwrap();
     let printed = consul(&["snapshot", "list", nothing.path().to_str().unwrap()], b"", &[]);
-    assert_eq!((printed.output.as_str(), printed.status), ("No snapshots\n", 0));
+    assert_eq!((printed.stdout.as_str(), printed.status), ("No snapshots\n", 0));
     let printed = consul(&["snapshot", "list", "/nonexistent"], b"", &[]);
     assert_eq!(
-        printed.output,
+        printed.stdout,
         "Error: cannot list the snapshots in /nonexistent: no such file or directory\n"
     );
 }
 
 #[test]
-fn shows_what_is_known_of_one() {
-    let room = kept_snapshots();
+fn shows_details_of_a_snapshot() {
+    let dir = kept_snapshots();
     let path = |hour: u64| {
         let id = 1_704_067_200_000_000_000 + hour * 3_600_000_000_000;
-        let file = room.path().join(format!("consul-{id}.snap"));
+        let file = dir.path().join(format!("consul-{id}.snap"));
         file.to_str().unwrap().to_owned()
     };
     let printed = consul(&["snapshot", "show", "-retain=9", &path(0)], b"", &[]);
@@ -715,11 +728,11 @@ fn shows_what_is_known_of_one() {
         "Encrypted    no",
         "Verified     2024-01-01 00:01Z",
     ] {
-        assert!(printed.output.contains(&format!("{line}\n")), "{}", printed.output);
+        assert!(printed.stdout.contains(&format!("{line}\n")), "{}", printed.stdout);
     }
-    assert!(printed.output.contains("\nKept until   "), "{}", printed.output);
+    assert!(printed.stdout.contains("\nKept until   "), "{}", printed.stdout);
     let words = ["snapshot", "show", "-format=json", "-retain-daily=9", &path(1)];
-    let json: serde_json::Value = serde_json::from_str(&consul(&words, b"", &[]).output).unwrap();
+    let json: serde_json::Value = serde_json::from_str(&consul(&words, b"", &[]).stdout).unwrap();
     assert_eq!(json["Failure"], "the object is cut off\u{1b}");
     assert_eq!(json["Begun"], "2024-01-01T01:00:00Z");
     assert!(json["KeptUntil"].is_string());

@@ -1,181 +1,151 @@
-//! A program of this machine that is told of changes on its standard input.
+//! Script handlers: local programs that receive a watch's result on standard input.
 //!
-//! It takes as long as it likes, and leads a process group of its own, which is killed when the watch ends.
-//! What it leaves running in the background when it exits by itself is left alone, since that may have been the point of it; should it
-//! hold on to the output, then that is read for one more second and no longer.
+//! A handler has no timeout. It leads its own process group, which is killed when the watch is
+//! cancelled. Background processes that it leaves when it exits are not killed, since starting them
+//! may have been its purpose. If they keep the output open, it is read for one more second.
 
 use std::io;
-use std::pin::pin;
-use std::time::Duration;
 
-use agent::checks::Tail;
-use agent::process::{self, LINGER};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use agent::process::{self, Exit};
+use tokio::io::AsyncWriteExt as _;
 use tokio::process::ChildStdin;
-use tokio::time::{Instant, sleep};
 
-/// How much of the output is kept: the end.
+/// The number of bytes kept from the end of the output.
 const OUTPUT_MAX: usize = 4096;
 
-/// After so many bytes the reading pauses, so that a flood leaves this thread to others.
-const BREATH: u64 = 1 << 20;
-
-/// How much is read at once.
-const READ_SIZE: usize = 8 << 10;
-
-/// What is run.
+/// A handler's command.
 #[derive(Debug)]
 pub(super) struct Program {
     name: String,
     arguments: Vec<String>,
-    shown: String,
+    label: String,
 }
 
-/// How it went.
+/// The result of running a handler.
 #[derive(Debug)]
-pub(super) struct Ended {
-    /// The end of what it said.
+pub(super) struct Outcome {
+    /// The end of its standard output and standard error.
     pub(super) output: Vec<u8>,
-    /// Why it wasn't content.
-    pub(super) complaint: Option<String>,
+    /// A description of the exit status, unless it was 0.
+    pub(super) failure: Option<String>,
 }
 
 impl Program {
-    /// A line for a shell.
-    pub(super) fn line(shell: &str, line: &str) -> Self {
+    /// Creates a handler that passes a command line to `shell`.
+    pub(super) fn shell(shell: &str, line: &str) -> Self {
         Self {
             name: shell.to_owned(),
             arguments: vec!["-c".to_owned(), line.to_owned()],
-            shown: line.to_owned(),
+            label: line.to_owned(),
         }
     }
 
-    /// A program and its arguments.
-    pub(super) fn list(list: &[String]) -> Self {
-        let (name, arguments) = list
+    /// Creates a handler from a program and its arguments.
+    pub(super) fn args(args: &[String]) -> Self {
+        let (name, arguments) = args
             .split_first()
             .map_or_else(Default::default, |(name, rest)| (name.clone(), rest.to_vec()));
-        Self { name, arguments, shown: list.join(" ") }
+        Self { name, arguments, label: args.join(" ") }
     }
 
-    /// What people see of it.
-    pub(super) fn shown(&self) -> &str {
-        &self.shown
+    /// The command as it appears in the log.
+    pub(super) fn label(&self) -> &str {
+        &self.label
     }
 
-    /// Runs it with this on its standard input, and waits for its end. Dropping the future kills it.
+    /// Runs the program with `input` on standard input until it exits. Dropping the future kills
+    /// it.
     ///
     /// # Errors
-    /// When it can't be started.
-    pub(super) async fn run(&self, index: u64, input: String) -> io::Result<Ended> {
+    /// If the program cannot be started.
+    pub(super) async fn run(&self, index: u64, input: String) -> io::Result<Outcome> {
         let index = index.to_string();
         let variable = ("CONSUL_INDEX", index.as_str());
-        let (mut group, mut output, stdin) =
-            process::start_told(&self.name, &self.arguments, variable)?;
-        // What it doesn't read is its own business.
-        let mut feed = pin!(feed(stdin, input));
-        let mut tail = Tail::new(OUTPUT_MAX);
-        let mut buffer = vec![0; READ_SIZE];
-        let mut breath = BREATH;
-        let mut linger = pin!(sleep(LINGER));
-        let (mut end, mut is_fed, mut output_open) = (None, false, true);
-        while end.is_none() || output_open {
-            // A flood must not hide that the program ended, so reading comes last.
-            tokio::select! { biased;
-                code = group.ended(), if end.is_none() => {
-                    end = Some(code);
-                    linger.as_mut().reset(Instant::now() + LINGER);
-                }
-                () = &mut linger, if end.is_some() => break,
-                () = &mut feed, if !is_fed && end.is_none() => is_fed = true,
-                read = output.read(&mut buffer), if output_open => match read {
-                    Ok(0) | Err(_) => output_open = false,
-                    Ok(size) => {
-                        tail.push(&buffer[..size]);
-                        if tail.taken() >= breath {
-                            breath = tail.taken().saturating_add(BREATH);
-                            sleep(Duration::from_millis(1)).await;
-                        }
-                    }
-                },
-            }
-        }
-        Ok(Ended { output: tail.into_text(), complaint: end.and_then(complaint) })
+        let (group, output, stdin) =
+            process::start_with_input(&self.name, &self.arguments, variable)?;
+        // Input is written while output is read. A handler has no timeout, so this never completes.
+        let writing = async {
+            write_input(stdin, input).await;
+            std::future::pending::<()>().await;
+        };
+        let (exit, output) = group.capture(output, OUTPUT_MAX, writing).await;
+        Ok(Outcome { output, failure: failure(exit) })
     }
 }
 
-/// Writes all of it and then closes.
-async fn feed(stdin: Option<ChildStdin>, input: String) {
+/// Writes `input` and closes the pipe. The program does not have to read it.
+async fn write_input(stdin: Option<ChildStdin>, input: String) {
     if let Some(mut stdin) = stdin {
         let _ = stdin.write_all(input.as_bytes()).await;
     }
 }
 
-/// Why a program that ended with this code wasn't content, in the original's words.
-fn complaint(code: Option<i32>) -> Option<String> {
-    match code {
-        Some(0) => None,
-        Some(code) => Some(format!("exit status {code}")),
-        None => Some("ended by a signal".to_owned()),
+/// Describes an unsuccessful exit. The text for an exit code is the original's.
+fn failure(exit: Exit) -> Option<String> {
+    match exit {
+        Exit::Code(Some(0)) => None,
+        Exit::Code(Some(code)) => Some(format!("exit status {code}")),
+        Exit::Code(None) | Exit::Killed => Some("terminated by a signal".to_owned()),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt as _;
     use tokio::net::unix::pipe;
 
     use super::*;
 
     async fn run(line: &str, input: &str) -> (String, Option<String>) {
-        let ended = Program::line("/bin/sh", line).run(7, input.to_owned()).await;
-        let Ended { output, complaint } = ended.unwrap();
-        (String::from_utf8(output).unwrap(), complaint)
+        let outcome = Program::shell("/bin/sh", line).run(7, input.to_owned()).await;
+        let Outcome { output, failure } = outcome.unwrap();
+        (String::from_utf8(output).unwrap(), failure)
     }
 
     #[tokio::test]
-    async fn reads_what_it_is_told() {
-        let content = |text: &str| (text.to_owned(), None);
+    async fn passes_input_and_captures_output() {
+        let success = |text: &str| (text.to_owned(), None);
         assert_eq!(
             run("echo $CONSUL_INDEX; cat; echo no >&2", "[]\n").await,
-            content("7\n[]\nno\n")
+            success("7\n[]\nno\n")
         );
-        let many = "x".repeat(1 << 20);
-        assert_eq!(run("wc -c", &many).await, content("1048576\n"));
-        // Nobody has to read.
-        assert_eq!(run("exec <&-; echo done", &many).await, content("done\n"));
-        let (output, complaint) = run("cat; exit 3", &many).await;
-        assert_eq!(complaint.as_deref(), Some("exit status 3"));
+        let large = "x".repeat(1 << 20);
+        assert_eq!(run("wc -c", &large).await, success("1048576\n"));
+        // A handler may close its input without reading it.
+        assert_eq!(run("exec <&-; echo done", &large).await, success("done\n"));
+        let (output, failure) = run("cat; exit 3", &large).await;
+        assert_eq!(failure.as_deref(), Some("exit status 3"));
         assert_eq!(output, format!("Captured 4096 of 1048576 bytes\n...\n{}", "x".repeat(4096)));
-        assert_eq!(run("kill -9 $$", "").await.1.as_deref(), Some("ended by a signal"));
+        assert_eq!(run("kill -9 $$", "").await.1.as_deref(), Some("terminated by a signal"));
         let echo = ["echo", "a  b", "$HOME"].map(str::to_owned);
-        let ended = Program::list(&echo).run(7, String::new()).await.unwrap();
-        assert_eq!(ended.output, b"a  b $HOME\n");
+        let outcome = Program::args(&echo).run(7, String::new()).await.unwrap();
+        assert_eq!(outcome.output, b"a  b $HOME\n");
         let missing = ["/no/such/program".to_owned()];
-        Program::list(&missing).run(7, String::new()).await.unwrap_err();
+        Program::args(&missing).run(7, String::new()).await.unwrap_err();
     }
 
     #[tokio::test]
-    async fn what_stays_behind_is_not_waited_for() {
+    async fn does_not_wait_for_background_processes() {
         assert_eq!(run("sleep 1000 & echo $!", "").await.1, None);
     }
 
     #[tokio::test]
-    async fn given_up_it_is_killed_with_its_group() {
-        let room = tempfile::tempdir().unwrap();
-        let fifo = room.path().join("fifo");
+    async fn cancellation_kills_the_process_group() {
+        let dir = tempfile::tempdir().unwrap();
+        let fifo = dir.path().join("fifo");
         let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
         rustix::fs::mknodat(rustix::fs::CWD, &fifo, rustix::fs::FileType::Fifo, mode, 0).unwrap();
         let mut reader = pipe::OpenOptions::new().open_receiver(&fifo).unwrap();
         // The shell and its child keep the pipe open as long as they live.
         let line = format!("exec > {}; echo on; sleep 1000; true", fifo.display());
-        let program = Program::line("/bin/sh", &line);
-        let mut said = [0; 3];
+        let program = Program::shell("/bin/sh", &line);
+        let mut output = [0; 3];
         tokio::select! { biased;
-            ended = program.run(7, String::new()) => panic!("{ended:?}"),
-            read = reader.read_exact(&mut said) => assert_eq!(read.unwrap(), 3),
+            outcome = program.run(7, String::new()) => panic!("{outcome:?}"),
+            read = reader.read_exact(&mut output) => assert_eq!(read.unwrap(), 3),
         }
         let mut rest = Vec::new();
         reader.read_to_end(&mut rest).await.unwrap();
-        assert_eq!((&said, rest.len()), (b"on\n", 0));
+        assert_eq!((&output, rest.len()), (b"on\n", 0));
     }
 }

@@ -3,7 +3,7 @@ use Resource::{Agent, Event, Key, Keyring, Node, Operator, Query, Service, Sessi
 
 use super::*;
 
-/// Rules as they are compared: kind, beginning of the name, how far.
+/// Parsed rules: resource kind, name prefix and access level.
 type Rules = Vec<(Resource, Text, Access)>;
 
 fn rules(text: &str) -> Rules {
@@ -19,7 +19,7 @@ fn expected(rules: &[(Resource, &str, Access)]) -> Rules {
 }
 
 #[test]
-fn what_the_original_takes() {
+fn accepts_the_syntax_of_the_original() {
     for (text, meant) in [
         ("", &[][..]),
         ("\n  # nothing\n// at all\n/* of\n * any */\n", &[]),
@@ -38,7 +38,7 @@ fn what_the_original_takes() {
             r#"key "a" { policy = "read" }, event "deploy" { policy = "write" }"#,
             &[(Key, "a", Read), (Event, "deploy", Write)],
         ),
-        // Names of blocks and fields are without regard to case, those of policies aren't.
+        // Block and field names are case-insensitive; policy values are not.
         (
             r#"KEY "a" { Policy = "read" } Operator = "read""#,
             &[(Key, "a", Read), (Operator, "", Read)],
@@ -55,7 +55,7 @@ fn what_the_original_takes() {
                 (Operator, "", Write),
             ],
         ),
-        // What is not known is passed over, whatever it looks like.
+        // Unknown items of any shape are ignored.
         (
             r#"acl = "write" key_prefix "x" { policy = "read" } limits { a = 1.5e3 b = [1, "two", { c = true },] }
                key "a" { policy = "read" intentions = "deny" sentinel { code = <<EOT
@@ -64,7 +64,7 @@ EOT
                } }"#,
             &[(Key, "a", Read)],
         ),
-        // All rules in one block, with or without a sign between.
+        // Nested rules, with or without `=`.
         (
             r#"key { "a" { policy = "read" } b { policy = "write" } }"#,
             &[(Key, "a", Read), (Key, "b", Write)],
@@ -73,16 +73,16 @@ EOT
             r#"key = { "a" = { policy = "read" } "b" = { policy = "write" } }"#,
             &[(Key, "a", Read), (Key, "b", Write)],
         ),
-        // Those with a name of their own come first, so of two about the same the one in the block counts.
+        // Labelled blocks come first, so a nested duplicate wins.
         (
             r#"key { "a" { policy = "deny" } } key "a" { policy = "write" }"#,
             &[(Key, "a", Write), (Key, "a", Deny)],
         ),
         (r#"key "a" { policy = "read" policy = "write" }"#, &[(Key, "a", Write)]),
         (r#"key { policy = "read" }"#, &[(Key, "policy", Read)]),
-        // An empty one is none.
+        // An empty setting is ignored.
         (r#"operator = "" keyring = "read""#, &[(Keyring, "", Read)]),
-        // Escapes, and what looks like something to be filled in.
+        // Escapes and interpolation syntax.
         (
             r#"key "a\tb\x41\u00e9\"\\" { policy = "read" } key "${x["y"]}" { policy = "deny" }"#,
             &[(Key, "a\tbAé\"\\", Read), (Key, "${x[\"y\"]}", Deny)],
@@ -109,7 +109,7 @@ EOT
 }
 
 #[test]
-fn what_it_refuses() {
+fn rejects_invalid_rules() {
     for (text, why) in [
         (
             r#"key "x" { policy = "nope" }"#,
@@ -150,14 +150,14 @@ fn what_it_refuses() {
         ),
         (r#"keyring = "no""#, r#"Invalid keyring policy: "no""#),
         (r#"operator = "no""#, r#"Invalid operator policy: "no""#),
-        // Of several mistakes the kinds decide, and a text that can't be read comes before all.
+        // The order of kinds decides among several errors, and syntax errors come first.
         (
             r#"operator = "no" key "x" { policy = "no" } key "y" { policy = "no" }"#,
             r#"Invalid key policy: acl.KeyPolicy{Prefix:"x", Policy:"no"}"#,
         ),
         (
             "key \"x\" { policy = \"no\" }\noperator {}",
-            "Failed to parse ACL rules: At 2:1: a rule about operator is a string",
+            "Failed to parse ACL rules: At 2:1: the operator rule must be a string",
         ),
         (
             "this is not",
@@ -167,38 +167,38 @@ fn what_it_refuses() {
             "key \"x\" {\n  policy = read\n}",
             "Failed to parse ACL rules: At 2:12: expected a value, found 'r'",
         ),
-        ("key \"x", "Failed to parse ACL rules: At 1:5: a string that doesn't end"),
-        ("key \"x\ny\" {}", "Failed to parse ACL rules: At 1:5: a string that doesn't end"),
+        ("key \"x", "Failed to parse ACL rules: At 1:5: unterminated string"),
+        ("key \"x\ny\" {}", "Failed to parse ACL rules: At 1:5: unterminated string"),
         ("key \"x\" {", "Failed to parse ACL rules: At 1:10: expected a name, found the end"),
         (
             "key \"x\" = { policy = \"read\" }",
             "Failed to parse ACL rules: At 1:9: expected a name or a block, found '='",
         ),
-        ("/* key", "Failed to parse ACL rules: At 1:1: a comment that doesn't end"),
+        ("/* key", "Failed to parse ACL rules: At 1:1: unterminated comment"),
         ("}", "Failed to parse ACL rules: At 1:1: expected a name, found '}'"),
-        (r#"key = "read""#, "Failed to parse ACL rules: At 1:1: a rule about key is a block"),
+        (r#"key = "read""#, "Failed to parse ACL rules: At 1:1: the key rule must be a block"),
         (
             r#"key "x" { policy = ["read"] }"#,
-            "Failed to parse ACL rules: At 1:11: a rule about key has a policy that is a string",
+            "Failed to parse ACL rules: At 1:11: the key rule must have a string as its policy",
         ),
-        ("a = <<END\nfor ever", "Failed to parse ACL rules: At 1:5: a text that doesn't end"),
+        ("a = <<END\nfor ever", "Failed to parse ACL rules: At 1:5: unterminated heredoc"),
         (
             r#"{"key": {"x": {"policy": "read"}}"#,
             "Failed to parse ACL rules: At 1:34: expected a comma or the end of the object, found the end",
         ),
         (
             r#"{"key": {"x": {"policy": "read"}}} key "y" {}"#,
-            "Failed to parse ACL rules: At 1:36: there is more behind the object",
+            "Failed to parse ACL rules: At 1:36: unexpected data after the object",
         ),
-        (r#"{"key": nil}"#, "Failed to parse ACL rules: At 1:12: no such word"),
-        (r#"{"a": "\q"}"#, "Failed to parse ACL rules: At 1:9: no such escape"),
+        (r#"{"key": nil}"#, "Failed to parse ACL rules: At 1:12: invalid literal"),
+        (r#"{"a": "\q"}"#, "Failed to parse ACL rules: At 1:9: invalid escape sequence"),
     ] {
         assert_eq!(read(text.as_bytes()).unwrap_err().to_string(), why, "{text}");
     }
 }
 
 #[test]
-fn what_is_nested_too_deeply() {
+fn rejects_deep_nesting() {
     for (open, close) in [("a {", "}"), ("a = [[[", "]]]"), ("{\"a\":", "}")] {
         let text = format!("{}{}", open.repeat(100_000), close.repeat(100_000));
         let error = read(text.as_bytes()).unwrap_err().to_string();
@@ -209,8 +209,8 @@ fn what_is_nested_too_deeply() {
 }
 
 #[test]
-fn a_long_text_is_read_in_no_time() {
-    // Each of these was once a reason for other readers to begin at the front again.
+fn parses_long_input_in_linear_time() {
+    // Each of these inputs has made other parsers rescan from the start.
     for piece in ["<<A\nA\n", "/**/", "\"a\" ", "a=1 ", "# \n", "\\"] {
         let text = format!("x = [{}", piece.repeat(300_000));
         let _ = read(text.as_bytes());
@@ -220,7 +220,7 @@ fn a_long_text_is_read_in_no_time() {
 }
 
 #[test]
-fn the_default_holds_where_nothing_is_said() {
+fn the_default_applies_when_no_rule_matches() {
     let text = r#"key "a" { policy = "read" } operator = "read" keyring = "deny""#;
     for (otherwise, elsewhere) in [(DefaultPolicy::Allow, Write), (DefaultPolicy::Deny, Deny)] {
         let policy = compile(text.as_bytes(), otherwise).unwrap();
@@ -238,7 +238,7 @@ fn the_default_holds_where_nothing_is_said() {
     }
 }
 
-/// What later releases write, and what this program would pass over.
+/// Covers the rule kinds of later Consul releases, which would be ignored.
 #[test]
 fn rules_without_effect_are_named_with_what_to_write() {
     for (text, why) in [
@@ -250,7 +250,7 @@ fn rules_without_effect_are_named_with_what_to_write() {
         (
             "key \"a\" { policy = \"read\" }\n  key_prefix \"secret/\" { policy = \"deny\" }",
             Some(
-                r#"At 2:3: key_prefix rules belong to later releases; write key "secret/" { ... }, which holds for every name that begins so"#,
+                r#"At 2:3: key_prefix rules belong to later releases; write key "secret/" { ... }, which matches by prefix"#,
             ),
         ),
         (r#"{"service_prefix": {"": {"policy": "deny"}}}"#, Some("write service")),
@@ -268,12 +268,12 @@ fn rules_without_effect_are_named_with_what_to_write() {
             Some("sentinel"),
         ),
     ] {
-        let said = without_effect(text.as_bytes());
-        match (&said, why) {
-            (Some(said), Some(why)) => assert!(said.contains(why), "{said}"),
-            _ => assert_eq!(said.as_deref(), why, "{text}"),
+        let message = without_effect(text.as_bytes());
+        match (&message, why) {
+            (Some(message), Some(why)) => assert!(message.contains(why), "{message}"),
+            _ => assert_eq!(message.as_deref(), why, "{text}"),
         }
-        // They can be read all the same: tokens that have them go on to work.
+        // The rules still parse, so existing tokens keep working.
         read(text.as_bytes()).unwrap();
     }
 }

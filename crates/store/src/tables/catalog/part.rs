@@ -1,25 +1,25 @@
-//! The catalog of a snapshot written over the one that there is.
+//! Partial restores of the catalog.
 
 use model::{Check, Node, Registration, RestoreMode, Service, Text};
 
 use super::Catalog;
-use crate::apply::Change;
-use crate::restore::replaces;
+use crate::apply::Applier;
+use crate::restore::deletes_missing;
 
-impl Change<'_> {
-    /// Registers what the snapshot has and deregisters what it lacks, if it replaces, with all that follows from either.
+impl Applier<'_> {
+    /// Registers the nodes, services and checks of a snapshot. With [`RestoreMode::Replace`], deregisters the others.
     pub(crate) fn restore_catalog(&mut self, loaded: &Catalog, mode: RestoreMode) {
-        self.state.catalog.defer();
-        if replaces(mode) {
-            self.remove_what_lacks(loaded);
+        self.state.catalog.defer_instances();
+        if deletes_missing(mode) {
+            self.remove_missing_rows(loaded);
         }
-        self.write_what_differs(loaded);
-        self.state.catalog = std::mem::take(&mut self.state.catalog).settled();
+        self.write_changed_rows(loaded);
+        self.state.catalog = std::mem::take(&mut self.state.catalog).with_instances();
     }
 
-    fn write_what_differs(&mut self, loaded: &Catalog) {
+    fn write_changed_rows(&mut self, loaded: &Catalog) {
         for node in loaded.nodes() {
-            let before = self.state.catalog.node(&node.name.lower());
+            let before = self.state.catalog.node(&node.name.to_lowercase());
             let is_same = before.is_some_and(|before| {
                 let as_before = Node {
                     create_index: before.create_index,
@@ -33,7 +33,7 @@ impl Change<'_> {
             }
         }
         for (node, service) in loaded.services() {
-            let before = self.state.catalog.service(node, &service.id.lower());
+            let before = self.state.catalog.service(node, &service.id.to_lowercase());
             let is_same = before.is_some_and(|before| {
                 let as_before = Service {
                     create_index: before.create_index,
@@ -46,10 +46,11 @@ impl Change<'_> {
                 self.write_service(node, service);
             }
         }
-        // Every check says itself which node it is on.
-        let nobody = Registration::default();
+        // Every loaded check contains its node's name, so the registration can be empty.
+        let empty = Registration::default();
         for check in loaded.checks() {
-            let before = (self.state.catalog).check(&check.node.lower(), &check.check_id.lower());
+            let before = (self.state.catalog)
+                .check(&check.node.to_lowercase(), &check.check_id.to_lowercase());
             let is_same = before.is_some_and(|before| {
                 let as_before = Check {
                     create_index: before.create_index,
@@ -59,13 +60,14 @@ impl Change<'_> {
                 as_before == **before
             });
             if !is_same {
-                self.write_check(&nobody, check);
+                self.write_check(&empty, check);
             }
         }
     }
 
-    fn remove_what_lacks(&mut self, loaded: &Catalog) {
-        let nodes: Vec<Text> = (self.state.catalog.nodes()).map(|node| node.name.lower()).collect();
+    fn remove_missing_rows(&mut self, loaded: &Catalog) {
+        let nodes: Vec<Text> =
+            (self.state.catalog.nodes()).map(|node| node.name.to_lowercase()).collect();
         for node in nodes {
             if loaded.node(&node).is_none() {
                 self.remove_node(&node);
@@ -79,7 +81,7 @@ impl Change<'_> {
                 self.remove_service(&node, &id);
             }
             let checks: Vec<Text> = (self.state.catalog.checks_of(&node))
-                .map(|check| check.check_id.lower())
+                .map(|check| check.check_id.to_lowercase())
                 .filter(|id| loaded.check(&node, id).is_none())
                 .collect();
             for id in checks {

@@ -1,15 +1,15 @@
-//! All rows at once: how a restore and a checkpoint fill the tables.
+//! Bulk loading of the catalog, for restores and checkpoints.
 //!
-//! Row by row, every write would build the instances on its node again, and a node with thousands of services would take minutes.
+//! Inserting row by row would rebuild the instances on a node for every row, which takes minutes for a node with thousands of services.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::{Check, Node, Service, Text};
 
-use super::{CROWD, Catalog, InstanceRow, Key};
+use super::{Catalog, EAGER_SERVICES_MAX, InstanceRow, Key};
 
-/// Rows on their way to their places.
+/// The rows of the catalog before its indexes and instances are built.
 #[derive(Debug, Default)]
 pub(crate) struct CatalogRows {
     nodes: BTreeMap<Text, Arc<Node>>,
@@ -29,50 +29,50 @@ impl From<Catalog> for CatalogRows {
 }
 
 impl CatalogRows {
-    /// Takes a node, in place of one of the same name.
+    /// Inserts or replaces a node.
     pub(crate) fn insert_node(&mut self, node: Node) {
-        self.nodes.insert(node.name.lower(), Arc::new(node));
+        self.nodes.insert(node.name.to_lowercase(), Arc::new(node));
     }
 
-    /// Takes a service, in place of one of the same id on that node.
+    /// Inserts or replaces a service on a node.
     pub(crate) fn insert_service(&mut self, node: &Text, service: Service) {
-        let key = (node.lower(), service.id.lower());
+        let key = (node.to_lowercase(), service.id.to_lowercase());
         self.services.insert(key, Arc::new(service));
     }
 
-    /// Takes a check, in place of one of the same id on its node.
+    /// Inserts or replaces a check.
     pub(crate) fn insert_check(&mut self, check: Check) {
-        let key = (check.node.lower(), check.check_id.lower());
+        let key = (check.node.to_lowercase(), check.check_id.to_lowercase());
         self.checks.insert(key, Arc::new(check));
     }
 
-    /// The service of these lower-cased names.
+    /// Returns the service with this lower-case node name and id.
     pub(crate) fn service(&self, node_lower: &Text, id_lower: &Text) -> Option<&Arc<Service>> {
         self.services.get(&(node_lower.clone(), id_lower.clone()))
     }
 
-    /// Puts them all in their places: the same tables as if one had been written after the other.
+    /// Builds the catalog. The result is the same as if the rows were inserted one by one.
     pub(crate) fn build(self) -> Catalog {
         let mut catalog = Catalog::default();
-        // Of each node's own checks and of those of its services, by id.
+        // The checks of each node itself, and those of each service, sorted by id.
         let mut of_nodes: BTreeMap<&Text, Vec<(&Text, &Arc<Check>)>> = BTreeMap::new();
         let mut of_services: BTreeMap<Key, Vec<(&Text, &Arc<Check>)>> = BTreeMap::new();
         for ((node, id), check) in &self.checks {
-            let place = |under: Text| (under, node.clone(), id.clone());
-            catalog.by_status.insert(place(check.status.clone()));
+            let index_key = |under: Text| (under, node.clone(), id.clone());
+            catalog.by_status.insert(index_key(check.status.clone()));
             if !check.service_name.is_empty() {
-                catalog.by_service.insert(place(check.service_name.lower()));
+                catalog.by_service.insert(index_key(check.service_name.to_lowercase()));
             }
             if check.service_id.is_empty() {
                 of_nodes.entry(node).or_default().push((id, check));
             } else {
-                let service = (node.clone(), check.service_id.lower());
+                let service = (node.clone(), check.service_id.to_lowercase());
                 of_services.entry(service).or_default().push((id, check));
             }
         }
-        let mut crowds: BTreeMap<&Text, usize> = BTreeMap::new();
+        let mut service_counts: BTreeMap<&Text, usize> = BTreeMap::new();
         for (node, _) in self.services.keys() {
-            *crowds.entry(node).or_default() += 1;
+            *service_counts.entry(node).or_default() += 1;
         }
         for (key, service) in &self.services {
             let (node_lower, id) = key;
@@ -85,9 +85,10 @@ impl CatalogRows {
             checks.sort_unstable_by_key(|(id, _)| *id);
             let checks = checks.into_iter().map(|(_, check)| Arc::clone(check));
             let mut row = InstanceRow::new(Arc::clone(node), Arc::clone(service), checks.collect());
-            row.is_lazy = crowds.get(node_lower).is_some_and(|crowd| *crowd > CROWD);
-            let place = (service.name.lower(), node_lower.clone(), id.clone());
-            catalog.insert_instance(place, row);
+            row.may_have_stale_node =
+                service_counts.get(node_lower).is_some_and(|count| *count > EAGER_SERVICES_MAX);
+            let index_key = (service.name.to_lowercase(), node_lower.clone(), id.clone());
+            catalog.insert_instance(index_key, row);
         }
         catalog.nodes = self.nodes.into_iter().collect();
         catalog.services = self.services.into_iter().collect();

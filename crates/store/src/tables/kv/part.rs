@@ -1,38 +1,37 @@
-//! Keys of a snapshot written over those that there are.
+//! Partial restores of keys.
 
 use model::{KvEntry, KvParts, RestorePart, Section, Text};
 
 use super::Kv;
-use crate::apply::Change;
-use crate::restore::replaces;
+use crate::apply::Applier;
+use crate::restore::deletes_missing;
 
-impl Change<'_> {
-    /// Writes the keys that the snapshot has and removes those it lacks, if it replaces.
+impl Applier<'_> {
+    /// Writes the keys of a snapshot. With [`RestoreMode::Replace`](model::RestoreMode::Replace), deletes the others.
     pub(crate) fn restore_keys(&mut self, loaded: &Kv, part: &RestorePart) {
-        // What was moved to another name was locked under its own.
-        let with_locks = part.has(Section::Sessions) && part.into_prefix().is_none();
-        for place in part.places() {
-            if replaces(part.mode()) {
-                let doomed: Vec<Text> = (self.state.kv.under(&place))
+        // A lock belongs to the original name of a key, so it isn't restored under another one.
+        let with_locks = part.includes(Section::Sessions) && part.into_prefix().is_none();
+        for place in part.target_prefixes() {
+            if deletes_missing(part.mode()) {
+                let removed: Vec<Text> = (self.state.kv.with_prefix(&place))
                     .filter(|entry| loaded.get(entry.key()).is_none())
                     .map(|entry| Text::from(entry.key()))
                     .collect();
-                for key in doomed {
+                for key in removed {
                     self.delete_key(&key);
                 }
             }
-            for entry in loaded.under(&place) {
+            for entry in loaded.with_prefix(&place) {
                 self.restore_key(entry, with_locks);
             }
         }
     }
 
-    /// Writes a key, unless it says the same already.
+    /// Writes a key unless it is unchanged.
     ///
-    /// Its lock is one thing, what it says another. Who holds the lock goes on holding it, as when anybody else writes the
-    /// key; the lock of the snapshot is taken anew, if it may be taken: when its session was restored as well and no
-    /// lock-delay is running. The lock index never goes back, and whoever takes the lock anew gets a higher one, since
-    /// others may go by it to tell an old holder from the new one.
+    /// A current lock stays, as with any other write. Otherwise the snapshot's lock is restored if its session was restored
+    /// as well and no lock-delay is running. The lock index never decreases, and a restored lock increases it, since clients
+    /// may use it to distinguish an old holder from a new one.
     fn restore_key(&mut self, entry: &KvEntry, with_locks: bool) {
         let wanted = entry.parts();
         let before = self.state.kv.get(wanted.key).map(KvEntry::parts);

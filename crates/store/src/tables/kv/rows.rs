@@ -1,8 +1,8 @@
-//! Entries in the order of their keys: a persistent map of short runs.
+//! A persistent sorted map of entries, whose leaves are short sorted arrays.
 //!
-//! An ordinary persistent tree over the entries would keep clones of some of them as signposts in its branches.
-//! Those hold on to values long overwritten (a tenth of all, measured), and each copy of a branch counts references all over the memory.
-//! Here the signposts are keys of their own, one for each run of entries.
+//! A plain persistent B-tree of entries would keep clones of some entries as separators in its branches.
+//! These clones keep overwritten values alive (10 % of all, measured), and copying a branch updates reference counts all over the memory.
+//! Here the separators are short keys of their own, one for each leaf.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -13,17 +13,18 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use model::{KvEntry, Text};
 
-/// The longest run. Longer ones cost more to copy when they are shared, shorter ones need more signposts.
-const RUN_MAX: usize = 16;
+/// The maximum length of a leaf. Longer leaves cost more to copy on write, shorter ones need more separators.
+const LEAF_MAX: usize = 16;
 
-/// A run that gets shorter than this is joined with the next, if that has room.
-const RUN_MIN: usize = RUN_MAX / 4;
+/// The length below which a leaf is merged with the next one, if both fit into one leaf.
+const LEAF_MIN: usize = LEAF_MAX / 4;
 
-/// Entries, by key.
+/// The entries, sorted by key.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rows {
-    /// Each run by its signpost: no key in it is smaller, and none in the run before is as great. No run is empty.
-    runs: OrdMap<Signpost, Arc<Vec<KvEntry>>>,
+    /// The leaves by separator. All keys of a leaf are at least its separator, and all keys of earlier leaves are less. No
+    /// leaf is empty.
+    leaves: OrdMap<Separator, Arc<Vec<KvEntry>>>,
     len: usize,
 }
 
@@ -33,33 +34,33 @@ impl Rows {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<&KvEntry> {
-        let (_, run) = self.runs.get_prev(key)?;
-        let at = place(run, key).ok()?;
-        Some(&run[at])
+        let (_, leaf) = self.leaves.get_prev(key)?;
+        let at = search(leaf, key).ok()?;
+        Some(&leaf[at])
     }
 
-    /// Puts an entry in its place; what was there before comes back.
+    /// Inserts an entry. Returns the one that it replaces.
     pub(super) fn insert(&mut self, entry: KvEntry) -> Option<KvEntry> {
-        let Some((_, run)) = self.runs.get_prev_mut(entry.key()) else {
-            // The first of all, or smaller than any signpost.
-            self.runs.insert(Signpost::default(), Arc::new(vec![entry]));
+        let Some((_, leaf)) = self.leaves.get_prev_mut(entry.key()) else {
+            // The map is empty, or the key is less than all separators.
+            self.leaves.insert(Separator::default(), Arc::new(vec![entry]));
             self.len += 1;
             return None;
         };
-        match place(run, entry.key()) {
-            Ok(at) => Some(std::mem::replace(&mut Arc::make_mut(run)[at], entry)),
+        match search(leaf, entry.key()) {
+            Ok(at) => Some(std::mem::replace(&mut Arc::make_mut(leaf)[at], entry)),
             Err(at) => {
-                let run = Arc::make_mut(run);
-                let split = (run.len() >= RUN_MAX).then(|| split_off(run, at));
+                let leaf = Arc::make_mut(leaf);
+                let split = (leaf.len() >= LEAF_MAX).then(|| split_leaf(leaf, at));
                 match split {
-                    None => run.insert(at, entry),
+                    None => leaf.insert(at, entry),
                     Some(mut right) => {
-                        match at.checked_sub(run.len()) {
+                        match at.checked_sub(leaf.len()) {
                             Some(at) if at > 0 || right.is_empty() => right.insert(at, entry),
-                            _ => run.insert(at, entry),
+                            _ => leaf.insert(at, entry),
                         }
-                        let signpost = signpost(run, &right);
-                        self.runs.insert(signpost, Arc::new(right));
+                        let separator = separator_between(leaf, &right);
+                        self.leaves.insert(separator, Arc::new(right));
                     }
                 }
                 self.len += 1;
@@ -68,148 +69,149 @@ impl Rows {
         }
     }
 
-    /// Takes an entry away.
+    /// Removes an entry.
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<KvEntry> {
-        let (_, run) = self.runs.get_prev(key)?;
-        let at = place(run, key).ok()?;
-        let (signpost, run) = self.runs.get_prev_mut(key)?;
-        let run = Arc::make_mut(run);
-        let entry = run.remove(at);
+        let (_, leaf) = self.leaves.get_prev(key)?;
+        let at = search(leaf, key).ok()?;
+        let (separator, leaf) = self.leaves.get_prev_mut(key)?;
+        let leaf = Arc::make_mut(leaf);
+        let entry = leaf.remove(at);
         self.len -= 1;
-        if run.len() < RUN_MIN {
-            let is_empty = run.is_empty();
-            let signpost = signpost.clone();
+        if leaf.len() < LEAF_MIN {
+            let is_empty = leaf.is_empty();
+            let separator = separator.clone();
             if is_empty {
-                self.runs.remove(&signpost);
+                self.leaves.remove(&separator);
             } else {
-                self.join(&signpost);
+                self.merge_with_next(&separator);
             }
         }
         Some(entry)
     }
 
-    /// Joins a short run with the next, if that has room.
-    fn join(&mut self, signpost: &Signpost) {
-        let after = (Bound::Excluded(signpost), Bound::Unbounded);
-        let Some((next, _)) = self.runs.range::<_, Signpost>(after).next() else {
+    /// Merges a short leaf with the next one, if both fit into one leaf.
+    fn merge_with_next(&mut self, separator: &Separator) {
+        let after = (Bound::Excluded(separator), Bound::Unbounded);
+        let Some((next, _)) = self.leaves.range::<_, Separator>(after).next() else {
             return;
         };
         let next = next.clone();
-        let len = |signpost: &Signpost| self.runs.get(signpost).map_or(0, |run| run.len());
-        if len(signpost) + len(&next) > RUN_MAX {
+        let len = |separator: &Separator| self.leaves.get(separator).map_or(0, |leaf| leaf.len());
+        if len(separator) + len(&next) > LEAF_MAX {
             return;
         }
-        if let Some(rest) = self.runs.remove(&next)
-            && let Some(run) = self.runs.get_mut(signpost)
+        if let Some(rest) = self.leaves.remove(&next)
+            && let Some(leaf) = self.leaves.get_mut(separator)
         {
-            Arc::make_mut(run).extend(rest.iter().cloned());
+            Arc::make_mut(leaf).extend(rest.iter().cloned());
         }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &KvEntry> {
-        self.runs.values().flat_map(|run| run.iter())
+        self.leaves.values().flat_map(|leaf| leaf.iter())
     }
 
-    /// The entries from this key on.
+    /// Returns the entries whose key is at least `key`.
     pub(super) fn from<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a KvEntry> {
-        let first = self.runs.get_prev(key).map_or(key, |(signpost, _)| signpost.bytes());
-        let skipped = self.runs.get(first).map_or(0, |run| place(run, key).unwrap_or_else(|at| at));
-        self.runs
+        let first = self.leaves.get_prev(key).map_or(key, |(separator, _)| separator.bytes());
+        let skipped =
+            self.leaves.get(first).map_or(0, |leaf| search(leaf, key).unwrap_or_else(|at| at));
+        self.leaves
             .range::<_, [u8]>((Bound::Included(first), Bound::Unbounded))
-            .flat_map(|(_, run)| run.iter())
+            .flat_map(|(_, leaf)| leaf.iter())
             .skip(skipped)
     }
 }
 
-/// Where in a run a key is, or else belongs.
-fn place(run: &[KvEntry], key: &[u8]) -> Result<usize, usize> {
-    run.binary_search_by(|entry| entry.key().cmp(key))
+/// Returns the position of a key in a leaf, or the position at which to insert it as an error.
+fn search(leaf: &[KvEntry], key: &[u8]) -> Result<usize, usize> {
+    leaf.binary_search_by(|entry| entry.key().cmp(key))
 }
 
-/// Splits a full run, before an entry comes to this place of it.
+/// Splits a full leaf before an entry is inserted at position `at`.
 ///
-/// Keys that come in order leave full runs behind.
-fn split_off(run: &mut Vec<KvEntry>, at: usize) -> Vec<KvEntry> {
-    let keep = if at == run.len() { at } else { run.len() / 2 };
-    run.split_off(keep)
+/// Inserting at the end splits there, so that keys inserted in order leave full leaves behind.
+fn split_leaf(leaf: &mut Vec<KvEntry>, at: usize) -> Vec<KvEntry> {
+    let keep = if at == leaf.len() { at } else { leaf.len() / 2 };
+    leaf.split_off(keep)
 }
 
-/// The shortest signpost that tells two runs apart.
-fn signpost(left: &[KvEntry], right: &[KvEntry]) -> Signpost {
+/// Returns the shortest separator between two leaves.
+fn separator_between(left: &[KvEntry], right: &[KvEntry]) -> Separator {
     let (Some(left), Some(right)) = (left.last(), right.first()) else {
-        return Signpost::default();
+        return Separator::default();
     };
     let shared =
         left.key().iter().zip(right.key()).take_while(|(left, right)| left == right).count();
     let end = right.key().len().min(shared + 1);
-    Signpost::new(&right.key()[..end])
+    Separator::new(&right.key()[..end])
 }
 
-/// What fits into a signpost itself.
-const SHORT_MAX: usize = 22;
+/// The maximum length of an inline separator, in bytes.
+const INLINE_MAX: usize = 22;
 
-/// The beginning of a key.
+/// A separator key, which is a prefix of a real key.
 ///
-/// Most are short, and then comparing and cloning one looks nowhere else in memory: that is most of the cost of finding a place.
+/// Most separators are short and stored inline. Comparing and cloning these needs no further memory access, which is most of the cost of a lookup.
 #[derive(Clone)]
-enum Signpost {
-    Short { len: u8, bytes: [u8; SHORT_MAX] },
-    Long(Text),
+enum Separator {
+    Inline { len: u8, bytes: [u8; INLINE_MAX] },
+    Heap(Text),
 }
 
-impl Signpost {
+impl Separator {
     fn new(key: &[u8]) -> Self {
-        let mut bytes = [0; SHORT_MAX];
+        let mut bytes = [0; INLINE_MAX];
         match (u8::try_from(key.len()), bytes.get_mut(..key.len())) {
             (Ok(len), Some(start)) => {
                 start.copy_from_slice(key);
-                Self::Short { len, bytes }
+                Self::Inline { len, bytes }
             }
-            _ => Self::Long(Text::from(key)),
+            _ => Self::Heap(Text::from(key)),
         }
     }
 
     fn bytes(&self) -> &[u8] {
         match self {
-            Self::Short { len, bytes } => &bytes[..usize::from(*len)],
-            Self::Long(text) => text,
+            Self::Inline { len, bytes } => &bytes[..usize::from(*len)],
+            Self::Heap(text) => text,
         }
     }
 }
 
-impl Default for Signpost {
+impl Default for Separator {
     fn default() -> Self {
         Self::new(&[])
     }
 }
 
-impl Borrow<[u8]> for Signpost {
+impl Borrow<[u8]> for Separator {
     fn borrow(&self) -> &[u8] {
         self.bytes()
     }
 }
 
-impl PartialEq for Signpost {
+impl PartialEq for Separator {
     fn eq(&self, other: &Self) -> bool {
         self.bytes() == other.bytes()
     }
 }
 
-impl Eq for Signpost {}
+impl Eq for Separator {}
 
-impl PartialOrd for Signpost {
+impl PartialOrd for Separator {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Signpost {
+impl Ord for Separator {
     fn cmp(&self, other: &Self) -> Ordering {
         self.bytes().cmp(other.bytes())
     }
 }
 
-impl fmt::Debug for Signpost {
+impl fmt::Debug for Separator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&String::from_utf8_lossy(self.bytes()), f)
     }
@@ -228,10 +230,10 @@ mod tests {
         KvEntry::new(&KvParts { key, modify_index, ..KvParts::default() })
     }
 
-    /// Keys that are often the same, some too long for a short signpost.
+    /// Keys that often repeat, some of them too long for an inline separator.
     fn key() -> impl Strategy<Value = Vec<u8>> {
         (any::<bool>(), proptest::collection::vec(0u8..4, 1..6)).prop_map(|(is_long, tail)| {
-            let mut key = if is_long { vec![1; 2 * SHORT_MAX] } else { Vec::new() };
+            let mut key = if is_long { vec![1; 2 * INLINE_MAX] } else { Vec::new() };
             key.extend(tail);
             key
         })
@@ -239,7 +241,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn like_a_plain_map(
+        fn behaves_like_btree_map(
             steps in proptest::collection::vec((any::<bool>(), key()), 0..600),
             probe in proptest::collection::vec(0u8..4, 0..4),
         ) {

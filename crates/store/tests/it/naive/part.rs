@@ -1,42 +1,42 @@
-//! A part of a snapshot restored over what there is, in the plainest words.
+//! Partial restores in the naive model.
 
 use ::model::*;
 
 use super::{Naive, Row};
 
 impl Naive {
-    /// Writes what `was` has of a part, or changes nothing.
+    /// Atomically restores `part` from `snapshot`.
     pub(crate) fn restore_part(
         &mut self,
         index: Index,
-        was: &Self,
+        snapshot: &Self,
         part: &RestorePart,
     ) -> Result<(), ()> {
         let kept = self.clone();
-        let result = self.write_part(index, was, part);
+        let result = self.write_part(index, snapshot, part);
         if result.is_err() {
             *self = kept;
         }
         result
     }
 
-    fn write_part(&mut self, index: Index, was: &Self, part: &RestorePart) -> Result<(), ()> {
+    fn write_part(&mut self, index: Index, snapshot: &Self, part: &RestorePart) -> Result<(), ()> {
         let replaces = part.mode() == RestoreMode::Replace;
-        if part.has(Section::Catalog) {
+        if part.includes(Section::Catalog) {
             if replaces {
-                self.drop_catalog(index, was);
+                self.drop_catalog(index, snapshot);
             }
-            self.write_catalog(index, was);
-            self.write_coordinates(index, was, replaces);
+            self.write_catalog(index, snapshot);
+            self.write_coordinates(index, snapshot, replaces);
         }
-        if part.has(Section::Sessions) {
+        if part.includes(Section::Sessions) {
             let doomed: Vec<Uuid> = self.sessions.keys().copied().collect();
             for id in doomed {
-                if replaces && !was.sessions.contains_key(&id) {
+                if replaces && !snapshot.sessions.contains_key(&id) {
                     self.end_session(index, id);
                 }
             }
-            for (id, wanted) in &was.sessions {
+            for (id, wanted) in &snapshot.sessions {
                 if self.sessions.get(id).map(session) == Some(session(wanted)) {
                     continue;
                 }
@@ -44,14 +44,14 @@ impl Naive {
                 self.create_session(index, wanted)?;
             }
         }
-        if part.has(Section::Acl) {
+        if part.includes(Section::Acl) {
             for id in self.tokens.keys().cloned().collect::<Vec<_>>() {
-                if replaces && id != "anonymous" && !was.tokens.contains_key(&id) {
+                if replaces && id != "anonymous" && !snapshot.tokens.contains_key(&id) {
                     self.tokens.remove(&id);
                     self.wrote("acls", index);
                 }
             }
-            for (id, wanted) in &was.tokens {
+            for (id, wanted) in &snapshot.tokens {
                 let old = self.tokens.get(id);
                 if old.map(token) != Some(token(wanted)) {
                     let create_index = old.map_or(index, |old| old.create_index);
@@ -61,35 +61,35 @@ impl Naive {
                 }
             }
         }
-        if part.has(Section::Kv) {
-            self.write_keys(index, was, part);
+        if part.includes(Section::Kv) {
+            self.write_keys(index, snapshot, part);
         }
-        if part.has(Section::Queries) {
-            self.write_queries(index, was, replaces)?;
+        if part.includes(Section::Queries) {
+            self.write_queries(index, snapshot, replaces)?;
         }
         Ok(())
     }
 
-    fn drop_catalog(&mut self, index: Index, was: &Self) {
+    fn drop_catalog(&mut self, index: Index, snapshot: &Self) {
         for node in self.nodes.keys().cloned().collect::<Vec<_>>() {
-            if !was.nodes.contains_key(&node) {
+            if !snapshot.nodes.contains_key(&node) {
                 self.drop_node(index, &node);
             }
         }
         for (node, id) in self.services.keys().cloned().collect::<Vec<_>>() {
-            if !was.services.contains_key(&(node.clone(), id.clone())) {
+            if !snapshot.services.contains_key(&(node.clone(), id.clone())) {
                 self.drop_service(index, &node, &id);
             }
         }
         for (node, id) in self.checks.keys().cloned().collect::<Vec<_>>() {
-            if !was.checks.contains_key(&(node.clone(), id.clone())) {
+            if !snapshot.checks.contains_key(&(node.clone(), id.clone())) {
                 self.drop_check(index, &node, &id);
             }
         }
     }
 
-    fn write_catalog(&mut self, index: Index, was: &Self) {
-        for (place, wanted) in &was.nodes {
+    fn write_catalog(&mut self, index: Index, snapshot: &Self) {
+        for (place, wanted) in &snapshot.nodes {
             let old = self.nodes.get(place);
             if old.map(node) != Some(node(wanted)) {
                 let mut row = wanted.clone();
@@ -100,7 +100,7 @@ impl Naive {
                 self.wrote("nodes", index);
             }
         }
-        for (place, wanted) in &was.services {
+        for (place, wanted) in &snapshot.services {
             let old = self.services.get(place);
             if old.map(service) != Some(service(wanted)) {
                 let mut row = wanted.clone();
@@ -110,11 +110,11 @@ impl Naive {
                 self.wrote("services", index);
             }
         }
-        for (place, wanted) in &was.checks {
-            // A restore reads the name from the service, whatever the check was told when it was written.
+        for (place, wanted) in &snapshot.checks {
+            // A restore takes the service name from the service, not from the stored check.
             let mut row = wanted.clone();
-            let of = (place.0.clone(), row.service_id.lower());
-            if let Some(service) = was.services.get(&of) {
+            let of = (place.0.clone(), row.service_id.to_lowercase());
+            if let Some(service) = snapshot.services.get(&of) {
                 row.service_name = service.name.clone();
             }
             let old = self.checks.get(place);
@@ -131,12 +131,12 @@ impl Naive {
         }
     }
 
-    fn write_coordinates(&mut self, index: Index, was: &Self, replaces: bool) {
+    fn write_coordinates(&mut self, index: Index, snapshot: &Self, replaces: bool) {
         let before = self.coordinates.clone();
         if replaces {
-            self.coordinates.retain(|node, _| was.coordinates.contains_key(node));
+            self.coordinates.retain(|node, _| snapshot.coordinates.contains_key(node));
         }
-        for (node, wanted) in &was.coordinates {
+        for (node, wanted) in &snapshot.coordinates {
             if self.nodes.contains_key(node) {
                 self.coordinates.insert(node.clone(), wanted.clone());
             }
@@ -146,11 +146,11 @@ impl Naive {
         }
     }
 
-    fn write_keys(&mut self, index: Index, was: &Self, part: &RestorePart) {
-        // What the snapshot has, by the names that it gets.
+    fn write_keys(&mut self, index: Index, snapshot: &Self, part: &RestorePart) {
+        // The snapshot's rows, by destination key.
         let mut wanted = std::collections::BTreeMap::new();
-        for (key, row) in &was.keys {
-            if !part.takes_key(key) {
+        for (key, row) in &snapshot.keys {
+            if !part.includes_key(key) {
                 continue;
             }
             let name = match part.into_prefix() {
@@ -160,7 +160,7 @@ impl Naive {
             wanted.insert(name, row);
         }
         if part.mode() == RestoreMode::Replace {
-            for place in part.places() {
+            for place in part.target_prefixes() {
                 for key in self.under(&place) {
                     if !wanted.contains_key(&key) {
                         self.drop_key(index, &key);
@@ -181,7 +181,7 @@ impl Naive {
             row.lock_index = reached.max(wanted.lock_index);
             if let Some(id) = wanted.session
                 && holder.is_none()
-                && part.has(Section::Sessions)
+                && part.includes(Section::Sessions)
                 && part.into_prefix().is_none()
                 && self.sessions.contains_key(&id)
                 && !self.delays.contains_key(&key)
@@ -200,14 +200,14 @@ impl Naive {
         }
     }
 
-    fn write_queries(&mut self, index: Index, was: &Self, replaces: bool) -> Result<(), ()> {
+    fn write_queries(&mut self, index: Index, snapshot: &Self, replaces: bool) -> Result<(), ()> {
         for id in self.queries.keys().copied().collect::<Vec<_>>() {
-            if replaces && !was.queries.contains_key(&id) {
+            if replaces && !snapshot.queries.contains_key(&id) {
                 self.queries.remove(&id);
                 self.wrote("queries", index);
             }
         }
-        let changed: Vec<&PreparedQuery> = (was.queries.values())
+        let changed: Vec<&PreparedQuery> = (snapshot.queries.values())
             .filter(|it| (it.session).is_none_or(|id| self.sessions.contains_key(&id)))
             .filter(|it| self.queries.get(&it.id).map(query) != Some(query(it)))
             .collect();

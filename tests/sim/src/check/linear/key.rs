@@ -1,40 +1,39 @@
-//! One key, and what may happen to it.
+//! The sequential model of one key.
 //!
-//! Modify indexes are indexes of the log: each write has a greater one than all before it. So a row that anybody ever
-//! saw says where its write stands among the others, and a write that could only have another index is out of the
-//! question at once.
+//! Modify indexes are log indexes, so they increase with each write. An observed row therefore
+//! fixes the position of its write among the others, which prunes all other positions at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{Row, SessionNumber, Value};
 
-/// One key, as far as the operations so far say.
+/// The state of a key after the operations linearized so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct State {
-    pub(super) row: Option<Known>,
-    /// The sessions that exist, a bit each.
+    pub(super) row: Option<ModelRow>,
+    /// The existing sessions, one bit each.
     pub(super) alive: u128,
-    /// What is written next has a greater modify index than this.
+    /// Exclusive lower bound for the next modify index.
     pub(super) after: u64,
 }
 
-/// What is there.
+/// A row in the model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Known {
-    /// `None` for a value that nobody ever saw: one is then as good as another.
+pub(super) struct ModelRow {
+    /// `None` for an unobserved value; those are interchangeable.
     value: Option<Value>,
-    /// `None` for an index that nobody saw or asked for.
+    /// `None` for an index that no client observed or expected.
     modify: Option<u64>,
     session: Option<SessionNumber>,
     lock_index: u64,
 }
 
-/// What happens to a key at one moment, as its client saw it.
+/// An atomic operation on a key, with the result that its client saw.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Doing {
+pub(super) enum Op {
     Read(Option<Row>),
     Put(Option<Value>),
-    /// Its lock stays as it is, and as often taken.
+    /// A write that keeps the lock holder and the lock index.
     PutUnderLock(Option<Value>),
     Cas {
         expected: u64,
@@ -71,11 +70,11 @@ pub(super) enum Doing {
     Restore(Option<Row>),
 }
 
-impl Doing {
-    /// The row that it saw.
-    pub(super) fn row(&self) -> Option<Known> {
+impl Op {
+    /// Returns the row that a read observed.
+    pub(super) fn row(&self) -> Option<ModelRow> {
         match *self {
-            Self::Read(row) => row.map(Known::from),
+            Self::Read(row) => row.map(ModelRow::from),
             Self::Put(_)
             | Self::PutUnderLock(_)
             | Self::Cas { .. }
@@ -90,8 +89,8 @@ impl Doing {
         }
     }
 
-    /// Whether it changes nothing, wherever it happens.
-    pub(super) fn is_look(&self) -> bool {
+    /// Whether the operation leaves every state unchanged.
+    pub(super) fn is_read_only(&self) -> bool {
         match *self {
             Self::Read(_) | Self::LockRefused { .. } => true,
             Self::Cas { is_done, .. }
@@ -108,22 +107,22 @@ impl Doing {
     }
 }
 
-/// What was seen of a key at any time, by which writes know their indexes beforehand.
+/// Observations from the whole history that determine the indexes of writes in advance.
 #[derive(Debug, Default)]
-pub(super) struct Named {
-    /// The rows that were seen. A value is written once, and once more at most when the session that holds it ends; so
-    /// the value and the holder say which write it was.
+pub(super) struct KnownIndexes {
+    /// The observed rows. A value is written once, and at most once more when its holder's session
+    /// ends, so value and holder identify the write.
     rows: BTreeMap<(Value, Option<SessionNumber>), Row>,
-    /// Indexes that were asked for with success or unknown outcome, and that no row was seen with: a row that nobody saw
-    /// may have one of them.
-    asked: BTreeSet<u64>,
-    /// The greatest lock index that was seen: greater ones are all the same.
+    /// Indexes that a possibly successful check-and-set expected but no observed row has. An
+    /// unobserved row may have one of them.
+    expected: BTreeSet<u64>,
+    /// The greatest observed lock index. Greater ones are interchangeable.
     lock_index_max: u64,
 }
 
-impl Named {
-    /// Somebody saw a row.
-    pub(super) fn saw(&mut self, row: Row) {
+impl KnownIndexes {
+    /// Adds an observed row.
+    pub(super) fn observe(&mut self, row: Row) {
         self.lock_index_max = self.lock_index_max.max(row.lock_index);
         let seen = self.rows.entry((row.value, row.session)).or_insert(row);
         if row.modify < seen.modify {
@@ -131,119 +130,118 @@ impl Named {
         }
     }
 
-    /// A condition on an index may have held.
-    pub(super) fn asked(&mut self, index: u64) {
-        self.asked.insert(index);
+    /// Adds the index of a check-and-set that may have succeeded.
+    pub(super) fn add_expected(&mut self, index: u64) {
+        self.expected.insert(index);
     }
 
-    /// All was told. A row that came with a restore has the index that its archive gave it, which may be that of a write
-    /// as well.
-    pub(super) fn settle(&mut self, restored: &BTreeSet<Value>) {
-        self.asked.remove(&0);
+    /// Drops the expected indexes that belong to observed writes. Restored rows do not count: their
+    /// index comes from the archive and may equal that of a write.
+    pub(super) fn finish(&mut self, restored: &BTreeSet<Value>) {
+        self.expected.remove(&0);
         for row in self.rows.values() {
             if !restored.contains(&row.value) {
-                self.asked.remove(&row.modify);
+                self.expected.remove(&row.modify);
             }
         }
     }
 }
 
 impl State {
-    /// Adds the states that may follow.
-    pub(super) fn then(&self, doing: &Doing, named: &Named, next: &mut Vec<Self>) {
-        match *doing {
-            Doing::Read(_)
-            | Doing::LockRefused { .. }
-            | Doing::Cas { is_done: false, .. }
-            | Doing::DeleteCas { is_done: false, .. }
-            | Doing::Lock { is_done: false, .. }
-            | Doing::Unlock { is_done: false, .. } => {
-                if self.shows(doing) {
+    /// Appends the possible successor states to `next`.
+    pub(super) fn apply(&self, op: &Op, known_indexes: &KnownIndexes, next: &mut Vec<Self>) {
+        match *op {
+            Op::Read(_)
+            | Op::LockRefused { .. }
+            | Op::Cas { is_done: false, .. }
+            | Op::DeleteCas { is_done: false, .. }
+            | Op::Lock { is_done: false, .. }
+            | Op::Unlock { is_done: false, .. } => {
+                if self.admits(op) {
                     next.push(*self);
                 }
             }
-            Doing::Put(value) => self.write(value, self.holder(), 0, named, next),
-            Doing::PutUnderLock(value) => {
-                self.write(value, self.holder(), self.lock_index(), named, next);
+            Op::Put(value) => self.write(value, self.holder(), 0, known_indexes, next),
+            Op::PutUnderLock(value) => {
+                self.write(value, self.holder(), self.lock_index(), known_indexes, next);
             }
-            Doing::Cas { expected, value, .. } => {
+            Op::Cas { expected, value, .. } => {
                 if self.modify() == Some(expected) {
-                    self.write(value, self.holder(), 0, named, next);
+                    self.write(value, self.holder(), 0, known_indexes, next);
                 }
             }
-            Doing::Delete => next.push(self.without_row()),
-            Doing::DeleteCas { expected, .. } => {
-                // One that isn't there is removed whatever was expected.
+            Op::Delete => next.push(self.without_row()),
+            Op::DeleteCas { expected, .. } => {
+                // Deleting an absent key succeeds with any index.
                 if self.row.is_none() || self.modify() == Some(expected) {
                     next.push(self.without_row());
                 }
             }
-            Doing::Lock { session, bit, value, .. } => {
+            Op::Lock { session, bit, value, .. } => {
                 if self.alive & bit != 0 && self.is_free_for(session) {
-                    let anew = u64::from(self.holder().is_none());
-                    let lock_index = (self.lock_index() + anew).min(named.lock_index_max + 1);
-                    self.write(value, Some(session), lock_index, named, next);
+                    let increment = u64::from(self.holder().is_none());
+                    let lock_index =
+                        (self.lock_index() + increment).min(known_indexes.lock_index_max + 1);
+                    self.write(value, Some(session), lock_index, known_indexes, next);
                 }
             }
-            Doing::Unlock { session, value, .. } => {
+            Op::Unlock { session, value, .. } => {
                 if self.holder() == Some(session) {
-                    self.write(value, None, self.lock_index(), named, next);
+                    self.write(value, None, self.lock_index(), known_indexes, next);
                 }
             }
-            Doing::Begin(bit) => next.push(Self { alive: self.alive | bit, ..*self }),
-            Doing::End { session, bit, deletes } => {
+            Op::Begin(bit) => next.push(Self { alive: self.alive | bit, ..*self }),
+            Op::End { session, bit, deletes } => {
                 let ended = Self { alive: self.alive & !bit, ..*self };
                 match self.row {
                     Some(row) if row.session == Some(session) => {
                         if deletes {
                             next.push(ended.without_row());
                         } else {
-                            ended.write(row.value, None, row.lock_index, named, next);
+                            ended.write(row.value, None, row.lock_index, known_indexes, next);
                         }
                     }
                     Some(_) | None => next.push(ended),
                 }
             }
-            Doing::Restore(row) => {
-                next.push(Self { row: row.map(Known::from), alive: 0, ..self.without_row() })
+            Op::Restore(row) => {
+                next.push(Self { row: row.map(ModelRow::from), alive: 0, ..self.without_row() })
             }
         }
     }
 
-    /// Whether what changes nothing can happen here.
-    pub(super) fn shows(&self, look: &Doing) -> bool {
-        match *look {
-            Doing::Read(found) => self.row == found.map(Known::from),
-            Doing::LockRefused { bit } => self.alive & bit == 0,
-            Doing::Cas { expected, .. } => self.modify() != Some(expected),
-            Doing::DeleteCas { expected, .. } => {
-                self.row.is_some() && self.modify() != Some(expected)
-            }
-            Doing::Lock { session, bit, .. } => self.alive & bit != 0 && !self.is_free_for(session),
-            Doing::Unlock { session, .. } => self.holder() != Some(session),
-            Doing::Put(_)
-            | Doing::PutUnderLock(_)
-            | Doing::Delete
-            | Doing::Begin(_)
-            | Doing::End { .. }
-            | Doing::Restore(_) => false,
+    /// Whether a read-only operation is consistent with this state.
+    pub(super) fn admits(&self, op: &Op) -> bool {
+        match *op {
+            Op::Read(found) => self.row == found.map(ModelRow::from),
+            Op::LockRefused { bit } => self.alive & bit == 0,
+            Op::Cas { expected, .. } => self.modify() != Some(expected),
+            Op::DeleteCas { expected, .. } => self.row.is_some() && self.modify() != Some(expected),
+            Op::Lock { session, bit, .. } => self.alive & bit != 0 && !self.is_free_for(session),
+            Op::Unlock { session, .. } => self.holder() != Some(session),
+            Op::Put(_)
+            | Op::PutUnderLock(_)
+            | Op::Delete
+            | Op::Begin(_)
+            | Op::End { .. }
+            | Op::Restore(_) => false,
         }
     }
 
-    /// Writes a row anew, once for each index that it may have.
+    /// Appends one successor state for each index that the written row may have.
     fn write(
         &self,
         value: Option<Value>,
         session: Option<SessionNumber>,
         lock_index: u64,
-        named: &Named,
+        known_indexes: &KnownIndexes,
         next: &mut Vec<Self>,
     ) {
         let base = self.without_row();
         let mut push = |modify| {
-            next.push(Self { row: Some(Known { value, modify, session, lock_index }), ..base });
+            next.push(Self { row: Some(ModelRow { value, modify, session, lock_index }), ..base });
         };
-        let seen = value.and_then(|value| named.rows.get(&(value, session)));
+        let seen = value.and_then(|value| known_indexes.rows.get(&(value, session)));
         if let Some(seen) = seen {
             if seen.lock_index == lock_index && seen.modify > base.after {
                 push(Some(seen.modify));
@@ -251,7 +249,7 @@ impl State {
             return;
         }
         push(None);
-        for modify in named.asked.range(base.after + 1..) {
+        for modify in known_indexes.expected.range(base.after + 1..) {
             push(Some(*modify));
         }
     }
@@ -277,7 +275,7 @@ impl State {
     }
 }
 
-impl From<Row> for Known {
+impl From<Row> for ModelRow {
     fn from(row: Row) -> Self {
         Self {
             value: Some(row.value),

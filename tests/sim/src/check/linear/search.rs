@@ -1,56 +1,57 @@
-//! The search for an order.
+//! The search for a linearization.
 //!
-//! Time is gone through once, from call to answer. At each moment there is a set of *ways*: what may have happened so
-//! far, that is, the state of the key and which of the open steps have taken their place. A step takes its place only
-//! when an answer calls for it, its own or that of another that needs it before. Memory is what the ways of one moment
-//! take, however long the history is.
+//! The search passes once over all calls and returns in time order. It keeps a set of *candidates*,
+//! each a state of the key plus the open steps that are already linearized. A step is linearized
+//! just in time: at its own return, or at the return of a step that depends on it. Memory is
+//! bounded by the candidates of one instant, however long the history is.
 //!
-//! Four things keep the ways few, and none of them loses an order:
-//! - What changes nothing takes its place as soon as it fits, since nothing can depend on it.
-//! - Doubtful steps, which may happen late or never, are counted by what they do: two that do the same are the same.
-//! - A row stays while reads of it are still to come, since no row comes twice.
-//! - A way is dropped if another is at the same place and has used no more of what is doubtful: whatever follows from
-//!   the one follows from the other.
+//! Four rules keep the set small without losing a linearization:
+//! - A read-only step is linearized as soon as it fits, since nothing can depend on it.
+//! - Indeterminate steps, which may take effect late or never, are counted in groups with equal
+//!   effect.
+//! - A row is not replaced while reads of it are outstanding, since no row occurs twice.
+//! - A candidate is dropped if another dominates it: it has the same row and writes, and has used
+//!   no more indeterminate steps.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::key::{Doing, Known, Named, State};
+use super::key::{KnownIndexes, ModelRow, Op, State};
 use super::{Checked, Verdict};
 use crate::history::{Moment, seconds};
 
-/// Comparisons of ways that the search for one key may take; some seconds. A history takes some tens for each step.
+/// Maximum candidate comparisons per key, which take a few seconds. A typical step needs some tens.
 const STEPS_MAX: usize = 200_000_000;
 
-/// Ways that may be open at one moment; some hundred bytes each.
-const WAYS_MAX: usize = 200_000;
+/// Maximum number of candidates at one time. Each takes a few hundred bytes.
+const CANDIDATES_MAX: usize = 200_000;
 
-/// Steps of known outcome that may be open at one moment, a bit each.
+/// Maximum number of concurrent steps with a known outcome, one bit each.
 const OPEN_MAX: usize = 128;
 
-/// Steps of a kind that are shown where nothing fits.
+/// Number of steps of each kind in a failure report.
 const SHOWN: usize = 6;
 
-/// Something that happens to a key.
+/// An operation on a key, with its timing.
 #[derive(Debug)]
 pub(super) struct Step {
-    pub(super) doing: Doing,
+    pub(super) op: Op,
     pub(super) called: Moment,
-    /// When it was over; `None` if nobody knows whether it happened.
+    /// When it returned; `None` if it is indeterminate.
     pub(super) returned: Option<Moment>,
-    pub(super) shown: String,
+    pub(super) description: String,
 }
 
-/// Looks for an order of steps.
-pub(super) fn search(steps: &[Step], named: &Named) -> Checked {
-    let mut search = Search::new(steps, named);
-    let verdict = match search.go_through() {
-        Ok(()) => Verdict::InOrder,
+/// Searches for a linearization of `steps`.
+pub(super) fn search(steps: &[Step], known_indexes: &KnownIndexes) -> Checked {
+    let mut search = Search::new(steps, known_indexes);
+    let verdict = match search.run() {
+        Ok(()) => Verdict::Linearizable,
         Err(end) => end.into(),
     };
     Checked { verdict, steps: search.count }
 }
 
-/// Why a search ends before its history does.
+/// The reason why a search stops early.
 enum End {
     Stuck(Vec<String>),
     TooLong,
@@ -59,120 +60,121 @@ enum End {
 impl From<End> for Verdict {
     fn from(end: End) -> Self {
         match end {
-            End::Stuck(shown) => Self::Impossible(shown),
+            End::Stuck(description) => Self::NotLinearizable(description),
             End::TooLong => Self::Undecided,
         }
     }
 }
 
-/// What happens at a moment. A step that is called when another returns may still come before it.
+/// A call or a return. Calls sort first, so steps that touch at one instant are concurrent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
     Call,
     Return,
 }
 
-/// Doubtful steps that all do the same.
-struct Doubt {
-    doing: Doing,
+/// A group of indeterminate steps with equal effect.
+struct IndeterminateGroup {
+    op: Op,
     limit: Limit,
     /// How many were called so far.
     called: u16,
 }
 
-/// How often what is doubtful may happen.
+/// How often the steps of an indeterminate group may take effect.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Limit {
-    /// As often as it was called.
+    /// Once per call.
     Calls,
-    /// As often as it was called, and not without this session.
+    /// Once per call, and only while this session exists.
     CallsWhile(u128),
-    /// As often as it can: what it needs is there once only.
-    Need,
+    /// Not counted, because the precondition can hold only once.
+    Precondition,
 }
 
-/// What may have happened up to some moment.
+/// A possible linearization of the history so far.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Way {
+struct Candidate {
     state: State,
-    /// The open steps that have taken their place, a bit each.
+    /// The open steps that are linearized, one bit each.
     done: u128,
-    /// How many of each doubt have.
+    /// The number of linearized steps of each indeterminate group.
     used: Box<[u16]>,
 }
 
 struct Search<'a> {
     steps: &'a [Step],
-    named: &'a Named,
-    doubts: Vec<Doubt>,
-    /// Which doubt a step is one of.
-    doubt_of: Vec<Option<usize>>,
-    /// The steps of known outcome that were called and are not over.
+    known_indexes: &'a KnownIndexes,
+    groups: Vec<IndeterminateGroup>,
+    /// The group of each indeterminate step.
+    group_of: Vec<Option<usize>>,
+    /// The steps with a known outcome that were called and have not returned.
     open: [Option<usize>; OPEN_MAX],
-    /// Those of them that change nothing.
-    looks: u128,
+    /// The open steps that are read-only, one bit each.
+    read_only: u128,
     /// How many reads of each row were not yet called.
-    to_come: BTreeMap<Known, usize>,
-    /// Sessions that began, beyond doubt.
-    begun: u128,
-    /// Sessions whose end is doubtful and was called.
+    future_reads: BTreeMap<ModelRow, usize>,
+    /// Sessions that were certainly created.
+    created: u128,
+    /// Sessions for which an indeterminate destroy was called.
     may_end: u128,
-    ways: Vec<Way>,
-    /// The steps that are over, in the order of their answers.
-    over: Vec<usize>,
+    candidates: Vec<Candidate>,
+    /// The finished steps, in order of return.
+    finished: Vec<usize>,
     count: usize,
 }
 
 impl<'a> Search<'a> {
-    fn new(steps: &'a [Step], named: &'a Named) -> Self {
+    fn new(steps: &'a [Step], known_indexes: &'a KnownIndexes) -> Self {
         let restored: Vec<u64> = steps
             .iter()
-            .filter_map(|step| match step.doing {
-                Doing::Restore(row) => row.map(|row| row.modify),
+            .filter_map(|step| match step.op {
+                Op::Restore(row) => row.map(|row| row.modify),
                 _ => None,
             })
             .collect();
-        let mut doubts: Vec<Doubt> = Vec::new();
-        let doubt_of = steps
+        let mut groups: Vec<IndeterminateGroup> = Vec::new();
+        let group_of = steps
             .iter()
             .map(|step| {
-                // What changes nothing and may not have happened says nothing.
-                if step.returned.is_some() || step.doing.is_look() {
+                // An indeterminate read-only step constrains nothing.
+                if step.returned.is_some() || step.op.is_read_only() {
                     return None;
                 }
-                let known = doubts.iter().position(|doubt| doubt.doing == step.doing);
+                let known = groups.iter().position(|group| group.op == step.op);
                 Some(known.unwrap_or_else(|| {
-                    doubts.push(Doubt {
-                        doing: step.doing,
-                        limit: limit(&step.doing, &restored),
+                    groups.push(IndeterminateGroup {
+                        op: step.op,
+                        limit: limit(&step.op, &restored),
                         called: 0,
                     });
-                    doubts.len() - 1
+                    groups.len() - 1
                 }))
             })
             .collect();
-        let mut to_come = BTreeMap::new();
-        for row in steps.iter().filter_map(|step| step.doing.row()) {
-            *to_come.entry(row).or_insert(0) += 1;
+        let mut future_reads = BTreeMap::new();
+        for row in steps.iter().filter_map(|step| step.op.row()) {
+            *future_reads.entry(row).or_insert(0) += 1;
         }
-        let first = Way { state: State::default(), done: 0, used: vec![0; doubts.len()].into() };
+        let first =
+            Candidate { state: State::default(), done: 0, used: vec![0; groups.len()].into() };
         Self {
             steps,
-            named,
-            doubts,
-            doubt_of,
+            known_indexes,
+            groups,
+            group_of,
             open: [None; OPEN_MAX],
-            looks: 0,
-            to_come,
-            begun: 0,
+            read_only: 0,
+            future_reads,
+            created: 0,
             may_end: 0,
-            ways: vec![first],
-            over: Vec::new(),
+            candidates: vec![first],
+            finished: Vec::new(),
             count: 0,
         }
     }
 
-    fn go_through(&mut self) -> Result<(), End> {
+    fn run(&mut self) -> Result<(), End> {
         let steps = self.steps;
         let mut events: Vec<(Moment, Event, usize)> = Vec::new();
         for (number, step) in steps.iter().enumerate() {
@@ -185,275 +187,281 @@ impl<'a> Search<'a> {
         for (_, event, step) in events {
             match event {
                 Event::Call => self.call(step)?,
-                Event::Return => self.settle(step)?,
+                Event::Return => self.finish(step)?,
             }
         }
         Ok(())
     }
 
     fn call(&mut self, step: usize) -> Result<(), End> {
-        let doing = self.steps[step].doing;
+        let op = self.steps[step].op;
         if self.steps[step].returned.is_none() {
-            if let Some(doubt) = self.doubt_of[step] {
-                let called = &mut self.doubts[doubt].called;
+            if let Some(group) = self.group_of[step] {
+                let called = &mut self.groups[group].called;
                 *called = called.saturating_add(1);
             }
-            if let Doing::End { bit, .. } = doing {
+            if let Op::End { bit, .. } = op {
                 self.may_end |= bit;
             }
             return Ok(());
         }
         let free = self.open.iter().position(Option::is_none);
-        let place = free.ok_or(End::TooLong)?;
-        self.open[place] = Some(step);
-        if let Some(left) = doing.row().and_then(|row| self.to_come.get_mut(&row)) {
+        let position = free.ok_or(End::TooLong)?;
+        self.open[position] = Some(step);
+        if let Some(left) = op.row().and_then(|row| self.future_reads.get_mut(&row)) {
             *left -= 1;
         }
-        if doing.is_look() {
-            self.looks |= 1 << place;
-            for way in &mut self.ways {
-                if way.state.shows(&doing) {
-                    way.done |= 1 << place;
+        if op.is_read_only() {
+            self.read_only |= 1 << position;
+            for candidate in &mut self.candidates {
+                if candidate.state.admits(&op) {
+                    candidate.done |= 1 << position;
                 }
             }
         }
         Ok(())
     }
 
-    /// A step is over: every way goes on to where it has happened, by all that may have happened before it.
-    fn settle(&mut self, step: usize) -> Result<(), End> {
-        let place = self.open.iter().position(|open| *open == Some(step));
-        // Without a place it was seen before it was called.
-        let place = place.ok_or_else(|| End::Stuck(self.stuck(step, None)))?;
-        let bit = 1_u128 << place;
-        let mut ways = Ways::new(self.looks, self.may_end);
+    /// Handles a step's return: extends every candidate in all possible orders until the step is
+    /// linearized.
+    fn finish(&mut self, step: usize) -> Result<(), End> {
+        let position = self.open.iter().position(|open| *open == Some(step));
+        // If the step is not open, its value was observed before it was called.
+        let position = position.ok_or_else(|| End::Stuck(self.stuck(step, None)))?;
+        let bit = 1_u128 << position;
+        let mut candidates = CandidateSet::new(self.read_only, self.may_end);
         let mut queue = VecDeque::new();
-        for way in std::mem::take(&mut self.ways) {
-            if ways.add(&way) {
-                queue.push_back(way);
+        for candidate in std::mem::take(&mut self.candidates) {
+            if candidates.add(&candidate) {
+                queue.push_back(candidate);
             }
         }
         let before = queue.front().cloned();
-        let mut followers = Vec::new();
-        // Ways that use less of what is doubtful go first: most of the others are then not worth a look.
-        while let Some(way) = queue.pop_front() {
-            if way.done & bit != 0 || !ways.has(&way) {
+        let mut successors = Vec::new();
+        // Candidates with fewer indeterminate steps go first, because they dominate most others.
+        while let Some(candidate) = queue.pop_front() {
+            if candidate.done & bit != 0 || !candidates.has(&candidate) {
                 continue;
             }
-            self.follow(&way, &mut followers);
-            for (is_doubtful, next) in followers.drain(..) {
-                if !ways.add(&next) {
+            self.expand(&candidate, &mut successors);
+            for (is_indeterminate, next) in successors.drain(..) {
+                if !candidates.add(&next) {
                     continue;
                 }
-                if is_doubtful {
+                if is_indeterminate {
                     queue.push_back(next);
                 } else {
                     queue.push_front(next);
                 }
             }
-            if ways.count > WAYS_MAX || self.count + ways.comparisons > STEPS_MAX {
-                self.count += ways.comparisons;
+            if candidates.count > CANDIDATES_MAX || self.count + candidates.comparisons > STEPS_MAX
+            {
+                self.count += candidates.comparisons;
                 return Err(End::TooLong);
             }
         }
-        self.count += ways.comparisons;
-        self.ways = ways.into_done(bit);
-        if self.ways.is_empty() {
+        self.count += candidates.comparisons;
+        self.candidates = candidates.into_done(bit);
+        if self.candidates.is_empty() {
             return Err(End::Stuck(self.stuck(step, before.as_ref())));
         }
-        self.open[place] = None;
-        self.looks &= !bit;
-        if let Doing::Begin(session) = self.steps[step].doing {
-            self.begun |= session;
+        self.open[position] = None;
+        self.read_only &= !bit;
+        if let Op::Begin(session) = self.steps[step].op {
+            self.created |= session;
         }
-        self.over.push(step);
+        self.finished.push(step);
         Ok(())
     }
 
-    /// Adds the ways that are one change further, and whether that change is doubtful.
-    fn follow(&self, way: &Way, followers: &mut Vec<(bool, Way)>) {
+    /// Appends the candidates that are one write further, each with whether that write is
+    /// indeterminate.
+    fn expand(&self, candidate: &Candidate, successors: &mut Vec<(bool, Candidate)>) {
         let mut states = Vec::new();
-        let stays = self.stays(way);
-        let may_go = |next: &State| !stays || next.row == way.state.row;
-        for (place, step) in self.open.iter().enumerate() {
+        let is_row_needed = self.is_row_needed(candidate);
+        let is_allowed = |next: &State| !is_row_needed || next.row == candidate.state.row;
+        for (position, step) in self.open.iter().enumerate() {
             let Some(step) = *step else { continue };
-            let bit = 1 << place;
-            if (way.done | self.looks) & bit != 0 {
+            let bit = 1 << position;
+            if (candidate.done | self.read_only) & bit != 0 {
                 continue;
             }
-            way.state.then(&self.steps[step].doing, self.named, &mut states);
-            for state in states.drain(..).filter(may_go) {
-                let next = self.arrive(state, way.done | bit, way.used.clone());
-                followers.push((false, next));
+            candidate.state.apply(&self.steps[step].op, self.known_indexes, &mut states);
+            for state in states.drain(..).filter(is_allowed) {
+                let next = self.advance(state, candidate.done | bit, candidate.used.clone());
+                successors.push((false, next));
             }
         }
-        for (number, doubt) in self.doubts.iter().enumerate() {
-            let is_left = match doubt.limit {
-                Limit::Calls | Limit::CallsWhile(_) => way.used[number] < doubt.called,
-                Limit::Need => doubt.called > 0,
+        for (number, group) in self.groups.iter().enumerate() {
+            let is_left = match group.limit {
+                Limit::Calls | Limit::CallsWhile(_) => candidate.used[number] < group.called,
+                Limit::Precondition => group.called > 0,
             };
             if !is_left {
                 continue;
             }
-            way.state.then(&doubt.doing, self.named, &mut states);
-            for state in states.drain(..).filter(may_go) {
-                if state == way.state {
+            candidate.state.apply(&group.op, self.known_indexes, &mut states);
+            for state in states.drain(..).filter(is_allowed) {
+                if state == candidate.state {
                     continue;
                 }
-                let mut used = way.used.clone();
-                if doubt.limit != Limit::Need {
+                let mut used = candidate.used.clone();
+                if group.limit != Limit::Precondition {
                     used[number] += 1;
                 }
-                followers.push((true, self.arrive(state, way.done, used)));
+                successors.push((true, self.advance(state, candidate.done, used)));
             }
         }
     }
 
-    /// Whether somebody has still to see the row that is there.
-    fn stays(&self, way: &Way) -> bool {
-        let Some(row) = way.state.row else {
+    /// Whether a read of the current row is outstanding.
+    fn is_row_needed(&self, candidate: &Candidate) -> bool {
+        let Some(row) = candidate.state.row else {
             return false;
         };
-        let is_open = |place: usize| way.done & (1 << place) == 0;
-        self.to_come.get(&row).is_some_and(|left| *left > 0)
-            || self.open.iter().enumerate().any(|(place, step)| {
-                let seen = step.and_then(|step| self.steps[step].doing.row());
-                seen == Some(row) && is_open(place)
+        let is_open = |position: usize| candidate.done & (1 << position) == 0;
+        self.future_reads.get(&row).is_some_and(|left| *left > 0)
+            || self.open.iter().enumerate().any(|(position, step)| {
+                let seen = step.and_then(|step| self.steps[step].op.row());
+                seen == Some(row) && is_open(position)
             })
     }
 
-    /// A way that has come to a state: whatever only looks and fits has happened.
-    fn arrive(&self, state: State, done: u128, used: Box<[u16]>) -> Way {
-        let mut way = Way { state, done, used };
-        let mut looks = self.looks & !done;
-        while looks != 0 {
-            let place = looks.trailing_zeros();
-            looks &= looks - 1;
-            let step = self.open[place as usize].map(|step| &self.steps[step]);
-            if step.is_some_and(|step| state.shows(&step.doing)) {
-                way.done |= 1 << place;
+    /// Builds the candidate for a new state, and linearizes all read-only steps that fit it.
+    fn advance(&self, state: State, done: u128, used: Box<[u16]>) -> Candidate {
+        let mut candidate = Candidate { state, done, used };
+        let mut read_only = self.read_only & !done;
+        while read_only != 0 {
+            let position = read_only.trailing_zeros();
+            read_only &= read_only - 1;
+            let step = self.open[position as usize].map(|step| &self.steps[step]);
+            if step.is_some_and(|step| state.admits(&step.op)) {
+                candidate.done |= 1 << position;
             }
         }
-        // What can't happen again is as good as used up.
-        for (used, doubt) in way.used.iter_mut().zip(&self.doubts) {
-            if let Limit::CallsWhile(session) = doubt.limit
-                && self.begun & session != 0
+        // Steps of an ended session cannot take effect any more, so they count as used.
+        for (used, group) in candidate.used.iter_mut().zip(&self.groups) {
+            if let Limit::CallsWhile(session) = group.limit
+                && self.created & session != 0
                 && state.alive & session == 0
             {
                 *used = u16::MAX;
             }
         }
-        way
+        candidate
     }
 
-    /// What to show of a step that nothing explains.
-    fn stuck(&self, step: usize, way: Option<&Way>) -> Vec<String> {
-        let shown = |step: usize| &self.steps[step].shown;
-        let mut lines = vec![format!("  {}", shown(step))];
+    /// Describes a step that cannot be linearized, with its context.
+    fn stuck(&self, step: usize, candidate: Option<&Candidate>) -> Vec<String> {
+        let description = |step: usize| &self.steps[step].description;
+        let mut lines = vec![format!("  {}", description(step))];
         let open = self.open.iter().enumerate();
-        let others = open.filter_map(|(place, other)| {
-            let is_done = way.is_some_and(|way| way.done & (1 << place) != 0);
+        let others = open.filter_map(|(position, other)| {
+            let is_done = candidate.is_some_and(|candidate| candidate.done & (1 << position) != 0);
             other.filter(|other| *other != step && !is_done)
         });
-        lines.extend(others.map(|other| format!("  {}", shown(other))));
+        lines.extend(others.map(|other| format!("  {}", description(other))));
         let now = self.steps[step].returned.unwrap_or(Moment::MAX);
-        let doubtful = self.doubt_of.iter().enumerate().rev();
-        let doubtful = doubtful
-            .filter(|(other, doubt)| doubt.is_some() && self.steps[*other].called <= now)
+        let indeterminate = self.group_of.iter().enumerate().rev();
+        let indeterminate = indeterminate
+            .filter(|(other, group)| group.is_some() && self.steps[*other].called <= now)
             .take(SHOWN);
-        lines.extend(doubtful.map(|(other, _)| format!("  {} (may have happened)", shown(other))));
-        if let Some(way) = way {
-            lines.push(format!("  the key may be {:?}", way.state.row));
+        lines.extend(
+            indeterminate.map(|(other, _)| format!("  {} (may have happened)", description(other))),
+        );
+        if let Some(candidate) = candidate {
+            lines.push(format!("  the key may be {:?}", candidate.state.row));
         }
-        let before = self.over.iter().rev();
-        let before = before.filter(|other| !matches!(self.steps[**other].doing, Doing::Begin(_)));
+        let before = self.finished.iter().rev();
+        let before = before.filter(|other| !matches!(self.steps[**other].op, Op::Begin(_)));
         lines.extend(before.take(SHOWN).map(|other| {
             format!(
                 "  before, about {:.3} s: {}",
                 seconds(self.steps[*other].called),
-                shown(*other)
+                description(*other)
             )
         }));
         lines
     }
 }
 
-fn limit(doing: &Doing, restored: &[u64]) -> Limit {
-    match *doing {
-        // An index belongs to one write; that no row is there, and what an archive says, may come again.
-        Doing::Cas { expected, .. } | Doing::DeleteCas { expected, .. }
+fn limit(op: &Op, restored: &[u64]) -> Limit {
+    match *op {
+        // An index belongs to one write. Only index 0 (an absent key) and restored indexes can
+        // recur.
+        Op::Cas { expected, .. } | Op::DeleteCas { expected, .. }
             if expected != 0 && !restored.contains(&expected) =>
         {
-            Limit::Need
+            Limit::Precondition
         }
-        Doing::End { .. } => Limit::Need,
-        Doing::Lock { bit, .. } | Doing::Unlock { bit, .. } => Limit::CallsWhile(bit),
-        Doing::Cas { .. }
-        | Doing::DeleteCas { .. }
-        | Doing::Read(_)
-        | Doing::Put(_)
-        | Doing::PutUnderLock(_)
-        | Doing::Delete
-        | Doing::LockRefused { .. }
-        | Doing::Begin(_)
-        | Doing::Restore(_) => Limit::Calls,
+        Op::End { .. } => Limit::Precondition,
+        Op::Lock { bit, .. } | Op::Unlock { bit, .. } => Limit::CallsWhile(bit),
+        Op::Cas { .. }
+        | Op::DeleteCas { .. }
+        | Op::Read(_)
+        | Op::Put(_)
+        | Op::PutUnderLock(_)
+        | Op::Delete
+        | Op::LockRefused { .. }
+        | Op::Begin(_)
+        | Op::Restore(_) => Limit::Calls,
     }
 }
 
-/// Ways of which none makes another needless.
-struct Ways {
-    /// By what has to be equal.
-    places: BTreeMap<(Option<Known>, u128), Vec<Way>>,
-    looks: u128,
+/// A set of candidates of which none dominates another.
+struct CandidateSet {
+    /// The candidates, grouped by row and linearized writes.
+    buckets: BTreeMap<(Option<ModelRow>, u128), Vec<Candidate>>,
+    read_only: u128,
     may_end: u128,
     count: usize,
     comparisons: usize,
 }
 
-impl Ways {
-    fn new(looks: u128, may_end: u128) -> Self {
-        Self { places: BTreeMap::new(), looks, may_end, count: 0, comparisons: 0 }
+impl CandidateSet {
+    fn new(read_only: u128, may_end: u128) -> Self {
+        Self { buckets: BTreeMap::new(), read_only, may_end, count: 0, comparisons: 0 }
     }
 
-    fn place(&self, way: &Way) -> (Option<Known>, u128) {
-        (way.state.row, way.done & !self.looks)
+    fn bucket_key(&self, candidate: &Candidate) -> (Option<ModelRow>, u128) {
+        (candidate.state.row, candidate.done & !self.read_only)
     }
 
-    /// Adds a way, unless it is needless; says whether it was added.
-    fn add(&mut self, way: &Way) -> bool {
-        let (place, may_end) = (self.place(way), self.may_end);
-        let here = self.places.entry(place).or_default();
+    /// Adds a candidate unless it is dominated. Returns whether it was added.
+    fn add(&mut self, candidate: &Candidate) -> bool {
+        let (position, may_end) = (self.bucket_key(candidate), self.may_end);
+        let here = self.buckets.entry(position).or_default();
         self.comparisons += 1 + here.len();
-        if here.iter().any(|other| other.covers(way, may_end)) {
+        if here.iter().any(|other| other.dominates(candidate, may_end)) {
             return false;
         }
         self.count -= here.len();
-        here.retain(|other| !way.covers(other, may_end));
-        here.push(way.clone());
+        here.retain(|other| !candidate.dominates(other, may_end));
+        here.push(candidate.clone());
         self.count += here.len();
         true
     }
 
-    /// Whether a way that was added is still not needless.
-    fn has(&self, way: &Way) -> bool {
-        let here = self.places.get(&self.place(way));
-        here.is_some_and(|here| here.contains(way))
+    /// Whether an added candidate is still undominated.
+    fn has(&self, candidate: &Candidate) -> bool {
+        let here = self.buckets.get(&self.bucket_key(candidate));
+        here.is_some_and(|here| here.contains(candidate))
     }
 
-    /// Those in which a step has happened, without mention of it.
-    fn into_done(self, step: u128) -> Vec<Way> {
-        let ways = self.places.into_values().flatten();
-        let done = ways.filter(|way| way.done & step != 0);
-        done.map(|way| Way { done: way.done & !step, ..way }).collect()
+    /// Returns the candidates that have linearized a step, with that step's bit cleared.
+    fn into_done(self, step: u128) -> Vec<Candidate> {
+        let candidates = self.buckets.into_values().flatten();
+        let done = candidates.filter(|candidate| candidate.done & step != 0);
+        done.map(|candidate| Candidate { done: candidate.done & !step, ..candidate }).collect()
     }
 }
 
-impl Way {
-    /// Whether all that may follow from another way, with the same row and the same changes done, may follow from this
-    /// one.
-    fn covers(&self, other: &Self, may_end: u128) -> bool {
-        // Sessions that are alive here and dead there can end here as well, at once and without a trace in the row, for
-        // what is dead there holds nothing.
+impl Candidate {
+    /// Whether every continuation of `other`, which has the same row and writes, is also possible
+    /// from here.
+    fn dominates(&self, other: &Self, may_end: u128) -> bool {
+        // A session that is alive only here can end at once without changing the row: it is dead in
+        // `other`, so it holds no lock.
         let differ = self.state.alive ^ other.state.alive;
         differ & !(self.state.alive & may_end) == 0
             && self.state.after <= other.state.after

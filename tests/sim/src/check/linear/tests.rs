@@ -1,9 +1,9 @@
-//! Histories made by hand: good ones pass, bad ones don't.
+//! Example histories that the checker must accept or reject.
 
 mod naive;
 
 use super::*;
-use crate::history::{Glimpse, SweepOperation};
+use crate::history::{GlobalOperation, StateSample};
 
 /// `called`, `returned`, action, outcome.
 type Line = (Moment, Moment, Action, Outcome);
@@ -24,7 +24,10 @@ const DONE: Outcome = Outcome::Applied(true);
 const NOT_DONE: Outcome = Outcome::Applied(false);
 const GONE: Outcome = Outcome::Found(None);
 
-fn judge_with(lines: &[Line], sweeps: &[(Moment, Option<Moment>, Sweep)]) -> Verdict {
+fn judge_with(
+    lines: &[Line],
+    global_operations: &[(Moment, Option<Moment>, GlobalAction)],
+) -> Verdict {
     let operations: Vec<Operation> = lines
         .iter()
         .enumerate()
@@ -37,24 +40,24 @@ fn judge_with(lines: &[Line], sweeps: &[(Moment, Option<Moment>, Sweep)]) -> Ver
             outcome: outcome.clone(),
         })
         .collect();
-    let sweeps = sweeps
+    let global_operations = global_operations
         .iter()
-        .map(|(called, returned, sweep)| SweepOperation {
-            sweep: sweep.clone(),
+        .map(|(called, returned, action)| GlobalOperation {
+            action: action.clone(),
             called: *called,
             returned: returned.unwrap_or(0),
             is_known: returned.is_some(),
         })
         .collect();
-    let history = History { sweeps, ..History::default() };
+    let history = History { global_operations, ..History::default() };
     let operations: Vec<&Operation> = operations.iter().collect();
     check_key(1, &operations, &history, restored).verdict
 }
 
 fn passes(lines: &[Line]) -> bool {
     match judge_with(lines, &[]) {
-        Verdict::InOrder => true,
-        Verdict::Impossible(_) => false,
+        Verdict::Linearizable => true,
+        Verdict::NotLinearizable(_) => false,
         Verdict::Undecided => panic!("undecided"),
     }
 }
@@ -137,7 +140,7 @@ fn a_write_that_happens_twice_is_found_by_its_index() {
 }
 
 #[test]
-fn a_value_nobody_wrote_is_found() {
+fn a_read_of_an_unwritten_value_is_found() {
     assert!(!passes(&[(2, 3, Action::Get, found(7, 10))]));
 }
 
@@ -178,8 +181,8 @@ fn a_deleted_key_does_not_come_back() {
 
 #[test]
 fn a_lock_has_one_holder() {
-    let sessions = [(0, Some(1), Sweep::Begin(1)), (0, Some(1), Sweep::Begin(2))];
-    let judge = |lines: &[Line]| judge_with(lines, &sessions) == Verdict::InOrder;
+    let sessions = [(0, Some(1), GlobalAction::Begin(1)), (0, Some(1), GlobalAction::Begin(2))];
+    let judge = |lines: &[Line]| judge_with(lines, &sessions) == Verdict::Linearizable;
     assert!(judge(&[
         (2, 3, lock(1, 1), DONE),
         (4, 5, lock(2, 2), NOT_DONE),
@@ -189,7 +192,7 @@ fn a_lock_has_one_holder() {
         (12, 13, Action::Get, held(4, 12, 2, 2)),
     ]));
     assert!(!judge(&[(2, 3, lock(1, 1), DONE), (4, 5, lock(2, 2), DONE),]));
-    assert!(!judge(&[(2, 3, lock(1, 1), NOT_DONE)]), "nobody held it");
+    assert!(!judge(&[(2, 3, lock(1, 1), NOT_DONE)]), "the lock was free");
     assert!(!judge(&[(2, 3, lock(1, 1), DONE), (4, 5, unlock(2, 2), DONE),]));
 }
 
@@ -197,14 +200,14 @@ fn a_lock_has_one_holder() {
 fn the_end_of_a_session_frees_its_keys_and_the_session_is_gone() {
     let end = |deletes| {
         [
-            (0, Some(1), Sweep::Begin(1)),
-            (0, Some(1), Sweep::Begin(2)),
-            (10, Some(11), Sweep::End { session: 1, deletes }),
+            (0, Some(1), GlobalAction::Begin(1)),
+            (0, Some(1), GlobalAction::Begin(2)),
+            (10, Some(11), GlobalAction::End { session: 1, deletes }),
         ]
     };
     let locked = (2, 3, lock(1, 1), DONE);
     let judge = |deletes, line: Line| {
-        judge_with(&[locked.clone(), line], &end(deletes)) == Verdict::InOrder
+        judge_with(&[locked.clone(), line], &end(deletes)) == Verdict::Linearizable
     };
     assert!(judge(false, (12, 13, lock(2, 2), DONE)));
     assert!(!judge(false, (12, 13, lock(2, 2), NOT_DONE)));
@@ -218,8 +221,11 @@ fn the_end_of_a_session_frees_its_keys_and_the_session_is_gone() {
 
 #[test]
 fn a_restore_replaces_keys_and_ends_sessions() {
-    let sweeps = [(0, Some(1), Sweep::Begin(1)), (10, Some(20), Sweep::Restore(3))];
-    let judge = |line: Line| judge_with(&[(2, 3, put(1), DONE), line], &sweeps) == Verdict::InOrder;
+    let global_operations =
+        [(0, Some(1), GlobalAction::Begin(1)), (10, Some(20), GlobalAction::Restore(3))];
+    let judge = |line: Line| {
+        judge_with(&[(2, 3, put(1), DONE), line], &global_operations) == Verdict::Linearizable
+    };
     assert!(judge((21, 22, Action::Get, found(1003, 503))));
     assert!(!judge((21, 22, Action::Get, found(1003, 504))), "another index");
     assert!(!judge((21, 22, Action::Get, found(1, 10))));
@@ -229,27 +235,30 @@ fn a_restore_replaces_keys_and_ends_sessions() {
 }
 
 #[test]
-fn a_part_leaves_locks_and_sessions() {
+fn a_partial_restore_keeps_locks_and_sessions() {
     let part = |generation, merges| {
-        [(0, Some(1), Sweep::Begin(1)), (10, Some(20), Sweep::RestorePart { generation, merges })]
+        [
+            (0, Some(1), GlobalAction::Begin(1)),
+            (10, Some(20), GlobalAction::RestorePart { generation, merges }),
+        ]
     };
-    let judge = |sweeps: &[(u64, Option<u64>, Sweep)], line: Line| {
-        judge_with(&[(2, 3, lock(1, 1), DONE), line], sweeps) == Verdict::InOrder
+    let judge = |global_operations: &[(u64, Option<u64>, GlobalAction)], line: Line| {
+        judge_with(&[(2, 3, lock(1, 1), DONE), line], global_operations) == Verdict::Linearizable
     };
     let read = |outcome| (21, 22, Action::Get, outcome);
     assert!(judge(&part(3, false), read(held(1003, 30, 1, 1))));
     assert!(!judge(&part(3, false), read(held(1, 10, 1, 1))), "not written");
     assert!(!judge(&part(3, false), read(found(1003, 30))), "unlocked");
     assert!(judge(&part(9, false), read(GONE)));
-    assert!(!judge(&part(9, true), read(GONE)), "nothing goes");
+    assert!(!judge(&part(9, true), read(GONE)), "a merge deletes nothing");
     assert!(judge(&part(9, true), read(held(1, 10, 1, 1))));
     assert!(judge(&part(3, true), (21, 22, lock(1, 2), DONE)));
 }
 
 #[test]
 fn a_restore_of_unknown_outcome_happens_once_at_most() {
-    let sweeps = [(4, None, Sweep::Restore(3))];
-    let judge = |lines: &[Line]| judge_with(lines, &sweeps) == Verdict::InOrder;
+    let global_operations = [(4, None, GlobalAction::Restore(3))];
+    let judge = |lines: &[Line]| judge_with(lines, &global_operations) == Verdict::Linearizable;
     assert!(judge(&[
         (2, 3, put(1), DONE),
         (30, 31, Action::Get, found(1, 10)),
@@ -263,7 +272,7 @@ fn a_restore_of_unknown_outcome_happens_once_at_most() {
 }
 
 #[test]
-fn what_a_server_showed_has_happened() {
+fn a_sampled_write_has_taken_effect() {
     let operations = [
         Operation {
             client: 1,
@@ -285,16 +294,16 @@ fn what_a_server_showed_has_happened() {
     let mut history = History::default();
     let operations: Vec<&Operation> = operations.iter().collect();
     let verdict = |history: &History| check_key(1, &operations, history, restored).verdict;
-    assert_eq!(verdict(&history), Verdict::InOrder);
-    history.glimpses.push(Glimpse {
+    assert_eq!(verdict(&history), Verdict::Linearizable);
+    history.samples.push(StateSample {
         server: 0,
-        life: 1,
+        incarnation: 1,
         at: 10,
         index: 9,
         generation: 0,
         rows: vec![(1, row(1, 8))],
     });
-    assert!(matches!(verdict(&history), Verdict::Impossible(_)));
+    assert!(matches!(verdict(&history), Verdict::NotLinearizable(_)));
 }
 
 #[test]
@@ -310,7 +319,7 @@ fn many_writes_of_unknown_outcome_are_decided() {
 }
 
 #[test]
-fn what_happened_at_most_once_explains_one_thing() {
+fn an_indeterminate_write_takes_effect_at_most_once() {
     let create = Action::Cas { expected: 0, seen: None, value: 1 };
     let is_there = |at| (at, at, Action::DeleteCas { expected: 5 }, NOT_DONE);
     let lines = [
@@ -328,11 +337,11 @@ fn what_happened_at_most_once_explains_one_thing() {
 #[test]
 fn unknown_locks_and_ends_explain_refusals_and_no_more() {
     let sessions = [
-        (0, Some(1), Sweep::Begin(1)),
-        (0, Some(1), Sweep::Begin(2)),
-        (4, None, Sweep::End { session: 1, deletes: false }),
+        (0, Some(1), GlobalAction::Begin(1)),
+        (0, Some(1), GlobalAction::Begin(2)),
+        (4, None, GlobalAction::End { session: 1, deletes: false }),
     ];
-    let judge = |lines: &[Line]| judge_with(lines, &sessions) == Verdict::InOrder;
+    let judge = |lines: &[Line]| judge_with(lines, &sessions) == Verdict::Linearizable;
     let lines = [
         (2, 2, lock(1, 1), Outcome::Unknown),
         (5, 6, lock(2, 2), NOT_DONE),
@@ -340,44 +349,48 @@ fn unknown_locks_and_ends_explain_refusals_and_no_more() {
         (9, 10, lock(1, 4), Outcome::NoSession),
     ];
     assert!(judge(&lines));
-    assert!(!judge(&lines[1..]), "nobody held it");
+    assert!(!judge(&lines[1..]), "the lock was free");
     let mut alive = lines.to_vec();
     alive[3].3 = NOT_DONE;
     assert!(!judge(&alive), "what freed the key ended the session");
     alive[3] = (3, 4, lock(1, 4), Outcome::NoSession);
     assert!(judge(&alive[3..]), "it may have ended by then");
-    assert!(!judge(&alive), "it may not, and have held the key later");
+    assert!(!judge(&alive), "an ended session cannot hold the key later");
 }
 
 #[test]
-fn many_doubts_of_all_kinds_are_decided() {
+fn many_indeterminate_operations_are_decided() {
     let mut lines: Vec<Line> = Vec::new();
-    let mut sweeps = Vec::new();
+    let mut global_operations = Vec::new();
     for number in 0..12_u32 {
         let at = 100 * u64::from(number);
         let value = 1000 + 10 * u64::from(number);
-        sweeps.push((at, Some(at + 1), Sweep::Begin(number)));
-        let doubts = [
+        global_operations.push((at, Some(at + 1), GlobalAction::Begin(number)));
+        let indeterminate = [
             put(value),
             Action::Delete,
             Action::DeleteCas { expected: 7 },
             lock(number, value + 1),
             unlock(number, value + 2),
         ];
-        lines.extend(doubts.map(|action| (at + 2, at + 2, action, Outcome::Unknown)));
-        sweeps.push((at + 3, None, Sweep::End { session: number, deletes: number == 3 }));
+        lines.extend(indeterminate.map(|action| (at + 2, at + 2, action, Outcome::Unknown)));
+        global_operations.push((
+            at + 3,
+            None,
+            GlobalAction::End { session: number, deletes: number == 3 },
+        ));
         lines.push((at + 10, at + 20, put(value + 3), DONE));
         lines.push((at + 30, at + 31, Action::Get, found(value + 3, 10 + 2 * u64::from(number))));
         lines.push((at + 40, at + 41, Action::Get, GONE));
     }
-    assert_eq!(judge_with(&lines, &sweeps), Verdict::InOrder);
+    assert_eq!(judge_with(&lines, &global_operations), Verdict::Linearizable);
     let again = found(1003, 10);
     lines.push((5000, 5001, Action::Get, again));
-    assert!(matches!(judge_with(&lines, &sweeps), Verdict::Impossible(_)));
+    assert!(matches!(judge_with(&lines, &global_operations), Verdict::NotLinearizable(_)));
 }
 
 #[test]
-fn what_is_too_much_to_judge_is_neither_good_nor_bad() {
+fn too_much_concurrency_is_undecided() {
     let operation = |key: u32, value: u64| Operation {
         client: value,
         key,

@@ -2,13 +2,13 @@ use super::*;
 
 type Variables<'a> = &'a [(&'a str, &'a str)];
 
-/// What the source is, in a few words.
+/// Returns a summary of the source, or the error.
 fn found(s3: &S3, variables: Variables<'_>) -> String {
     let environment = |name: &str| {
         let found = variables.iter().find(|(known, _)| *known == name);
         found.map(|(_, value)| (*value).to_owned())
     };
-    match source(s3, &environment) {
+    match credential_source(s3, &environment) {
         Ok(source) => shown(&source),
         Err(why) => format!("error: {why}"),
     }
@@ -21,8 +21,8 @@ fn shown(source: &Source) -> String {
             format!("keys {} {token:?}", keys.access_key_id)
         }
         Source::WebIdentity { role, file } => format!("token {file:?} {}", role.arn),
-        Source::Role { role, with } => {
-            format!("{}, then {} as {}", shown(with), role.arn, role.session)
+        Source::AssumedRole { role, base: with } => {
+            format!("{}, then {} as {}", shown(with), role.arn, role.session_name)
         }
         Source::Container(container) => format!("container {}", container.url),
         Source::Instance(metadata) => format!("instance {}", metadata.endpoint),
@@ -31,7 +31,7 @@ fn shown(source: &Source) -> String {
 }
 
 #[test]
-fn settings_go_before_the_environment_and_that_before_the_machine() {
+fn settings_override_the_environment_which_overrides_metadata() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("credentials");
     std::fs::write(&file, "[default]\naws_access_key_id=f\naws_secret_access_key=s\n").unwrap();
@@ -79,7 +79,7 @@ fn settings_go_before_the_environment_and_that_before_the_machine() {
         (
             &none,
             &both[..1],
-            "error: the environment has one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; set both or neither",
+            "error: only one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY is set; set both or neither",
         ),
     ];
     for (s3, variables, expected) in cases {

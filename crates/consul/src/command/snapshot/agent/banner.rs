@@ -1,4 +1,4 @@
-//! What is printed before the log begins.
+//! The banner that is printed before the log.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -9,17 +9,17 @@ use model::GoDuration;
 use super::settings::Settings;
 use daemon::release;
 
-/// The text, up to where the log begins. `places` are the destinations in words.
-pub(super) fn banner(settings: &Settings, places: &[String]) -> String {
+/// Returns the banner. `locations` describes the destinations.
+pub(super) fn banner(settings: &Settings, locations: &[String]) -> String {
     let mut text = "==> Consul snapshot agent running!\n".to_owned();
-    for (label, value) in lines(settings, places) {
-        // Infallible: it is a text.
+    for (label, value) in lines(settings, locations) {
+        // Writing to a string can't fail.
         let _ = writeln!(text, "{label:>20}: {value}");
     }
     text + "\n==> Log data will now stream in as it occurs:\n"
 }
 
-fn lines(settings: &Settings, places: &[String]) -> Vec<(&'static str, String)> {
+fn lines(settings: &Settings, locations: &[String]) -> Vec<(&'static str, String)> {
     let datacenter = match settings.datacenter.as_str() {
         "" => "(default)".to_owned(),
         name => format!("{name:?}"),
@@ -48,10 +48,10 @@ fn lines(settings: &Settings, places: &[String]) -> Vec<(&'static str, String)> 
         1 => lines.push(("Encrypted To", "1 recipient".to_owned())),
         count => lines.push(("Encrypted To", format!("{count} recipients"))),
     }
-    for (place, kept) in places.iter().zip(&settings.destinations) {
-        lines.push(("Snapshot Storage", place.clone()));
-        if kept.retention != settings.retention {
-            lines.push(("Retain There", retain(kept.retention)));
+    for (location, storage) in locations.iter().zip(&settings.destinations) {
+        lines.push(("Snapshot Storage", location.clone()));
+        if storage.retention != settings.retention {
+            lines.push(("Retain There", retain(storage.retention)));
         }
     }
     lines
@@ -61,7 +61,7 @@ fn time(time: Duration) -> String {
     format!("\"{}\"", GoDuration::from(time))
 }
 
-/// The number, and what else is kept.
+/// Formats retention rules: the number of latest snapshots, then the periodic ones.
 fn retain(retention: Retention) -> String {
     let Retention { newest, hourly, daily, weekly, monthly } = retention;
     let more = [("hourly", hourly), ("daily", daily), ("weekly", weekly), ("monthly", monthly)];
@@ -74,22 +74,23 @@ fn retain(retention: Retention) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::settings::tests::settle;
+    use super::super::settings::tests::resolve;
     use super::*;
 
-    fn shown(words: &[&str], files: &str, places: &[&str]) -> String {
-        let settings = settle(words, files, &[]).unwrap();
-        let places: Vec<String> = places.iter().map(|&place| place.to_owned()).collect();
-        assert_eq!(settings.destinations.len(), places.len());
-        banner(&settings, &places)
+    fn render(args: &[&str], files: &str, locations: &[&str]) -> String {
+        let settings = resolve(args, files, &[]).unwrap();
+        let locations: Vec<String> =
+            locations.iter().map(|&location| location.to_owned()).collect();
+        assert_eq!(settings.destinations.len(), locations.len());
+        banner(&settings, &locations)
     }
 
     #[test]
-    fn the_banner_of_the_original() {
+    fn matches_the_original() {
         let s3 = "Amazon S3 -> Region: \"us-east-1\" Bucket: \"hc-test-slackpad\" Key Prefix: \"consul-snapshot\"";
-        let words = ["-aws-s3-region=us-east-1", "-aws-s3-bucket=hc-test-slackpad"];
+        let args = ["-aws-s3-region=us-east-1", "-aws-s3-bucket=hc-test-slackpad"];
         assert_eq!(
-            shown(&words, "{}", &[s3]),
+            render(&args, "{}", &[s3]),
             "==> Consul snapshot agent running!\n\
              \x20            Version: v0.7.1\n\
              \x20         Datacenter: (default)\n\
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_original_does_not_have() {
+    fn shows_settings_that_the_original_lacks() {
         let files = r#"{
             "datacenter": "dc2",
             "snapshot": {"interval": "0", "retain_daily": 7, "stale": true,
@@ -116,7 +117,7 @@ mod tests {
             "backup_destinations": {"local_storage": [{"path": "/a"}, {"path": "/b", "retain": 2, "retain_weekly": 5}]}
         }"#;
         assert_eq!(
-            shown(&[], files, &["A", "B"]),
+            render(&[], files, &["A", "B"]),
             "==> Consul snapshot agent running!\n\
              \x20            Version: v0.7.1\n\
              \x20         Datacenter: \"dc2\"\n\

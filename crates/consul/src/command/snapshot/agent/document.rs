@@ -1,4 +1,4 @@
-//! What was said, by files and by flags, as data: values of the table's settings, each of its setting's shape.
+//! Decodes configuration files and flags into typed values of the settings in `keys.rs`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -9,183 +9,190 @@ use std::time::Duration;
 use model::GoDuration;
 use serde_json::{Map, Value as Json};
 
-use super::keys::{self, DESTINATIONS, Kind, RETENTION, SETTINGS, Setting, Shape};
+use super::keys::{self, DESTINATIONS, RETENTION, SETTINGS, Setting, StorageKind, ValueType};
 use crate::flags::{self, Parsed};
 use daemon::config::{self, DIRECTORY_FILES_MAX};
 
-/// What a file may hold below this key is for us; everything else in it is for others.
+/// The object in a file that contains the snapshot agent's settings. Other keys belong to other programs.
 const ROOT: &str = "snapshot_agent";
 
-/// How a file must end.
+/// Required suffix of file names.
 const SUFFIX: &str = ".json";
 
-/// The most destinations that there may be.
+/// Maximum number of destinations.
 pub(super) const DESTINATIONS_MAX: usize = 16;
 
-/// The most texts of a list.
-const TEXTS_MAX: usize = 64;
+/// Maximum number of elements in a list.
+const LIST_MAX: usize = 64;
 
-/// A value of some shape. Empty texts are not kept: they count as not given.
+/// A value of a setting. Empty strings are never stored: they count as not set.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Value {
     Text(String),
     Switch(bool),
-    Count(u64),
-    Time(Duration),
-    Texts(Vec<String>),
-    Pairs(BTreeMap<String, String>),
+    Uint(u64),
+    Duration(Duration),
+    List(Vec<String>),
+    Map(BTreeMap<String, String>),
 }
 
-/// Values by the keys of their settings.
+/// Values by key.
 pub(super) type Values = BTreeMap<&'static str, Value>;
 
-/// All that was said in one place.
+/// The settings of one source.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Document {
     pub(super) values: Values,
     pub(super) destinations: Vec<Block>,
 }
 
-/// One of several destinations.
+/// An element of `backup_destinations`.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Block {
-    pub(super) kind: Kind,
-    /// What it says of its kind's settings, and of how snapshots are kept.
+    pub(super) kind: StorageKind,
+    /// Settings of its kind of storage, and retention rules.
     pub(super) values: Values,
-    /// Where it stands, for messages.
-    pub(super) place: String,
+    /// Its position in the file, for error messages.
+    pub(super) path: String,
 }
 
-/// What `-config-file` or `-config-dir` named.
+/// The value of a `-config-file` or `-config-dir` flag.
 enum Source<'a> {
     File(&'a Path),
-    Folder(&'a Path),
+    Directory(&'a Path),
 }
 
-/// Reads the files that the command line names, later ones over earlier ones.
+/// Reads and merges the configuration files on the command line; later files override earlier ones.
 pub(super) fn read_files(parsed: &Parsed) -> Result<Document, String> {
     let mut all = Document::default();
-    let mut is_any = false;
-    let mut is_ours = false;
-    for (name, text) in parsed.in_order() {
+    let mut has_sources = false;
+    let mut has_section = false;
+    for (name, text) in parsed.given_flags() {
         let source = match name {
             "config-file" => Source::File(Path::new(text)),
-            "config-dir" => Source::Folder(Path::new(text)),
+            "config-dir" => Source::Directory(Path::new(text)),
             _ => continue,
         };
-        is_any = true;
+        has_sources = true;
         for file in files(&source)? {
             if let Some(document) = read_file(&file)? {
-                is_ours = true;
+                has_section = true;
                 all.add(document);
             }
         }
     }
-    if is_any && !is_ours {
-        return Err(format!("none of the configuration files has an object {ROOT:?}"));
+    if has_sources && !has_section {
+        return Err(format!("no configuration file contains an object {ROOT:?}"));
     }
     if all.destinations.len() > DESTINATIONS_MAX {
-        return Err(format!("{DESTINATIONS} has more than {DESTINATIONS_MAX} destinations"));
+        return Err(format!("{DESTINATIONS}: more than {DESTINATIONS_MAX} destinations"));
     }
     Ok(all)
 }
 
-/// What the flags say.
-pub(super) fn of_flags(parsed: &Parsed) -> Result<Values, String> {
+/// Converts the flags into values.
+pub(super) fn from_flags(parsed: &Parsed) -> Result<Values, String> {
     let mut values = Values::new();
-    for (name, text) in parsed.in_order() {
-        let Some(setting) = keys::of_flag(name) else {
+    for (name, text) in parsed.given_flags() {
+        let Some(setting) = keys::find_by_flag(name) else {
             continue;
         };
-        let value = Value::of_text(setting.shape(), text).map_err(|why| format!("-{name}: {why}"));
+        let value =
+            Value::from_text(setting.value_type(), text).map_err(|why| format!("-{name}: {why}"));
         if let Some(value) = value? {
-            put(&mut values, setting.key, value);
+            merge_value(&mut values, setting.key, value);
         }
     }
     Ok(values)
 }
 
 impl Value {
-    /// From a flag or a variable; `None` if it is empty.
-    pub(super) fn of_text(shape: Shape, text: &str) -> Result<Option<Self>, String> {
+    /// Parses the value of a flag; `None` if it is empty.
+    pub(super) fn from_text(value_type: ValueType, text: &str) -> Result<Option<Self>, String> {
         if text.is_empty() {
             return Ok(None);
         }
-        Ok(Some(match shape {
-            Shape::Text => Self::Text(text.to_owned()),
-            Shape::Switch => Self::Switch(
+        Ok(Some(match value_type {
+            ValueType::Text => Self::Text(text.to_owned()),
+            ValueType::Switch => Self::Switch(
                 model::strconv::parse_bool(text)
-                    .ok_or_else(|| format!("{text:?} is neither true nor false"))?,
+                    .ok_or_else(|| format!("{text:?} is not a boolean"))?,
             ),
-            Shape::Count => Self::Count(
+            ValueType::Uint => Self::Uint(
                 model::strconv::parse_int(text)
                     .ok()
                     .and_then(|number| u64::try_from(number).ok())
-                    .ok_or_else(|| format!("{text:?} is no whole number from 0 on"))?,
+                    .ok_or_else(|| format!("{text:?} is not a non-negative integer"))?,
             ),
-            Shape::Time => Self::Time(time(text)?),
-            Shape::Texts => Self::Texts(vec![text.to_owned()]),
-            Shape::Pairs => {
+            ValueType::Duration => Self::Duration(time(text)?),
+            ValueType::List => Self::List(vec![text.to_owned()]),
+            ValueType::Map => {
                 let (name, value) = text
                     .split_once('=')
-                    .ok_or_else(|| format!("{text:?} is not of the form name=value"))?;
-                Self::Pairs([(name.to_owned(), value.to_owned())].into())
+                    .ok_or_else(|| format!("{text:?} is not in the form name=value"))?;
+                Self::Map([(name.to_owned(), value.to_owned())].into())
             }
         }))
     }
 
-    /// From a file; `None` if it is empty.
-    fn of_json(shape: Shape, json: Json) -> Result<Option<Self>, String> {
-        Ok(Some(match (shape, json) {
+    /// Converts a value of a file; `None` if it is empty.
+    fn from_json(value_type: ValueType, json: Json) -> Result<Option<Self>, String> {
+        Ok(Some(match (value_type, json) {
             (_, Json::Null) => return Ok(None),
-            (Shape::Text, Json::String(text)) if text.is_empty() => return Ok(None),
-            (Shape::Text, Json::String(text)) => Self::Text(text),
-            (Shape::Switch, Json::Bool(switch)) => Self::Switch(switch),
-            (Shape::Count, Json::Number(number)) => Self::Count(
-                number.as_u64().ok_or_else(|| format!("{number} is no whole number from 0 on"))?,
+            (ValueType::Text, Json::String(text)) if text.is_empty() => return Ok(None),
+            (ValueType::Text, Json::String(text)) => Self::Text(text),
+            (ValueType::Switch, Json::Bool(switch)) => Self::Switch(switch),
+            (ValueType::Uint, Json::Number(number)) => Self::Uint(
+                number.as_u64().ok_or_else(|| format!("{number} is not a non-negative integer"))?,
             ),
-            (Shape::Time, Json::String(text)) if text.is_empty() => return Ok(None),
-            (Shape::Time, Json::String(text)) => Self::Time(time(&text)?),
-            (Shape::Texts, Json::Array(items)) if items.is_empty() => return Ok(None),
-            (Shape::Texts, Json::Array(items)) if items.len() <= TEXTS_MAX => {
+            (ValueType::Duration, Json::String(text)) if text.is_empty() => return Ok(None),
+            (ValueType::Duration, Json::String(text)) => Self::Duration(time(&text)?),
+            (ValueType::List, Json::Array(items)) if items.is_empty() => return Ok(None),
+            (ValueType::List, Json::Array(items)) if items.len() <= LIST_MAX => {
                 let texts = items.into_iter().map(|item| match item {
                     Json::String(text) if !text.is_empty() => Ok(text),
-                    other => Err(format!("{} is in the list of texts", found(&other))),
+                    other => Err(format!("expected strings, found {}", json_type(&other))),
                 });
-                Self::Texts(texts.collect::<Result<_, _>>()?)
+                Self::List(texts.collect::<Result<_, _>>()?)
             }
-            (Shape::Texts, Json::Array(_)) => {
-                return Err(format!("it has more than {TEXTS_MAX} texts"));
+            (ValueType::List, Json::Array(_)) => {
+                return Err(format!("more than {LIST_MAX} strings"));
             }
-            (Shape::Pairs, Json::Object(members)) if members.is_empty() => return Ok(None),
-            (Shape::Pairs, Json::Object(members)) => {
+            (ValueType::Map, Json::Object(members)) if members.is_empty() => return Ok(None),
+            (ValueType::Map, Json::Object(members)) => {
                 let pairs = members.into_iter().map(|(name, member)| match member {
                     Json::String(text) => Ok((name, text)),
-                    other => Err(format!("{name:?} must be a text, and is {}", found(&other))),
+                    other => {
+                        Err(format!("{name:?}: expected a string, found {}", json_type(&other)))
+                    }
                 });
-                Self::Pairs(pairs.collect::<Result<_, _>>()?)
+                Self::Map(pairs.collect::<Result<_, _>>()?)
             }
-            (shape, other) => {
-                return Err(format!("it must be {}, and is {}", wanted(shape), found(&other)));
+            (value_type, other) => {
+                return Err(format!(
+                    "expected {}, found {}",
+                    expected_type(value_type),
+                    json_type(&other)
+                ));
             }
         }))
     }
 }
 
 impl Document {
-    /// Adds what a later file says: it wins, but what are lists are continued.
+    /// Merges a later file: it overrides values, but extends lists and maps.
     fn add(&mut self, later: Self) {
         for (key, value) in later.values {
-            put(&mut self.values, key, value);
+            merge_value(&mut self.values, key, value);
         }
         self.destinations.extend(later.destinations);
     }
 }
 
-fn put(values: &mut Values, key: &'static str, value: Value) {
+fn merge_value(values: &mut Values, key: &'static str, value: Value) {
     match (values.get_mut(key), value) {
-        (Some(Value::Texts(texts)), Value::Texts(more)) => texts.extend(more),
-        (Some(Value::Pairs(pairs)), Value::Pairs(more)) => pairs.extend(more),
+        (Some(Value::List(texts)), Value::List(more)) => texts.extend(more),
+        (Some(Value::Map(pairs)), Value::Map(more)) => pairs.extend(more),
         (_, value) => {
             values.insert(key, value);
         }
@@ -200,45 +207,45 @@ fn time(text: &str) -> Result<Duration, String> {
     }
 }
 
-fn wanted(shape: Shape) -> &'static str {
-    match shape {
-        Shape::Text => "a text",
-        Shape::Switch => "true or false",
-        Shape::Count => "a whole number",
-        Shape::Time => "a duration such as \"1h\"",
-        Shape::Texts => "a list of texts",
-        Shape::Pairs => "an object of texts",
+fn expected_type(value_type: ValueType) -> &'static str {
+    match value_type {
+        ValueType::Text => "a string",
+        ValueType::Switch => "a boolean",
+        ValueType::Uint => "an integer",
+        ValueType::Duration => "a duration such as \"1h\"",
+        ValueType::List => "an array of strings",
+        ValueType::Map => "an object of strings",
     }
 }
 
-fn found(json: &Json) -> &'static str {
+fn json_type(json: &Json) -> &'static str {
     match json {
         Json::Null => "null",
-        Json::Bool(_) => "true or false",
+        Json::Bool(_) => "a boolean",
         Json::Number(_) => "a number",
-        Json::String(text) if text.is_empty() => "an empty text",
-        Json::String(_) => "a text",
-        Json::Array(_) => "a list",
+        Json::String(text) if text.is_empty() => "an empty string",
+        Json::String(_) => "a string",
+        Json::Array(_) => "an array",
         Json::Object(_) => "an object",
     }
 }
 
-/// The files that a source means, in the order in which they count.
+/// Returns the files of a source, in the order to merge them.
 fn files(source: &Source<'_>) -> Result<Vec<PathBuf>, String> {
     match source {
-        Source::File(path) if !ends_so(path.as_os_str()) => Err(format!(
+        Source::File(path) if !is_json_file(path.as_os_str()) => Err(format!(
             "the name of the configuration file '{}' must end in {SUFFIX}",
             path.display()
         )),
         Source::File(path) => Ok(vec![path.to_path_buf()]),
-        Source::Folder(path) => {
+        Source::Directory(path) => {
             let failed =
                 |why| format!("Error reading '{}': {}", path.display(), config::reason(&why));
             let mut found = Vec::new();
             for entry in fs::read_dir(path).map_err(failed)? {
                 let file = entry.map_err(failed)?.path();
-                // One level deep only.
-                if ends_so(file.as_os_str()) && !file.is_dir() {
+                // Subdirectories aren't read.
+                if is_json_file(file.as_os_str()) && !file.is_dir() {
                     found.push(file);
                 }
                 if found.len() > DIRECTORY_FILES_MAX {
@@ -254,11 +261,11 @@ fn files(source: &Source<'_>) -> Result<Vec<PathBuf>, String> {
     }
 }
 
-fn ends_so(name: &OsStr) -> bool {
+fn is_json_file(name: &OsStr) -> bool {
     name.as_encoded_bytes().ends_with(SUFFIX.as_bytes())
 }
 
-/// What a file says to us; `None` if it is for others only.
+/// Reads the snapshot agent's settings from a file; `None` if it has none.
 fn read_file(path: &Path) -> Result<Option<Document>, String> {
     let bytes = config::read_file(path).map_err(|why| why.to_string())?;
     decode(&bytes).map_err(|why| format!("Error decoding '{}': {why}", path.display()))
@@ -268,23 +275,23 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Option<Document>, String> {
     let text = wire::text::decode(bytes).map_err(|why| why.to_string())?;
     let json: Json = serde_json::from_str(&text).map_err(|why| why.to_string())?;
     let Json::Object(mut root) = json else {
-        return Err(format!("it must be an object, and is {}", found(&json)));
+        return Err(format!("expected an object, found {}", json_type(&json)));
     };
-    let ours = match root.remove(ROOT) {
-        Some(Json::Object(ours)) => ours,
+    let section = match root.remove(ROOT) {
+        Some(Json::Object(section)) => section,
         None => return Ok(None),
         Some(other) => {
-            return Err(format!("{ROOT}: it must be an object, and is {}", found(&other)));
+            return Err(format!("{ROOT}: expected an object, found {}", json_type(&other)));
         }
     };
     let mut document = Document::default();
-    for (name, json) in ours {
+    for (name, json) in section {
         if name.eq_ignore_ascii_case(DESTINATIONS) {
             destinations(json, &mut document.destinations)?;
         } else if let Some(group) = group(&name) {
             let members = object(json, group)?;
-            let settings: Vec<Named> = named(&format!("{group}.")).collect();
-            document.values.extend(level(group, members, &settings)?);
+            let settings: Vec<Named> = group_settings(&format!("{group}.")).collect();
+            document.values.extend(read_members(group, members, &settings)?);
         } else {
             let settings: Vec<Named> = SETTINGS
                 .iter()
@@ -292,17 +299,17 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Option<Document>, String> {
                 .map(|setting| (setting.key, setting))
                 .collect();
             let members = [(name, json)].into_iter().collect();
-            document.values.extend(level("", members, &settings)?);
+            document.values.extend(read_members("", members, &settings)?);
         }
     }
     Ok(Some(document))
 }
 
-/// A setting and its name where it stands.
+/// A setting with its name in the current object.
 type Named = (&'static str, &'static Setting);
 
-/// The settings of a group, by what is left of their keys.
-fn named(group: &str) -> impl Iterator<Item = Named> {
+/// Returns the settings of a group, named without the group.
+fn group_settings(group: &str) -> impl Iterator<Item = Named> {
     SETTINGS.iter().filter_map(move |setting| Some((setting.key.strip_prefix(group)?, setting)))
 }
 
@@ -311,32 +318,38 @@ fn group(name: &str) -> Option<&'static str> {
     groups.map(|(group, _)| group).find(|group| group.eq_ignore_ascii_case(name))
 }
 
-fn object(json: Json, place: &str) -> Result<Map<String, Json>, String> {
+fn object(json: Json, key_path: &str) -> Result<Map<String, Json>, String> {
     match json {
         Json::Object(members) => Ok(members),
         Json::Null => Ok(Map::new()),
-        other => Err(format!("{ROOT}.{place}: it must be an object, and is {}", found(&other))),
+        other => Err(format!("{ROOT}.{key_path}: expected an object, found {}", json_type(&other))),
     }
 }
 
-/// The members of one object, all of which are among these settings.
-fn level(place: &str, members: Map<String, Json>, settings: &[Named]) -> Result<Values, String> {
+/// Decodes the members of an object; each must be one of `settings`.
+fn read_members(
+    key_path: &str,
+    members: Map<String, Json>,
+    settings: &[Named],
+) -> Result<Values, String> {
     let mut values = Values::new();
-    let mut taken = Vec::new();
+    let mut seen = Vec::new();
     for (name, json) in members {
-        let dot = if place.is_empty() { "" } else { "." };
-        let shown = format!("{ROOT}.{place}{dot}{name}");
+        let dot = if key_path.is_empty() { "" } else { "." };
+        let shown = format!("{ROOT}.{key_path}{dot}{name}");
         let setting = settings.iter().find(|(known, _)| known.eq_ignore_ascii_case(&name));
         let Some((_, setting)) = setting else {
-            let near = flags::nearest(&name, settings.iter().map(|(known, _)| *known));
-            let near = near.map_or_else(String::new, |near| format!("; did you mean {near}?"));
-            return Err(format!("{shown}: there is no such key{near}"));
+            let suggestion = flags::nearest(&name, settings.iter().map(|(known, _)| *known));
+            let suggestion = suggestion
+                .map_or_else(String::new, |suggestion| format!("; did you mean {suggestion}?"));
+            return Err(format!("{shown}: unknown key{suggestion}"));
         };
-        if taken.contains(&setting.key) {
-            return Err(format!("{shown}: it is given twice"));
+        if seen.contains(&setting.key) {
+            return Err(format!("{shown}: duplicate key"));
         }
-        taken.push(setting.key);
-        let value = Value::of_json(setting.shape(), json).map_err(|why| format!("{shown}: {why}"));
+        seen.push(setting.key);
+        let value =
+            Value::from_json(setting.value_type(), json).map_err(|why| format!("{shown}: {why}"));
         if let Some(value) = value? {
             values.insert(setting.key, value);
         }
@@ -346,31 +359,34 @@ fn level(place: &str, members: Map<String, Json>, settings: &[Named]) -> Result<
 
 fn destinations(json: Json, into: &mut Vec<Block>) -> Result<(), String> {
     for (name, list) in object(json, DESTINATIONS)? {
-        let place = format!("{DESTINATIONS}.{name}");
-        let mut kinds = Kind::ALL.into_iter();
+        let key_path = format!("{DESTINATIONS}.{name}");
+        let mut kinds = StorageKind::ALL.into_iter();
         let Some(kind) = kinds.find(|kind| kind.group().eq_ignore_ascii_case(&name)) else {
-            let near = flags::nearest(&name, Kind::ALL.into_iter().map(Kind::group));
-            let near = near.map_or_else(String::new, |near| format!("; did you mean {near}?"));
-            return Err(format!("{ROOT}.{place}: there is no such key{near}"));
+            let suggestion =
+                flags::nearest(&name, StorageKind::ALL.into_iter().map(StorageKind::group));
+            let suggestion = suggestion
+                .map_or_else(String::new, |suggestion| format!("; did you mean {suggestion}?"));
+            return Err(format!("{ROOT}.{key_path}: unknown key{suggestion}"));
         };
         let blocks = match list {
             Json::Array(blocks) => blocks,
             Json::Null => continue,
             other => {
                 return Err(format!(
-                    "{ROOT}.{place}: it must be a list of objects, and is {}",
-                    found(&other)
+                    "{ROOT}.{key_path}: expected an array of objects, found {}",
+                    json_type(&other)
                 ));
             }
         };
         for (position, block) in blocks.into_iter().enumerate() {
-            let place = format!("{DESTINATIONS}.{}[{position}]", kind.group());
-            let members = object(block, &place)?;
+            let key_path = format!("{DESTINATIONS}.{}[{position}]", kind.group());
+            let members = object(block, &key_path)?;
             let own = format!("{}.", kind.group());
-            let kept = named("snapshot.").filter(|(_, setting)| RETENTION.contains(&setting.key));
-            let settings: Vec<Named> = named(&own).chain(kept).collect();
-            let values = level(&place, members, &settings)?;
-            into.push(Block { kind, values, place });
+            let retention =
+                group_settings("snapshot.").filter(|(_, setting)| RETENTION.contains(&setting.key));
+            let settings: Vec<Named> = group_settings(&own).chain(retention).collect();
+            let values = read_members(&key_path, members, &settings)?;
+            into.push(Block { kind, values, path: key_path });
         }
     }
     Ok(())
@@ -381,15 +397,15 @@ mod tests {
     use super::super::SYNTAX;
     use super::*;
 
-    fn parsed(words: &[&str]) -> Parsed {
-        let words: Vec<String> = words.iter().map(|&word| word.to_owned()).collect();
-        SYNTAX.parse(&words).unwrap()
+    fn parsed(args: &[&str]) -> Parsed {
+        let args: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
+        SYNTAX.parse(&args).unwrap()
     }
 
     fn shown(document: &Document) -> String {
         let mut text = lines(&document.values);
         for block in &document.destinations {
-            text += &format!("[{}]\n{}", block.place, lines(&block.values));
+            text += &format!("[{}]\n{}", block.path, lines(&block.values));
         }
         text
     }
@@ -398,17 +414,17 @@ mod tests {
         let shown = |value: &Value| match value {
             Value::Text(text) => text.clone(),
             Value::Switch(switch) => switch.to_string(),
-            Value::Count(count) => count.to_string(),
-            Value::Time(time) => format!("{time:?}"),
-            Value::Texts(texts) => texts.join(","),
-            Value::Pairs(pairs) => format!("{pairs:?}"),
+            Value::Uint(count) => count.to_string(),
+            Value::Duration(time) => format!("{time:?}"),
+            Value::List(texts) => texts.join(","),
+            Value::Map(pairs) => format!("{pairs:?}"),
         };
         let line = |(key, value): (&&str, &Value)| format!("{key}={}\n", shown(value));
         values.iter().map(line).collect()
     }
 
     #[test]
-    fn reads_every_shape() {
+    fn decodes_every_type() {
         let text = r#"{
             "server": true,
             "snapshot_agent": {
@@ -441,28 +457,28 @@ mod tests {
     }
 
     #[test]
-    fn says_what_is_wrong_where() {
+    fn errors_name_the_key() {
         let cases = [
             ("", "EOF while parsing a value at line 1 column 0"),
-            ("[]", "it must be an object, and is a list"),
+            ("[]", "expected an object, found an array"),
             (r#"{"snapshot_agent": {}} x"#, "trailing characters at line 1 column 24"),
-            (r#"{"snapshot_agent": []}"#, "snapshot_agent: it must be an object, and is a list"),
+            (r#"{"snapshot_agent": []}"#, "snapshot_agent: expected an object, found an array"),
             (
                 r#"{"snapshot_agent": {"tokem": "x"}}"#,
-                "snapshot_agent.tokem: there is no such key; did you mean token?",
+                "snapshot_agent.tokem: unknown key; did you mean token?",
             ),
-            (r#"{"snapshot_agent": {"xyz": 1}}"#, "snapshot_agent.xyz: there is no such key"),
+            (r#"{"snapshot_agent": {"xyz": 1}}"#, "snapshot_agent.xyz: unknown key"),
             (
                 r#"{"snapshot_agent": {"snapshot": {"intervall": "1h"}}}"#,
-                "snapshot_agent.snapshot.intervall: there is no such key; did you mean interval?",
+                "snapshot_agent.snapshot.intervall: unknown key; did you mean interval?",
             ),
             (
                 r#"{"snapshot_agent": {"snapshot": 1}}"#,
-                "snapshot_agent.snapshot: it must be an object, and is a number",
+                "snapshot_agent.snapshot: expected an object, found a number",
             ),
             (
                 r#"{"snapshot_agent": {"snapshot": {"interval": 3600}}}"#,
-                "snapshot_agent.snapshot.interval: it must be a duration such as \"1h\", and is a number",
+                "snapshot_agent.snapshot.interval: expected a duration such as \"1h\", found a number",
             ),
             (
                 r#"{"snapshot_agent": {"snapshot": {"interval": "1d"}}}"#,
@@ -474,73 +490,73 @@ mod tests {
             ),
             (
                 r#"{"snapshot_agent": {"snapshot": {"retain": -1}}}"#,
-                "snapshot_agent.snapshot.retain: -1 is no whole number from 0 on",
+                "snapshot_agent.snapshot.retain: -1 is not a non-negative integer",
             ),
             (
                 r#"{"snapshot_agent": {"snapshot": {"retain": "30"}}}"#,
-                "snapshot_agent.snapshot.retain: it must be a whole number, and is a text",
+                "snapshot_agent.snapshot.retain: expected an integer, found a string",
             ),
             (
                 r#"{"snapshot_agent": {"snapshot": {"stale": "true"}}}"#,
-                "snapshot_agent.snapshot.stale: it must be true or false, and is a text",
+                "snapshot_agent.snapshot.stale: expected a boolean, found a string",
             ),
             (
                 r#"{"snapshot_agent": {"snapshot": {"encrypt_to": "age1a"}}}"#,
-                "snapshot_agent.snapshot.encrypt_to: it must be a list of texts, and is a text",
+                "snapshot_agent.snapshot.encrypt_to: expected an array of strings, found a string",
             ),
             (
                 r#"{"snapshot_agent": {"snapshot": {"encrypt_to": [""]}}}"#,
-                "snapshot_agent.snapshot.encrypt_to: an empty text is in the list of texts",
+                "snapshot_agent.snapshot.encrypt_to: expected strings, found an empty string",
             ),
             (
                 r#"{"snapshot_agent": {"login": {"meta": {"a": 1}}}}"#,
-                "snapshot_agent.login.meta: \"a\" must be a text, and is a number",
+                "snapshot_agent.login.meta: \"a\": expected a string, found a number",
             ),
             (
                 r#"{"snapshot_agent": {"log": {"level": "a", "LEVEL": "b"}}}"#,
-                "snapshot_agent.log.level: it is given twice",
+                "snapshot_agent.log.level: duplicate key",
             ),
             (
                 r#"{"snapshot_agent": {"backup_destinations": {"aws": []}}}"#,
-                "snapshot_agent.backup_destinations.aws: there is no such key",
+                "snapshot_agent.backup_destinations.aws: unknown key",
             ),
             (
                 r#"{"snapshot_agent": {"backup_destinations": {"aws_storage": {}}}}"#,
-                "snapshot_agent.backup_destinations.aws_storage: it must be a list of objects, and is an object",
+                "snapshot_agent.backup_destinations.aws_storage: expected an array of objects, found an object",
             ),
             (
                 r#"{"snapshot_agent": {"backup_destinations": {"aws_storage": [{}, {"s3_buket": "x"}]}}}"#,
-                "snapshot_agent.backup_destinations.aws_storage[1].s3_buket: there is no such key; did you mean s3_bucket?",
+                "snapshot_agent.backup_destinations.aws_storage[1].s3_buket: unknown key; did you mean s3_bucket?",
             ),
             (
                 r#"{"snapshot_agent": {"backup_destinations": {"local_storage": [{"interval": "1h"}]}}}"#,
-                "snapshot_agent.backup_destinations.local_storage[0].interval: there is no such key",
+                "snapshot_agent.backup_destinations.local_storage[0].interval: unknown key",
             ),
         ];
         for (text, message) in cases {
             let why = decode(text.as_bytes()).err();
             assert_eq!(why.as_deref(), Some(message), "{text}");
         }
-        let many = vec!["\"age1a\""; TEXTS_MAX + 1].join(",");
+        let many = vec!["\"age1a\""; LIST_MAX + 1].join(",");
         let many = format!(r#"{{"snapshot_agent": {{"snapshot": {{"encrypt_to": [{many}]}}}}}}"#);
         assert_eq!(
             decode(many.as_bytes()).err().unwrap(),
-            "snapshot_agent.snapshot.encrypt_to: it has more than 64 texts"
+            "snapshot_agent.snapshot.encrypt_to: more than 64 strings"
         );
     }
 
     #[test]
-    fn whatever_a_file_holds_is_read_or_refused() {
-        let sound = r#"{"snapshot_agent":{"token":"a","login":{"meta":{"a":"b"}},"log":{"enable_syslog":true},
+    fn arbitrary_input_never_panics() {
+        let valid = r#"{"snapshot_agent":{"token":"a","login":{"meta":{"a":"b"}},"log":{"enable_syslog":true},
             "snapshot":{"interval":"1h","retain":7,"encrypt_to":["x"]},
             "backup_destinations":{"aws_storage":[{"s3_bucket":"b","retain":2}]}}}"#;
-        assert!(decode(sound.as_bytes()).unwrap().is_some());
-        for place in 0..sound.len() {
-            assert!(decode(&sound.as_bytes()[..place]).is_err());
+        assert!(decode(valid.as_bytes()).unwrap().is_some());
+        for offset in 0..valid.len() {
+            assert!(decode(&valid.as_bytes()[..offset]).is_err());
             for other in *b"\"{}[]:,0-a\\\xff" {
-                let mut bytes = sound.as_bytes().to_vec();
-                bytes[place] = other;
-                // Either is fine, as long as it comes back.
+                let mut bytes = valid.as_bytes().to_vec();
+                bytes[offset] = other;
+                // Both results are fine.
                 drop(decode(&bytes));
             }
         }
@@ -555,12 +571,12 @@ mod tests {
     }
 
     #[test]
-    fn files_and_folders_in_the_order_of_the_line() {
-        let room = tempfile::tempdir().unwrap();
-        let path = |name: &str| room.path().join(name).display().to_string();
+    fn merges_files_and_directories_in_order() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name).display().to_string();
         fs::create_dir_all(path("conf/sub.json")).unwrap();
-        let write = |name: &str, ours: &str| {
-            fs::write(path(name), format!(r#"{{"snapshot_agent": {ours}}}"#)).unwrap();
+        let write = |name: &str, section: &str| {
+            fs::write(path(name), format!(r#"{{"snapshot_agent": {section}}}"#)).unwrap();
         };
         write(
             "first.json",
@@ -571,7 +587,7 @@ mod tests {
         write("conf/c.conf", r#"{"token": "c"}"#);
         write("conf/sub.json/d.json", r#"{"token": "d"}"#);
         fs::write(path("conf/others.json"), r#"{"server": true}"#).unwrap();
-        let read = |words: &[&str]| read_files(&parsed(words)).map(|document| shown(&document));
+        let read = |args: &[&str]| read_files(&parsed(args)).map(|document| shown(&document));
         let (first, conf) = (path("first.json"), path("conf"));
         assert_eq!(
             read(&["-config-file", &first, "-config-dir", &conf]).unwrap(),
@@ -583,7 +599,7 @@ mod tests {
         );
         assert_eq!(read(&[]).unwrap(), "");
 
-        let (wrong, gone, others) =
+        let (wrong, missing, others) =
             (path("conf/c.conf"), path("gone.json"), path("conf/others.json"));
         write("bad.json", r#"{"tokem": "x"}"#);
         let bad = path("bad.json");
@@ -593,33 +609,33 @@ mod tests {
                 format!("the name of the configuration file '{wrong}' must end in .json"),
             ),
             (
-                vec!["-config-file", &gone],
-                format!("Error reading '{gone}': no such file or directory"),
+                vec!["-config-file", &missing],
+                format!("Error reading '{missing}': no such file or directory"),
             ),
             (
-                vec!["-config-dir", &gone],
-                format!("Error reading '{gone}': no such file or directory"),
+                vec!["-config-dir", &missing],
+                format!("Error reading '{missing}': no such file or directory"),
             ),
             (vec!["-config-dir", &first], format!("Error reading '{first}': not a directory")),
             (
                 vec!["-config-file", &others],
-                "none of the configuration files has an object \"snapshot_agent\"".to_owned(),
+                "no configuration file contains an object \"snapshot_agent\"".to_owned(),
             ),
             (
                 vec!["-config-file", &first, "-config-file", &bad],
                 format!(
-                    "Error decoding '{bad}': snapshot_agent.tokem: there is no such key; did you mean token?"
+                    "Error decoding '{bad}': snapshot_agent.tokem: unknown key; did you mean token?"
                 ),
             ),
         ];
-        for (words, message) in cases {
-            assert_eq!(read(&words).err(), Some(message), "{words:?}");
+        for (args, message) in cases {
+            assert_eq!(read(&args).err(), Some(message), "{args:?}");
         }
     }
 
     #[test]
-    fn flags_become_values() {
-        let values = of_flags(&parsed(&[
+    fn converts_flags() {
+        let values = from_flags(&parsed(&[
             "-interval=30m",
             "-retain",
             "0x10",
@@ -639,9 +655,9 @@ mod tests {
         );
         for (flag, message) in [
             ("-interval=-1h", "-interval: time: negative duration -1h"),
-            ("-login-meta=x", "-login-meta: \"x\" is not of the form name=value"),
+            ("-login-meta=x", "-login-meta: \"x\" is not in the form name=value"),
         ] {
-            assert_eq!(of_flags(&parsed(&[flag])).err().as_deref(), Some(message));
+            assert_eq!(from_flags(&parsed(&[flag])).err().as_deref(), Some(message));
         }
     }
 }

@@ -1,61 +1,61 @@
-//! Every setting of the snapshot agent: its flag, its key in a file, and the environment variables that stand in for both.
+//! The table of all settings of the snapshot agent, each with its flag, its key in files and its environment variables.
 //!
-//! What is read, what `-h` prints and what `docs/snapshot-agent.md` must list follow from this one table.
+//! The parsers, the text of `-h` and the check of `docs/snapshot-agent.md` all use this table.
 
 use crate::flags::{Flag, Value as FlagValue};
 
-/// One setting.
+/// A setting.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Setting {
-    /// Its key below `snapshot_agent`, with the group in front: `snapshot.interval`.
+    /// The key in `snapshot_agent`, with its group, as in `snapshot.interval`.
     pub(super) key: &'static str,
-    /// Its flag, which also says what it takes and what it is when nobody says anything.
+    /// The flag, which also determines the type and the default.
     pub(super) flag: Flag,
-    /// Environment variables that count when neither a flag nor a file says anything, the first of them first.
-    pub(super) variables: &'static [&'static str],
-    /// Who looks at them.
-    pub(super) reader: Reader,
+    /// Environment variables to use if neither a flag nor a file sets a value, in order of precedence.
+    pub(super) env_vars: &'static [&'static str],
+    /// The component that reads these variables.
+    pub(super) env_reader: EnvReader,
 }
 
-/// Who looks at a setting's environment variables.
+/// The component that reads a setting's environment variables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reader {
+pub(super) enum EnvReader {
     /// This command.
     Command,
-    /// The store that the setting is for: there, which of them count depends on what else is set.
+    /// The store, where the precedence depends on other settings.
     Store,
 }
 
-/// What a setting's value looks like.
+/// Type of a setting's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Shape {
-    /// A text.
+pub(super) enum ValueType {
+    /// A string.
     Text,
-    /// `true` or `false`.
+    /// A boolean.
     Switch,
-    /// A whole number that is not negative.
-    Count,
-    /// A duration, which a file has as a text.
-    Time,
-    /// A list of texts; as a flag, one of them each time.
-    Texts,
-    /// An object of texts; as a flag, `name=value` each time.
-    Pairs,
+    /// An unsigned integer.
+    Uint,
+    /// A duration, which is a string in files.
+    Duration,
+    /// An array of strings; the flag is repeated.
+    List,
+    /// An object of strings; the flag is repeated as `name=value`.
+    Map,
 }
 
-/// A kind of places where snapshots are kept.
+/// Kind of storage for snapshots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum StorageKind {
     Local,
     Aws,
     Azure,
     Google,
 }
 
-impl Kind {
+impl StorageKind {
     pub(super) const ALL: [Self; 4] = [Self::Local, Self::Aws, Self::Azure, Self::Google];
 
-    /// The group of its settings, which is also the name of its list among the destinations.
+    /// Returns the group of its settings, which is also its key in `backup_destinations`.
     pub(super) const fn group(self) -> &'static str {
         match self {
             Self::Local => "local_storage",
@@ -66,10 +66,10 @@ impl Kind {
     }
 }
 
-/// The group of the lists of destinations.
+/// The key of the object with lists of destinations.
 pub(super) const DESTINATIONS: &str = "backup_destinations";
 
-/// The rules of keeping: settings of the whole, which each destination may have as well, without the group.
+/// Retention settings. Each destination can override them, without the group.
 pub(super) const RETENTION: [&str; 5] = [
     "snapshot.retain",
     "snapshot.retain_hourly",
@@ -78,42 +78,42 @@ pub(super) const RETENTION: [&str; 5] = [
     "snapshot.retain_monthly",
 ];
 
-/// The one setting that is an object of texts.
-const PAIRS: &str = "login.meta";
+/// The only setting that is an object of strings.
+const LOGIN_META: &str = "login.meta";
 
 impl Setting {
     const fn new(key: &'static str, flag: Flag) -> Self {
-        Self { key, flag, variables: &[], reader: Reader::Command }
+        Self { key, flag, env_vars: &[], env_reader: EnvReader::Command }
     }
 
-    const fn or(self, variables: &'static [&'static str]) -> Self {
-        Self { variables, ..self }
+    const fn env(self, variables: &'static [&'static str]) -> Self {
+        Self { env_vars: variables, ..self }
     }
 
-    const fn or_in_store(self, variables: &'static [&'static str]) -> Self {
-        Self { variables, reader: Reader::Store, ..self }
+    const fn store_env(self, variables: &'static [&'static str]) -> Self {
+        Self { env_vars: variables, env_reader: EnvReader::Store, ..self }
     }
 
-    /// What its value looks like.
-    pub(super) fn shape(&self) -> Shape {
+    /// Returns the type of the value.
+    pub(super) fn value_type(&self) -> ValueType {
         match self.flag.value() {
-            FlagValue::Switch(_) => Shape::Switch,
-            FlagValue::Text(_) => Shape::Text,
-            FlagValue::Int(_) | FlagValue::Uint(_) => Shape::Count,
-            FlagValue::Duration(_) => Shape::Time,
-            FlagValue::Many if self.key == PAIRS => Shape::Pairs,
-            FlagValue::Many => Shape::Texts,
+            FlagValue::Switch(_) => ValueType::Switch,
+            FlagValue::Text(_) => ValueType::Text,
+            FlagValue::Int(_) | FlagValue::Uint(_) => ValueType::Uint,
+            FlagValue::Duration(_) => ValueType::Duration,
+            FlagValue::List if self.key == LOGIN_META => ValueType::Map,
+            FlagValue::List => ValueType::List,
         }
     }
 }
 
-/// The setting of that key.
+/// Returns the setting with this key.
 pub(super) fn find(key: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.key == key)
 }
 
-/// The setting of that flag.
-pub(super) fn of_flag(name: &str) -> Option<&'static Setting> {
+/// Returns the setting with this flag.
+pub(super) fn find_by_flag(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.flag.name() == name)
 }
 
@@ -123,10 +123,10 @@ const fn text(
     placeholder: &'static str,
     help: &'static str,
 ) -> Setting {
-    defaulted(key, flag, "", placeholder, help)
+    text_with_default(key, flag, "", placeholder, help)
 }
 
-const fn defaulted(
+const fn text_with_default(
     key: &'static str,
     flag: &'static str,
     default: &'static str,
@@ -149,13 +149,13 @@ const fn count(key: &'static str, flag: &'static str, default: u64, help: &'stat
     Setting::new(key, Flag::new(flag, FlagValue::Uint(default), "number", help))
 }
 
-const fn many(
+const fn list(
     key: &'static str,
     flag: &'static str,
     placeholder: &'static str,
     help: &'static str,
 ) -> Setting {
-    Setting::new(key, Flag::new(flag, FlagValue::Many, placeholder, help))
+    Setting::new(key, Flag::new(flag, FlagValue::List, placeholder, help))
 }
 
 const fn switch(key: &'static str, flag: &'static str, help: &'static str) -> Setting {
@@ -165,409 +165,407 @@ const fn switch(key: &'static str, flag: &'static str, help: &'static str) -> Se
 /// The flags of all settings, in the order of the table.
 pub(super) const FLAGS: [Flag; SETTINGS.len()] = {
     let mut flags = [SETTINGS[0].flag; SETTINGS.len()];
-    let mut place = 0;
-    while place < flags.len() {
-        flags[place] = SETTINGS[place].flag;
-        place += 1;
+    let mut index = 0;
+    while index < flags.len() {
+        flags[index] = SETTINGS[index].flag;
+        index += 1;
     }
     flags
 };
 
 /// The settings, by subject.
 pub(super) const SETTINGS: &[Setting] = &[
-    // whom it asks, and as whom
+    // Consul agent
     text(
         "http_addr",
         "http-addr",
         "address",
-        "The agent to ask: host:port, also with http:// or https:// in front, or unix:///path. CONSUL_HTTP_ADDR when \
-         not given, else 127.0.0.1:8500.",
+        "Address of the Consul agent: host:port, http://host:port, https://host:port or unix:///path. \
+         [env: CONSUL_HTTP_ADDR] [default: 127.0.0.1:8500]",
     )
-    .or(&["CONSUL_HTTP_ADDR"]),
+    .env(&["CONSUL_HTTP_ADDR"]),
     text(
         "token",
         "token",
         "token",
-        "The ACL token to ask with. It must be a management token, since a snapshot holds everything. \
-         CONSUL_HTTP_TOKEN when not given.",
+        "ACL token, which must be a management token. [env: CONSUL_HTTP_TOKEN]",
     )
-    .or(&["CONSUL_HTTP_TOKEN"]),
+    .env(&["CONSUL_HTTP_TOKEN"]),
     text(
         "datacenter",
         "datacenter",
         "name",
-        "The datacenter to save; the agent's own when not given. Another one can only be saved with -interval=0.",
+        "Datacenter to save, instead of the agent's own. Requires -interval=0.",
     ),
     text(
         "ca_file",
         "ca-file",
         "file",
-        "With https: the certificate authorities to trust, in PEM. CONSUL_CACERT when not given, else the system's.",
+        "PEM file of the certificate authorities to trust with HTTPS, instead of the system's. [env: CONSUL_CACERT]",
     )
-    .or(&["CONSUL_CACERT"]),
+    .env(&["CONSUL_CACERT"]),
     text(
         "ca_path",
         "ca-path",
-        "folder",
-        "With https: a folder of such files, all of which are trusted. CONSUL_CAPATH when not given.",
+        "dir",
+        "Directory of PEM files of certificate authorities to trust with HTTPS. [env: CONSUL_CAPATH]",
     )
-    .or(&["CONSUL_CAPATH"]),
+    .env(&["CONSUL_CAPATH"]),
     text(
         "cert_file",
         "client-cert",
         "file",
-        "With https: a certificate to show to the agent, in PEM. CONSUL_CLIENT_CERT when not given.",
+        "PEM file of the client certificate for HTTPS. [env: CONSUL_CLIENT_CERT]",
     )
-    .or(&["CONSUL_CLIENT_CERT"]),
+    .env(&["CONSUL_CLIENT_CERT"]),
     text(
         "key_file",
         "client-key",
         "file",
-        "With https: the key of that certificate, in PEM. CONSUL_CLIENT_KEY when not given.",
+        "PEM file of the client certificate's private key. [env: CONSUL_CLIENT_KEY]",
     )
-    .or(&["CONSUL_CLIENT_KEY"]),
+    .env(&["CONSUL_CLIENT_KEY"]),
     text(
         "tls_server_name",
         "tls-server-name",
         "name",
-        "With https: the name that the agent's certificate must be valid for. CONSUL_TLS_SERVER_NAME when not given, \
-         else the host in the address.",
+        "Name to verify the agent's certificate against, instead of the host in -http-addr. [env: CONSUL_TLS_SERVER_NAME]",
     )
-    .or(&["CONSUL_TLS_SERVER_NAME"]),
+    .env(&["CONSUL_TLS_SERVER_NAME"]),
     switch(
         "tls_skip_verify",
         "tls-skip-verify",
-        "With https: any certificate will do. Also with CONSUL_HTTP_SSL_VERIFY=false.",
+        "Do not verify the agent's certificate. [env: CONSUL_HTTP_SSL_VERIFY=false]",
     ),
     text(
         "license_path",
         "license-path",
         "file",
-        "Ignored, and so are CONSUL_LICENSE and CONSUL_LICENSE_PATH: no license is needed.",
+        "Ignored: no license is needed. [env: CONSUL_LICENSE_PATH]",
     )
-    .or(&["CONSUL_LICENSE_PATH", "CONSUL_LICENSE"]),
+    .env(&["CONSUL_LICENSE_PATH", "CONSUL_LICENSE"]),
     text(
         "login.auth_method",
         "login-auth-method",
         "name",
-        "Refused: servers of this release have no auth methods; use -token.",
+        "Not supported: use -token.",
     ),
     text(
         "login.bearer_token",
         "login-bearer-token",
         "token",
-        "Refused, as -login-auth-method is.",
+        "Not supported: use -token.",
     ),
     text(
         "login.bearer_token_file",
         "login-bearer-token-file",
         "file",
-        "Refused, as -login-auth-method is.",
+        "Not supported: use -token.",
     ),
-    many(
+    list(
         "login.meta",
         "login-meta",
         "name=value",
-        "Refused, as -login-auth-method is.",
+        "Not supported: use -token.",
     ),
-    // what it says
-    defaulted(
+    // Logging
+    text_with_default(
         "log.level",
         "log-level",
         "INFO",
         "level",
-        "TRACE, DEBUG, INFO, WARN or ERR.",
+        "Log level: TRACE, DEBUG, INFO, WARN or ERR.",
     ),
-    switch("log.enable_syslog", "syslog", "Also logs to syslog."),
-    defaulted(
+    switch("log.enable_syslog", "syslog", "Log to syslog as well."),
+    text_with_default(
         "log.syslog_facility",
         "syslog-facility",
         "LOCAL0",
         "name",
-        "With -syslog: the facility.",
+        "Syslog facility, with -syslog.",
     ),
-    // what it does, and when
+    // Snapshots
     time(
         "snapshot.interval",
         "interval",
         "1h",
-        "The time from one snapshot to the next. With 0 one snapshot is saved, old ones are removed, and the program \
-         ends; nobody is elected and nothing is registered then.",
+        "Time between snapshots. With 0, save one snapshot, delete old ones and exit, without leader election and service \
+         registration.",
     ),
     count(
         "snapshot.retain",
         "retain",
         30,
-        "How many of the newest snapshots are kept. 0 keeps all, unless one of the four below says otherwise.",
+        "Number of latest snapshots to keep. With 0, keep all, unless one of the following flags is set.",
     ),
     count(
         "snapshot.retain_hourly",
         "retain-hourly",
         0,
-        "Also keeps the newest snapshot of each of so many hours, of those that have any, in UTC.",
+        "Number of hourly snapshots to keep as well: the latest of each hour (UTC).",
     ),
     count(
         "snapshot.retain_daily",
         "retain-daily",
         0,
-        "Also keeps the newest snapshot of each of so many days.",
+        "Number of daily snapshots to keep as well: the latest of each day.",
     ),
     count(
         "snapshot.retain_weekly",
         "retain-weekly",
         0,
-        "Also keeps the newest snapshot of each of so many weeks, which begin on Mondays.",
+        "Number of weekly snapshots to keep as well: the latest of each week, which starts on Monday.",
     ),
     count(
         "snapshot.retain_monthly",
         "retain-monthly",
         0,
-        "Also keeps the newest snapshot of each of so many months.",
+        "Number of monthly snapshots to keep as well: the latest of each month.",
     ),
     switch(
         "snapshot.stale",
         "stale",
-        "Any server may make the snapshot, also while there is no leader, of a state that may be old.",
+        "Let any server create the snapshot, even without a leader. It may be out of date.",
     ),
-    defaulted(
+    text_with_default(
         "snapshot.service",
         "service",
         "consul-snapshot",
         "name",
-        "The service under which it is registered, with its checks.",
+        "Name of the service to register for the snapshot agent, with its health checks.",
     ),
     time(
         "snapshot.deregister_after",
         "deregister-after",
         "72h",
-        "How long after an instance has gone silent its service is removed; at least a minute. With 0 it never is.",
+        "Time after which the service of a failed instance is deregistered, at least 1m. With 0, never.",
     ),
-    defaulted(
+    text_with_default(
         "snapshot.lock_key",
         "lock-key",
         "consul-snapshot/lock",
         "key",
-        "The key that instances compete for; who holds it saves the snapshots.",
+        "Key of the lock for the leader election between instances.",
     ),
     count(
         "snapshot.max_failures",
         "max-failures",
         3,
-        "After how many failures in a row an instance gives the lock to another. With 0 it never does.",
+        "Number of consecutive failures after which the leader gives up the lock. With 0, never.",
     ),
     text(
         "snapshot.local_scratch_path",
         "local-scratch-path",
-        "folder",
-        "Where scratch files go, if any are needed; the system's folder for them when not given.",
+        "dir",
+        "Accepted for compatibility; snapshots need no scratch files.",
     ),
-    many(
+    list(
         "snapshot.encrypt_to",
         "encrypt-to",
         "recipient",
-        "Encrypts snapshots to this age recipient, so that only its identity can read them.",
+        "Encrypt snapshots to this age public key (age1…).",
     ),
-    // a folder
-    defaulted(
+    // Local storage
+    text_with_default(
         "local_storage.path",
         "local-path",
         ".",
-        "folder",
-        "The folder for snapshots, unless another kind of storage is set.",
+        "dir",
+        "Directory for snapshots, unless another storage is configured.",
     ),
     // Amazon S3
     text(
         "aws_storage.access_key_id",
         "aws-access-key-id",
         "id",
-        "With S3: whose credentials. When not given: AWS_ACCESS_KEY_ID, the file of Amazon's tools, the role of the \
-         task or the instance.",
+        "S3 access key ID. Defaults to the AWS credentials file, or the role of the task or instance. \
+         [env: AWS_ACCESS_KEY_ID]",
     )
-    .or_in_store(&["AWS_ACCESS_KEY_ID"]),
+    .store_env(&["AWS_ACCESS_KEY_ID"]),
     text(
         "aws_storage.secret_access_key",
         "aws-secret-access-key",
         "secret",
-        "With S3: their secret. AWS_SECRET_ACCESS_KEY goes with AWS_ACCESS_KEY_ID.",
+        "S3 secret access key. [env: AWS_SECRET_ACCESS_KEY]",
     )
-    .or_in_store(&["AWS_SECRET_ACCESS_KEY"]),
+    .store_env(&["AWS_SECRET_ACCESS_KEY"]),
     text(
         "aws_storage.session_token",
         "aws-session-token",
         "token",
-        "With S3: the token of credentials that end. AWS_SESSION_TOKEN goes with those two.",
+        "S3 session token of temporary credentials. [env: AWS_SESSION_TOKEN]",
     )
-    .or_in_store(&["AWS_SESSION_TOKEN"]),
+    .store_env(&["AWS_SESSION_TOKEN"]),
     text(
         "aws_storage.iam_endpoint",
         "aws-iam-endpoint",
         "url",
-        "With S3: where the instance's credentials are asked for, if not at Amazon's usual address.",
+        "URL of the EC2 instance metadata service. [env: AWS_EC2_METADATA_SERVICE_ENDPOINT]",
     )
-    .or_in_store(&["AWS_EC2_METADATA_SERVICE_ENDPOINT"]),
+    .store_env(&["AWS_EC2_METADATA_SERVICE_ENDPOINT"]),
     text(
         "aws_storage.role_arn",
         "aws-role-arn",
         "arn",
-        "With S3: a role to take on. AWS_ROLE_ARN when not given.",
+        "AWS role to assume for S3. [env: AWS_ROLE_ARN]",
     )
-    .or_in_store(&["AWS_ROLE_ARN"]),
+    .store_env(&["AWS_ROLE_ARN"]),
     text(
         "aws_storage.role_session_name",
         "aws-role-session-name",
         "name",
-        "With S3: what sessions in that role are called. AWS_ROLE_SESSION_NAME when not given.",
+        "Session name for -aws-role-arn. [env: AWS_ROLE_SESSION_NAME]",
     )
-    .or_in_store(&["AWS_ROLE_SESSION_NAME"]),
+    .store_env(&["AWS_ROLE_SESSION_NAME"]),
     text(
         "aws_storage.web_identity_token_file",
         "aws-web-identity-token-file",
         "file",
-        "With S3: a token that proves who may take the role on. AWS_WEB_IDENTITY_TOKEN_FILE when not given.",
+        "File with a web identity token for -aws-role-arn. [env: AWS_WEB_IDENTITY_TOKEN_FILE]",
     )
-    .or_in_store(&["AWS_WEB_IDENTITY_TOKEN_FILE"]),
+    .store_env(&["AWS_WEB_IDENTITY_TOKEN_FILE"]),
     text(
         "aws_storage.sts_endpoint",
         "aws-sts-endpoint",
         "url",
-        "With S3: where roles are given, if not at Amazon's.",
+        "URL of the AWS Security Token Service. [env: AWS_ENDPOINT_URL_STS]",
     )
-    .or_in_store(&["AWS_ENDPOINT_URL_STS"]),
+    .store_env(&["AWS_ENDPOINT_URL_STS"]),
     text(
         "aws_storage.s3_region",
         "aws-s3-region",
         "name",
-        "With S3: the region. AWS_REGION or AWS_DEFAULT_REGION when not given.",
+        "S3 region. [env: AWS_REGION, AWS_DEFAULT_REGION]",
     )
-    .or_in_store(&["AWS_REGION", "AWS_DEFAULT_REGION"]),
+    .store_env(&["AWS_REGION", "AWS_DEFAULT_REGION"]),
     text(
         "aws_storage.s3_bucket",
         "aws-s3-bucket",
         "name",
-        "Saves to this bucket of Amazon S3, or of what speaks like it.",
+        "Bucket for snapshots on Amazon S3 or S3-compatible storage.",
     ),
-    defaulted(
+    text_with_default(
         "aws_storage.s3_key_prefix",
         "aws-s3-key-prefix",
         "consul-snapshot",
         "prefix",
-        "With S3: the folder in the bucket.",
+        "Key prefix of snapshots in the S3 bucket.",
     ),
     switch(
         "aws_storage.s3_server_side_encryption",
         "aws-s3-server-side-encryption",
-        "With S3: the store encrypts what it keeps.",
+        "Enable server-side encryption on S3.",
     ),
     text(
         "aws_storage.s3_static_snapshot_name",
         "aws-s3-static-snapshot-name",
         "name",
-        "With S3: every snapshot has this name and replaces the one before, for buckets that keep versions. \
-         Nothing is removed then.",
+        "Fixed name for all snapshots on S3, for buckets with versioning. Disables the deletion of old snapshots.",
     ),
     switch(
         "aws_storage.s3_enable_kms",
         "aws-s3-enable-kms",
-        "With S3: the store encrypts what it keeps with a key of KMS.",
+        "Enable server-side encryption with KMS on S3.",
     ),
     text(
         "aws_storage.s3_kms_key",
         "aws-s3-kms-key",
         "key",
-        "With -aws-s3-enable-kms: which key; KMS's default one when not given.",
+        "KMS key for -aws-s3-enable-kms, instead of the default key.",
     ),
     text(
         "aws_storage.s3_endpoint",
         "aws-s3-endpoint",
         "url",
-        "With S3: where the store is, if it isn't Amazon's. AWS_S3_ENDPOINT when not given.",
+        "URL of S3-compatible storage. [env: AWS_S3_ENDPOINT]",
     )
-    .or_in_store(&["AWS_S3_ENDPOINT"]),
+    .store_env(&["AWS_S3_ENDPOINT"]),
     switch(
         "aws_storage.s3_force_path_style",
         "aws-s3-force-path-style",
-        "With S3: the bucket is named in the path instead of in the host, as MinIO and Ceph want it.",
+        "Use path-style S3 URLs, as MinIO and Ceph require.",
     ),
     // Azure
     text(
         "azure_blob_storage.account_name",
         "azure-blob-account-name",
         "name",
-        "With Azure: the storage account.",
+        "Azure storage account.",
     ),
     text(
         "azure_blob_storage.account_key",
         "azure-blob-account-key",
         "key",
-        "With Azure: its key; without one the service principal or the machine's identity is used.",
+        "Key of the Azure storage account. Defaults to the service principal or the machine's managed identity. \
+         [env: AZURE_STORAGE_ACCOUNT_KEY]",
     )
-    .or_in_store(&["AZURE_STORAGE_ACCOUNT_KEY"]),
+    .store_env(&["AZURE_STORAGE_ACCOUNT_KEY"]),
     text(
         "azure_blob_storage.container_name",
         "azure-blob-container-name",
         "name",
-        "Saves to this container of Azure Blob Storage.",
+        "Container for snapshots on Azure Blob Storage.",
     ),
     text(
         "azure_blob_storage.environment",
         "azure-blob-environment",
         "name",
-        "With Azure: which cloud: AZUREPUBLICCLOUD, the default, AZURECHINACLOUD, AZUREGERMANCLOUD or \
-         AZUREUSGOVERNMENTCLOUD.",
+        "Azure cloud: AZUREPUBLICCLOUD, AZURECHINACLOUD, AZUREGERMANCLOUD or AZUREUSGOVERNMENTCLOUD. \
+         [default: AZUREPUBLICCLOUD]",
     ),
     text(
         "azure_blob_storage.service_principal_id",
         "azure-blob-service-principal-id",
         "id",
-        "With Azure: a service principal to sign in as.",
+        "Azure service principal to authenticate as. [env: AZURE_CLIENT_ID]",
     )
-    .or_in_store(&["AZURE_CLIENT_ID"]),
+    .store_env(&["AZURE_CLIENT_ID"]),
     text(
         "azure_blob_storage.service_principal_secret",
         "azure-blob-service-principal-secret",
         "secret",
-        "With Azure: its secret.",
+        "Secret of the Azure service principal. [env: AZURE_CLIENT_SECRET]",
     )
-    .or_in_store(&["AZURE_CLIENT_SECRET"]),
+    .store_env(&["AZURE_CLIENT_SECRET"]),
     text(
         "azure_blob_storage.tenant_id",
         "azure-blob-tenant-id",
         "id",
-        "With Azure: its tenant.",
+        "Tenant of the Azure service principal. [env: AZURE_TENANT_ID]",
     )
-    .or_in_store(&["AZURE_TENANT_ID"]),
-    defaulted(
+    .store_env(&["AZURE_TENANT_ID"]),
+    text_with_default(
         "azure_blob_storage.key_prefix",
         "azure-blob-key-prefix",
         "consul-snapshot",
         "prefix",
-        "With Azure: the folder in the container.",
+        "Name prefix of snapshots in the Azure container.",
     ),
     text(
         "azure_blob_storage.endpoint",
         "azure-blob-endpoint",
         "url",
-        "With Azure: where the store is, if it isn't Microsoft's.",
+        "URL of Azure-compatible storage.",
     ),
     // Google
     text(
         "google_storage.bucket",
         "gcs-bucket",
         "name",
-        "Saves to this bucket of Google Cloud Storage, with the application's default credentials.",
+        "Bucket for snapshots on Google Cloud Storage, with application default credentials.",
     ),
-    defaulted(
+    text_with_default(
         "google_storage.key_prefix",
         "gcs-key-prefix",
         "consul-snapshot",
         "prefix",
-        "With Google: the folder in the bucket.",
+        "Name prefix of snapshots in the Google Cloud Storage bucket.",
     ),
     text(
         "google_storage.endpoint",
         "gcs-endpoint",
         "url",
-        "With Google: where the store is, if it isn't Google's; nothing is signed there.",
+        "URL of storage compatible with Google Cloud Storage. Requests to it aren't authenticated.",
     ),
 ];
 
@@ -576,9 +574,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_key_or_variable_is_gone() {
+    fn released_keys_and_variables_exist() {
         let names = SETTINGS.iter().flat_map(|setting| {
-            let variables = setting.variables.iter();
+            let variables = setting.env_vars.iter();
             let variables = variables.map(|variable| format!("{} {variable}", setting.key));
             variables.chain([setting.key.to_owned()])
         });
@@ -587,8 +585,8 @@ mod tests {
 
     #[test]
     fn the_table_is_consistent() {
-        for (place, setting) in SETTINGS.iter().enumerate() {
-            let before = &SETTINGS[..place];
+        for (index, setting) in SETTINGS.iter().enumerate() {
+            let before = &SETTINGS[..index];
             assert!(
                 before
                     .iter()
@@ -598,23 +596,25 @@ mod tests {
                 setting.key
             );
             assert!(setting.key.split('.').count() <= 2, "{}", setting.key);
-            assert!(setting.flag.help().ends_with('.'), "{}", setting.key);
+            assert!(setting.flag.help().ends_with(['.', ']']), "{}", setting.key);
         }
         for key in RETENTION {
-            assert_eq!(find(key).map(Setting::shape), Some(Shape::Count), "{key}");
+            assert_eq!(find(key).map(Setting::value_type), Some(ValueType::Uint), "{key}");
         }
-        assert_eq!(find(PAIRS).map(Setting::shape), Some(Shape::Pairs));
-        for kind in Kind::ALL {
+        assert_eq!(find(LOGIN_META).map(Setting::value_type), Some(ValueType::Map));
+        for kind in StorageKind::ALL {
             let of_kind = format!("{}.", kind.group());
             assert!(SETTINGS.iter().any(|setting| setting.key.starts_with(&of_kind)));
         }
     }
 
-    /// The manual has one row for each setting, with its flag, its variables and its default, and no others.
+    /// `docs/snapshot-agent.md` has exactly one row per setting, with flag, environment variables and default.
     #[test]
     fn the_manual_lists_every_setting() {
         const MANUAL: &str = include_str!("../../../../../../docs/snapshot-agent.md");
-        let rows: Vec<Vec<&str>> = MANUAL
+        let (_, settings) = MANUAL.split_once("\n## Settings\n").unwrap();
+        let (settings, _) = settings.split_once("\n## ").unwrap();
+        let rows: Vec<Vec<&str>> = settings
             .lines()
             .filter(|line| line.starts_with("| `"))
             .map(|line| line.split('|').map(str::trim).skip(1).take(4).collect())
@@ -627,36 +627,34 @@ mod tests {
             .iter()
             .map(|setting| {
                 let variables: Vec<String> =
-                    setting.variables.iter().map(|name| code(name)).collect();
+                    setting.env_vars.iter().map(|name| code(name)).collect();
                 let default = match setting.flag.value() {
                     FlagValue::Switch(default) => default.to_string(),
                     FlagValue::Text(default) | FlagValue::Duration(default) => default.to_owned(),
                     FlagValue::Int(default) => default.to_string(),
                     FlagValue::Uint(default) => default.to_string(),
-                    FlagValue::Many => String::new(),
+                    FlagValue::List => String::new(),
                 };
                 let flag = format!("-{}", setting.flag.name());
                 vec![code(setting.key), code(&flag), variables.join(" "), code(&default)]
             })
             .collect();
         assert_eq!(rows, expected);
-        for flag in super::super::SYNTAX.shown() {
+        for flag in super::super::SYNTAX.visible_flags() {
             assert!(MANUAL.contains(&format!("`-{}", flag.name())), "{}", flag.name());
         }
     }
 
-    /// Its examples are read as they stand.
     #[test]
-    fn the_manual_shows_what_can_be_read() {
-        use super::super::settings::tests::settle;
+    fn the_examples_of_the_manual_are_valid() {
+        use super::super::settings::tests::resolve;
         const MANUAL: &str = include_str!("../../../../../../docs/snapshot-agent.md");
-        let examples: Vec<&str> =
-            MANUAL.split("```json\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+        let examples: Vec<&str> = manual::examples(MANUAL, "json").collect();
         assert_eq!(examples.len(), 2);
         for (example, destinations) in examples.into_iter().zip([1, 3]) {
             let file: serde_json::Value = serde_json::from_str(example).unwrap();
             let ours = file["snapshot_agent"].to_string();
-            let settings = settle(&[], &ours, &[]).unwrap();
+            let settings = resolve(&[], &ours, &[]).unwrap();
             assert_eq!(settings.destinations.len(), destinations);
         }
     }

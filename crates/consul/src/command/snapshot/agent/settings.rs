@@ -1,4 +1,4 @@
-//! What was said becomes settings: flags win over files, files over the environment, and that over defaults.
+//! Settings of the snapshot agent. Flags override files, which override environment variables, which override defaults.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -6,77 +6,78 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use backup::Retention;
-use backup::seal::{BadRecipient, Recipient};
-use backup::stores::{Azure, AzureCloud, Destination, Gcs, S3};
+use backup::seal::{InvalidRecipient, Recipient};
+use backup::stores::{Azure, AzureCloud, Gcs, S3, StoreSettings};
 use client::{Address, Config, Tls};
 use model::GoDuration;
 
 use super::document::{self, Block, Document, Value, Values};
-use super::keys::{self, DESTINATIONS, Kind, RETENTION, Reader};
+use super::keys::{self, DESTINATIONS, EnvReader, RETENTION, StorageKind};
 use crate::command::http;
 use crate::console::Console;
 use crate::flags::{Parsed, Value as FlagValue};
 use daemon::config::{self, LogLevel};
 use daemon::logging::Facility;
 
-/// The shortest time from one snapshot to the next.
+/// Minimum interval between snapshots.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// The longest: beyond it what is measured in intervals makes no sense.
+/// Maximum interval between snapshots. Timeouts that depend on the interval would be meaningless beyond it.
 const INTERVAL_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
-/// All that an agent is told.
+/// The settings of a snapshot agent.
 #[derive(Debug)]
 pub(super) struct Settings {
-    /// Whom it asks.
+    /// The Consul agent to connect to.
     pub(super) client: Config,
     pub(super) log_level: LogLevel,
-    /// Where else it logs.
+    /// The syslog facility, if it logs to syslog as well.
     pub(super) syslog: Option<Facility>,
-    /// How often, unless it is once.
+    /// Time between snapshots; `None` saves one snapshot and exits.
     pub(super) interval: Option<Duration>,
     pub(super) stale: bool,
-    /// The agent's own if empty.
+    /// Empty for the Consul agent's own datacenter.
     pub(super) datacenter: String,
     pub(super) service: String,
-    /// Never if `None`.
+    /// `None` never deregisters the service.
     pub(super) deregister_after: Option<Duration>,
     pub(super) lock_key: String,
     pub(super) max_failures: u32,
-    /// For whom snapshots are encrypted; nobody if empty.
+    /// Recipients of encrypted snapshots; empty for unencrypted ones.
     pub(super) recipients: Vec<Recipient>,
-    /// How snapshots are kept where a destination doesn't say it.
+    /// Default retention rules of the destinations.
     pub(super) retention: Retention,
-    /// Where snapshots go; one at least.
-    pub(super) destinations: Vec<Kept>,
-    /// What to tell the operator about all this.
-    pub(super) words: Vec<String>,
+    /// Where to save snapshots; never empty.
+    pub(super) destinations: Vec<Storage>,
+    /// Warnings to log at startup.
+    pub(super) warnings: Vec<String>,
 }
 
-/// A destination, and what is kept there.
+/// A destination with its retention rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Kept {
-    pub(super) destination: Destination,
+pub(super) struct Storage {
+    pub(super) destination: StoreSettings,
     pub(super) retention: Retention,
 }
 
-/// What was said in all places, before anybody judged it.
-pub(super) struct Said {
+/// Settings from flags and files, before validation.
+pub(super) struct RawSettings {
     flags: Values,
     files: Document,
 }
 
-impl Said {
+impl RawSettings {
     pub(super) fn read(parsed: &Parsed) -> Result<Self, String> {
         if let Some(argument) = parsed.arguments.first() {
             return Err(format!(
-                "Too many arguments: {argument:?} is none of the flags, and nothing else is expected"
+                "Too many arguments (expected 0, got {}): {argument:?} is not a flag",
+                parsed.arguments.len()
             ));
         }
-        Ok(Self { flags: document::of_flags(parsed)?, files: document::read_files(parsed)? })
+        Ok(Self { flags: document::from_flags(parsed)?, files: document::read_files(parsed)? })
     }
 
-    /// The keys of which something else was said before.
+    /// Returns the keys whose values differ from `before`.
     pub(super) fn differences(&self, before: &Self) -> Vec<&'static str> {
         let is_changed = |key: &&str| {
             self.flags.get(key) != before.flags.get(key)
@@ -90,32 +91,28 @@ impl Said {
         changed
     }
 
-    /// Judges it all.
-    pub(super) fn settle(&self, console: &mut Console<'_>) -> Result<Settings, String> {
-        let given = Given {
-            layers: vec![&self.flags, &self.files.values],
-            variables: &console.environment,
-        };
-        let mut words = Vec::new();
-        given.refuse_logins()?;
-        if given.has("license_path") || console.variable("CONSUL_LICENSE").is_some() {
-            words.push("no license is needed; the one that is given is ignored".to_owned());
+    /// Validates and merges all settings.
+    pub(super) fn resolve(&self, console: &mut Console<'_>) -> Result<Settings, String> {
+        let layers = Layers { layers: vec![&self.flags, &self.files.values], env: &console.env };
+        let mut warnings = Vec::new();
+        layers.reject_login()?;
+        if layers.is_set("license_path") || console.env_var("CONSUL_LICENSE").is_some() {
+            warnings.push("ignoring the license: none is needed".to_owned());
         }
-        if given.has("snapshot.local_scratch_path") {
-            let folder = PathBuf::from(given.text("snapshot.local_scratch_path"));
-            usable("snapshot.local_scratch_path", &folder)?;
-            words.push(
-                "snapshots go straight to where they are kept; nothing is put into local_scratch_path"
-                    .to_owned(),
+        if layers.is_set("snapshot.local_scratch_path") {
+            let dir = PathBuf::from(layers.text("snapshot.local_scratch_path"));
+            ensure_writable("snapshot.local_scratch_path", &dir)?;
+            warnings.push(
+                "ignoring snapshot.local_scratch_path: snapshots need no scratch files".to_owned(),
             );
         }
-        let retention = given.retention();
-        let destinations = self.destinations(&given, &mut words)?;
-        let interval = match given.time("snapshot.interval") {
+        let retention = layers.retention();
+        let destinations = self.destinations(&layers, &mut warnings)?;
+        let interval = match layers.time("snapshot.interval") {
             Duration::ZERO => None,
             interval if !(INTERVAL_MIN..=INTERVAL_MAX).contains(&interval) => {
                 return Err(format!(
-                    "snapshot.interval: {} is neither 0 nor between {} and {}",
+                    "snapshot.interval: {} is out of range: must be 0 or from {} to {}",
                     GoDuration::from(interval),
                     GoDuration::from(INTERVAL_MIN),
                     GoDuration::from(INTERVAL_MAX),
@@ -123,110 +120,112 @@ impl Said {
             }
             interval => Some(interval),
         };
-        let syslog = given
+        let syslog = layers
             .switch("log.enable_syslog")
-            .then(|| Facility::parse(&given.text("log.syslog_facility")))
+            .then(|| Facility::parse(&layers.text("log.syslog_facility")))
             .transpose()
             .map_err(|why| format!("log.syslog_facility: {why}"))?;
-        let max_failures = given.count("snapshot.max_failures");
+        let max_failures = layers.count("snapshot.max_failures");
         let settings = Settings {
-            log_level: LogLevel::parse(&given.text("log.level"))
+            log_level: LogLevel::parse(&layers.text("log.level"))
                 .map_err(|why| format!("log.level: {why}"))?,
             syslog,
             interval,
-            stale: given.switch("snapshot.stale"),
-            datacenter: given.text("datacenter"),
-            service: given.text("snapshot.service"),
-            deregister_after: Some(given.time("snapshot.deregister_after"))
+            stale: layers.switch("snapshot.stale"),
+            datacenter: layers.text("datacenter"),
+            service: layers.text("snapshot.service"),
+            deregister_after: Some(layers.time("snapshot.deregister_after"))
                 .filter(|time| !time.is_zero()),
-            lock_key: given.text("snapshot.lock_key"),
+            lock_key: layers.text("snapshot.lock_key"),
             max_failures: u32::try_from(max_failures)
-                .map_err(|_| "snapshot.max_failures: so many are never reached".to_owned())?,
-            recipients: given.recipients()?,
+                .map_err(|_| format!("snapshot.max_failures: {max_failures} is too large"))?,
+            recipients: layers.recipients()?,
             retention,
             destinations,
-            words,
-            client: given.client()?,
+            warnings,
+            client: layers.client()?,
         };
-        let client = http::from_environment(settings.client, console);
+        let client = http::apply_env(settings.client, console);
         Ok(Settings { client, ..settings })
     }
 
-    /// Where snapshots go.
+    /// Returns the configured destinations, or the current directory.
     fn destinations(
         &self,
-        given: &Given<'_>,
-        words: &mut Vec<String>,
-    ) -> Result<Vec<Kept>, String> {
+        layers: &Layers<'_>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<Storage>, String> {
         let mut all = Vec::new();
         for block in &self.files.destinations {
-            let kept = given.within(block).kept(block.kind);
-            let kept = kept.and_then(|kept| {
-                kept.ok_or_else(|| format!("{} is missing", names_it(block.kind)))
+            let storage = layers.with_block(block).storage(block.kind);
+            let storage = storage.and_then(|storage| {
+                storage.ok_or_else(|| format!("missing {}", required_key(block.kind)))
             });
-            all.push(kept.map_err(|why| format!("{}: {why}", block.place))?);
+            all.push(storage.map_err(|why| format!("{}: {why}", block.path))?);
         }
         if all.is_empty() {
-            for kind in [Kind::Aws, Kind::Azure, Kind::Google] {
-                all.extend(given.kept(kind)?);
+            for kind in [StorageKind::Aws, StorageKind::Azure, StorageKind::Google] {
+                all.extend(layers.storage(kind)?);
             }
-            match given.first_of(Kind::Local) {
-                _ if all.is_empty() => all.extend(given.kept(Kind::Local)?),
-                Some(key) => words.push(format!(
-                    "{key} is ignored, since another storage is set; {DESTINATIONS} takes several"
+            match layers.first_key(StorageKind::Local) {
+                _ if all.is_empty() => all.extend(layers.storage(StorageKind::Local)?),
+                Some(key) => warnings.push(format!(
+                    "ignoring {key}: another storage is configured; use {DESTINATIONS} for several"
                 )),
                 None => {}
             }
-        } else if let Some(key) = Kind::ALL.into_iter().find_map(|kind| given.first_of(kind)) {
+        } else if let Some(key) =
+            StorageKind::ALL.into_iter().find_map(|kind| layers.first_key(kind))
+        {
             return Err(format!(
-                "{key} and {DESTINATIONS} don't go together; make it one of the {DESTINATIONS}"
+                "{key} can't be combined with {DESTINATIONS}: move it into {DESTINATIONS}"
             ));
         }
-        for (position, kept) in all.iter().enumerate() {
-            let place = place_of(&kept.destination);
-            if all[..position].iter().any(|other| place_of(&other.destination) == place) {
-                return Err(format!("the same destination is given twice: {place}"));
+        for (position, storage) in all.iter().enumerate() {
+            let location = location_of(&storage.destination);
+            if all[..position].iter().any(|other| location_of(&other.destination) == location) {
+                return Err(format!("duplicate destination: {location}"));
             }
         }
         Ok(all)
     }
 }
 
-/// What was said, the stronger voice first.
+/// Values from several sources, in order of precedence.
 #[derive(Clone)]
-struct Given<'a> {
+struct Layers<'a> {
     layers: Vec<&'a Values>,
-    variables: &'a BTreeMap<String, String>,
+    env: &'a BTreeMap<String, String>,
 }
 
-impl<'a> Given<'a> {
-    /// The same with what a destination says on top.
-    fn within(&self, block: &'a Block) -> Self {
+impl<'a> Layers<'a> {
+    /// Adds the values of a destination, with the highest precedence.
+    fn with_block(&self, block: &'a Block) -> Self {
         let mut within = self.clone();
         within.layers.insert(0, &block.values);
         within
     }
 
-    fn said(&self, key: &str) -> Option<&'a Value> {
+    fn value(&self, key: &str) -> Option<&'a Value> {
         self.layers.iter().find_map(|layer| layer.get(key))
     }
 
-    fn variable(&self, key: &str) -> Option<&'a str> {
-        let setting = keys::find(key).filter(|setting| setting.reader == Reader::Command)?;
-        let names = setting.variables.iter();
+    fn env_var(&self, key: &str) -> Option<&'a str> {
+        let setting = keys::find(key).filter(|setting| setting.env_reader == EnvReader::Command)?;
+        let names = setting.env_vars.iter();
         names
-            .filter_map(|name| self.variables.get(*name))
+            .filter_map(|name| self.env.get(*name))
             .map(String::as_str)
             .find(|text| !text.is_empty())
     }
 
-    /// Whether it was said anywhere.
-    fn has(&self, key: &str) -> bool {
-        self.said(key).is_some() || self.variable(key).is_some()
+    /// Returns whether any source sets this key.
+    fn is_set(&self, key: &str) -> bool {
+        self.value(key).is_some() || self.env_var(key).is_some()
     }
 
-    /// The first key of this kind of storage of which anybody said anything.
-    fn first_of(&self, kind: Kind) -> Option<&'static str> {
+    /// Returns the first key of this kind of storage that is set.
+    fn first_key(&self, kind: StorageKind) -> Option<&'static str> {
         let of_kind = |key: &&'static str| {
             key.strip_prefix(kind.group()).is_some_and(|rest| rest.starts_with('.'))
         };
@@ -235,11 +234,11 @@ impl<'a> Given<'a> {
     }
 
     fn default(key: &str) -> FlagValue {
-        keys::find(key).expect("only settings of the table are asked for").flag.value()
+        keys::find(key).expect("the key is in the table of settings").flag.value()
     }
 
     fn text(&self, key: &str) -> String {
-        match (self.said(key), self.variable(key), Self::default(key)) {
+        match (self.value(key), self.env_var(key), Self::default(key)) {
             (Some(Value::Text(text)), ..) => text.clone(),
             (_, Some(text), _) => text.to_owned(),
             (_, None, FlagValue::Text(default)) => default.to_owned(),
@@ -252,7 +251,7 @@ impl<'a> Given<'a> {
     }
 
     fn switch(&self, key: &str) -> bool {
-        match (self.said(key), Self::default(key)) {
+        match (self.value(key), Self::default(key)) {
             (Some(Value::Switch(switch)), _) => *switch,
             (_, FlagValue::Switch(default)) => default,
             _ => false,
@@ -260,16 +259,16 @@ impl<'a> Given<'a> {
     }
 
     fn count(&self, key: &str) -> u64 {
-        match (self.said(key), Self::default(key)) {
-            (Some(Value::Count(count)), _) => *count,
+        match (self.value(key), Self::default(key)) {
+            (Some(Value::Uint(count)), _) => *count,
             (_, FlagValue::Uint(default)) => default,
             _ => 0,
         }
     }
 
     fn time(&self, key: &str) -> Duration {
-        match (self.said(key), Self::default(key)) {
-            (Some(Value::Time(time)), _) => *time,
+        match (self.value(key), Self::default(key)) {
+            (Some(Value::Duration(time)), _) => *time,
             (_, FlagValue::Duration(default)) => {
                 GoDuration::parse(default).expect("defaults are durations").to_std()
             }
@@ -279,7 +278,7 @@ impl<'a> Given<'a> {
 
     fn texts(&self, key: &str) -> Vec<String> {
         let mut all: Vec<String> = Vec::new();
-        if let Some(Value::Texts(texts)) = self.said(key) {
+        if let Some(Value::List(texts)) = self.value(key) {
             for text in texts {
                 if !all.contains(text) {
                     all.push(text.clone());
@@ -291,18 +290,18 @@ impl<'a> Given<'a> {
 
     fn recipients(&self) -> Result<Vec<Recipient>, String> {
         let texts = self.texts("snapshot.encrypt_to").into_iter();
-        // What was given isn't shown: it may be a secret that was put in the wrong place.
+        // The errors don't show the value: it could be a secret key in the wrong place.
         let recipients = texts.map(|text| {
-            text.parse().map_err(|why: BadRecipient| format!("snapshot.encrypt_to: {why}"))
+            text.parse().map_err(|why: InvalidRecipient| format!("snapshot.encrypt_to: {why}"))
         });
         recipients.collect()
     }
 
-    fn refuse_logins(&self) -> Result<(), String> {
-        let said = self.layers.iter().flat_map(|layer| layer.keys());
-        match said.copied().find(|key| key.starts_with("login.")) {
+    fn reject_login(&self) -> Result<(), String> {
+        let set = self.layers.iter().flat_map(|layer| layer.keys());
+        match set.copied().find(|key| key.starts_with("login.")) {
             Some(key) => Err(format!(
-                "{key}: servers of this release have no auth methods, with Kubernetes or without; give a token instead"
+                "{key}: auth methods are not supported by this release; use a token instead"
             )),
             None => Ok(()),
         }
@@ -330,34 +329,34 @@ impl<'a> Given<'a> {
     }
 
     fn retention(&self) -> Retention {
-        // No store holds more than this counts.
+        // A store never has more than `usize::MAX` snapshots.
         let [newest, hourly, daily, weekly, monthly] =
             RETENTION.map(|key| usize::try_from(self.count(key)).unwrap_or(usize::MAX));
         Retention { newest, hourly, daily, weekly, monthly }
     }
 
-    /// The place of this kind, if there is one.
-    fn kept(&self, kind: Kind) -> Result<Option<Kept>, String> {
-        let name = names_it(kind);
+    /// Returns the destination of this kind, if it is configured.
+    fn storage(&self, kind: StorageKind) -> Result<Option<Storage>, String> {
+        let name = required_key(kind);
         if self.text(name).is_empty() {
-            // A prefix alone is what sample files have.
-            let said = self.layers.iter().flat_map(|layer| layer.iter());
-            let meant = said
+            // Sample files set the key prefix without a bucket.
+            let values = self.layers.iter().flat_map(|layer| layer.iter());
+            let orphan_key = values
                 .filter(|(_, value)| **value != Value::Switch(false))
                 .map(|(key, _)| *key)
                 .find(|key| key.starts_with(kind.group()) && !key.ends_with("key_prefix"));
-            return match meant {
-                Some(key) => Err(format!("{key} is given, but no {name}")),
+            return match orphan_key {
+                Some(key) => Err(format!("{key} requires {name}")),
                 None => Ok(None),
             };
         }
         let destination = match kind {
-            Kind::Local => Destination::Local(PathBuf::from(self.text(name))),
-            Kind::Aws => Destination::S3(self.s3()),
-            Kind::Azure => Destination::Azure(self.azure()?),
-            Kind::Google => Destination::Gcs(self.google()),
+            StorageKind::Local => StoreSettings::Local(PathBuf::from(self.text(name))),
+            StorageKind::Aws => StoreSettings::S3(self.s3()),
+            StorageKind::Azure => StoreSettings::Azure(self.azure()?),
+            StorageKind::Google => StoreSettings::Gcs(self.google()),
         };
-        Ok(Some(Kept { destination, retention: self.retention() }))
+        Ok(Some(Storage { destination, retention: self.retention() }))
     }
 
     fn s3(&self) -> S3 {
@@ -394,8 +393,8 @@ impl<'a> Given<'a> {
             prefix: text("key_prefix"),
             environment: AzureCloud::parse(&cloud).ok_or_else(|| {
                 format!(
-                    "azure_blob_storage.environment: {cloud:?} is none of AZUREPUBLICCLOUD, AZURECHINACLOUD, \
-                     AZUREGERMANCLOUD, AZUREUSGOVERNMENTCLOUD"
+                    "azure_blob_storage.environment: unknown cloud {cloud:?}: expected AZUREPUBLICCLOUD, AZURECHINACLOUD, \
+                     AZUREGERMANCLOUD or AZUREUSGOVERNMENTCLOUD"
                 )
             })?,
             service_principal_id: text("service_principal_id"),
@@ -411,46 +410,47 @@ impl<'a> Given<'a> {
     }
 }
 
-/// The key without which there is no place of this kind.
-fn names_it(kind: Kind) -> &'static str {
+/// Returns the key that every destination of this kind needs.
+fn required_key(kind: StorageKind) -> &'static str {
     match kind {
-        Kind::Local => "local_storage.path",
-        Kind::Aws => "aws_storage.s3_bucket",
-        Kind::Azure => "azure_blob_storage.container_name",
-        Kind::Google => "google_storage.bucket",
+        StorageKind::Local => "local_storage.path",
+        StorageKind::Aws => "aws_storage.s3_bucket",
+        StorageKind::Azure => "azure_blob_storage.container_name",
+        StorageKind::Google => "google_storage.bucket",
     }
 }
 
-/// What tells two destinations apart: in the same place they would remove each other's snapshots.
-fn place_of(destination: &Destination) -> String {
+/// Returns the location of a destination, to detect duplicates: two in the same location would delete each other's
+/// snapshots.
+fn location_of(destination: &StoreSettings) -> String {
     match destination {
-        Destination::Local(folder) => folder.display().to_string(),
-        Destination::S3(s3) => {
+        StoreSettings::Local(dir) => dir.display().to_string(),
+        StoreSettings::S3(s3) => {
             let name = &s3.static_snapshot_name;
-            format!("{}s3://{}/{}{name}", s3.endpoint, s3.bucket, folder(&s3.key_prefix))
+            format!("{}s3://{}/{}{name}", s3.endpoint, s3.bucket, directory_prefix(&s3.key_prefix))
         }
-        Destination::Gcs(gcs) => {
-            format!("{}gs://{}/{}", gcs.endpoint, gcs.bucket, folder(&gcs.prefix))
+        StoreSettings::Gcs(gcs) => {
+            format!("{}gs://{}/{}", gcs.endpoint, gcs.bucket, directory_prefix(&gcs.prefix))
         }
-        Destination::Azure(azure) => format!(
+        StoreSettings::Azure(azure) => format!(
             "{}az://{}/{}/{}",
             azure.endpoint,
             azure.account_name,
             azure.container_name,
-            folder(&azure.prefix)
+            directory_prefix(&azure.prefix)
         ),
     }
 }
 
-fn folder(prefix: &str) -> String {
+fn directory_prefix(prefix: &str) -> String {
     format!("{}/", prefix.trim_matches('/'))
 }
 
-/// Tries whether files can be made in a folder that is made if need be, rather than when the first snapshot comes.
-pub(super) fn usable(key: &str, folder: &Path) -> Result<(), String> {
-    fs::create_dir_all(folder).and_then(|()| tempfile::tempfile_in(folder)).map(drop).map_err(
-        |why| format!("{key}: cannot write to {}: {}", folder.display(), config::reason(&why)),
-    )
+/// Creates the directory if needed and checks that it is writable, to report errors at startup.
+pub(super) fn ensure_writable(key: &str, dir: &Path) -> Result<(), String> {
+    fs::create_dir_all(dir).and_then(|()| tempfile::tempfile_in(dir)).map(drop).map_err(|why| {
+        format!("{key}: cannot write to {}: {}", dir.display(), config::reason(&why))
+    })
 }
 
 #[cfg(test)]
@@ -458,26 +458,26 @@ pub(super) mod tests {
     use super::super::SYNTAX;
     use super::*;
 
-    /// What comes of flags, a file's object, and an environment.
-    pub(in super::super) fn settle(
-        words: &[&str],
-        ours: &str,
+    /// Resolves the settings from flags, an object `snapshot_agent` and environment variables.
+    pub(in super::super) fn resolve(
+        args: &[&str],
+        section: &str,
         environment: &[(&str, &str)],
     ) -> Result<Settings, String> {
-        let room = tempfile::tempdir().unwrap();
-        let file = room.path().join("agent.json");
-        fs::write(&file, format!(r#"{{"snapshot_agent": {ours}}}"#)).unwrap();
-        let mut line: Vec<String> = words.iter().map(|&word| word.to_owned()).collect();
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("agent.json");
+        fs::write(&file, format!(r#"{{"snapshot_agent": {section}}}"#)).unwrap();
+        let mut line: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
         line.insert(0, format!("-config-file={}", file.display()));
-        let said = Said::read(&SYNTAX.parse(&line).unwrap())?;
+        let raw = RawSettings::read(&SYNTAX.parse(&line).unwrap())?;
         let (mut output, mut errors) = (Vec::new(), Vec::new());
-        said.settle(&mut Console {
-            input: &mut &b""[..],
-            output: &mut output,
-            errors: &mut errors,
-            output_is_terminal: false,
-            errors_is_terminal: false,
-            environment: environment
+        raw.resolve(&mut Console {
+            stdin: &mut &b""[..],
+            stdout: &mut output,
+            stderr: &mut errors,
+            stdout_is_terminal: false,
+            stderr_is_terminal: false,
+            env: environment
                 .iter()
                 .map(|&(name, value)| (name.to_owned(), value.to_owned()))
                 .collect(),
@@ -489,7 +489,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_flag_wins_over_a_file_and_that_over_the_environment() {
+    fn precedence_is_flags_then_files_then_environment() {
         let environment = [
             ("CONSUL_HTTP_ADDR", "environment:1"),
             ("CONSUL_HTTP_TOKEN", "environment"),
@@ -497,8 +497,8 @@ pub(super) mod tests {
         ];
         let file = r#"{"http_addr": "file:1", "token": "file", "snapshot": {"retain": 7, "interval": "2h"}}"#;
         let flags = ["-http-addr=flag:1", "-token=flag", "-retain=8", "-interval=3h"];
-        let seen = |words: &[&str], file: &str, environment: &[(&str, &str)]| {
-            let settings = settle(words, file, environment).unwrap();
+        let seen = |args: &[&str], file: &str, environment: &[(&str, &str)]| {
+            let settings = resolve(args, file, environment).unwrap();
             (
                 address(&settings),
                 settings.client.token.clone(),
@@ -515,10 +515,10 @@ pub(super) mod tests {
         );
         assert_eq!(seen(&[], file, &environment), (http("file"), "file".to_owned(), 7, 2));
         assert_eq!(seen(&flags, file, &environment), (http("flag"), "flag".to_owned(), 8, 3));
-        // What is empty wasn't said.
+        // Empty values count as not set.
         assert_eq!(seen(&["-token="], r#"{"token": ""}"#, &environment).1, "environment");
         let tls =
-            settle(&["-client-cert=c"], r#"{"key_file": "k"}"#, &environment).unwrap().client.tls;
+            resolve(&["-client-cert=c"], r#"{"key_file": "k"}"#, &environment).unwrap().client.tls;
         assert_eq!(
             tls,
             Tls {
@@ -531,21 +531,21 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn other_commands_variables_count_too() {
+    fn environment_variables_for_tls_and_authentication() {
         let environment = [
             ("CONSUL_HTTP_SSL", "true"),
             ("CONSUL_HTTP_SSL_VERIFY", "false"),
             ("CONSUL_HTTP_AUTH", "user:word"),
         ];
-        let client = settle(&[], r#"{"http_addr": "h:1"}"#, &environment).unwrap().client;
+        let client = resolve(&[], r#"{"http_addr": "h:1"}"#, &environment).unwrap().client;
         assert!(matches!(client.address, Address::Https(_)));
         assert!(client.tls.skip_verification);
         assert_eq!(client.credentials.unwrap().user, "user");
     }
 
     #[test]
-    fn the_defaults_of_the_original() {
-        let settings = settle(&[], "{}", &[]).unwrap();
+    fn defaults_are_those_of_the_original() {
+        let settings = resolve(&[], "{}", &[]).unwrap();
         assert_eq!(settings.log_level, LogLevel::Info);
         assert_eq!(settings.syslog, None);
         assert_eq!(settings.interval, Some(Duration::from_secs(3600)));
@@ -553,20 +553,20 @@ pub(super) mod tests {
         assert_eq!(settings.service, "consul-snapshot");
         assert_eq!(settings.lock_key, "consul-snapshot/lock");
         assert_eq!((settings.max_failures, settings.stale), (3, false));
-        assert_eq!(settings.words, [""; 0]);
-        let kept = Kept {
-            destination: Destination::Local(".".into()),
+        assert_eq!(settings.warnings, [""; 0]);
+        let storage = Storage {
+            destination: StoreSettings::Local(".".into()),
             retention: Retention { newest: 30, ..Retention::default() },
         };
-        assert_eq!(settings.destinations, [kept]);
+        assert_eq!(settings.destinations, [storage]);
         let settings =
-            settle(&["-deregister-after=0", "-interval=0", "-syslog"], "{}", &[]).unwrap();
+            resolve(&["-deregister-after=0", "-interval=0", "-syslog"], "{}", &[]).unwrap();
         assert_eq!((settings.deregister_after, settings.interval), (None, None));
         assert_eq!(settings.syslog, Some(Facility::LOCAL0));
     }
 
     #[test]
-    fn every_setting_of_a_cloud_gets_there() {
+    fn passes_all_cloud_settings_to_the_store() {
         let amazon = r#"{"aws_storage": {
             "access_key_id": "id", "secret_access_key": "secret", "session_token": "token", "iam_endpoint": "http://iam",
             "role_arn": "arn", "role_session_name": "name", "web_identity_token_file": "/token",
@@ -592,16 +592,16 @@ pub(super) mod tests {
             sts_endpoint: "http://sts".into(),
             iam_endpoint: "http://iam".into(),
         };
-        let destination = |words: &[&str], file: &str, environment: &[(&str, &str)]| {
-            let mut settings = settle(words, file, environment).unwrap();
+        let destination = |args: &[&str], file: &str, environment: &[(&str, &str)]| {
+            let mut settings = resolve(args, file, environment).unwrap();
             assert_eq!(settings.destinations.len(), 1);
             settings.destinations.remove(0).destination
         };
-        assert_eq!(destination(&[], amazon, &[]), Destination::S3(s3));
-        // What stands in the environment is the store's to find.
+        assert_eq!(destination(&[], amazon, &[]), StoreSettings::S3(s3));
+        // Environment variables of the cloud providers are left to the store.
         let environment = [("AWS_REGION", "there"), ("AWS_ROLE_ARN", "arn")];
         let s3 = S3 { bucket: "b".into(), key_prefix: "consul-snapshot".into(), ..S3::default() };
-        assert_eq!(destination(&["-aws-s3-bucket=b"], "{}", &environment), Destination::S3(s3));
+        assert_eq!(destination(&["-aws-s3-bucket=b"], "{}", &environment), StoreSettings::S3(s3));
         let azure = r#"{"azure_blob_storage": {"account_name": "a", "account_key": "k", "container_name": "c",
             "environment": "AzureChinaCloud", "service_principal_id": "id", "service_principal_secret": "secret",
             "tenant_id": "t", "key_prefix": "p", "endpoint": "http://az"}}"#;
@@ -616,7 +616,7 @@ pub(super) mod tests {
             tenant_id: "t".into(),
             endpoint: "http://az".into(),
         };
-        assert_eq!(destination(&[], azure, &[]), Destination::Azure(expected));
+        assert_eq!(destination(&[], azure, &[]), StoreSettings::Azure(expected));
         let expected = Gcs {
             bucket: "b".into(),
             prefix: "consul-snapshot".into(),
@@ -624,22 +624,22 @@ pub(super) mod tests {
         };
         assert_eq!(
             destination(&["-gcs-bucket=b", "-gcs-endpoint=http://g"], "{}", &[]),
-            Destination::Gcs(expected)
+            StoreSettings::Gcs(expected)
         );
     }
 
     #[test]
-    fn several_destinations_keep_each_their_own() {
+    fn destinations_have_their_own_retention() {
         let file = r#"{"snapshot": {"retain": 5, "retain_daily": 6}, "backup_destinations": {
             "local_storage": [{"path": "/a"}, {"path": "/b", "retain": 0, "retain_monthly": 2}],
             "aws_storage": [{"s3_bucket": "x", "s3_region": "r"}, {"s3_bucket": "x", "s3_region": "r", "s3_key_prefix": "other"}]}}"#;
-        let settings = settle(&["-retain-daily=9"], file, &[]).unwrap();
+        let settings = resolve(&["-retain-daily=9"], file, &[]).unwrap();
         let mut shown: Vec<_> = settings
             .destinations
             .iter()
-            .map(|kept| {
-                let Retention { newest, daily, monthly, .. } = kept.retention;
-                (place_of(&kept.destination), newest, daily, monthly)
+            .map(|storage| {
+                let Retention { newest, daily, monthly, .. } = storage.retention;
+                (location_of(&storage.destination), newest, daily, monthly)
             })
             .collect();
         shown.sort();
@@ -651,38 +651,38 @@ pub(super) mod tests {
         ];
         assert_eq!(
             shown,
-            expected.map(|(place, newest, daily, monthly)| (
-                place.to_owned(),
+            expected.map(|(location, newest, daily, monthly)| (
+                location.to_owned(),
                 newest,
                 daily,
                 monthly
             ))
         );
 
-        // Several kinds outside of the list are several destinations, but for the folder.
-        let words = ["-aws-s3-bucket=b", "-gcs-bucket=b", "-local-path=/a"];
-        let settings = settle(&words, "{}", &[]).unwrap();
+        // Several kinds outside of the list are several destinations, except for the directory.
+        let args = ["-aws-s3-bucket=b", "-gcs-bucket=b", "-local-path=/a"];
+        let settings = resolve(&args, "{}", &[]).unwrap();
         assert_eq!(settings.destinations.len(), 2);
         assert_eq!(
-            settings.words,
+            settings.warnings,
             [
-                "local_storage.path is ignored, since another storage is set; backup_destinations takes several"
+                "ignoring local_storage.path: another storage is configured; use backup_destinations for several"
             ]
         );
     }
 
     #[test]
-    fn says_what_cannot_be() {
+    fn reports_invalid_settings() {
         let cases: &[(&[&str], &str, &str)] = &[
             (
                 &["-interval=1ms"],
                 "{}",
-                "snapshot.interval: 1ms is neither 0 nor between 1s and 8784h0m0s",
+                "snapshot.interval: 1ms is out of range: must be 0 or from 1s to 8784h0m0s",
             ),
             (
                 &["-interval=9000h"],
                 "{}",
-                "snapshot.interval: 9000h0m0s is neither 0 nor between 1s and 8784h0m0s",
+                "snapshot.interval: 9000h0m0s is out of range: must be 0 or from 1s to 8784h0m0s",
             ),
             (
                 &["-log-level=loud"],
@@ -695,26 +695,18 @@ pub(super) mod tests {
                 "log.syslog_facility: invalid syslog facility: x",
             ),
             (&["-http-addr=a b"], "{}", "http_addr: invalid address \"a b\""),
-            (
-                &["extra"],
-                "{}",
-                "Too many arguments: \"extra\" is none of the flags, and nothing else is expected",
-            ),
+            (&["extra"], "{}", "Too many arguments (expected 0, got 1): \"extra\" is not a flag"),
             (
                 &["-azure-blob-container-name=c", "-azure-blob-environment=moon"],
                 "{}",
-                "azure_blob_storage.environment: \"moon\" is none of AZUREPUBLICCLOUD, AZURECHINACLOUD, AZUREGERMANCLOUD, \
-                 AZUREUSGOVERNMENTCLOUD",
+                "azure_blob_storage.environment: unknown cloud \"moon\": expected AZUREPUBLICCLOUD, AZURECHINACLOUD, \
+                 AZUREGERMANCLOUD or AZUREUSGOVERNMENTCLOUD",
             ),
-            (
-                &["-aws-s3-region=r"],
-                "{}",
-                "aws_storage.s3_region is given, but no aws_storage.s3_bucket",
-            ),
+            (&["-aws-s3-region=r"], "{}", "aws_storage.s3_region requires aws_storage.s3_bucket"),
             (
                 &["-encrypt-to=ssh-ed25519 AAAA"],
                 "{}",
-                "snapshot.encrypt_to: ssh keys are not taken as recipients; age-keygen makes one that is",
+                "snapshot.encrypt_to: SSH keys are not supported; create a key with age-keygen",
             ),
             (
                 &["-local-scratch-path=/dev/null/x"],
@@ -724,38 +716,37 @@ pub(super) mod tests {
             (
                 &["-login-auth-method=k8s"],
                 "{}",
-                "login.auth_method: servers of this release have no auth methods, with Kubernetes or without; give a token \
-                 instead",
+                "login.auth_method: auth methods are not supported by this release; use a token instead",
             ),
             (
                 &["-gcs-bucket=b"],
                 r#"{"backup_destinations": {"local_storage": [{"path": "/a"}]}}"#,
-                "google_storage.bucket and backup_destinations don't go together; make it one of the backup_destinations",
+                "google_storage.bucket can't be combined with backup_destinations: move it into backup_destinations",
             ),
             (
                 &[],
                 r#"{"backup_destinations": {"google_storage": [{"bucket": "a"}, {}]}}"#,
-                "backup_destinations.google_storage[1]: google_storage.bucket is missing",
+                "backup_destinations.google_storage[1]: missing google_storage.bucket",
             ),
             (
                 &[],
                 r#"{"backup_destinations": {"local_storage": [{"path": "/a", "retain": 3}, {"path": "/a"}]}}"#,
-                "the same destination is given twice: /a",
+                "duplicate destination: /a",
             ),
             (
                 &[],
                 r#"{"backup_destinations": {"aws_storage": [{"s3_bucket": "a"}, {"s3_bucket": "a", "s3_key_prefix": "/consul-snapshot/"}]}}"#,
-                "the same destination is given twice: s3://a/consul-snapshot/",
+                "duplicate destination: s3://a/consul-snapshot/",
             ),
         ];
-        for (words, file, message) in cases {
-            assert_eq!(settle(words, file, &[]).err().as_deref(), Some(*message));
+        for (args, file, message) in cases {
+            assert_eq!(resolve(args, file, &[]).err().as_deref(), Some(*message));
         }
     }
 
     #[test]
-    fn sample_files_of_the_original_are_read() {
-        // What its documentation shows, with every key and its default.
+    fn accepts_the_sample_file_of_the_original() {
+        // From its documentation: every key with its default.
         let file = r#"{"http_addr": "127.0.0.1:8500", "token": "", "datacenter": "", "ca_file": "", "ca_path": "",
             "cert_file": "", "key_file": "", "license_path": "/etc/license.hclic", "tls_server_name": "",
             "login": {"auth_method": "", "bearer_token": "", "bearer_token_file": "", "meta": {}},
@@ -767,20 +758,20 @@ pub(super) mod tests {
                 "s3_key_prefix": "consul-snapshot", "s3_server_side_encryption": false, "s3_static_snapshot_name": ""},
             "azure_blob_storage": {"account_name": "", "account_key": "", "container_name": ""},
             "google_storage": {"bucket": ""}}"#;
-        let settings = settle(&[], file, &[]).unwrap();
+        let settings = resolve(&[], file, &[]).unwrap();
         assert_eq!(settings.destinations.len(), 1);
-        assert_eq!(settings.words, ["no license is needed; the one that is given is ignored"]);
+        assert_eq!(settings.warnings, ["ignoring the license: none is needed"]);
     }
 
     #[test]
-    fn says_what_changed() {
-        let said = |words: &[&str]| {
-            let words: Vec<String> = words.iter().map(|&word| word.to_owned()).collect();
-            Said::read(&SYNTAX.parse(&words).unwrap()).unwrap()
+    fn lists_changed_keys() {
+        let raw = |args: &[&str]| {
+            let args: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
+            RawSettings::read(&SYNTAX.parse(&args).unwrap()).unwrap()
         };
-        let before = said(&["-token=a", "-retain=3"]);
+        let before = raw(&["-token=a", "-retain=3"]);
         assert_eq!(before.differences(&before), [""; 0]);
-        let after = said(&["-token=b", "-stale"]);
+        let after = raw(&["-token=b", "-stale"]);
         assert_eq!(after.differences(&before), ["token", "snapshot.retain", "snapshot.stale"]);
     }
 }

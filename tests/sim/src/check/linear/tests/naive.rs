@@ -1,7 +1,7 @@
-//! The checker against one that simply tries every order, on tiny histories.
+//! Compares the checker with a brute-force search on tiny histories.
 //!
-//! [`Truth`] is a key as it is, with all that the checker proper only infers. It makes histories, of which some are then
-//! spoiled, and it judges them.
+//! [`Oracle`] is the full state of a key, which the real checker only infers. It generates
+//! histories, some of which are then corrupted, and it judges them.
 
 use std::collections::BTreeSet;
 
@@ -9,13 +9,14 @@ use proptest::prelude::*;
 
 use super::{judge_with, restored};
 use crate::check::linear::Verdict;
-use crate::history::{Action, Moment, Outcome, Row, SessionNumber, Sweep};
+use crate::history::{Action, GlobalAction, Moment, Outcome, Row, SessionNumber};
 
-/// Indexes are spread out while orders are tried, so that there is room between any two for what nobody saw.
+/// Scale factor for indexes during the search, which leaves room for unobserved writes between any
+/// two.
 const SPREAD: u64 = 1000;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Truth {
+struct Oracle {
     row: Option<(u64, u64, Option<SessionNumber>, u64)>,
     alive: BTreeSet<SessionNumber>,
     /// The newest index.
@@ -23,21 +24,21 @@ struct Truth {
 }
 
 #[derive(Debug, Clone)]
-enum What {
+enum Request {
     Action(Action),
-    Sweep(Sweep),
+    Global(GlobalAction),
 }
 
 #[derive(Debug, Clone)]
 struct Event {
-    what: What,
+    request: Request,
     called: Moment,
     /// `None` if its outcome is unknown.
     returned: Option<Moment>,
     outcome: Outcome,
 }
 
-impl Truth {
+impl Oracle {
     fn write(&mut self, value: u64, index: u64, session: Option<SessionNumber>, lock_index: u64) {
         self.index = index;
         self.row = Some((value, index, session, lock_index));
@@ -55,12 +56,12 @@ impl Truth {
         self.row.map_or(0, |row| row.3)
     }
 
-    /// Does something, at an index if it writes. Indexes in the history count `unit` here.
-    fn act(&mut self, what: &What, index: u64, unit: u64) -> Outcome {
-        match what {
-            What::Action(action) => self.act_on_key(action, index, unit),
-            What::Sweep(sweep) => {
-                self.sweep(sweep, index, unit);
+    /// Applies a request; a write gets `index`. Indexes from the history are multiplied by `unit`.
+    fn act(&mut self, request: &Request, index: u64, unit: u64) -> Outcome {
+        match request {
+            Request::Action(action) => self.act_on_key(action, index, unit),
+            Request::Global(action) => {
+                self.act_globally(action, index, unit);
                 Outcome::Applied(true)
             }
         }
@@ -111,12 +112,12 @@ impl Truth {
         Outcome::Applied(true)
     }
 
-    fn sweep(&mut self, sweep: &Sweep, index: u64, unit: u64) {
-        match *sweep {
-            Sweep::Begin(session) => {
+    fn act_globally(&mut self, action: &GlobalAction, index: u64, unit: u64) {
+        match *action {
+            GlobalAction::Begin(session) => {
                 self.alive.insert(session);
             }
-            Sweep::End { session, deletes } => {
+            GlobalAction::End { session, deletes } => {
                 self.alive.remove(&session);
                 if let Some((value, _, holder, lock_index)) = self.row
                     && holder == Some(session)
@@ -127,14 +128,14 @@ impl Truth {
                     }
                 }
             }
-            Sweep::Restore(generation) => {
+            GlobalAction::Restore(generation) => {
                 self.alive.clear();
                 self.row = restored(generation, 1).map(|row| {
                     self.index = self.index.max(row.modify * unit);
                     (row.value, row.modify * unit, None, 0)
                 });
             }
-            Sweep::RestorePart { generation, merges } => match restored(generation, 1) {
+            GlobalAction::RestorePart { generation, merges } => match restored(generation, 1) {
                 Some(row) => self.write(row.value, index, self.holder(), self.lock_index()),
                 None if merges => {}
                 None => self.row = None,
@@ -143,19 +144,19 @@ impl Truth {
     }
 }
 
-/// Tries every order, every subset of what may have happened, and every index that anybody spoke of.
+/// Tries every order, every subset of the indeterminate events, and every index in the history.
 struct Naive<'a> {
     events: &'a [Event],
     indexes: Vec<u64>,
-    tried: BTreeSet<(u32, Truth)>,
+    tried: BTreeSet<(u32, Oracle)>,
 }
 
-fn is_in_order(events: &[Event]) -> bool {
+fn is_linearizable(events: &[Event]) -> bool {
     let mut indexes = BTreeSet::new();
     for event in events {
-        match (&event.what, &event.outcome) {
+        match (&event.request, &event.outcome) {
             (_, Outcome::Found(Some(row))) => indexes.insert(row.modify),
-            (What::Action(Action::Cas { expected, .. } | Action::DeleteCas { expected }), _) => {
+            (Request::Action(Action::Cas { expected, .. } | Action::DeleteCas { expected }), _) => {
                 indexes.insert(*expected)
             }
             _ => false,
@@ -166,11 +167,11 @@ fn is_in_order(events: &[Event]) -> bool {
         indexes: indexes.into_iter().map(|index| index * SPREAD).collect(),
         tried: BTreeSet::new(),
     };
-    naive.goes_on(0, &Truth::default())
+    naive.search(0, &Oracle::default())
 }
 
 impl Naive<'_> {
-    fn goes_on(&mut self, done: u32, truth: &Truth) -> bool {
+    fn search(&mut self, done: u32, oracle: &Oracle) -> bool {
         let left = |number: &usize| done & (1 << number) == 0;
         let events = self.events;
         let still = || (0..events.len()).filter(left);
@@ -178,19 +179,19 @@ impl Naive<'_> {
         let Some(first_return) = first_return else {
             return true;
         };
-        if !self.tried.insert((done, truth.clone())) {
+        if !self.tried.insert((done, oracle.clone())) {
             return false;
         }
         for number in still().filter(|number| events[*number].called <= first_return) {
             let event = &events[number];
-            let newest = truth.index;
-            let spoken_of: Vec<u64> = self.indexes.clone();
-            let spoken_of = spoken_of.into_iter().filter(|index| *index > newest);
-            for index in spoken_of.chain([newest + 1]) {
-                let mut next = truth.clone();
-                let outcome = next.act(&event.what, index, SPREAD);
+            let newest = oracle.index;
+            let mentioned: Vec<u64> = self.indexes.clone();
+            let mentioned = mentioned.into_iter().filter(|index| *index > newest);
+            for index in mentioned.chain([newest + 1]) {
+                let mut next = oracle.clone();
+                let outcome = next.act(&event.request, index, SPREAD);
                 let fits = event.returned.is_none() || outcome == spread(&event.outcome);
-                if fits && self.goes_on(done | (1 << number), &next) {
+                if fits && self.search(done | (1 << number), &next) {
                     return true;
                 }
             }
@@ -208,74 +209,79 @@ fn spread(outcome: &Outcome) -> Outcome {
     }
 }
 
-/// What decides one event of a history.
+/// The random choices for one event.
 #[derive(Debug, Clone)]
 struct Draw {
     kind: u8,
     choice: u8,
     before: u64,
-    behind: u64,
-    fate: u8,
+    after: u64,
+    delivery: u8,
 }
 
 fn draw() -> impl Strategy<Value = Draw> {
     (0..16_u8, 0..8_u8, 0..25_u64, 0..25_u64, 0..10_u8).prop_map(
-        |(kind, choice, before, behind, fate)| Draw { kind, choice, before, behind, fate },
+        |(kind, choice, before, after, delivery)| Draw { kind, choice, before, after, delivery },
     )
 }
 
-/// A history as it might be, of which then at most one answer is spoiled.
-fn history(draws: &[Draw], spoiled: Option<(usize, u8)>) -> Vec<Event> {
-    let mut truth = Truth::default();
-    let mut rows = vec![row_of_nothing()];
+/// Generates a valid history, then corrupts at most one result.
+fn history(draws: &[Draw], corrupted: Option<(usize, u8)>) -> Vec<Event> {
+    let mut oracle = Oracle::default();
+    let mut rows = vec![unwritten_row()];
     let mut events = Vec::new();
     for session in [1, 2] {
-        let what = What::Sweep(Sweep::Begin(session));
-        truth.act(&what, 0, 1);
-        events.push(Event { what, called: 0, returned: Some(20), outcome: Outcome::Applied(true) });
+        let request = Request::Global(GlobalAction::Begin(session));
+        oracle.act(&request, 0, 1);
+        events.push(Event {
+            request,
+            called: 0,
+            returned: Some(20),
+            outcome: Outcome::Applied(true),
+        });
     }
     let mut restores = 0;
     for (number, draw) in draws.iter().enumerate() {
-        let what = what(draw, 10 + number as u64, &rows, &mut restores);
-        let is_look = matches!(what, What::Action(Action::Get));
+        let request = request(draw, 10 + number as u64, &rows, &mut restores);
+        let is_read_only = matches!(request, Request::Action(Action::Get));
         let at = 30 + 10 * number as u64;
-        let is_unknown = draw.fate < 4 && !is_look;
-        let happens = draw.fate.is_multiple_of(2) || !is_unknown;
+        let is_unknown = draw.delivery < 4 && !is_read_only;
+        let happens = draw.delivery.is_multiple_of(2) || !is_unknown;
         let outcome = if happens {
-            let index = truth.index + 1 + u64::from(draw.choice % 3);
-            truth.act(&what, index, 1)
+            let index = oracle.index + 1 + u64::from(draw.choice % 3);
+            oracle.act(&request, index, 1)
         } else {
             Outcome::Unknown
         };
-        rows.extend(truth.row.map(|(value, modify, session, lock_index)| Row {
+        rows.extend(oracle.row.map(|(value, modify, session, lock_index)| Row {
             value,
             modify,
             session,
             lock_index,
         }));
         events.push(Event {
-            what,
+            request,
             called: at - draw.before,
-            returned: (!is_unknown).then_some(at + draw.behind),
+            returned: (!is_unknown).then_some(at + draw.after),
             outcome: if is_unknown { Outcome::Unknown } else { outcome },
         });
     }
-    if let Some((place, how)) = spoiled {
-        let place = 2 + place % draws.len();
-        spoil(&mut events[place], how, &rows);
+    if let Some((position, how)) = corrupted {
+        let position = 2 + position % draws.len();
+        corrupt(&mut events[position], how, &rows);
     }
     events
 }
 
-fn row_of_nothing() -> Row {
+fn unwritten_row() -> Row {
     Row { value: 7, modify: 7, session: None, lock_index: 0 }
 }
 
-fn what(draw: &Draw, value: u64, rows: &[Row], restores: &mut u64) -> What {
+fn request(draw: &Draw, value: u64, rows: &[Row], restores: &mut u64) -> Request {
     let session = 1 + SessionNumber::from(draw.choice % 2);
     let row = rows[rows.len() - 1 - usize::from(draw.choice / 2).min(rows.len() - 1)];
     let expected = if draw.choice == 7 { 0 } else { row.modify };
-    What::Action(match draw.kind {
+    Request::Action(match draw.kind {
         0..=4 => Action::Get,
         5 => Action::Put(value),
         6 | 7 => Action::Cas { expected, seen: Some(row.value), value },
@@ -284,24 +290,24 @@ fn what(draw: &Draw, value: u64, rows: &[Row], restores: &mut u64) -> What {
         10 | 11 => Action::Lock { session, value },
         12 | 13 => Action::Unlock { session, value },
         14 => {
-            return What::Sweep(Sweep::End { session, deletes: draw.choice >= 4 });
+            return Request::Global(GlobalAction::End { session, deletes: draw.choice >= 4 });
         }
         _ => {
             *restores += 1;
-            // The ninth removes.
+            // Generation 9 deletes the key.
             let generation = if draw.choice == 0 { 9 } else { *restores };
-            return What::Sweep(match draw.choice {
-                1..=3 => Sweep::RestorePart { generation, merges: draw.choice == 2 },
-                _ => Sweep::Restore(generation),
+            return Request::Global(match draw.choice {
+                1..=3 => GlobalAction::RestorePart { generation, merges: draw.choice == 2 },
+                _ => GlobalAction::Restore(generation),
             });
         }
     })
 }
 
-fn spoil(event: &mut Event, how: u8, rows: &[Row]) {
+fn corrupt(event: &mut Event, how: u8, rows: &[Row]) {
     let other = rows[usize::from(how) % rows.len()];
-    event.outcome = match (&event.outcome, &event.what) {
-        (_, What::Sweep(_)) | (Outcome::Unknown, _) => return,
+    event.outcome = match (&event.outcome, &event.request) {
+        (_, Request::Global(_)) | (Outcome::Unknown, _) => return,
         (Outcome::Found(Some(row)), _) if how.is_multiple_of(4) => {
             Outcome::Found(Some(Row { modify: row.modify + 1, ..*row }))
         }
@@ -309,7 +315,7 @@ fn spoil(event: &mut Event, how: u8, rows: &[Row]) {
         (Outcome::Found(_), _) => Outcome::Found(Some(other)),
         (
             Outcome::Applied(done),
-            What::Action(
+            Request::Action(
                 Action::Cas { .. }
                 | Action::DeleteCas { .. }
                 | Action::Lock { .. }
@@ -317,47 +323,49 @@ fn spoil(event: &mut Event, how: u8, rows: &[Row]) {
             ),
         ) => Outcome::Applied(!done),
         (Outcome::NoSession, _) => Outcome::Applied(how.is_multiple_of(2)),
-        (Outcome::Applied(_), What::Action(_)) => return,
+        (Outcome::Applied(_), Request::Action(_)) => return,
     };
 }
 
 fn judge(events: &[Event]) -> Verdict {
     let mut lines = Vec::new();
-    let mut sweeps = Vec::new();
+    let mut global_operations = Vec::new();
     for event in events {
-        match &event.what {
-            What::Action(action) => lines.push((
+        match &event.request {
+            Request::Action(action) => lines.push((
                 event.called,
                 event.returned.unwrap_or(event.called),
                 action.clone(),
                 event.outcome.clone(),
             )),
-            What::Sweep(sweep) => sweeps.push((event.called, event.returned, sweep.clone())),
+            Request::Global(action) => {
+                global_operations.push((event.called, event.returned, action.clone()))
+            }
         }
     }
-    judge_with(&lines, &sweeps)
+    judge_with(&lines, &global_operations)
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn trying_every_order_comes_to_the_same(
+    fn brute_force_gives_the_same_verdict(
         draws in prop::collection::vec(draw(), 1..8),
-        spoiled in prop::option::of((0..8_usize, any::<u8>())),
+        corrupted in prop::option::of((0..8_usize, any::<u8>())),
     ) {
-        let events = history(&draws, spoiled);
+        let events = history(&draws, corrupted);
         let verdict = judge(&events);
         prop_assert_ne!(&verdict, &Verdict::Undecided);
         prop_assert_eq!(
-            verdict == Verdict::InOrder,
-            is_in_order(&events),
+            verdict == Verdict::Linearizable,
+            is_linearizable(&events),
             "{:?} of {:#?}",
             verdict,
             events
         );
-        if spoiled.is_none() {
-            prop_assert!(is_in_order(&events), "it did happen: {:#?}", events);
+        if corrupted.is_none() {
+            prop_assert!(is_linearizable(&events), "an uncorrupted history must pass: {:#?}", events);
         }
     }
 }

@@ -1,0 +1,316 @@
+//! Authorization of requests that the agent answers itself.
+//!
+//! With `acl_enforce_version_8`, ACL rules also apply to the agent's own endpoints: its members,
+//! services and log. The servers decide what a token allows. [`AclResolver`] asks them, caches the
+//! response for its TTL, and applies `acl_down_policy` while they are unreachable. Requests that
+//! are forwarded to the servers are authorized there.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use model::{
+    Access, DownPolicy, Error, Grant, Operation, OperationResponse, Permissions, Policy,
+    ResolvedToken, Resource, Text,
+};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use ring::hmac;
+use rpc::{Cluster, OperateOptions};
+use tokio::time::Instant;
+
+/// The number of cached tokens. The least recently used one is evicted.
+const TOKENS_MAX: usize = 1024;
+
+/// How long the servers are not asked again after they responded that ACLs are disabled, as in the
+/// original.
+const DISABLED_TTL: Duration = Duration::from_secs(120);
+
+/// How long an expired cache entry is extended when no server could be reached, before the next
+/// attempt.
+const EXTENDED_TTL: Duration = Duration::from_secs(10);
+
+/// The upper limit of the TTL that a server sets.
+const TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The shortest interval between two warnings that no server can be reached.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The result of the authorization of a request.
+#[derive(Debug, Clone)]
+pub enum Authorization {
+    /// ACLs are not enforced on the agent's own endpoints: every request is allowed.
+    Unenforced,
+    /// The token's permissions apply.
+    Enforced(Permissions),
+}
+
+impl Authorization {
+    /// Whether access to the resource of this name is allowed.
+    pub fn allows(&self, resource: Resource, name: &[u8], access: Access) -> bool {
+        match self {
+            Self::Unenforced => true,
+            Self::Enforced(authority) => authority.allows(resource, name, access),
+        }
+    }
+
+    /// Like [`Self::allows`], but returns an error that names the missing rule.
+    ///
+    /// # Errors
+    /// [`Error::PermissionDeniedBecause`].
+    pub fn require(&self, resource: Resource, name: &[u8], access: Access) -> Result<(), Error> {
+        match self {
+            Self::Unenforced => Ok(()),
+            Self::Enforced(authority) => authority.require(resource, name, access),
+        }
+    }
+
+    /// Whether the token permits script checks: only a management token does, or a token of a
+    /// cluster whose ACLs deny by default.
+    pub(crate) fn allow_scripts(&self) -> bool {
+        match self {
+            Self::Unenforced => false,
+            Self::Enforced(authority) => authority.is_unlimited() || authority.denies_by_default(),
+        }
+    }
+}
+
+/// The configuration of an [`AclResolver`].
+#[derive(Clone, Default)]
+pub struct Config {
+    /// The node's name.
+    pub node: Text,
+    /// The policy while no server is reachable. Default: extend the cache, else deny.
+    pub down_policy: DownPolicy,
+    /// The token with full access to this agent, even while no server is reachable; empty (the
+    /// default) for none.
+    pub agent_master_token: Text,
+    /// Seeds the random generator.
+    pub seed: u64,
+}
+
+/// Omits the token.
+impl fmt::Debug for Config {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Config")
+            .field("node", &self.node)
+            .field("down_policy", &self.down_policy)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Resolves ACL tokens for the agent's own endpoints. Clones share the cache.
+#[derive(Clone)]
+pub struct AclResolver(Option<Arc<Inner>>);
+
+struct Inner {
+    cluster: Cluster,
+    /// Keys the hashes by which tokens are cached and compared. So neither memory dumps nor timing
+    /// reveal a token.
+    key: hmac::Key,
+    master: Option<(hmac::Tag, Permissions)>,
+    down_policy: DownPolicy,
+    /// Never locked across an await.
+    cache: Mutex<Cache>,
+}
+
+/// The keyed hash of a token.
+type TokenDigest = Vec<u8>;
+
+#[derive(Default)]
+struct Cache {
+    tokens: BTreeMap<TokenDigest, CachedToken>,
+    /// Counts accesses, to find the least recently used token.
+    uses: u64,
+    /// How long ACLs are known to be disabled.
+    disabled_until: Option<Instant>,
+    warned_at: Option<Instant>,
+}
+
+/// The permissions of a token, as resolved by the servers.
+struct CachedToken {
+    permissions: Permissions,
+    expires: Instant,
+    last_used: u64,
+}
+
+impl AclResolver {
+    /// A resolver that allows every request, for agents without `acl_enforce_version_8`.
+    pub fn unenforced() -> Self {
+        Self(None)
+    }
+
+    /// A resolver that enforces the permissions that the servers grant to a token.
+    pub fn enforced(config: Config, cluster: Cluster) -> Self {
+        let mut rng = StdRng::seed_from_u64(config.seed);
+        let secret: [u8; 32] = rng.random();
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
+        let master = (!config.agent_master_token.is_empty()).then(|| {
+            let tag = hmac::sign(&key, &config.agent_master_token);
+            (tag, master_permissions(config.node))
+        });
+        Self(Some(Arc::new(Inner {
+            cluster,
+            key,
+            master,
+            down_policy: config.down_policy,
+            cache: Mutex::new(Cache::default()),
+        })))
+    }
+
+    /// Returns the authorization for a token. An empty token stands for the anonymous one.
+    ///
+    /// # Errors
+    /// [`Error::AclNotFound`] if the servers know no such token, and other errors with which they
+    /// refuse it.
+    pub async fn resolve(&self, token: &Text) -> Result<Authorization, Error> {
+        let Some(inner) = &self.0 else {
+            return Ok(Authorization::Unenforced);
+        };
+        let digest = hmac::sign(&inner.key, token).as_ref().to_vec();
+        if let Some(authorization) = inner.cached(&digest, token) {
+            return Ok(authorization);
+        }
+        let options = OperateOptions { token: token.clone(), ..OperateOptions::default() };
+        let response = inner.cluster.operate(Operation::ResolveToken, options);
+        match response.await {
+            Ok(OperationResponse::Policy(resolved)) => inner.store(digest, *resolved),
+            Ok(_) => inner.fallback(
+                &digest,
+                &Error::Internal("unexpected response to a token lookup".to_owned()),
+            ),
+            Err(error) => match error.kind() {
+                // A definite response of the servers.
+                Error::PermissionDenied
+                | Error::PermissionDeniedBecause(_)
+                | Error::AclNotFound
+                | Error::NotFound(_)
+                | Error::Invalid(_) => {
+                    inner.cache().tokens.remove(&digest);
+                    Err(error)
+                }
+                Error::NoLeader
+                | Error::NoServers
+                | Error::NoPath
+                | Error::Restored
+                | Error::OutcomeUnknown
+                | Error::Unavailable(_)
+                | Error::Internal(_)
+                | Error::Remote(_) => inner.fallback(&digest, &error),
+            },
+        }
+    }
+}
+
+/// The permissions of the agent master token: write access to this agent, and read access to all
+/// nodes.
+fn master_permissions(node: Text) -> Permissions {
+    let rules =
+        [(Resource::Agent, node, Access::Write), (Resource::Node, Text::default(), Access::Read)];
+    Permissions::limited(Policy::new(rules, Access::Deny), true)
+}
+
+/// An authorization with the same access to everything.
+fn uniform_authorization(otherwise: Access) -> Authorization {
+    Authorization::Enforced(Permissions::limited(Policy::new([], otherwise), true))
+}
+
+impl Inner {
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the authorization if it is known without a request to the servers.
+    fn cached(&self, digest: &TokenDigest, token: &Text) -> Option<Authorization> {
+        let now = Instant::now();
+        let mut cache = self.cache();
+        if cache.disabled_until.is_some_and(|until| now < until) {
+            return Some(Authorization::Unenforced);
+        }
+        if let Some((tag, authority)) = &self.master
+            && hmac::verify(&self.key, token, tag.as_ref()).is_ok()
+        {
+            return Some(Authorization::Enforced(authority.clone()));
+        }
+        cache.uses += 1;
+        let used = cache.uses;
+        let known = cache.tokens.get_mut(digest)?;
+        known.last_used = used;
+        (now < known.expires).then(|| Authorization::Enforced(known.permissions.clone()))
+    }
+
+    /// Caches the response of the servers, and converts it to an authorization.
+    fn store(&self, digest: TokenDigest, resolved: ResolvedToken) -> Result<Authorization, Error> {
+        let now = Instant::now();
+        let mut cache = self.cache();
+        if resolved.grant == Grant::Disabled {
+            cache.disabled_until = Some(now + DISABLED_TTL);
+            cache.tokens.clear();
+            return Ok(Authorization::Unenforced);
+        }
+        cache.disabled_until = None;
+        let authority = match resolved.grant.permissions(true) {
+            Ok(authority) => authority,
+            Err(error) => {
+                cache.tokens.remove(&digest);
+                return Err(error);
+            }
+        };
+        cache.evict_for(&digest);
+        let known = CachedToken {
+            permissions: authority.clone(),
+            expires: now + resolved.ttl.min(TTL_MAX),
+            last_used: cache.uses,
+        };
+        cache.tokens.insert(digest, known);
+        Ok(Authorization::Enforced(authority))
+    }
+
+    /// Applies the down policy while the servers are unreachable.
+    fn fallback(&self, digest: &TokenDigest, error: &Error) -> Result<Authorization, Error> {
+        let now = Instant::now();
+        let mut cache = self.cache();
+        let is_warning_due = cache.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL);
+        if is_warning_due {
+            cache.warned_at = Some(now);
+            tracing::warn!(
+                "cannot resolve an ACL token, applying acl_down_policy = \"{}\": {error}",
+                self.down_policy.as_str()
+            );
+        }
+        Ok(match self.down_policy {
+            DownPolicy::Allow => uniform_authorization(Access::Write),
+            DownPolicy::Deny => uniform_authorization(Access::Deny),
+            DownPolicy::ExtendCache => match cache.tokens.get_mut(digest) {
+                Some(known) => {
+                    // Otherwise each request would wait for the servers' timeout again.
+                    known.expires = now + EXTENDED_TTL;
+                    Authorization::Enforced(known.permissions.clone())
+                }
+                None => uniform_authorization(Access::Deny),
+            },
+        })
+    }
+}
+
+impl Cache {
+    fn evict_for(&mut self, digest: &TokenDigest) {
+        if self.tokens.len() < TOKENS_MAX || self.tokens.contains_key(digest) {
+            return;
+        }
+        let oldest = self.tokens.iter().min_by_key(|(_, known)| known.last_used);
+        if let Some(oldest) = oldest.map(|(mark, _)| mark.clone()) {
+            self.tokens.remove(&oldest);
+        }
+    }
+}
+
+impl fmt::Debug for AclResolver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.0.is_some() { "Enforced" } else { "Unenforced" })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,228 @@
+use futures::future::BoxFuture;
+use model::{Command, CommandResponse, ReadRequest, ReadResponse};
+use rpc::{
+    Backend, ByteStream, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions, SnapshotStream,
+    WithMeta, WriteOptions,
+};
+
+use super::*;
+
+const TTL: Duration = Duration::from_secs(30);
+
+/// Mock servers that return the same result for each token, and record the tokens.
+#[derive(Clone, Default)]
+struct Servers(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    response: Option<Result<Grant, Error>>,
+    requests: Vec<Text>,
+}
+
+impl Servers {
+    fn respond_with(&self, grant: Grant) {
+        self.state().response = Some(Ok(grant));
+    }
+
+    fn fail(&self, error: Error) {
+        self.state().response = Some(Err(error));
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap()
+    }
+
+    /// Returns the number of requests since the last call.
+    fn requests(&self) -> usize {
+        std::mem::take(&mut self.state().requests).len()
+    }
+
+    fn tokens(&self, down_policy: DownPolicy) -> AclResolver {
+        let config =
+            Config { node: "n1".into(), down_policy, agent_master_token: "master".into(), seed: 7 };
+        AclResolver::enforced(config, Cluster::new(self.clone()))
+    }
+}
+
+impl Backend for Servers {
+    fn operate(
+        &self,
+        operation: Operation,
+        options: OperateOptions,
+    ) -> BoxFuture<'static, Result<OperationResponse, Error>> {
+        assert_eq!(operation, Operation::ResolveToken);
+        let mut state = self.state();
+        state.requests.push(options.token);
+        let response = state.response.clone().unwrap();
+        Box::pin(async move {
+            response
+                .map(|grant| OperationResponse::Policy(Box::new(ResolvedToken { grant, ttl: TTL })))
+        })
+    }
+
+    fn read(
+        &self,
+        _: ReadRequest,
+        _: ReadOptions,
+    ) -> BoxFuture<'static, Result<WithMeta<ReadResponse>, Error>> {
+        unreachable!()
+    }
+
+    fn write(
+        &self,
+        _: Command,
+        _: WriteOptions,
+    ) -> BoxFuture<'static, Result<CommandResponse, Error>> {
+        unreachable!()
+    }
+
+    fn save(&self, _: SaveOptions) -> BoxFuture<'static, Result<SnapshotStream, Error>> {
+        unreachable!()
+    }
+
+    fn restore(
+        &self,
+        _: RestoreOptions,
+        _: ByteStream,
+    ) -> BoxFuture<'static, Result<RestoreSummary, Error>> {
+        unreachable!()
+    }
+}
+
+fn readers() -> Grant {
+    let rule = (Resource::Agent, Text::from("n"), Access::Read);
+    Grant::Rules(Policy::new([rule], Access::Deny))
+}
+
+/// Whether this token permits reading and writing the agent.
+async fn is_allowed(tokens: &AclResolver, token: &str) -> (bool, bool) {
+    let authorization = tokens.resolve(&token.into()).await.unwrap();
+    let is_allowed = |access| authorization.allows(Resource::Agent, b"n1", access);
+    (is_allowed(Access::Read), is_allowed(Access::Write))
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_enforced_without_version_8() {
+    let authorization = AclResolver::unenforced().resolve(&"t".into()).await.unwrap();
+    assert!(matches!(authorization, Authorization::Unenforced));
+    assert!(authorization.require(Resource::Agent, b"n1", Access::Write).is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn resolved_tokens_are_cached_for_their_ttl() {
+    let servers = Servers::default();
+    let tokens = servers.tokens(DownPolicy::ExtendCache);
+    servers.respond_with(readers());
+    assert_eq!(is_allowed(&tokens, "t").await, (true, false));
+    assert_eq!(is_allowed(&tokens, "t").await, (true, false));
+    assert_eq!(servers.requests(), 1);
+    assert_eq!(is_allowed(&tokens, "").await, (true, false));
+    assert_eq!(servers.requests(), 1);
+    servers.respond_with(Grant::Everything);
+    tokio::time::advance(TTL).await;
+    assert_eq!(is_allowed(&tokens, "t").await, (true, true));
+    servers.respond_with(Grant::Unknown);
+    tokio::time::advance(TTL).await;
+    let unknown = tokens.resolve(&"t".into()).await;
+    assert_eq!(unknown.unwrap_err(), Error::AclNotFound);
+    // A definite response is not replaced by an older cache entry.
+    servers.fail(Error::NoServers);
+    assert_eq!(is_allowed(&tokens, "t").await, (false, false));
+    servers.fail(Error::invalid("Cannot resolve root ACL").into_remote());
+    let root = tokens.resolve(&"allow".into()).await.unwrap_err();
+    assert_eq!(root.to_string(), "rpc error: Cannot resolve root ACL");
+}
+
+#[tokio::test(start_paused = true)]
+async fn down_policy_applies_while_servers_are_unreachable() {
+    for (policy, known, unknown) in [
+        (DownPolicy::Allow, (true, true), (true, true)),
+        (DownPolicy::Deny, (false, false), (false, false)),
+        (DownPolicy::ExtendCache, (true, false), (false, false)),
+    ] {
+        let servers = Servers::default();
+        let tokens = servers.tokens(policy);
+        servers.respond_with(readers());
+        assert_eq!(is_allowed(&tokens, "t").await, (true, false));
+        servers.fail(Error::NoLeader.into_remote());
+        assert_eq!(
+            is_allowed(&tokens, "t").await,
+            (true, false),
+            "the cache entry has not expired"
+        );
+        tokio::time::advance(TTL).await;
+        assert_eq!(is_allowed(&tokens, "t").await, known, "{policy:?}");
+        assert_eq!(is_allowed(&tokens, "u").await, unknown, "{policy:?}");
+        servers.respond_with(Grant::Everything);
+        tokio::time::advance(EXTENDED_TTL).await;
+        assert_eq!(is_allowed(&tokens, "t").await, (true, true));
+    }
+    // Access granted by the down policy does not permit scripts.
+    let servers = Servers::default();
+    servers.fail(Error::NoServers);
+    let authorization = servers.tokens(DownPolicy::Allow).resolve(&"t".into()).await;
+    assert!(!authorization.unwrap().allow_scripts());
+}
+
+#[tokio::test(start_paused = true)]
+async fn disabled_acls_are_rechecked_after_two_minutes() {
+    let servers = Servers::default();
+    let tokens = servers.tokens(DownPolicy::ExtendCache);
+    servers.respond_with(Grant::Disabled);
+    assert!(matches!(tokens.resolve(&"t".into()).await.unwrap(), Authorization::Unenforced));
+    servers.respond_with(readers());
+    tokio::time::advance(DISABLED_TTL - Duration::from_secs(1)).await;
+    assert_eq!(is_allowed(&tokens, "u").await, (true, true));
+    assert_eq!(servers.requests(), 1);
+    tokio::time::advance(Duration::from_secs(1)).await;
+    assert_eq!(is_allowed(&tokens, "u").await, (true, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn agent_master_token_needs_no_server() {
+    let servers = Servers::default();
+    let tokens = servers.tokens(DownPolicy::Deny);
+    servers.fail(Error::NoServers);
+    assert_eq!(is_allowed(&tokens, "master").await, (true, true));
+    assert_eq!(servers.requests(), 0);
+    let authorization = tokens.resolve(&"master".into()).await.unwrap();
+    for (resource, name, access, expected) in [
+        (Resource::Agent, "other", Access::Read, false),
+        (Resource::Node, "other", Access::Read, true),
+        (Resource::Node, "n1", Access::Write, false),
+        (Resource::Service, "web", Access::Read, false),
+    ] {
+        let allowed = authorization.allows(resource, name.as_bytes(), access);
+        assert_eq!(allowed, expected, "{resource:?} {name}");
+    }
+    assert_eq!(is_allowed(&tokens, "maste").await, (false, false));
+    // Without a master token, the empty token is not treated as one.
+    let none = Config { agent_master_token: Text::default(), ..Config::default() };
+    let tokens = AclResolver::enforced(none, Cluster::new(servers.clone()));
+    assert_eq!(is_allowed(&tokens, "").await, (false, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn token_cache_is_bounded() {
+    let servers = Servers::default();
+    let tokens = servers.tokens(DownPolicy::ExtendCache);
+    servers.respond_with(readers());
+    for number in 0..TOKENS_MAX + 10 {
+        is_allowed(&tokens, &format!("t{number}")).await;
+        // Keeps `t0` recently used.
+        is_allowed(&tokens, "t0").await;
+    }
+    let inner = tokens.0.as_ref().unwrap();
+    assert_eq!(inner.cache().tokens.len(), TOKENS_MAX);
+    servers.requests();
+    is_allowed(&tokens, "t0").await;
+    assert_eq!(servers.requests(), 0);
+    is_allowed(&tokens, "t1").await;
+    assert_eq!(servers.requests(), 1);
+}
+
+#[test]
+fn debug_output_hides_tokens() {
+    let config = Config { agent_master_token: "secret".into(), ..Config::default() };
+    assert!(!format!("{config:?}").contains("secret"));
+}

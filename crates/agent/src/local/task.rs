@@ -1,0 +1,620 @@
+//! The task that owns the local state.
+//!
+//! [`RunningTask::next_event`] waits for all events, [`RunningTask::handle_event`] applies them to
+//! the state, and [`RunningTask::start_due_work`] starts requests and writes.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, PoisonError, RwLockWriteGuard};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use model::{CatalogNode, Command, CommandResponse, DeregisterTarget, Error, HealthNode, Text};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use rpc::{Cluster, ReadOptions, WriteOptions};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::files::{self, Batch, PersistedState};
+use super::results;
+use super::state::{Effect, State};
+use super::sync::{Catalog, Outcome, Push, Schedule, Task, compare};
+use super::{Change, Definitions, LocalConfig, LocalError, Request, Shared};
+use crate::checks::{self, Report, Runner};
+
+/// The number of check reports that may wait. A runner waits with its next run until its report has
+/// been accepted.
+const REPORTS_MAX: usize = 256;
+
+/// The number of requests that may wait for disk or servers. Further ones are not received until
+/// one of them has completed.
+const WAITERS_MAX: usize = 4096;
+
+/// The timeout of requests to the servers. The next comparison shows whether a late one was
+/// applied.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The delay of writes that only extend the validity of an unchanged state.
+const WRITE_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// The task that changes the local state, runs the checks, and synchronises the catalog.
+pub struct LocalStateTask {
+    config: LocalConfig,
+    requests: mpsc::Receiver<Request>,
+    shared: Arc<Shared>,
+    /// Resolves when requests to the servers may begin.
+    joined: Option<oneshot::Receiver<()>>,
+    /// Resolves when the task should stop.
+    stopped: BoxFuture<'static, ()>,
+}
+
+impl LocalStateTask {
+    pub(super) fn new(
+        config: LocalConfig,
+        requests: mpsc::Receiver<Request>,
+        shared: Arc<Shared>,
+    ) -> Self {
+        Self {
+            config,
+            requests,
+            shared,
+            joined: None,
+            stopped: Box::pin(futures::future::pending()),
+        }
+    }
+
+    /// Stops the task when `stopped` resolves. The latest check results are then persisted for the
+    /// next start.
+    #[must_use]
+    pub fn stop_when(mut self, stopped: impl Future<Output = ()> + Send + 'static) -> Self {
+        self.stopped = Box::pin(stopped);
+        self
+    }
+
+    /// Delays requests to the servers until `joined` resolves or its sender is dropped. Before it
+    /// joins, an agent knows no servers, and a failed request would only be retried much later.
+    pub fn sync_after(mut self, joined: oneshot::Receiver<()>) -> Self {
+        self.joined = Some(joined);
+        self
+    }
+
+    /// Registers the configured and the persisted services and checks, sends the result to
+    /// `started`, and synchronises the catalog until the task is stopped or dropped, or all handles
+    /// are.
+    ///
+    /// `members` returns the size of the datacenter, which determines the interval of comparisons.
+    /// Requests to the servers begin at once, unless [`LocalStateTask::sync_after`] delays them.
+    pub async fn run(
+        mut self,
+        cluster: Cluster,
+        definitions: Definitions,
+        members: impl Fn() -> usize + Send,
+        started: oneshot::Sender<Result<(), LocalError>>,
+    ) {
+        let persisted = match self.config.data_dir.clone() {
+            Some(data_dir) => run_blocking(move || files::load(&data_dir)).await,
+            None => PersistedState::default(),
+        };
+        let joined = self.joined.take();
+        let mut running = RunningTask::new(self, cluster);
+        let now = Instant::now();
+        let loaded = running.change(|state| state.load(definitions, persisted, now));
+        let is_loaded = loaded.is_ok();
+        // The receiver may be gone, in which case this task is dropped soon.
+        let _ = started.send(loaded);
+        if !is_loaded {
+            return;
+        }
+        if let Some(data_dir) = running.config.data_dir.clone() {
+            run_blocking(move || results::remove(&data_dir)).await;
+        }
+        if let Some(joined) = joined {
+            tokio::select! {
+                biased;
+                () = &mut running.stopped => running.is_stopped = true,
+                _ = joined => {}
+            }
+        }
+        running.run(&members).await;
+    }
+}
+
+/// Runs blocking disk I/O on another thread.
+///
+/// Never called without a data directory, so that simulations are single-threaded.
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done,
+        Err(failed) => match failed.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down, and this task with it.
+            Err(_) => futures::future::pending().await,
+        },
+    }
+}
+
+/// The state of the running task.
+struct RunningTask {
+    config: LocalConfig,
+    cluster: Cluster,
+    shared: Arc<Shared>,
+    requests: mpsc::Receiver<Request>,
+    runners: BTreeMap<Text, Runner>,
+    reports: mpsc::Sender<Report>,
+    incoming_reports: mpsc::Receiver<Report>,
+    rng: StdRng,
+    schedule: Schedule,
+    /// The request to the servers that is in progress.
+    call: Option<ServerCall>,
+    /// The changes of the next write.
+    batch: Batch,
+    /// When these are written, if no request waits for them.
+    batch_due: Option<Instant>,
+    /// Whether a request waits for them.
+    batch_is_urgent: bool,
+    /// The number of this batch.
+    batch_number: u64,
+    /// The write that is in progress.
+    writing: Option<BoxFuture<'static, io::Result<()>>>,
+    waiters: Vec<Waiter>,
+    stopped: BoxFuture<'static, ()>,
+    /// Whether the task was stopped.
+    is_stopped: bool,
+}
+
+/// A request to the servers.
+struct ServerCall {
+    /// The lowest queue position of the pushed items; `None` for a comparison.
+    first_position: Option<u64>,
+    result: BoxFuture<'static, CallResult>,
+}
+
+/// The result of a request to the servers.
+enum CallResult {
+    Compared(Result<Catalog, Error>),
+    Pushed(Box<Push>, Result<CommandResponse, Error>),
+}
+
+/// A request that completes when its change is on disk and in the catalog.
+struct Waiter {
+    reply: oneshot::Sender<Result<(), LocalError>>,
+    /// The batch that must be written; 0 for none.
+    batch: u64,
+    /// The queue position that must be synchronised; 0 for none.
+    position: u64,
+    outcome: Result<(), LocalError>,
+}
+
+/// The events that the task waits for.
+enum Event {
+    CallFinished(CallResult),
+    Written(io::Result<()>),
+    CheckReport(Report),
+    Request(Request),
+    ServersChanged,
+    /// A deadline has passed.
+    Timer,
+    /// The task should stop, or all handles were dropped.
+    Closed,
+}
+
+impl RunningTask {
+    fn new(task: LocalStateTask, cluster: Cluster) -> Self {
+        let LocalStateTask { config, requests, shared, joined: _, stopped } = task;
+        let mut rng = StdRng::seed_from_u64(config.seed.wrapping_add(1));
+        let (reports, incoming_reports) = mpsc::channel(REPORTS_MAX);
+        Self {
+            schedule: Schedule::new(Instant::now(), rng.random()),
+            config,
+            cluster,
+            shared,
+            requests,
+            runners: BTreeMap::new(),
+            reports,
+            incoming_reports,
+            rng,
+            call: None,
+            batch: Batch::default(),
+            batch_due: None,
+            batch_is_urgent: false,
+            batch_number: 1,
+            writing: None,
+            waiters: Vec::new(),
+            stopped,
+            is_stopped: false,
+        }
+    }
+
+    async fn run(mut self, members: &(impl Fn() -> usize + Send)) {
+        while !self.is_stopped {
+            let now = Instant::now();
+            self.change(|state| state.tick(now));
+            self.start_due_work(now);
+            match self.next_event().await {
+                Event::Closed => break,
+                event => self.handle_event(event, members()),
+            }
+        }
+        self.runners.clear();
+        // Completes the writes that were acknowledged or requested.
+        if let Some(writing) = self.writing.take() {
+            let _ = writing.await;
+        }
+        if let Some(writing) = self.start_write() {
+            let _ = writing.await;
+        }
+        if let Some(data_dir) = self.config.data_dir.clone() {
+            let found = self.state().results(Instant::now());
+            run_blocking(move || results::write(&data_dir, &found)).await;
+        }
+    }
+
+    /// Whether the batch should be written now.
+    fn is_batch_due(&self, now: Instant) -> bool {
+        self.batch_is_urgent || self.batch_due.is_some_and(|at| at <= now)
+    }
+
+    /// Starts requests and writes that are due, and completes requests.
+    fn start_due_work(&mut self, now: Instant) {
+        if self.call.is_none() {
+            let has_pending = !self.state().queue.is_empty();
+            self.call = match self.schedule.next(now, has_pending) {
+                Some(Task::Compare) => Some(self.start_comparison()),
+                Some(Task::Push) => self.start_push(),
+                None => None,
+            };
+        }
+        if self.writing.is_none() && self.is_batch_due(now) {
+            self.writing = self.start_write();
+        }
+        self.reply_to_waiters();
+    }
+
+    /// Waits for the next event. Results that requests wait for take precedence over new requests.
+    async fn next_event(&mut self) -> Event {
+        // Only one request to the servers is in progress at a time.
+        let sync_at = self.call.is_none().then(|| self.schedule.next_at());
+        let state_deadline = self.shared.state().next_deadline();
+        let write_at = self.batch_due.filter(|_| self.writing.is_none());
+        let timer = sync_at.into_iter().chain(state_deadline).chain(write_at).min();
+        let has_capacity = self.waiters.len() < WAITERS_MAX;
+        tokio::select! {
+            biased;
+            () = &mut self.stopped => Event::Closed,
+            result = call_finished(&mut self.call) => {
+                self.call = None;
+                Event::CallFinished(result)
+            }
+            written = write_finished(&mut self.writing) => {
+                self.writing = None;
+                Event::Written(written)
+            }
+            () = self.shared.servers_changed.notified() => Event::ServersChanged,
+            Some(report) = self.incoming_reports.recv() => Event::CheckReport(report),
+            request = self.requests.recv(), if has_capacity => request.map_or(Event::Closed, Event::Request),
+            () = sleep_until(timer) => Event::Timer,
+        }
+    }
+
+    /// Applies an event to the state.
+    fn handle_event(&mut self, event: Event, members: usize) {
+        let now = Instant::now();
+        match event {
+            Event::CallFinished(CallResult::Compared(catalog)) => {
+                self.finish_comparison(catalog, now, members)
+            }
+            Event::CallFinished(CallResult::Pushed(push, answer)) => {
+                self.finish_push(*push, answer, now, members)
+            }
+            Event::Written(outcome) => self.finish_write(outcome),
+            Event::CheckReport(report) => {
+                let Report { id, generation, status, output } = report;
+                self.change(|state| state.report(&id, generation, status, output, now));
+            }
+            Event::Request(request) => self.handle_request(request, now),
+            Event::ServersChanged => self.schedule.servers_changed(now, members),
+            Event::Timer | Event::Closed => {}
+        }
+    }
+
+    fn state(&self) -> std::sync::RwLockReadGuard<'_, State> {
+        self.shared.state()
+    }
+
+    fn state_mut(&self) -> RwLockWriteGuard<'_, State> {
+        let state = self.shared.state.write();
+        state.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the state and applies the resulting effects.
+    fn change<T>(&mut self, change: impl FnOnce(&mut State) -> T) -> T {
+        let (changed, effects, has_enqueued) = {
+            let mut state = self.state_mut();
+            let enqueued_before = state.queue.enqueue_count();
+            let changed = change(&mut state);
+            let has_enqueued = state.queue.enqueue_count() != enqueued_before;
+            (changed, state.take_effects(), has_enqueued)
+        };
+        if has_enqueued {
+            self.schedule.request_push();
+        }
+        for effect in effects {
+            self.apply_effect(effect);
+        }
+        changed
+    }
+
+    fn apply_effect(&mut self, effect: Effect) {
+        match effect {
+            Effect::StartCheck { key, id, generation, kind } => {
+                // Stops the earlier runner first, since it may hold resources that the new one
+                // needs.
+                self.runners.remove(&key);
+                let reports = self.reports.clone();
+                let seed = self.rng.random();
+                let config = &self.config.checks;
+                let runner = checks::start(id, generation, &kind, config, reports, seed);
+                self.runners.insert(key, runner);
+            }
+            Effect::StopCheck(key) => {
+                self.runners.remove(&key);
+            }
+            Effect::Persist(file_change) => {
+                if self.config.data_dir.is_some() {
+                    self.batch.add(&file_change);
+                    self.batch_is_urgent |= !file_change.may_wait();
+                    self.batch_due.get_or_insert_with(|| Instant::now() + WRITE_DELAY_MAX);
+                }
+            }
+        }
+    }
+
+    /// Applies the change of a request. The reply follows when the change is on disk and in the
+    /// catalog.
+    fn handle_request(&mut self, request: Request, now: Instant) {
+        let Request { change, authorization, reply } = request;
+        let is_reload = matches!(change, Change::Reload { .. });
+        let outcome = self.change(|state| {
+            state.authorize(&change, &authorization)?;
+            state.apply_change(change, now)
+        });
+        let (outcome, position) = match outcome {
+            Ok(position) => (Ok(()), position),
+            Err(error) => (Err(error), 0),
+        };
+        if is_reload && outcome.is_ok() {
+            self.schedule.request_comparison(now);
+        }
+        self.waiters.push(Waiter {
+            reply,
+            batch: if self.batch_is_urgent { self.batch_number } else { 0 },
+            position: if is_reload { 0 } else { position },
+            outcome,
+        });
+    }
+
+    /// Replies to the requests whose changes are on disk and in the catalog.
+    fn reply_to_waiters(&mut self) {
+        if self.waiters.is_empty() {
+            return;
+        }
+        let in_flight = self.call.as_ref().and_then(|call| call.first_position);
+        let waiting = self.state().queue.first_position();
+        let oldest = in_flight.into_iter().chain(waiting).min();
+        let on_disk = match &self.writing {
+            // The batch in progress precedes the one that is being filled.
+            Some(_) => self.batch_number.saturating_sub(2),
+            None => self.batch_number.saturating_sub(1),
+        };
+        let is_done = |waiter: &mut Waiter| {
+            waiter.batch <= on_disk && oldest.is_none_or(|oldest| waiter.position < oldest)
+        };
+        for waiter in self.waiters.extract_if(.., is_done) {
+            // The requester may be gone.
+            let _ = waiter.reply.send(waiter.outcome);
+        }
+    }
+
+    /// Starts writing the batch to disk.
+    fn start_write(&mut self) -> Option<BoxFuture<'static, io::Result<()>>> {
+        if self.batch.is_empty() {
+            return None;
+        }
+        let data_dir: PathBuf = self.config.data_dir.clone()?;
+        let batch = std::mem::take(&mut self.batch);
+        self.batch_number += 1;
+        (self.batch_due, self.batch_is_urgent) = (None, false);
+        Some(Box::pin(run_blocking(move || batch.write(&data_dir))))
+    }
+
+    fn finish_write(&mut self, outcome: io::Result<()>) {
+        let Err(error) = outcome else {
+            return;
+        };
+        let number = self.batch_number - 1;
+        for waiter in &mut self.waiters {
+            if waiter.batch == number && waiter.outcome.is_ok() {
+                waiter.outcome = Err(LocalError::NotPersisted(error.to_string()));
+            }
+        }
+    }
+
+    /// Requests this node's entries from the catalog.
+    fn start_comparison(&self) -> ServerCall {
+        let cluster = self.cluster.clone();
+        let (node, token) = {
+            let state = self.state();
+            (state.node.name.clone(), state.agent_token.clone())
+        };
+        let read_catalog = async move {
+            let options = ReadOptions { token, ..ReadOptions::default() };
+            let request = CatalogNode { node: node.clone() };
+            let found = cluster.read(request, options.clone()).await?;
+            let checks = cluster.read(HealthNode { node }, options).await?;
+            Ok(Catalog { node: found.response, checks: checks.response })
+        };
+        let result = async { CallResult::Compared(with_timeout(read_catalog).await) };
+        ServerCall { first_position: None, result: Box::pin(result) }
+    }
+
+    fn finish_comparison(&mut self, catalog: Result<Catalog, Error>, now: Instant, members: usize) {
+        match catalog {
+            Ok(catalog) => {
+                self.change(|state| {
+                    let differences = compare(state, &catalog);
+                    state.apply_differences(differences);
+                });
+                self.schedule.compared(now, members);
+            }
+            Err(error) => {
+                tracing::error!("cannot compare services and checks with the catalog: {error}");
+                let is_refused = Outcome::of(&Err::<(), _>(error)) == Outcome::Rejected;
+                self.schedule.comparison_failed(now, members);
+                if !is_refused {
+                    // If the servers can't be read, they can't be written either.
+                    self.schedule.cancel_push();
+                    self.release_waiters();
+                }
+            }
+        }
+    }
+
+    /// Sends the next queued item to the servers.
+    fn start_push(&mut self) -> Option<ServerCall> {
+        let push = self.state_mut().next_push()?;
+        let cluster = self.cluster.clone();
+        let oldest = push.oldest();
+        let result = async move {
+            let options = WriteOptions { token: push.token.clone(), ..WriteOptions::default() };
+            let answer = with_timeout(cluster.write(push.command.clone(), options)).await;
+            CallResult::Pushed(Box::new(push), answer)
+        };
+        Some(ServerCall { first_position: oldest, result: Box::pin(result) })
+    }
+
+    fn finish_push(
+        &mut self,
+        push: Push,
+        answer: Result<CommandResponse, Error>,
+        now: Instant,
+        members: usize,
+    ) {
+        let outcome = push.outcome(&answer);
+        let subject = describe(&push.command);
+        match answer {
+            Ok(_) => tracing::info!("Synced {subject}"),
+            Err(error) if outcome == Outcome::Done => {
+                tracing::info!("Synced {subject}, which the catalog no longer had: {error}");
+            }
+            Err(error) if is_denied(&error) => {
+                tracing::warn!("{subject}: registration blocked by ACLs: {error}");
+            }
+            Err(error) if outcome == Outcome::Rejected => {
+                tracing::warn!("the servers rejected {subject}: {error}");
+            }
+            Err(error) => tracing::error!("cannot sync {subject}: {error}"),
+        }
+        self.state_mut().finish_push(push, outcome);
+        if outcome == Outcome::Failed {
+            self.schedule.push_failed(now, members);
+            self.release_waiters();
+        }
+    }
+
+    /// Completes all requests without waiting for the catalog: a failure of the servers is no error
+    /// of the request.
+    fn release_waiters(&mut self) {
+        for waiter in &mut self.waiters {
+            waiter.position = 0;
+        }
+    }
+}
+
+impl State {
+    /// Applies a change, and returns the queue position of its catalog update; 0 for none.
+    fn apply_change(&mut self, change: Change, now: Instant) -> Result<u64, LocalError> {
+        match change {
+            Change::RegisterService(definition) => self.register_service(*definition, now),
+            Change::DeregisterService(id) => self.deregister_service(&id),
+            Change::RegisterCheck(definition) => self.register_check(*definition, now),
+            Change::DeregisterCheck(id) => self.deregister_check(&id),
+            Change::UpdateTtl { id, status, output } => self.update_ttl(&id, status, output, now),
+            Change::NodeMaintenance(maintenance) => self.node_maintenance(maintenance, now),
+            Change::ServiceMaintenance { id, maintenance } => {
+                self.service_maintenance(&id, maintenance, now)
+            }
+            Change::Reload { definitions, node_meta } => {
+                self.reload(*definitions, node_meta, now).map(|()| 0)
+            }
+        }
+    }
+}
+
+/// Whether the ACLs denied it.
+fn is_denied(error: &Error) -> bool {
+    matches!(
+        error.kind(),
+        Error::PermissionDenied | Error::PermissionDeniedBecause(_) | Error::AclNotFound
+    )
+}
+
+/// Describes the subject of a command for the log.
+fn describe(command: &Command) -> String {
+    match command {
+        Command::Register(registration) => match (&registration.service, &*registration.checks) {
+            (Some(service), _) => format!("service '{}'", service.id),
+            (None, [check, ..]) => format!("check '{}'", check.check_id),
+            (None, []) => "node info".to_owned(),
+        },
+        Command::Deregister(deregistration) => match &deregistration.target {
+            DeregisterTarget::Service(id) => format!("deregistration of service '{id}'"),
+            DeregisterTarget::Check(id) => format!("deregistration of check '{id}'"),
+            DeregisterTarget::Node => "deregistration of the node".to_owned(),
+        },
+        _ => "another command".to_owned(),
+    }
+}
+
+async fn with_timeout<T>(read_catalog: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    match tokio::time::timeout(SERVER_TIMEOUT, read_catalog).await {
+        Ok(answer) => answer,
+        Err(_) => Err(Error::Unavailable(format!(
+            "no response from the servers within {SERVER_TIMEOUT:?}"
+        ))),
+    }
+}
+
+async fn call_finished(call: &mut Option<ServerCall>) -> CallResult {
+    match call {
+        Some(call) => call.result.as_mut().await,
+        None => futures::future::pending().await,
+    }
+}
+
+async fn write_finished(
+    writing: &mut Option<BoxFuture<'static, io::Result<()>>>,
+) -> io::Result<()> {
+    match writing {
+        Some(writing) => writing.as_mut().await,
+        None => futures::future::pending().await,
+    }
+}
+
+async fn sleep_until(at: Option<Instant>) {
+    match at {
+        Some(at) => tokio::time::sleep_until(at).await,
+        None => futures::future::pending().await,
+    }
+}
+
+impl fmt::Debug for LocalStateTask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("LocalStateTask")
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,45 @@
+//! The LAN gossip pool, as the HTTP API sees it.
+
+use futures::future::BoxFuture;
+use model::Coordinate;
+
+use crate::Member;
+
+/// The members of this datacenter's LAN gossip pool.
+///
+/// The agent implements it with gossip, tests of the HTTP API with a fake.
+pub trait Membership: Send + Sync + 'static {
+    /// All members by name, including this node. Members that have left or failed stay listed until
+    /// they are reaped.
+    fn members(&self) -> Vec<Member>;
+
+    /// This node's network coordinate; `None` if coordinates are disabled.
+    fn coordinate(&self) -> Option<Coordinate>;
+
+    /// Joins the members at these addresses (`host`, `host:port` or `[ip]:port`) and returns how
+    /// many were reached.
+    ///
+    /// # Errors
+    /// If none was reached; with a reason for each.
+    fn join(&self, addresses: Vec<String>) -> BoxFuture<'static, Result<usize, JoinError>>;
+
+    /// Forces a failed member into the left state. Does nothing if the member is alive or unknown.
+    fn force_leave(&self, node: String) -> BoxFuture<'static, ()>;
+}
+
+/// Why a join reached no member: one line for each address.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JoinError(pub Vec<String>);
+
+impl std::fmt::Display for JoinError {
+    /// In the format of the original, which lists several errors like this.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        writeln!(f, "{} error(s) occurred:", self.0.len())?;
+        for reason in &self.0 {
+            write!(f, "\n* {reason}")?;
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for JoinError {}

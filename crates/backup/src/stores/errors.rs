@@ -1,0 +1,215 @@
+//! Turns errors of stores and the network into one-line messages that say what to do.
+
+use std::error::Error;
+
+use super::StoreError;
+
+/// The maximum length of a store's message in an error, in bytes.
+const TEXT_MAX: usize = 300;
+
+/// Converts an error of the `object_store` library.
+pub(super) fn store_error(what: String, why: object_store::Error) -> StoreError {
+    let mut below: Option<&(dyn Error + 'static)> = Some(&why);
+    while let Some(inner) = below {
+        if let Some(UserMessage(why)) = inner.downcast_ref() {
+            let why = why.clone();
+            return StoreError::Failed { what, why };
+        }
+        below = inner.source();
+    }
+    let (description, is_advice) = explain(&error_chain(&why));
+    if is_advice {
+        return StoreError::Failed { what, why: description };
+    }
+    use object_store::Error as Kind;
+    match why {
+        Kind::NotFound { path, .. } => StoreError::NotFound(path),
+        Kind::PermissionDenied { .. } | Kind::Unauthenticated { .. } => {
+            StoreError::AccessDenied { action: what, reason: description }
+        }
+        _ => StoreError::Failed { what, why: description },
+    }
+}
+
+/// An error that already is a message for users.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct UserMessage(pub(super) String);
+
+/// Wraps a credentials error for the library; [`store_error`] extracts its message again.
+pub(super) fn credentials_error(store: &'static str, why: &cloud::Error) -> object_store::Error {
+    let mut text = why.to_string();
+    if let Some(advice) = hint(why.code(), &text) {
+        text = format!("{text}; {advice}");
+    }
+    object_store::Error::Generic { store, source: UserMessage(text).into() }
+}
+
+/// Returns the message for users, and whether it includes a hint.
+pub(super) fn explain(text: &str) -> (String, bool) {
+    let code = xml_element(text, "Code").unwrap_or_default();
+    let message = xml_element(text, "Message");
+    let Some(advice) = hint(code, text) else {
+        let description = message.map(|message| format!("{code}: {message}"));
+        return (truncate(description.as_deref().unwrap_or(text)), false);
+    };
+    let description = match message {
+        Some(message) => format!("{advice} (the store returned: {})", truncate(message)),
+        None if code.is_empty() => advice.to_owned(),
+        None => format!("{advice} (the store returned: {})", truncate(code)),
+    };
+    (description, true)
+}
+
+/// Returns a hint for a common error. It looks at the error code first, since messages change more often.
+fn hint(code: &str, text: &str) -> Option<&'static str> {
+    let has = |part: &str| text.contains(part);
+    Some(match code {
+        "RequestTimeTooSkewed" | "RequestExpired" => CLOCK_SKEW_HINT,
+        "NoSuchBucket" | "ContainerNotFound" | "InvalidBucketName" => {
+            "the bucket doesn't exist; create it, or correct its name in the settings"
+        }
+        "NoSuchUpload" => "the multipart upload no longer exists; try again",
+        "InvalidAccessKeyId" => "unknown access key id; check the credentials",
+        // AWS returns this code for signatures outside of their validity period as well.
+        "SignatureDoesNotMatch" if has("Signature expired") || has("Signature not yet current") => {
+            CLOCK_SKEW_HINT
+        }
+        "SignatureDoesNotMatch" => {
+            "the secret access key doesn't match the access key id; check both"
+        }
+        "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired" => {
+            "the session token is invalid or has expired; get new credentials"
+        }
+        "AuthenticationFailed" if has("header too old") || has("not within") => CLOCK_SKEW_HINT,
+        // Azure reports the validity period of a SAS token (`st` and `se`) in `AuthenticationErrorDetail`.
+        "AuthenticationFailed" if has("Signature not valid in the specified time frame") => {
+            "the SAS token has expired or isn't valid yet; create a new one"
+        }
+        "AuthenticationFailed" if has("Signature did not match") => {
+            "the SAS token is corrupt or was signed with another key; create a new one"
+        }
+        "AuthenticationFailed" | "InvalidAuthenticationInfo" => {
+            "wrong account key or service principal; check the credentials"
+        }
+        "PermanentRedirect" | "AuthorizationHeaderMalformed" | "IllegalLocationConstraint" => {
+            "the bucket is in another region; set its region"
+        }
+        "QuotaExceeded" | "XMinioStorageFull" | "XAmzStorageFull" => STORE_FULL_HINT,
+        "SlowDown" | "ServerBusy" => "the store is overloaded; try again later",
+        "MethodNotAllowed" | "NotImplemented" => {
+            "the store doesn't support the request; if it isn't Amazon S3, disable server-side encryption"
+        }
+        _ if code.starts_with("KMS.") => {
+            "the KMS key can't be used; check its id and the permissions of the credentials"
+        }
+        _ if has("RequestTimeTooSkewed") || has("Request has expired") || has("iat and exp") => {
+            CLOCK_SKEW_HINT
+        }
+        _ if has("NoSuchBucket") || has("ContainerNotFound") => {
+            "the bucket doesn't exist; create it, or correct its name in the settings"
+        }
+        _ if has("redirect without LOCATION") || has("301 Moved") || has("307 Temporary") => {
+            "the bucket is in another region; set its region"
+        }
+        _ if has("507 Insufficient Storage") => STORE_FULL_HINT,
+        _ if has("invalid peer certificate") => {
+            "the store's certificate isn't trusted; add its authority to the system's certificates"
+        }
+        _ if has("URL scheme is not allowed") => {
+            "the store redirects to unencrypted HTTP; set an https:// endpoint"
+        }
+        _ if has("dns error") => {
+            "the store's host name can't be resolved; check region, endpoint, account and this machine's name servers, and \
+             whether the store requires path-style requests"
+        }
+        _ => return None,
+    })
+}
+
+const CLOCK_SKEW_HINT: &str =
+    "this machine's clock is wrong, so the store rejects its signatures; set the clock";
+const STORE_FULL_HINT: &str = "the store is full; free some space or keep fewer snapshots";
+
+/// Returns the text of the first XML element with this name. It is only shown to users, so entities aren't decoded.
+pub(super) fn xml_element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = text.split_once(&format!("<{name}>"))?;
+    let (inside, _) = rest.split_once(&format!("</{name}>"))?;
+    Some(inside.trim()).filter(|inside| !inside.is_empty())
+}
+
+/// Formats an error with its causes in one line.
+pub(super) fn error_chain(why: &dyn Error) -> String {
+    let mut text = why.to_string();
+    let mut source = why.source();
+    while let Some(inner) = source {
+        let about_tls = inner.downcast_ref().and_then(x509::io_reason);
+        let more = about_tls.unwrap_or_else(|| inner.to_string());
+        if !text.contains(&more) {
+            text = format!("{text}: {more}");
+        }
+        source = inner.source();
+    }
+    let words: Vec<&str> = text.split_whitespace().collect();
+    words.join(" ")
+}
+
+/// Shortens a long text.
+fn truncate(text: &str) -> String {
+    let mut line = text.to_owned();
+    if line.len() > TEXT_MAX {
+        let end = (0..=TEXT_MAX).rev().find(|end| line.is_char_boundary(*end));
+        line.truncate(end.unwrap_or(0));
+        line.push('…');
+    }
+    line
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn store_errors_become_one_line() {
+        let generic = |text: &str| object_store::Error::Generic {
+            store: "S3",
+            source: text.to_owned().into(),
+        };
+        for (description, expected) in [
+            (
+                "<Error><Code>NoSuchBucket</Code>\n<Message>Gone.</Message></Error>",
+                "cannot x: the bucket doesn't exist; create it, or correct its name in the settings (the store returned: Gone.)",
+            ),
+            ("a\n  b", "cannot x: Generic S3 error: a b"),
+            ("<Code>Odd</Code><Message>It is \n odd</Message>", "cannot x: Odd: It is odd"),
+            (
+                "<Code>RequestTimeTooSkewed</Code>",
+                "cannot x: this machine's clock is wrong, so the store rejects its signatures; set the clock (the \
+                 store returned: RequestTimeTooSkewed)",
+            ),
+            (
+                "<Code>SignatureDoesNotMatch</Code><Message>Signature expired: x is now earlier than y</Message>",
+                "cannot x: this machine's clock is wrong, so the store rejects its signatures; set the clock (the \
+                 store returned: Signature expired: x is now earlier than y)",
+            ),
+            (
+                "<Error><Code>AuthenticationFailed</Code><AuthenticationErrorDetail>Signature not valid in the specified \
+                 time frame: Start [x] - Expiry [y] - Current [z]</AuthenticationErrorDetail></Error>",
+                "cannot x: the SAS token has expired or isn't valid yet; create a new one (the store returned: \
+                 AuthenticationFailed)",
+            ),
+            (
+                "<Error><Code>AuthenticationFailed</Code><Message>No.</Message></Error>",
+                "cannot x: wrong account key or service principal; check the credentials (the store returned: No.)",
+            ),
+            (
+                "Request has expired",
+                "cannot x: this machine's clock is wrong, so the store rejects its signatures; set the clock",
+            ),
+        ] {
+            assert_eq!(store_error("cannot x".into(), generic(description)).to_string(), expected);
+        }
+        let long = store_error("cannot x".into(), generic(&"é".repeat(1000)));
+        assert!(long.to_string().len() < 400);
+    }
+}

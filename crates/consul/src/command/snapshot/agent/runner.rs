@@ -1,0 +1,277 @@
+//! Runs the snapshot agent, and handles its signals and reloads.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup::agent::{self, AgentError, Destination, Environment};
+use backup::stores::{self, StoreSettings};
+use client::{Client, Tls};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::banner::banner;
+use super::settings::{RawSettings, Settings, ensure_writable};
+use crate::command::{FAILED, OK};
+use crate::console::Console;
+use crate::flags::Parsed;
+use daemon::logging::{self, Log, Syslog};
+use daemon::metrics::{Registry, Telemetry};
+use daemon::run::say;
+use daemon::signals::{Signal, Signals};
+
+/// Maximum time to release the lock and deregister the service. Few service managers wait longer before they kill.
+const STOP_MAX: Duration = Duration::from_secs(20);
+
+/// A snapshot agent that is ready to run: its HTTP client and its opened stores.
+pub(super) struct PreparedAgent {
+    client: Client,
+    agent: agent::Settings,
+    /// Whether it saves one snapshot and exits.
+    is_one_shot: bool,
+}
+
+/// Reasons for the end of the agent's task.
+enum Exit {
+    /// It ended by itself, which happens only with invalid settings.
+    Finished(Result<(), AgentError>),
+    Stopped,
+    /// The configuration has changed; contains the next agent.
+    Reloaded(Box<(RawSettings, Settings, PreparedAgent)>),
+}
+
+impl PreparedAgent {
+    /// Creates the client and opens the stores, without any network connection.
+    pub(super) fn new(settings: &Settings) -> Result<Self, String> {
+        let client = Client::new(settings.client.clone()).map_err(|why| why.to_string())?;
+        let mut destinations = Vec::new();
+        for storage in &settings.destinations {
+            if let StoreSettings::Local(dir) = &storage.destination {
+                ensure_writable("local_storage.path", dir)?;
+            }
+            let store = stores::open(&storage.destination).map_err(|why| why.to_string())?;
+            destinations
+                .push(Destination { store: Arc::from(store), retention: storage.retention });
+        }
+        let agent = agent::Settings {
+            interval: settings.interval.unwrap_or_default(),
+            stale: settings.stale,
+            datacenter: settings.datacenter.clone(),
+            service: settings.service.clone(),
+            deregister_after: settings.deregister_after,
+            lock_key: settings.lock_key.clone(),
+            max_failures: settings.max_failures,
+            recipients: settings.recipients.clone(),
+            destinations,
+        };
+        Ok(Self { client, agent, is_one_shot: settings.interval.is_none() })
+    }
+
+    fn locations(&self) -> Vec<String> {
+        let destinations = self.agent.destinations.iter();
+        destinations.map(|destination| destination.store.describe()).collect()
+    }
+}
+
+/// Runs the agent until it has finished or is stopped by a signal, and returns the exit status.
+pub(super) fn run(
+    parsed: &Parsed,
+    raw: RawSettings,
+    settings: Settings,
+    prepared: PreparedAgent,
+    console: &mut Console<'_>,
+) -> anyhow::Result<u8> {
+    let log = Log::start_standalone(settings.log_level)?;
+    // The metrics aren't sent anywhere; SIGUSR1 prints them.
+    let metrics = Registry::start(&Telemetry::default())?;
+    metrics.install()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let status = runtime.block_on(async {
+        // Install the signal handlers first, so that no signal is lost.
+        let signals = Signals::listen(metrics.clone())?;
+        let mut runner = Runner { parsed, log: &log, signals, console };
+        runner.run(raw, settings, prepared).await
+    });
+    // Threads that still verify a snapshot end by themselves, since their channel is closed.
+    runtime.shutdown_background();
+    metrics.finish();
+    log.release();
+    log.finish();
+    status
+}
+
+struct Runner<'a, 'c> {
+    parsed: &'a Parsed,
+    log: &'a Log,
+    signals: Signals,
+    console: &'a mut Console<'c>,
+}
+
+impl Runner<'_, '_> {
+    async fn run(
+        &mut self,
+        mut raw: RawSettings,
+        mut settings: Settings,
+        mut prepared: PreparedAgent,
+    ) -> anyhow::Result<u8> {
+        if let Some(facility) = settings.syslog {
+            let paths = logging::SYSLOG_PATHS.map(PathBuf::from);
+            tokio::select! {
+                biased;
+                () = self.signals.stop() => return Ok(FAILED),
+                syslog = Syslog::open(facility, &paths, say) => self.log.set_syslog(syslog?),
+            }
+        }
+        self.console.println(banner(&settings, &prepared.locations()));
+        self.console.stdout.flush()?;
+        self.log.release();
+        log_warnings(&settings);
+        if prepared.is_one_shot {
+            return Ok(self.run_once(prepared).await);
+        }
+        loop {
+            match self.run_daemon(&raw, &settings, prepared).await {
+                Exit::Stopped => return Ok(OK),
+                Exit::Finished(Ok(())) => return Ok(FAILED),
+                Exit::Finished(Err(why)) => {
+                    tracing::error!("{why}");
+                    return Ok(FAILED);
+                }
+                Exit::Reloaded(next) => {
+                    (raw, settings, prepared) = *next;
+                    log_warnings(&settings);
+                }
+            }
+        }
+    }
+
+    /// Saves one snapshot and returns the exit status.
+    async fn run_once(&mut self, prepared: PreparedAgent) -> u8 {
+        let (stop, stopped) = oneshot::channel();
+        // Boxed, since the future contains large buffers.
+        let saving = agent::once(prepared.client, prepared.agent, environment(), dropped(stopped));
+        let mut saving = Box::pin(saving);
+        let saved = tokio::select! {
+            biased;
+            () = self.signals.stop() => {
+                drop(stop);
+                tokio::select! {
+                    biased;
+                    // Wait until the partial snapshot is deleted.
+                    saved = timeout(STOP_MAX, &mut saving) => saved.unwrap_or(Err(AgentError::Stopped)),
+                    () = self.signals.stop() => Err(AgentError::Stopped),
+                }
+            }
+            saved = &mut saving => saved,
+        };
+        match saved {
+            Ok(_) => OK,
+            Err(why) => {
+                tracing::error!("{why}");
+                FAILED
+            }
+        }
+    }
+
+    /// Runs the agent as a daemon, until it ends, is stopped or needs to restart with another configuration.
+    async fn run_daemon(
+        &mut self,
+        raw: &RawSettings,
+        settings: &Settings,
+        prepared: PreparedAgent,
+    ) -> Exit {
+        let (stop, stopped) = oneshot::channel();
+        let running = agent::run(prepared.client, prepared.agent, environment(), dropped(stopped));
+        let mut running = Box::pin(running);
+        let end = loop {
+            let event = tokio::select! {
+                biased;
+                event = self.signals.next() => event,
+                ended = &mut running => return Exit::Finished(ended),
+            };
+            match event {
+                Signal::Stop(_) => break Exit::Stopped,
+                Signal::Reload => {
+                    if let Some(next) = self.reload(raw, settings) {
+                        break Exit::Reloaded(Box::new(next));
+                    }
+                }
+            }
+        };
+        drop(stop);
+        tokio::select! {
+            biased;
+            ended = timeout(STOP_MAX, &mut running) => match ended {
+                Ok(Ok(())) => end,
+                Ok(Err(why)) => Exit::Finished(Err(why)),
+                Err(_) => {
+                    tracing::warn!("timeout while releasing the lock and deregistering the service; both will expire");
+                    end
+                }
+            },
+            // A second signal stops the agent at once.
+            () = self.signals.stop() => Exit::Stopped,
+        }
+    }
+
+    /// Reloads the configuration. Returns the next agent if the running one needs to be replaced.
+    fn reload(
+        &mut self,
+        raw: &RawSettings,
+        settings: &Settings,
+    ) -> Option<(RawSettings, Settings, PreparedAgent)> {
+        let read = RawSettings::read(self.parsed).and_then(|raw| {
+            let settings = raw.resolve(self.console)?;
+            let prepared = PreparedAgent::new(&settings)?;
+            Ok((raw, settings, prepared))
+        });
+        let next = match read {
+            Ok((_, _, prepared)) if prepared.is_one_shot => {
+                tracing::error!(
+                    "failed to reload the configuration: snapshot.interval can't change to 0 at runtime"
+                );
+                return None;
+            }
+            Ok(next) => next,
+            Err(why) => {
+                tracing::error!("failed to reload the configuration: {why}");
+                return None;
+            }
+        };
+        self.log.set_level(next.1.log_level);
+        let mut changed = next.0.differences(raw);
+        let needs_restart = |key: &str| key == "log.enable_syslog" || key == "log.syslog_facility";
+        if changed.iter().any(|key| needs_restart(key)) && next.1.syslog != settings.syslog {
+            tracing::warn!("changes of the syslog settings require a restart");
+        }
+        changed.retain(|key| !key.starts_with("log."));
+        // With TLS files, their content may have changed.
+        if changed.is_empty() && next.1.client.tls == Tls::default() {
+            tracing::info!("configuration reloaded; no restart needed");
+            return None;
+        }
+        tracing::info!(
+            "configuration reloaded; restarting the agent to apply: {}",
+            match changed.as_slice() {
+                [] => "certificates".to_owned(),
+                changed => changed.join(", "),
+            }
+        );
+        Some(next)
+    }
+}
+
+fn log_warnings(settings: &Settings) {
+    for warning in &settings.warnings {
+        tracing::warn!("{warning}");
+    }
+}
+
+fn environment() -> Environment {
+    Environment::system(rand::random())
+}
+
+/// Waits until the sender is dropped.
+async fn dropped(stopped: oneshot::Receiver<()>) {
+    let _ = stopped.await;
+}

@@ -1,0 +1,115 @@
+//! ACL policies and tokens.
+
+use std::fmt;
+
+use model::{DefaultPolicy, DownPolicy};
+
+use super::node::datacenter_name;
+use super::values::Values;
+use crate::config::location::{InKey as _, Problem};
+use crate::config::reload::Changes;
+
+/// The ACL configuration. An empty token is an unset one.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct AclConfig {
+    /// The settings that servers enforce. Client agents use some of them for their own endpoints.
+    pub server: server::Acl,
+    /// The default token for HTTP requests, DNS lookups, and the registration of services and checks.
+    pub token: String,
+    /// The token for the agent's own operations: `acl_agent_token`, or else the default token.
+    pub agent_token: String,
+    /// The token that grants access to this agent's endpoints even if no server is reachable.
+    pub agent_master_token: String,
+}
+
+impl AclConfig {
+    /// Whether this configuration denies every operation on the agent that a token does not explicitly allow.
+    pub fn denies_by_default(&self) -> bool {
+        let config = &self.server;
+        config.is_enabled()
+            && config.enforce_version_8
+            && config.default_policy == DefaultPolicy::Deny
+    }
+}
+
+impl fmt::Debug for AclConfig {
+    /// Omits the tokens.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AclConfig").field("server", &self.server).finish_non_exhaustive()
+    }
+}
+
+pub(super) fn read(
+    values: Values<'_>,
+    server: bool,
+    warnings: &mut Vec<String>,
+) -> Result<AclConfig, Problem> {
+    let default_policy = match values.text("acl_default_policy") {
+        None => DefaultPolicy::default(),
+        Some(policy) => DefaultPolicy::parse(policy)
+            .ok_or_else(|| format!("Unsupported default ACL policy: {policy}"))
+            .in_key("acl_default_policy")?,
+    };
+    let down_policy = match values.text("acl_down_policy") {
+        None => DownPolicy::default(),
+        Some(policy) => DownPolicy::parse(policy)
+            .ok_or_else(|| format!("Unsupported down ACL policy: {policy}"))
+            .in_key("acl_down_policy")?,
+    };
+    let token = |path| values.text(path).unwrap_or_default().to_owned();
+    let agent_token = match values.text("acl_agent_token") {
+        Some(token) => token.to_owned(),
+        None => token("acl_token"),
+    };
+    let defaults = server::Acl::default();
+    let config = server::Acl {
+        datacenter: match values.text("acl_datacenter") {
+            Some(datacenter) => {
+                datacenter_name(datacenter, "ACL datacenter").in_key("acl_datacenter")?
+            }
+            None => defaults.datacenter,
+        },
+        default_policy,
+        down_policy,
+        ttl: values.duration("acl_ttl").unwrap_or(defaults.ttl),
+        master_token: token("acl_master_token"),
+        enforce_version_8: values.is_true("acl_enforce_version_8"),
+    };
+    // Client agents get their policies from the servers, so only servers need `acl_datacenter`.
+    if server && !config.is_enabled() {
+        let ineffective = [
+            ("acl_master_token", !config.master_token.is_empty()),
+            ("acl_default_policy = \"deny\"", config.default_policy == DefaultPolicy::Deny),
+            ("acl_enforce_version_8", config.enforce_version_8),
+        ];
+        for (key, _) in ineffective.iter().filter(|(_, is_set)| *is_set) {
+            warnings.push(format!("{key} has no effect without acl_datacenter: ACLs are disabled"));
+        }
+    }
+    Ok(AclConfig {
+        server: config,
+        token: token("acl_token"),
+        agent_token,
+        agent_master_token: token("acl_agent_master_token"),
+    })
+}
+
+pub(super) fn compare(old: &AclConfig, new: &AclConfig, changes: &mut Changes) {
+    changes.restart_if("acl_datacenter", old.server.datacenter != new.server.datacenter);
+    changes
+        .restart_if("acl_default_policy", old.server.default_policy != new.server.default_policy);
+    changes.restart_if("acl_down_policy", old.server.down_policy != new.server.down_policy);
+    changes.restart_if("acl_ttl", old.server.ttl != new.server.ttl);
+    changes.restart_if(
+        "acl_enforce_version_8",
+        old.server.enforce_version_8 != new.server.enforce_version_8,
+    );
+    changes.restart_if("acl_master_token", old.server.master_token != new.server.master_token);
+    changes.restart_if("acl_token", old.token != new.token);
+    changes.restart_if("acl_agent_master_token", old.agent_master_token != new.agent_master_token);
+    changes.restart_if_derived(
+        "acl_agent_token",
+        old.agent_token != new.agent_token,
+        &["acl_token"],
+    );
+}

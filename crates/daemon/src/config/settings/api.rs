@@ -1,0 +1,43 @@
+//! The HTTP API.
+
+use std::collections::BTreeMap;
+
+use super::values::Values;
+use crate::config::location::{Problem, Step};
+use crate::config::reload::{Changes, Live};
+
+/// The settings of the HTTP API, other than its listeners.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ApiConfig {
+    /// Headers added to every `/v1` response.
+    pub response_headers: BTreeMap<String, String>,
+}
+
+pub(super) fn read(values: Values<'_>) -> Result<ApiConfig, Problem> {
+    Ok(ApiConfig { response_headers: response_headers(values)? })
+}
+
+pub(super) fn compare(old: &ApiConfig, new: &ApiConfig, changes: &mut Changes) {
+    changes.live_if(Live::ResponseHeaders, old.response_headers != new.response_headers);
+}
+
+/// Reads and validates the headers. An invalid name or value would make every response fail.
+fn response_headers(values: Values<'_>) -> Result<BTreeMap<String, String>, Problem> {
+    const KEY: &str = "http_api_response_headers";
+    let refused =
+        |name: &str, why| Err(Problem::of(KEY, why).below([Step::Member(name.to_owned())]));
+    values
+        .map(KEY)
+        .map(|(name, value)| {
+            let token = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b);
+            if name.is_empty() || !name.bytes().all(token) {
+                return refused(name, format!("{KEY}: {name:?} is not a valid header name"));
+            }
+            if !value.bytes().all(|b| b == b'\t' || (b >= 0x20 && b != 0x7f)) {
+                let why = format!("{KEY}: the value of {name} is not a valid header value");
+                return refused(name, why);
+            }
+            Ok((name.to_owned(), value.to_owned()))
+        })
+        .collect()
+}

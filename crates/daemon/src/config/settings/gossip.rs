@@ -1,0 +1,258 @@
+//! Gossip pools, joining and gossip encryption.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use agent::discover;
+use agent::join::{JoinAddress, Retry};
+use serde_json::Value;
+
+use super::network::{NetworkConfig, host_port, parse_ip};
+use super::values::Values;
+use crate::config::keys;
+use crate::config::location::{InKey as _, Problem};
+use crate::config::reload::Changes;
+
+/// The settings of gossip and of joining a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GossipConfig {
+    /// The LAN pool.
+    pub lan: Pool,
+    /// The WAN pool. Its keys are validated, but WAN gossip is not implemented.
+    pub wan: Pool,
+    /// Cloud discovery of agents to join. It runs with each attempt of `lan.retry_join`.
+    pub discovery: Option<discover::Config>,
+    /// Whether a restarted agent joins its cluster again although it had left. Default: no.
+    pub rejoin_after_leave: bool,
+    /// The initial gossip key, used if no keyring exists yet.
+    pub encrypt: Option<EncryptKey>,
+    /// Whether network coordinates are disabled.
+    pub disable_coordinates: bool,
+}
+
+/// The configuration of one gossip pool.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Pool {
+    /// The bind address. Default: `bind_addr` and the pool's port.
+    pub bind: SocketAddr,
+    /// The advertised address. Default: the agent's advertised IP address and the pool's port.
+    pub advertise: SocketAddr,
+    /// Agents to join at startup. The agent exits if none of them responds.
+    pub start_join: Vec<JoinAddress>,
+    /// Agents to join in the background, with retries.
+    pub retry_join: Vec<JoinAddress>,
+    /// The retry policy of `retry_join`. Default: every 30 s, without limit.
+    pub retry: Retry,
+    /// How long to try reconnecting to a failed member before it is reaped, at least 8 h. Default: 72 h.
+    pub reconnect_timeout: Duration,
+}
+
+/// A gossip encryption key: 16, 24 or 32 bytes in base64.
+#[derive(Clone, PartialEq, Eq)]
+pub struct EncryptKey(String);
+
+impl EncryptKey {
+    fn parse(text: &str) -> Result<Self, String> {
+        let bytes = base64_simd::STANDARD
+            .decode_to_vec(text)
+            .map_err(|_| "Invalid encryption key: it is not base64".to_owned())?;
+        if matches!(bytes.len(), 16 | 24 | 32) {
+            Ok(Self(text.to_owned()))
+        } else {
+            Err("Failed to configure keyring: Invalid key: key size must be 16, 24 or 32 bytes"
+                .to_owned())
+        }
+    }
+
+    /// The key, in base64.
+    pub fn as_base64(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for EncryptKey {
+    /// The key is a secret, so only its presence is shown.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("<hidden>")
+    }
+}
+
+pub(super) fn read(values: Values<'_>, network: &NetworkConfig) -> Result<GossipConfig, Problem> {
+    let NetworkConfig { bind_addr, advertise_addr, advertise_addr_wan, ports, .. } = *network;
+    let pool = |keys: &PoolKeys, advertise, port| pool(values, keys, bind_addr, advertise, port);
+    Ok(GossipConfig {
+        lan: pool(&LAN, advertise_addr, ports.serf_lan)?,
+        wan: pool(&WAN, advertise_addr_wan, ports.serf_wan)?,
+        discovery: discovery(values)?,
+        rejoin_after_leave: values.is_true("rejoin_after_leave"),
+        encrypt: values.text("encrypt").map(EncryptKey::parse).transpose().in_key("encrypt")?,
+        disable_coordinates: values.is_true("disable_coordinates"),
+    })
+}
+
+pub(super) fn compare(old: &GossipConfig, new: &GossipConfig, changes: &mut Changes) {
+    changes.restart_if("start_join", old.lan.start_join != new.lan.start_join);
+    changes.restart_if("retry_join", old.lan.retry_join != new.lan.retry_join);
+    changes.restart_if("retry_interval", old.lan.retry.interval != new.lan.retry.interval);
+    changes.restart_if("retry_max", old.lan.retry.retries_max != new.lan.retry.retries_max);
+    changes.restart_if("retry_join_ec2 or retry_join_gce", old.discovery != new.discovery);
+    changes.restart_if("reconnect_timeout", old.lan.reconnect_timeout != new.lan.reconnect_timeout);
+    changes.restart_if("rejoin_after_leave", old.rejoin_after_leave != new.rejoin_after_leave);
+    changes.restart_if("encrypt", old.encrypt != new.encrypt);
+    changes.restart_if("disable_coordinates", old.disable_coordinates != new.disable_coordinates);
+    changes.restart_if_derived(
+        "serf_lan_bind",
+        old.lan.bind != new.lan.bind,
+        &["bind_addr", "ports.serf_lan"],
+    );
+    changes.restart_if_derived(
+        "advertise_addrs.serf_lan",
+        old.lan.advertise != new.lan.advertise,
+        &["bind_addr", "advertise_addr", "ports.serf_lan"],
+    );
+}
+
+/// The names of one pool's keys.
+struct PoolKeys {
+    bind: &'static str,
+    advertise: &'static str,
+    start_join: &'static str,
+    retry_join: &'static str,
+    retry_interval: &'static str,
+    retry_max: &'static str,
+    reconnect_timeout: &'static str,
+    /// The name of `reconnect_timeout` in the original's error message.
+    reconnect_timeout_label: &'static str,
+}
+
+const LAN: PoolKeys = PoolKeys {
+    bind: "serf_lan_bind",
+    advertise: "advertise_addrs.serf_lan",
+    start_join: "start_join",
+    retry_join: "retry_join",
+    retry_interval: "retry_interval",
+    retry_max: "retry_max",
+    reconnect_timeout: "reconnect_timeout",
+    reconnect_timeout_label: "ReconnectTimeoutLan",
+};
+
+const WAN: PoolKeys = PoolKeys {
+    bind: "serf_wan_bind",
+    advertise: "advertise_addrs.serf_wan",
+    start_join: "start_join_wan",
+    retry_join: "retry_join_wan",
+    retry_interval: "retry_interval_wan",
+    retry_max: "retry_max_wan",
+    reconnect_timeout: "reconnect_timeout_wan",
+    reconnect_timeout_label: "ReconnectTimeoutWan",
+};
+
+fn pool(
+    values: Values<'_>,
+    keys: &PoolKeys,
+    bind: IpAddr,
+    advertise: IpAddr,
+    port: u16,
+) -> Result<Pool, Problem> {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let bind = match values.text(keys.bind) {
+        Some(text) => parse_ip(text)
+            .ok_or_else(|| format!("Failed to parse {}: {text}", keys.bind))
+            .in_key(keys.bind)?,
+        None => bind,
+    };
+    let advertise = match values.text(keys.advertise) {
+        Some(text) => host_port(keys.advertise, text)?,
+        None => SocketAddr::new(advertise, port),
+    };
+    let address = |path, text| join_address(path, text, port);
+    let addresses = |path| -> Result<Vec<JoinAddress>, Problem> {
+        values.strings(path).map(|text| address(path, text)).collect()
+    };
+    // The original exits if it can join none of these. A list of only blank addresses is therefore an error; otherwise
+    // the agent could start a cluster of its own.
+    let start_join = addresses(keys.start_join)?;
+    if start_join.is_empty() && !values.list(keys.start_join).is_empty() {
+        address(keys.start_join, "")?;
+    }
+    let duration = |path| values.duration(path).filter(|duration| !duration.is_zero());
+    let reconnect_timeout = duration(keys.reconnect_timeout).unwrap_or(72 * HOUR);
+    if reconnect_timeout < 8 * HOUR {
+        return Err(Problem::of(
+            keys.reconnect_timeout,
+            format!("{} must be >= 8h0m0s", keys.reconnect_timeout_label),
+        ));
+    }
+    let retries_max = match values.int(keys.retry_max) {
+        None => None,
+        Some(count) => Some(
+            u32::try_from(count)
+                .map_err(|_| {
+                    format!("{}: {count} is not a valid number of retries", keys.retry_max)
+                })
+                .in_key(keys.retry_max)?,
+        ),
+    };
+    Ok(Pool {
+        bind: SocketAddr::new(bind, port),
+        advertise,
+        start_join,
+        retry_join: addresses(keys.retry_join)?,
+        retry: Retry {
+            interval: duration(keys.retry_interval).unwrap_or(Retry::default().interval),
+            retries_max,
+        },
+        reconnect_timeout,
+    })
+}
+
+/// Parses a join address. The `provider=` syntax of later releases may contain secrets, so the error omits the rest.
+fn join_address(path: &'static str, text: &str, port: u16) -> Result<JoinAddress, Problem> {
+    let mut words = text.split_whitespace();
+    let why = match words.find_map(|word| word.strip_prefix("provider=")) {
+        Some(provider) => format!(
+            "{path}: provider={provider} is not supported; use retry_join_ec2 or \
+             retry_join_gce"
+        ),
+        None => match JoinAddress::parse(text, port) {
+            Ok(address) => return Ok(address),
+            Err(why) => format!("{path}: {why}"),
+        },
+    };
+    Err(Problem::from(why).in_element(path, &Value::from(text)))
+}
+
+/// Reads the cloud discovery settings, if any.
+fn discovery(values: Values<'_>) -> Result<Option<discover::Config>, Problem> {
+    let mut chosen = None;
+    for provider in discover::PROVIDERS {
+        let group = format!("retry_join_{}.", provider.name);
+        let mut first = None;
+        let options = provider
+            .options
+            .iter()
+            .filter_map(|option| {
+                let key = keys::find(&format!("{group}{option}"))?.path;
+                let text = values.text(key)?;
+                first.get_or_insert(key);
+                Some((*option, text))
+            })
+            .collect();
+        let invalid = |why: String| match first {
+            Some(key) => Problem::of(key, why),
+            None => Problem::from(why),
+        };
+        let Some(config) = (provider.read)(&options).map_err(invalid)? else {
+            continue;
+        };
+        if chosen.is_some() {
+            return Err(invalid(
+                "EC2 and GCE discovery are mutually exclusive. Please provide one or the other."
+                    .to_owned(),
+            ));
+        }
+        chosen = Some(config);
+    }
+    Ok(chosen)
+}

@@ -1,0 +1,61 @@
+//! The node's services and checks, and remote execution.
+
+use std::time::Duration;
+
+use agent::Definitions;
+
+use super::values::Values;
+use crate::config::definitions;
+use crate::config::location::Problem;
+use crate::config::reload::{Changes, Live};
+
+/// The node's services and checks, and the limits on what it may run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LocalConfig {
+    /// The services and checks defined in configuration files.
+    pub definitions: Definitions,
+    /// The approximate delay before changed check output is synced to the catalog; zero syncs at once. Default: 5 minutes.
+    pub check_update_interval: Duration,
+    /// Whether script checks may be registered over HTTP even if other hosts can reach the API. Default: no.
+    pub enable_script_checks: bool,
+    /// Whether this node runs `consul exec` jobs. Default: no.
+    pub remote_exec: bool,
+    /// Whether HTTP checks may connect to link-local addresses and cloud metadata services. Default: no.
+    pub enable_link_local_checks: bool,
+    /// Whether HTTP checks follow redirects to other hosts. Default: only to other names and addresses of the same machine.
+    pub follow_redirects: bool,
+}
+
+pub(super) fn read(values: Values<'_>, warnings: &mut Vec<String>) -> Result<LocalConfig, Problem> {
+    let definitions = Definitions {
+        services: definitions::services(values.list("services"), warnings)?,
+        checks: definitions::checks(values.list("checks"), warnings)?,
+    };
+    Ok(LocalConfig {
+        definitions,
+        check_update_interval: values
+            .duration("check_update_interval")
+            .unwrap_or(Duration::from_secs(5 * 60)),
+        enable_script_checks: values.is_true("enable_script_checks"),
+        // The original enables this by default, which has been exploited to take over hosts.
+        remote_exec: !values.boolean("disable_remote_exec").unwrap_or(true),
+        enable_link_local_checks: values.is_true("enable_link_local_checks"),
+        follow_redirects: values.is_true("follow_redirects"),
+    })
+}
+
+pub(super) fn compare(old: &LocalConfig, new: &LocalConfig, changes: &mut Changes) {
+    changes.live_if(Live::Definitions, old.definitions != new.definitions);
+    changes.restart_if(
+        "check_update_interval",
+        old.check_update_interval != new.check_update_interval,
+    );
+    changes
+        .restart_if("enable_script_checks", old.enable_script_checks != new.enable_script_checks);
+    changes.restart_if("disable_remote_exec", old.remote_exec != new.remote_exec);
+    changes.restart_if(
+        "enable_link_local_checks",
+        old.enable_link_local_checks != new.enable_link_local_checks,
+    );
+    changes.restart_if("follow_redirects", old.follow_redirects != new.follow_redirects);
+}

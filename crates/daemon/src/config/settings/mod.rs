@@ -1,0 +1,148 @@
+//! The validated configuration with defaults applied, composed of one configuration for each part of the agent.
+//!
+//! Each part has one file. Its `read` decodes and validates the part's keys, and its `compare` classifies their changes
+//! for a reload.
+
+mod acl;
+mod api;
+mod dns;
+mod gossip;
+mod local;
+mod network;
+mod node;
+mod process;
+mod server;
+mod telemetry;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod values;
+
+use model::Text;
+
+pub use self::acl::AclConfig;
+pub use self::api::ApiConfig;
+pub use self::gossip::{EncryptKey, GossipConfig, Pool};
+pub use self::local::LocalConfig;
+pub use self::network::{ClientAddr, Listener, NetworkConfig, Ports, UnixSockets};
+pub use self::node::NodeConfig;
+pub use self::process::{LogLevel, ProcessConfig};
+pub use self::server::ServerConfig;
+
+use self::values::Values;
+use super::keys::Effect;
+use super::watches::{self, WatchDefinition};
+use super::{Changes, Document, Host, Live, Problem};
+use crate::metrics::Telemetry;
+
+/// The agent's complete, validated configuration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Settings {
+    /// The node's identity and data directory.
+    pub node: NodeConfig,
+    /// The server role.
+    pub server: ServerConfig,
+    /// Addresses and ports.
+    pub network: NetworkConfig,
+    /// Gossip and joining.
+    pub gossip: GossipConfig,
+    /// Access control.
+    pub acl: AclConfig,
+    /// TLS for server RPC and HTTPS. Its consistency is checked when the files are loaded.
+    pub tls: rpc::tls::Config,
+    /// The DNS interface. The seed is set when the DNS server starts.
+    pub dns: ::dns::Config,
+    /// The HTTP API.
+    pub api: ApiConfig,
+    /// Services, checks and remote execution.
+    pub local: LocalConfig,
+    /// Watches and their handlers.
+    pub watches: Vec<WatchDefinition>,
+    /// Logging, the PID file and signals.
+    pub process: ProcessConfig,
+    /// Metric names and sinks.
+    pub telemetry: Telemetry,
+    /// Findings to report to the operator.
+    pub diagnostics: Diagnostics,
+}
+
+/// Findings about a configuration that do not make it invalid.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Diagnostics {
+    /// The IDs of services that configured checks refer to but no file defines, each with an error message that names
+    /// the file and line.
+    pub undefined_services: Vec<(Text, String)>,
+    /// Lines to print before anything else, each after `WARNING: `.
+    pub warnings: Vec<String>,
+    /// Keys that are set but not implemented in this version.
+    pub no_effect: Vec<String>,
+    /// Keys that are set but belong to other releases or discontinued services.
+    pub ignored: Vec<String>,
+}
+
+/// Decodes the merged document, applies defaults and validates the result.
+///
+/// # Errors
+/// The first problem.
+pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings, Problem> {
+    let document = network::resolve_templates(document, host)?;
+    let values = Values(&document);
+    let mut warnings = Vec::new();
+
+    let node = node::read(values, dev, host)?;
+    let server = server::read(values, dev, &mut warnings)?;
+    let network = network::read(values, dev, host, &mut warnings)?;
+    let process = process::read(values, dev, server.enabled)?;
+    let acl = acl::read(values, server.enabled, &mut warnings)?;
+    let dns = dns::read(values, &node, &acl.token, &mut warnings)?;
+    let has_https = !network.https.is_empty();
+    let tls = tls::read(values, &node.datacenter, &dns.domain, server.enabled, has_https)?;
+    let watches = watches::watches(values.list("watches"))?;
+    if !watches.is_empty() && network.http.is_empty() && !has_https {
+        return Err(Problem::of(
+            "watches",
+            "watches need this agent's HTTP API, which is disabled",
+        ));
+    }
+    let local = local::read(values, &mut warnings)?;
+    let gossip = gossip::read(values, &network)?;
+    let api = api::read(values)?;
+    let telemetry = telemetry::read(values, host)?;
+    let diagnostics = Diagnostics {
+        undefined_services: Vec::new(),
+        warnings,
+        no_effect: values.keys_with(&[Effect::Unimplemented]),
+        ignored: values.keys_with(&[Effect::Ignored, Effect::Refused]),
+    };
+    Ok(Settings {
+        node,
+        server,
+        network,
+        gossip,
+        acl,
+        tls,
+        dns,
+        api,
+        local,
+        watches,
+        process,
+        telemetry,
+        diagnostics,
+    })
+}
+
+/// Records the differences in every part. A part comes after those that its defaults derive from.
+pub(super) fn compare(old: &Settings, new: &Settings, changes: &mut Changes) {
+    node::compare(&old.node, &new.node, changes);
+    server::compare(&old.server, &new.server, changes);
+    network::compare(&old.network, &new.network, changes);
+    gossip::compare(&old.gossip, &new.gossip, changes);
+    acl::compare(&old.acl, &new.acl, changes);
+    tls::compare(&old.tls, &new.tls, changes);
+    dns::compare(&old.dns, &new.dns, changes);
+    api::compare(&old.api, &new.api, changes);
+    local::compare(&old.local, &new.local, changes);
+    process::compare(&old.process, &new.process, changes);
+    telemetry::compare(&old.telemetry, &new.telemetry, changes);
+    changes.live_if(Live::Watches, old.watches != new.watches);
+}

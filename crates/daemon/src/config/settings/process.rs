@@ -1,0 +1,94 @@
+//! Logging, the PID file and the reaction to signals.
+
+use std::path::PathBuf;
+
+use super::values::Values;
+use crate::config::location::{InKey as _, Problem};
+use crate::config::reload::{Changes, Live};
+use crate::logging::Facility;
+
+/// The settings of the agent as an operating system process.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProcessConfig {
+    /// The minimum level that is logged. Default: INFO; DEBUG in development mode.
+    pub log_level: LogLevel,
+    /// The syslog facility; `None` if syslog is disabled, which is the default.
+    pub syslog: Option<Facility>,
+    /// Where to write the process id once running.
+    pub pid_file: Option<PathBuf>,
+    /// Whether SIGTERM leaves the cluster instead of just stopping. Default: only clients do.
+    pub leave_on_terminate: bool,
+    /// Whether SIGINT just stops instead of leaving the cluster. Default: only servers do.
+    pub skip_leave_on_interrupt: bool,
+}
+
+/// The severity of a log line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LogLevel {
+    /// Everything.
+    Trace,
+    /// Details for troubleshooting.
+    Debug,
+    /// Notable events of normal operation.
+    Info,
+    /// Unexpected conditions that the agent can handle.
+    Warn,
+    /// Failures that need an operator's attention.
+    Err,
+}
+
+impl LogLevel {
+    /// Parses a level name, ignoring case.
+    ///
+    /// # Errors
+    /// A message that lists the valid levels.
+    pub fn parse(name: &str) -> Result<Self, String> {
+        Ok(match name.to_ascii_uppercase().as_str() {
+            "TRACE" => Self::Trace,
+            "DEBUG" => Self::Debug,
+            "INFO" => Self::Info,
+            "WARN" => Self::Warn,
+            // Later releases spell it out.
+            "ERR" | "ERROR" => Self::Err,
+            other => {
+                return Err(format!(
+                    "Invalid log level: {other}. Valid log levels are: [TRACE DEBUG INFO WARN ERR]"
+                ));
+            }
+        })
+    }
+}
+
+pub(super) fn read(values: Values<'_>, dev: bool, server: bool) -> Result<ProcessConfig, Problem> {
+    let log_level = match values.text("log_level") {
+        Some(name) => LogLevel::parse(name).in_key("log_level")?,
+        None if dev => LogLevel::Debug,
+        None => LogLevel::Info,
+    };
+    Ok(ProcessConfig {
+        log_level,
+        syslog: syslog(values).in_key("syslog_facility")?,
+        pid_file: values.text("pid_file").map(PathBuf::from),
+        leave_on_terminate: values.boolean("leave_on_terminate").unwrap_or(!server),
+        skip_leave_on_interrupt: values.boolean("skip_leave_on_interrupt").unwrap_or(server),
+    })
+}
+
+pub(super) fn compare(old: &ProcessConfig, new: &ProcessConfig, changes: &mut Changes) {
+    changes.live_if(Live::LogLevel, old.log_level != new.log_level);
+    changes.live_if(Live::LeaveOnTerminate, old.leave_on_terminate != new.leave_on_terminate);
+    changes.live_if(
+        Live::SkipLeaveOnInterrupt,
+        old.skip_leave_on_interrupt != new.skip_leave_on_interrupt,
+    );
+    changes.restart_if("pid_file", old.pid_file != new.pid_file);
+    changes.restart_if("enable_syslog or syslog_facility", old.syslog != new.syslog);
+}
+
+fn syslog(values: Values<'_>) -> Result<Option<Facility>, String> {
+    let facility = match values.text("syslog_facility") {
+        Some(name) => Facility::parse(name)?,
+        None => Facility::LOCAL0,
+    };
+    Ok(values.is_true("enable_syslog").then_some(facility))
+}

@@ -1,0 +1,119 @@
+//! Starts the agent's components and connects them to each other.
+
+use std::sync::Arc;
+
+use agent::{Agent, ControlRequest, EventBuffer, LanPool, LocalState, Parts, RemoteExec};
+use api::{Api, http};
+use rpc::ListenerConfig;
+use rpc::tls::Tls;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+
+use super::local::{self, LocalTasks};
+use super::node::Node;
+use super::open_files::connections_max;
+use super::tasks::spawn_until;
+use super::{Process, describe, join, stats};
+use crate::config::Settings;
+
+/// The capacity of the queue of leave and reload requests. Senders wait while it is full.
+const CONTROL_REQUESTS_MAX: usize = 16;
+
+/// The components of an agent that has completed its initial join.
+pub(super) struct Components {
+    pub(super) node: Node,
+    pub(super) local_tasks: LocalTasks,
+    pub(super) agent: Agent,
+    pub(super) api: Arc<Api>,
+    pub(super) http: Arc<http::Server<Arc<Api>>>,
+    /// Leave and reload requests from the HTTP API.
+    pub(super) requests: mpsc::Receiver<ControlRequest>,
+    /// Receives user events. It outlives a graceful leave, which a remote exec job may have requested.
+    pub(super) user_events: JoinHandle<()>,
+    /// Stops the HTTP and DNS servers and `user_events`.
+    pub(super) stop: watch::Sender<bool>,
+}
+
+impl Components {
+    /// Starts the components and joins `start_join`. Returns `None` if a stop signal interrupts that.
+    pub(super) async fn start(
+        settings: &Settings,
+        tls: &Tls,
+        process: &mut Process<'_>,
+    ) -> anyhow::Result<Option<Self>> {
+        let (identity, reported) =
+            (describe::identity(settings), describe::agent_settings(settings));
+        let starting =
+            Node::start(settings, &identity, &reported, tls, rpc_config(process.open_files));
+        // An interrupted start leaves the same state as a crash, which the node must survive anyway.
+        let Some(node) = interruptible(process, starting).await.transpose()? else {
+            return Ok(None);
+        };
+        let (local, state_task) = LocalState::new(local::config(&settings, &identity));
+        let mut local_tasks = match LocalTasks::start(settings, &node, &local, state_task).await {
+            Ok(local_tasks) => local_tasks,
+            Err(why) => {
+                node.shutdown().await;
+                return Err(why);
+            }
+        };
+        let (control, requests) = mpsc::channel(CONTROL_REQUESTS_MAX);
+        let events = EventBuffer::default();
+        let parts = Parts {
+            membership: Box::new(LanPool::new(
+                node.gossip.clone(),
+                settings.network.ports.serf_lan,
+            )),
+            log_buffer: process.log.buffer().clone(),
+            control,
+            stats: Box::new(stats::collector(&node, settings, &local)),
+            metrics: Box::new(process.metrics.clone()),
+            local,
+            acl: local::acl_resolver(settings, &node.cluster),
+            events: events.clone(),
+        };
+        let agent = Agent::new(identity, reported, parts);
+        let api = api::service(node.cluster.clone(), agent.clone(), describe::api_config(settings));
+        let http = http::Server::new(Arc::clone(&api), http_config(process.open_files));
+
+        let joined = interruptible(process, join::start_join(settings, &node.gossip)).await;
+        if joined != Some(Ok(())) {
+            local_tasks.stop().await;
+            node.shutdown().await;
+            return joined.transpose().map(|_| None).map_err(anyhow::Error::msg);
+        }
+        local_tasks.start_sync();
+
+        let (stop, stopped) = watch::channel(false);
+        let exec = RemoteExec::new(local::remote_exec_config(settings), node.cluster.clone());
+        let receive =
+            agent::events::receive(node.gossip.clone(), agent.local().clone(), events, exec);
+        let user_events = spawn_until(&stopped, receive);
+        Ok(Some(Self { node, local_tasks, agent, api, http, requests, user_events, stop }))
+    }
+}
+
+/// Runs a slow startup step while keeping the service manager informed. Returns `None` on a stop signal.
+async fn interruptible<T>(process: &mut Process<'_>, step: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        () = process.signals.stop() => None,
+        output = process.notifier.starting(step) => Some(output),
+    }
+}
+
+fn rpc_config(open_files: u64) -> ListenerConfig {
+    let default = ListenerConfig::default();
+    ListenerConfig {
+        connections_max: connections_max(open_files, default.connections_max),
+        ..default
+    }
+}
+
+fn http_config(open_files: u64) -> http::Config {
+    let default = http::Config::default();
+    http::Config {
+        connections_max: connections_max(open_files, default.connections_max),
+        ..default
+    }
+}

@@ -1,0 +1,68 @@
+//! Creates and locks the data directory.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::Context as _;
+
+use super::{original_data, say};
+use crate::config::Settings;
+
+/// Creates, locks and checks the data directory, if there is one. The returned file holds the lock.
+pub(super) fn open(settings: &Settings) -> anyhow::Result<Option<fs::File>> {
+    let Some(dir) = &settings.node.data_dir else {
+        return Ok(None);
+    };
+    create_private(dir)?;
+    let lock = lock(dir)?;
+    if settings.server.enabled
+        && let Some(warning) = original_data::check(dir)?
+    {
+        say(&format!("==> WARNING: {warning}"));
+    }
+    Ok(Some(lock))
+}
+
+/// Creates a directory that only its owner can access, since it holds the cluster's secrets.
+pub(super) fn create_private(dir: &Path) -> anyhow::Result<()> {
+    use std::os::unix::fs::DirBuilderExt as _;
+    let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    created.with_context(|| format!("creating the data directory {}", dir.display()))
+}
+
+/// Locks the directory until the returned file is dropped, since two agents would overwrite each other's files.
+///
+/// The operating system releases the lock when the process exits, even after a crash.
+fn lock(dir: &Path) -> anyhow::Result<fs::File> {
+    let opened = fs::File::open(dir)
+        .with_context(|| format!("opening the data directory {}", dir.display()))?;
+    match opened.try_lock() {
+        Ok(()) => Ok(opened),
+        Err(fs::TryLockError::WouldBlock) => {
+            anyhow::bail!("the data directory {} is in use by another agent", dir.display())
+        }
+        // Some file systems do not support locks.
+        Err(fs::TryLockError::Error(why)) => {
+            tracing::warn!(
+                "cannot make sure that no other agent uses the data directory {}: {why}",
+                dir.display()
+            );
+            Ok(opened)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_data_directory_belongs_to_one_agent() {
+        let dir = tempfile::tempdir().unwrap();
+        let held = lock(dir.path()).unwrap();
+        let why = lock(dir.path()).unwrap_err().to_string();
+        assert!(why.ends_with("is in use by another agent"), "{why}");
+        drop(held);
+        lock(dir.path()).unwrap();
+    }
+}

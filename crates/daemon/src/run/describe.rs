@@ -1,0 +1,122 @@
+//! Converts [`Settings`] into the identity and configuration that the agent presents over gossip and HTTP.
+
+use std::path::Path;
+
+use agent::{BootstrapMode, Identity, Role};
+
+use crate::config::{ClientAddr, Settings};
+use crate::release;
+
+/// Builds the identity that the node advertises.
+pub(super) fn identity(settings: &Settings) -> Identity {
+    let mode = match settings.server.bootstrap_expect {
+        _ if settings.server.bootstrap => BootstrapMode::Bootstrap,
+        Some(expected) => BootstrapMode::Expect(expected),
+        None => BootstrapMode::Join,
+    };
+    Identity {
+        node: settings.node.name.clone(),
+        datacenter: settings.node.datacenter.clone(),
+        id: settings.node.id.clone().unwrap_or_default(),
+        address: settings.gossip.lan.advertise.ip(),
+        address_wan: settings.network.advertise_addr_wan,
+        role: if settings.server.enabled { Role::Server(mode) } else { Role::Client },
+        version: release::COMPATIBLE_VERSION.to_owned(),
+        prerelease: String::new(),
+        revision: String::new(),
+        build: release::BUILD.to_owned(),
+    }
+}
+
+/// Builds the settings that `/v1/agent/self` reports.
+pub(super) fn agent_settings(settings: &Settings) -> agent::Settings {
+    agent::Settings {
+        node_meta: settings.node.meta.clone(),
+        domain: settings.dns.domain.clone(),
+        dev: settings.node.dev,
+        data_dir: display_path(settings.node.data_dir.as_deref()),
+        bind_addr: settings.network.bind_addr.to_string(),
+        client_addr: client_addr(settings),
+        ports: agent::Ports {
+            dns: settings.network.ports.dns.unwrap_or(0),
+            http: settings.network.ports.http.unwrap_or(0),
+            https: settings.network.ports.https.unwrap_or(0),
+            serf_lan: settings.network.ports.serf_lan,
+            serf_wan: settings.network.ports.serf_wan,
+            server: settings.network.rpc_advertise.port(),
+        },
+        protocol: settings.node.protocol,
+        log_level: format!("{:?}", settings.process.log_level).to_uppercase(),
+        pid_file: display_path(settings.process.pid_file.as_deref()),
+        leave_on_terminate: settings.process.leave_on_terminate,
+        skip_leave_on_interrupt: settings.process.skip_leave_on_interrupt,
+        acl_datacenter: settings.acl.server.datacenter.clone(),
+        acl_default_policy: settings.acl.server.default_policy.as_str().to_owned(),
+        acl_down_policy: settings.acl.server.down_policy.as_str().to_owned(),
+        acl_ttl: settings.acl.server.ttl,
+        acl_enforce_version_8: settings.acl.server.enforce_version_8,
+        session_ttl_min: settings.server.session_ttl_min,
+        check_update_interval: settings.local.check_update_interval,
+        disable_coordinates: settings.gossip.disable_coordinates,
+        raft_multiplier: settings.server.raft_multiplier,
+        http_api_response_headers: settings.api.response_headers.clone().into_iter().collect(),
+    }
+}
+
+/// Builds the configuration of the HTTP API.
+pub(super) fn api_config(settings: &Settings) -> api::Config {
+    api::Config {
+        acl_datacenter: settings.acl.server.datacenter.as_str().into(),
+        acl_token: settings.acl.token.as_str().into(),
+        response_headers: response_headers(settings),
+        disable_coordinates: settings.gossip.disable_coordinates,
+        translate_wan_addrs: settings.dns.translate_wan_addrs,
+        seed: rand::random(),
+        ..api::Config::default()
+    }
+}
+
+/// Returns the headers added to every `/v1` response.
+pub(super) fn response_headers(settings: &Settings) -> Vec<(String, String)> {
+    let mut headers: Vec<_> = settings.api.response_headers.clone().into_iter().collect();
+    if settings.dns.translate_wan_addrs {
+        let translates = "X-Consul-Translate-Addresses";
+        headers.retain(|(name, _)| !name.eq_ignore_ascii_case(translates));
+        headers.push((translates.to_owned(), "true".to_owned()));
+    }
+    headers
+}
+
+fn display_path(path: Option<&Path>) -> String {
+    path.map(|path| path.display().to_string()).unwrap_or_default()
+}
+
+pub(super) fn client_addr(settings: &Settings) -> String {
+    match &settings.network.client_addr {
+        ClientAddr::Ip(ip) => ip.to_string(),
+        ClientAddr::Unix(path) => format!("unix://{}", path.display()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Host, decode, settings::validate};
+
+    #[test]
+    fn address_translation_adds_its_header() {
+        let headers = |text: &str| {
+            let host = Host { name: "host".to_owned(), ..Host::default() };
+            let settings = validate(&decode(text.as_bytes()).unwrap(), true, &host).unwrap();
+            response_headers(&settings)
+        };
+        let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        let own =
+            r#"{"http_api_response_headers": {"A": "b", "x-consul-translate-addresses": "no"}}"#;
+        let given = pair("x-consul-translate-addresses", "no");
+        assert_eq!(headers(own), [pair("A", "b"), given]);
+        let both = own.replacen('{', r#"{"translate_wan_addrs": true, "#, 1);
+        let translates = pair("X-Consul-Translate-Addresses", "true");
+        assert_eq!(headers(&both), [pair("A", "b"), translates]);
+    }
+}

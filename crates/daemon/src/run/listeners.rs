@@ -1,0 +1,90 @@
+//! The HTTP, HTTPS and DNS listeners. They are bound early during startup and served at its end.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use api::http::{Listener, UnixSocketOptions};
+use futures::future::LocalBoxFuture;
+use rpc::tls::Tls;
+use tokio::task::JoinHandle;
+
+use super::components::Components;
+use super::http_threads::HttpThreads;
+use super::tasks::until;
+use crate::config::settings::NetworkConfig;
+use crate::config::{self, Settings};
+
+/// Sockets that are bound but not served yet.
+pub(super) struct Listeners {
+    http: Vec<Listener>,
+    dns: Option<dns::Listener>,
+}
+
+/// The running HTTP and DNS servers.
+pub(super) struct Servers {
+    /// Serves HTTP on the main thread while it is polled.
+    pub(super) http: LocalBoxFuture<'static, io::Result<()>>,
+    pub(super) http_threads: HttpThreads,
+    pub(super) dns: Option<JoinHandle<()>>,
+}
+
+impl Listeners {
+    pub(super) fn bind(network: &NetworkConfig, tls: &Tls) -> anyhow::Result<Self> {
+        Ok(Self { http: bind_http(network, tls)?, dns: network.dns.map(bind_dns).transpose()? })
+    }
+
+    /// Starts the servers. They run until `components.stop` is set.
+    pub(super) fn serve(self, settings: &Settings, components: &Components) -> Servers {
+        let stopped = components.stop.subscribe();
+        let server = Arc::clone(&components.http);
+        let http_threads = HttpThreads::start(&server, &self.http, &stopped);
+        let dns = self.dns.map(|listener| {
+            let config = dns::Config { seed: rand::random(), ..settings.dns.clone() };
+            tokio::spawn(listener.serve(config, components.node.cluster.clone(), until(&stopped)))
+        });
+        let http = Box::pin(async move { server.serve(self.http, until(&stopped)).await });
+        Servers { http, http_threads, dns }
+    }
+}
+
+fn bind_http(network: &NetworkConfig, tls: &Tls) -> anyhow::Result<Vec<Listener>> {
+    let options = UnixSocketOptions {
+        user: network.unix_sockets.user,
+        group: network.unix_sockets.group,
+        mode: network.unix_sockets.mode,
+    };
+    let unix = |path: &Path| {
+        Listener::unix(path, &options)
+            .with_context(|| format!("listening for HTTP on {}", path.display()))
+    };
+    let mut listeners = Vec::new();
+    for listener in &network.http {
+        listeners.push(match listener {
+            config::Listener::Tcp(address) => Listener::tcp(*address)
+                .with_context(|| format!("listening for HTTP on {address}"))?,
+            config::Listener::Unix(path) => unix(path)?,
+        });
+    }
+    for listener in &network.https {
+        listeners.push(match listener {
+            config::Listener::Tcp(address) => {
+                let acceptor =
+                    tls.https_acceptor().context("HTTPS needs cert_file and key_file")?;
+                Listener::https(*address, acceptor)
+                    .with_context(|| format!("listening for HTTPS on {address}"))?
+            }
+            config::Listener::Unix(path) => anyhow::bail!(
+                "HTTPS can't be served on the unix socket {}; use addresses.http for it",
+                path.display()
+            ),
+        });
+    }
+    Ok(listeners)
+}
+
+fn bind_dns(address: SocketAddr) -> anyhow::Result<dns::Listener> {
+    dns::Listener::bind(address).with_context(|| format!("listening for DNS on {address}"))
+}

@@ -1,0 +1,194 @@
+//! The main loop of a started agent, and the shutdown that follows it.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use agent::ControlRequest;
+use agent::join::RetriesExhausted;
+use anyhow::Context as _;
+use tokio::sync::oneshot;
+
+use super::components::Components;
+use super::listeners::Servers;
+use super::reload::Reload;
+use super::{EXIT_LEFT, EXIT_STOPPED, Process, join, say, tasks};
+use crate::config::Settings;
+use crate::signals::{Signal, Stop};
+
+/// The time limit for a graceful leave after a signal. When it expires, the agent exits with [`EXIT_STOPPED`].
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An agent that has completed its startup.
+pub(super) struct Running<'a> {
+    pub(super) components: Components,
+    pub(super) servers: Servers,
+    pub(super) reload: Reload<'a>,
+}
+
+/// The reason why the main loop ended.
+enum Exit {
+    Signal(Stop),
+    /// A client requested a graceful leave and waits for the reply.
+    Leave(oneshot::Sender<Result<(), String>>),
+    /// A component failed; a supervisor should restart the agent.
+    Failed(String),
+    /// `retry_join` ran out of attempts, and has logged that.
+    JoinFailed,
+    HttpEnded(std::io::Result<()>),
+}
+
+impl Running<'_> {
+    /// Serves until the agent has to stop, shuts it down and returns the exit status.
+    pub(super) async fn run(
+        mut self,
+        settings: &Settings,
+        process: &mut Process<'_>,
+    ) -> anyhow::Result<u8> {
+        let exit = self.serve(settings, process).await;
+        let is_leaving = match &exit {
+            Exit::Leave(_) => true,
+            Exit::Signal(signal) => leaves(&self.reload.current, *signal),
+            Exit::Failed(_) | Exit::JoinFailed | Exit::HttpEnded(_) => false,
+        };
+        process.notifier.stopping(if is_leaving { "Leaving the cluster" } else { "Stopping" });
+        tokio::select! {
+            biased;
+            status = self.shutdown(exit, is_leaving) => status,
+            // A further signal forces the exit. Acknowledged writes are already on disk.
+            () = process.signals.stop() => Ok(EXIT_STOPPED),
+        }
+    }
+
+    /// Serves HTTP, retries joins and handles reloads.
+    async fn serve(&mut self, settings: &Settings, process: &mut Process<'_>) -> Exit {
+        let Process { signals, notifier, .. } = process;
+        let Components { node, local_tasks, requests, .. } = &mut self.components;
+        let mut retry_join = pin!(join::retry_join(settings, &node.gossip));
+        let serving_as = format!("Serving {} in {}", settings.node.name, settings.node.datacenter);
+        notifier.ready(&serving_as);
+        loop {
+            let reply = tokio::select! {
+                biased;
+                never = notifier.ping_watchdog() => match never {},
+                signal = signals.next() => match signal {
+                    Signal::Stop(signal) => return Exit::Signal(signal),
+                    Signal::Reload => None,
+                },
+                Some(request) = requests.recv() => match request {
+                    ControlRequest::Leave(reply) => return Exit::Leave(reply),
+                    ControlRequest::Reload(reply) => Some(reply),
+                },
+                reason = node.failed() => return Exit::Failed(reason),
+                () = local_tasks.ended() => return Exit::Failed("the local state task ended unexpectedly".to_owned()),
+                () = tasks::ended(&mut self.servers.dns) => return Exit::Failed("the DNS server ended unexpectedly".to_owned()),
+                RetriesExhausted = &mut retry_join => return Exit::JoinFailed,
+                result = &mut self.servers.http => return Exit::HttpEnded(result),
+            };
+            notifier.reloading();
+            // Keep serving HTTP, including the request that waits for this reload.
+            let reloaded = tokio::select! {
+                biased;
+                never = notifier.ping_watchdog() => match never {},
+                reloaded = self.reload.run() => reloaded,
+                signal = signals.next_stop() => return Exit::Signal(signal),
+                reason = node.failed() => return Exit::Failed(reason),
+                result = &mut self.servers.http => return Exit::HttpEnded(result),
+            };
+            match &reloaded {
+                Ok(()) => notifier.ready(&serving_as),
+                Err(why) => notifier.ready(&format!("{serving_as}; the last reload failed: {why}")),
+            }
+            if let Some(reply) = reply {
+                // The client may have disconnected; a failure has been printed anyway.
+                let _ = reply.send(reloaded);
+            }
+        }
+    }
+
+    async fn shutdown(mut self, exit: Exit, is_leaving: bool) -> anyhow::Result<u8> {
+        // Watches stop first, so that their handlers do not see the shutdown as a change.
+        self.reload.watches.stop().await;
+        let timeout = matches!(exit, Exit::Signal(_)).then_some(LEAVE_TIMEOUT);
+        let has_left = is_leaving && self.leave(timeout).await?;
+        match exit {
+            Exit::Signal(_) | Exit::JoinFailed => self.stop().await?,
+            Exit::Leave(reply) => {
+                // The client may have disconnected.
+                let _ = reply.send(Ok(()));
+                self.stop().await?;
+            }
+            Exit::Failed(reason) => {
+                self.stop().await?;
+                say(&format!("==> Agent stopped after a failure: {reason}"));
+            }
+            Exit::HttpEnded(result) => {
+                // The completed future must not be polled again.
+                self.servers.http = Box::pin(async { Ok(()) });
+                self.stop().await?;
+                result.context("serving HTTP")?;
+            }
+        }
+        Ok(if has_left { EXIT_LEFT } else { EXIT_STOPPED })
+    }
+
+    /// Leaves the cluster gracefully. Returns `false` on a timeout.
+    async fn leave(&mut self, timeout: Option<Duration>) -> anyhow::Result<bool> {
+        say("==> Gracefully shutting down agent...");
+        let Components { node, local_tasks, .. } = &mut self.components;
+        let leave = async {
+            // Otherwise anti-entropy would register the node again after the leader has removed it.
+            local_tasks.stop().await;
+            if let Some(timeout) = timeout {
+                tokio::time::timeout(timeout, node.leave()).await.is_ok()
+            } else {
+                node.leave().await;
+                true
+            }
+        };
+        // Keep serving HTTP, including the request that waits for this leave.
+        let has_left = tokio::select! {
+            biased;
+            has_left = leave => has_left,
+            result = &mut self.servers.http => {
+                result.context("serving HTTP")?;
+                anyhow::bail!("the HTTP server ended while the agent was leaving");
+            }
+        };
+        if !has_left {
+            say("==> Graceful leave timed out; other members may report this agent as failed");
+        }
+        Ok(has_left)
+    }
+
+    /// Stops the servers, then the components, and waits for each.
+    async fn stop(self) -> anyhow::Result<()> {
+        let Self { mut components, servers, reload } = self;
+        components.stop.send_replace(true);
+        // Otherwise a `consul monitor` stream would delay the shutdown.
+        reload.log.buffer().close();
+        servers.http.await.context("serving HTTP")?;
+        // Dropping a leave or reload request tells its client that the agent is already stopping.
+        components.requests.close();
+        while components.requests.try_recv().is_ok() {}
+        servers.http_threads.join().await;
+        if components.user_events.await.is_err() {
+            tracing::error!("the user event task panicked");
+        }
+        if let Some(dns) = servers.dns
+            && dns.await.is_err()
+        {
+            tracing::error!("the DNS server panicked");
+        }
+        components.local_tasks.stop().await;
+        components.node.shutdown().await;
+        Ok(())
+    }
+}
+
+/// Whether the signal makes the agent leave the cluster before it stops.
+fn leaves(settings: &Settings, signal: Stop) -> bool {
+    match signal {
+        Stop::Interrupt => !settings.process.skip_leave_on_interrupt,
+        Stop::Terminate => settings.process.leave_on_terminate,
+    }
+}

@@ -1,0 +1,178 @@
+//! Process-wide metrics under the original's names: memory, tasks, RPC requests and leadership.
+
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::Leadership;
+use futures::future::BoxFuture;
+use gossip::Gossip;
+use metrics::Counter;
+use rpc::{
+    ByteStream, Hop, Request, Response, RestoreOptions, RestoreSummary, RpcHandler, SaveOptions,
+    ServerError, SnapshotStream,
+};
+use server::Server;
+use tokio::runtime::Handle;
+
+/// The sampling period: once per aggregation interval of the registry.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// Samples the runtime, gossip and Raft gauges periodically. Never returns.
+pub(super) async fn sample(gossip: Gossip, server: Option<Arc<Server>>) {
+    let tasks = Handle::current().metrics();
+    loop {
+        metrics::gauge!("runtime.num_goroutines").set(to_f64(tasks.num_alive_tasks()));
+        if let Some(bytes) = memory("VmRSS:") {
+            metrics::gauge!("runtime.sys_bytes").set(to_f64(bytes));
+        }
+        if let Some(bytes) = memory("RssAnon:") {
+            metrics::gauge!("runtime.alloc_bytes").set(to_f64(bytes));
+        }
+        let stats = gossip.stats();
+        metrics::gauge!("memberlist.health.score").set(f64::from(stats.health_score));
+        metrics::histogram!("serf.queue.Event").record(to_f64(stats.event_queue));
+        metrics::histogram!("serf.queue.Intent").record(to_f64(stats.intent_queue));
+        metrics::histogram!("serf.queue.Query").record(to_f64(stats.query_queue));
+        if let Some(server) = &server {
+            let log = server.status().log;
+            if let Some(ago) = log.last_contact {
+                metrics::gauge!("raft.lastContact").set(ago.as_secs_f64() * 1000.0);
+            }
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Converts a count to a metric value.
+#[expect(clippy::cast_precision_loss, reason = "counts stay below 2^53")]
+fn to_f64(count: usize) -> f64 {
+    count as f64
+}
+
+/// Reads a memory field of `/proc/self/status`, in bytes.
+fn memory(field: &str) -> Option<usize> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
+    let kibibytes: usize = line.trim().strip_suffix(" kB")?.parse().ok()?;
+    kibibytes.checked_mul(1024)
+}
+
+/// Logs and counts leadership changes until the server stops.
+pub(super) async fn watch_leadership(server: Arc<Server>) {
+    let mut leadership = server.consensus().leadership();
+    let mut before = Leadership::default();
+    loop {
+        let now = leadership.borrow_and_update().clone();
+        if let Some(line) = describe_change(&before, &now) {
+            tracing::info!("{line}");
+        }
+        if now.is_leader != before.is_leader {
+            metrics::counter!(if now.is_leader {
+                "raft.state.leader"
+            } else {
+                "raft.state.follower"
+            })
+            .increment(1);
+        }
+        before = now;
+        if leadership.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Returns the log line for a leader change. `None` on the leader, which logs its own election.
+fn describe_change(before: &Leadership, now: &Leadership) -> Option<String> {
+    let term = now.term;
+    match (&before.leader, &now.leader) {
+        _ if now.is_leader => None,
+        (_, None) if before.is_leader => Some(format!("this server lost leadership; term {term}")),
+        (Some(lost), None) => {
+            Some(format!("no leader: server '{}' lost leadership; term {term}", lost.name))
+        }
+        (before, Some(leader)) if before.as_ref() != Some(leader) => {
+            Some(format!("following server '{}' in term {term}", leader.name))
+        }
+        _ => None,
+    }
+}
+
+/// An RPC handler that counts requests and passes them on.
+pub(super) struct CountingHandler(pub(super) Arc<dyn RpcHandler>);
+
+/// Cached to avoid a registry lookup on each request.
+static REQUESTS: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("consul.rpc.request"));
+
+impl RpcHandler for CountingHandler {
+    fn handle(
+        &self,
+        hop: Hop,
+        request: Request,
+    ) -> BoxFuture<'static, Result<Response, ServerError>> {
+        REQUESTS.increment(1);
+        self.0.handle(hop, request)
+    }
+
+    fn save(
+        &self,
+        hop: Hop,
+        options: SaveOptions,
+    ) -> BoxFuture<'static, Result<SnapshotStream, ServerError>> {
+        REQUESTS.increment(1);
+        self.0.save(hop, options)
+    }
+
+    fn restore(
+        &self,
+        hop: Hop,
+        options: RestoreOptions,
+        archive: ByteStream,
+    ) -> BoxFuture<'static, Result<RestoreSummary, ServerError>> {
+        REQUESTS.increment(1);
+        self.0.restore(hop, options, archive)
+    }
+
+    fn raft_message(&self, message: Bytes) -> BoxFuture<'static, Bytes> {
+        self.0.raft_message(message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn leadership(leader: Option<&str>, is_leader: bool, term: u64) -> Leadership {
+        let leader = leader.map(|name| consensus::Peer {
+            id: term,
+            name: name.to_owned(),
+            address: "10.0.0.1:8300".to_owned(),
+        });
+        Leadership { is_leader, leader, term }
+    }
+
+    #[test]
+    fn followers_log_leader_changes() {
+        let (none, a, b) = (
+            leadership(None, false, 1),
+            leadership(Some("a"), false, 1),
+            leadership(Some("b"), false, 2),
+        );
+        let line = describe_change(&none, &a).unwrap();
+        assert_eq!(line, "following server 'a' in term 1");
+        assert_eq!(describe_change(&a, &a), None);
+        assert_eq!(describe_change(&none, &none), None);
+        assert_eq!(describe_change(&a, &b).unwrap(), "following server 'b' in term 2");
+        let line = describe_change(&b, &leadership(None, false, 3)).unwrap();
+        assert_eq!(line, "no leader: server 'b' lost leadership; term 3");
+        let leads = leadership(Some("me"), true, 4);
+        assert_eq!(describe_change(&none, &leads), None);
+        let line = describe_change(&leads, &leadership(None, false, 5)).unwrap();
+        assert_eq!(line, "this server lost leadership; term 5");
+    }
+
+    #[test]
+    fn reads_resident_memory() {
+        assert!(memory("VmRSS:").is_none_or(|bytes| bytes > 1 << 20));
+    }
+}

@@ -1,0 +1,186 @@
+//! The grammar of names in the domain and of reverse names.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use model::Text;
+
+use crate::name::Name;
+use crate::node_cache::Network;
+
+/// What a name refers to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Lookup {
+    /// The domain itself.
+    Apex,
+    /// `<node>.node[.<dc>]`.
+    Node { name: Text, datacenter: Option<Text> },
+    /// `[<tag>.]<service>.service[.<dc>]` or `_<service>._<tag>.service[.<dc>]`.
+    Service { name: Text, tag: Option<Text>, datacenter: Option<Text> },
+    /// `<id or name>.query[.<dc>]`.
+    PreparedQuery { name: Text, datacenter: Option<Text> },
+    /// `<hex>.addr[.<dc>]`, the name of an address as SRV records use it.
+    Address(IpAddr),
+    /// `<hex>.addr[.<dc>]` with a number of digits that no address has. As in the original, the name exists and has no records.
+    InvalidAddressLength,
+    /// A reverse name, such as `1.0.0.10.in-addr.arpa`; `None` if it contains no address.
+    Reverse(Option<IpAddr>),
+    /// The beginning of a reverse name, such as `10.in-addr.arpa`. It has no records, but the names of addresses in this network are below it.
+    ReverseNetwork(Network),
+    /// A keyword without a name before it, or a datacenter: it has no records, but there are names below it.
+    EmptyNonTerminal { datacenter: Option<Text> },
+    /// A name in the domain that can't exist.
+    NoSuchName,
+    /// A name outside the domain.
+    External,
+}
+
+/// Parses a name.
+pub(crate) fn parse(name: &Name, domain: &Name) -> Lookup {
+    let labels: Vec<Vec<u8>> = name.labels().map(<[u8]>::to_ascii_lowercase).collect();
+    let labels: Vec<&[u8]> = labels.iter().map(Vec::as_slice).collect();
+    let is_reverse = labels.last().is_some_and(|label| *label == b"arpa");
+    let depth = domain.labels().count();
+    // A domain within `arpa` takes precedence; if the domain is the root, `arpa` does.
+    if name.is_in(domain) && !(is_reverse && depth == 0) {
+        return parse_in_domain(&labels[..labels.len() - depth]);
+    }
+    if is_reverse {
+        return parse_reverse(&labels[..labels.len() - 1]);
+    }
+    Lookup::External
+}
+
+/// Parses the labels before the domain from right to left.
+///
+/// Labels right of the keyword are datacenters; of several, the leftmost counts.
+fn parse_in_domain(labels: &[&[u8]]) -> Lookup {
+    if labels.is_empty() {
+        return Lookup::Apex;
+    }
+    let mut datacenter = None;
+    let mut rest = labels;
+    while let Some((last, before)) = rest.split_last() {
+        match *last {
+            b"service" | b"node" | b"query" | b"addr" if before.is_empty() => {
+                return Lookup::EmptyNonTerminal { datacenter };
+            }
+            b"service" => return parse_service(before, datacenter),
+            b"node" => {
+                let name = join_labels(before);
+                return Lookup::Node { name, datacenter };
+            }
+            b"query" => {
+                let name = join_labels(before);
+                return Lookup::PreparedQuery { name, datacenter };
+            }
+            b"addr" => {
+                return match before {
+                    [digits] => parse_address(digits),
+                    _ => Lookup::NoSuchName,
+                };
+            }
+            other => datacenter = Some(Text::from(other)),
+        }
+        rest = before;
+    }
+    match labels {
+        [_] => Lookup::EmptyNonTerminal { datacenter },
+        _ => Lookup::NoSuchName,
+    }
+}
+
+fn parse_service(labels: &[&[u8]], datacenter: Option<Text>) -> Lookup {
+    let (name, tag) = match labels {
+        [] => return Lookup::NoSuchName,
+        [[b'_', name @ ..], [b'_', protocol @ ..]] => {
+            // `_tcp` is the default and stands for no tag.
+            let tag = (protocol != b"tcp" && !protocol.is_empty()).then(|| Text::from(protocol));
+            (name, tag)
+        }
+        [name] => (*name, None),
+        [tag @ .., name] => (*name, Some(join_labels(tag))),
+    };
+    if name.is_empty() {
+        return Lookup::NoSuchName;
+    }
+    Lookup::Service { name: Text::from(name), tag, datacenter }
+}
+
+/// Joins labels with dots, since names of nodes and tags may contain dots.
+fn join_labels(labels: &[&[u8]]) -> Text {
+    match labels {
+        [one] => Text::from(*one),
+        labels => Text::from(labels.join(&b'.')),
+    }
+}
+
+fn parse_address(digits: &[u8]) -> Lookup {
+    let address = match digits.len() {
+        8 => parse_hex::<4>(digits).map(|bytes| IpAddr::V4(Ipv4Addr::from(bytes))),
+        32 => parse_hex::<16>(digits).map(|bytes| IpAddr::V6(Ipv6Addr::from(bytes))),
+        _ => return Lookup::InvalidAddressLength,
+    };
+    address.map_or(Lookup::NoSuchName, Lookup::Address)
+}
+
+fn parse_hex<const N: usize>(digits: &[u8]) -> Option<[u8; N]> {
+    let mut bytes = [0; N];
+    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
+        *byte = parse_digit(pair[0])? << 4 | parse_digit(pair[1])?;
+    }
+    Some(bytes)
+}
+
+fn parse_digit(digit: u8) -> Option<u8> {
+    let value = char::from(digit).to_digit(16)?;
+    u8::try_from(value).ok()
+}
+
+/// Parses the labels before `arpa`.
+fn parse_reverse(labels: &[&[u8]]) -> Lookup {
+    let address = labels.split_last().and_then(|(suffix, labels)| {
+        let digits = labels.iter().rev();
+        match *suffix {
+            b"in-addr" if labels.len() <= 4 => {
+                let mut octets = [0; 4];
+                for (index, label) in digits.enumerate() {
+                    octets[index] = parse_octet(label)?;
+                }
+                let address = IpAddr::V4(Ipv4Addr::from(octets));
+                Some((address, labels.len() * 8, 32))
+            }
+            b"ip6" if labels.len() <= 32 => {
+                let mut bytes = [0_u8; 16];
+                for (index, label) in digits.enumerate() {
+                    let [digit] = label else {
+                        return None;
+                    };
+                    bytes[index / 2] |= parse_digit(*digit)? << if index % 2 == 0 { 4 } else { 0 };
+                }
+                let address = IpAddr::V6(Ipv6Addr::from(bytes));
+                Some((address, labels.len() * 4, 128))
+            }
+            _ => None,
+        }
+    });
+    match address {
+        Some((address, length, address_length)) if length == address_length => {
+            Lookup::Reverse(Some(address))
+        }
+        Some((address, length @ 1.., _)) => {
+            Lookup::ReverseNetwork(Network { address, length: u32::try_from(length).unwrap_or(0) })
+        }
+        _ => Lookup::Reverse(None),
+    }
+}
+
+/// Parses a decimal byte without leading zeros or a sign.
+fn parse_octet(digits: &[u8]) -> Option<u8> {
+    let is_plain =
+        digits.iter().all(u8::is_ascii_digit) && (digits.len() == 1 || digits[0] != b'0');
+    let text = std::str::from_utf8(digits).ok().filter(|_| is_plain)?;
+    text.parse().ok()
+}
+
+#[cfg(test)]
+mod tests;

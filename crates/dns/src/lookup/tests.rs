@@ -1,0 +1,151 @@
+use super::*;
+
+fn lookup(name: &str) -> Lookup {
+    lookup_in(name, "consul.")
+}
+
+fn lookup_in(name: &str, domain: &str) -> Lookup {
+    let name = Name::parse(name.as_bytes()).unwrap();
+    parse(&name, &Name::parse(domain.as_bytes()).unwrap())
+}
+
+fn node(name: &str, datacenter: &str) -> Lookup {
+    Lookup::Node {
+        name: Text::from(name),
+        datacenter: (!datacenter.is_empty()).then(|| Text::from(datacenter)),
+    }
+}
+
+fn service(tag: &str, name: &str, datacenter: &str) -> Lookup {
+    let non_empty = |text: &str| (!text.is_empty()).then(|| Text::from(text));
+    Lookup::Service {
+        name: Text::from(name),
+        tag: non_empty(tag),
+        datacenter: non_empty(datacenter),
+    }
+}
+
+fn query(name: &str, datacenter: Option<&str>) -> Lookup {
+    Lookup::PreparedQuery { name: Text::from(name), datacenter: datacenter.map(Text::from) }
+}
+
+fn address(text: &str) -> Lookup {
+    Lookup::Address(text.parse().unwrap())
+}
+
+fn reverse(text: &str) -> Lookup {
+    Lookup::Reverse(Some(text.parse().unwrap()))
+}
+
+fn empty_non_terminal(datacenter: &str) -> Lookup {
+    Lookup::EmptyNonTerminal {
+        datacenter: (!datacenter.is_empty()).then(|| Text::from(datacenter)),
+    }
+}
+
+fn network(address: &str, length: u32) -> Lookup {
+    Lookup::ReverseNetwork(Network { address: address.parse().unwrap(), length })
+}
+
+#[test]
+fn names_in_the_domain_and_reverse_names() {
+    let ipv6_digits = "20010db8000000000000000000000001";
+    let ipv6_reverse = "1.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.8.B.d.0.1.0.0.2.ip6.arpa";
+    for (name, expected) in [
+        // nodes
+        ("foo.node.consul", node("foo", "")),
+        ("FOO.Node.Consul", node("foo", "")),
+        ("foo.node.dc1.consul", node("foo", "dc1")),
+        ("a.b.c.node.dc1.consul", node("a.b.c", "dc1")),
+        ("foo.node.dc1.extra.consul", node("foo", "dc1")),
+        ("node.consul", empty_non_terminal("")),
+        ("node.dc1.consul", empty_non_terminal("dc1")),
+        // a node whose name is a keyword: the rightmost keyword counts
+        ("service.node.consul", node("service", "")),
+        ("node.service.consul", service("", "node", "")),
+        ("foo.node.service.consul", service("foo", "node", "")),
+        // services
+        ("web.service.consul", service("", "web", "")),
+        ("Web.SERVICE.dc2.consul", service("", "web", "dc2")),
+        ("web.service.dc1.extra.consul", service("", "web", "dc1")),
+        ("v1.web.service.consul", service("v1", "web", "")),
+        ("a.B.web.service.dc2.consul", service("a.b", "web", "dc2")),
+        ("service.consul", empty_non_terminal("")),
+        // RFC 2782
+        ("_web._tcp.service.consul", service("", "web", "")),
+        ("_Web._TCP.service.dc2.consul", service("", "web", "dc2")),
+        ("_web._udp.service.consul", service("udp", "web", "")),
+        ("_web._v1.service.consul", service("v1", "web", "")),
+        ("_web._.service.consul", service("", "web", "")),
+        ("_._tcp.service.consul", Lookup::NoSuchName),
+        ("_web.service.consul", service("", "_web", "")),
+        ("_web.tcp.service.consul", service("_web", "tcp", "")),
+        ("x._web._tcp.service.consul", service("x._web", "_tcp", "")),
+        // the form without `service` only exists since 0.8
+        ("_web._tcp.consul", Lookup::NoSuchName),
+        // prepared queries
+        ("nearest.query.consul", query("nearest", None)),
+        ("A.b.query.dc1.consul", query("a.b", Some("dc1"))),
+        ("query.consul", empty_non_terminal("")),
+        // addresses
+        ("0a000001.addr.consul", address("10.0.0.1")),
+        ("0A0000fF.addr.dc1.consul", address("10.0.0.255")),
+        (&format!("{ipv6_digits}.addr.consul"), address("2001:db8::1")),
+        ("0a00000g.addr.consul", Lookup::NoSuchName),
+        (&format!("{}.addr.consul", "x".repeat(32)), Lookup::NoSuchName),
+        ("0a0000.addr.consul", Lookup::InvalidAddressLength),
+        ("0a00000100.addr.consul", Lookup::InvalidAddressLength),
+        ("x.0a000001.addr.consul", Lookup::NoSuchName),
+        ("addr.consul", empty_non_terminal("")),
+        ("addr.DC1.consul", empty_non_terminal("dc1")),
+        // the domain itself, and names that can't exist
+        ("consul", Lookup::Apex),
+        ("Consul", Lookup::Apex),
+        ("foo.bar.consul", Lookup::NoSuchName),
+        // perhaps a datacenter
+        ("foo.consul", empty_non_terminal("foo")),
+        // outside the domain
+        ("example.com", Lookup::External),
+        ("", Lookup::External),
+        ("xconsul", Lookup::External),
+        ("consul.example.com", Lookup::External),
+        // reverse names
+        ("4.3.2.1.in-addr.arpa", reverse("1.2.3.4")),
+        ("4.3.2.1.IN-ADDR.ARPA", reverse("1.2.3.4")),
+        ("04.3.2.1.in-addr.arpa", Lookup::Reverse(None)),
+        ("+4.3.2.1.in-addr.arpa", Lookup::Reverse(None)),
+        ("256.3.2.1.in-addr.arpa", Lookup::Reverse(None)),
+        ("3.2.1.in-addr.arpa", network("1.2.3.0", 24)),
+        ("10.in-addr.arpa", network("10.0.0.0", 8)),
+        ("in-addr.arpa", Lookup::Reverse(None)),
+        ("x.1.in-addr.arpa", Lookup::Reverse(None)),
+        ("5.4.3.2.1.in-addr.arpa", Lookup::Reverse(None)),
+        (ipv6_reverse, reverse("2001:db8::1")),
+        (&ipv6_reverse[2..], network("2001:db8::", 124)),
+        ("1.0.0.2.ip6.arpa", network("2001::", 16)),
+        ("2.ip6.arpa", network("2000::", 4)),
+        ("10.ip6.arpa", Lookup::Reverse(None)),
+        ("arpa", Lookup::Reverse(None)),
+        ("example.arpa", Lookup::Reverse(None)),
+    ] {
+        assert_eq!(lookup(name), expected, "{name}");
+    }
+}
+
+#[test]
+fn other_domains() {
+    for (name, domain, expected) in [
+        ("web.service.my.test", "my.test.", service("", "web", "")),
+        ("web.service.MY.Test", "my.test.", service("", "web", "")),
+        ("my.test", "my.test.", Lookup::Apex),
+        ("web.service.test", "my.test.", Lookup::External),
+        ("web.service.consul", "my.test.", Lookup::External),
+        // a domain within `arpa` takes precedence
+        ("web.service.10.in-addr.arpa", "10.in-addr.arpa.", service("", "web", "")),
+        ("1.0.0.10.in-addr.arpa", ".", reverse("10.0.0.1")),
+        ("web.service", ".", service("", "web", "")),
+        (".", ".", Lookup::Apex),
+    ] {
+        assert_eq!(lookup_in(name, domain), expected, "{name} in {domain}");
+    }
+}

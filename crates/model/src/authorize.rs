@@ -1,0 +1,408 @@
+//! Authorization of commands, read requests and operations against the permissions of the caller's token.
+//!
+//! Rules for nodes and sessions are enforced only in version 8. Before that, [`Permissions`] allow all access to them.
+
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use crate::{
+    Access, CONSUL, Check, Command, CommandResponse, DeregisterTarget, Deregistration, Error,
+    Filter, KeyringVerb, KvOp, KvVerb, Node, Operation, Permissions, PreparedQuery, ReadRequest,
+    ReadResponse, Registration, Resource, Service, Session, Text, TxnError, TxnOutcome,
+};
+
+/// Lookups in the current state that authorization needs. Node names, and the ids of services and checks, ignore case.
+pub trait StateLookup {
+    /// Returns the node with this name.
+    fn node(&self, name: &Text) -> Option<Arc<Node>>;
+    /// Returns the service with this id on this node.
+    fn service(&self, node: &Text, id: &Text) -> Option<Arc<Service>>;
+    /// Returns the check with this id on this node.
+    fn check(&self, node: &Text, id: &Text) -> Option<Arc<Check>>;
+    /// Returns the session with this id.
+    fn session(&self, id: Uuid) -> Option<Arc<Session>>;
+    /// Returns the prepared query with this id.
+    fn query(&self, id: Uuid) -> Option<Arc<PreparedQuery>>;
+}
+
+impl Command {
+    /// Returns the name for log lines.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Register(_) => "Register",
+            Self::Deregister(_) => "Deregister",
+            Self::Kv(_) => "Kv",
+            Self::Txn(_) => "Txn",
+            Self::SessionCreate(_) => "SessionCreate",
+            Self::SessionDestroy(_) => "SessionDestroy",
+            Self::SessionExpire { .. } => "SessionExpire",
+            Self::LockDelaysBegin(_) => "LockDelaysBegin",
+            Self::AclSet(_) => "AclSet",
+            Self::AclDelete(_) => "AclDelete",
+            Self::QuerySet(_) => "QuerySet",
+            Self::QueryDelete(_) => "QueryDelete",
+            Self::Coordinates(_) => "Coordinates",
+            Self::TombstoneReap(_) => "TombstoneReap",
+            Self::RestoreBegin(_) => "RestoreBegin",
+            Self::RestoreChunk(_) => "RestoreChunk",
+            Self::RestoreCommit(_) => "RestoreCommit",
+        }
+    }
+
+    /// Checks that the sender's token allows the command.
+    ///
+    /// `Ok(Some(response))` rejects the command with that response: a transaction reports the missing rule for each
+    /// operation.
+    ///
+    /// # Errors
+    /// The missing rule.
+    pub fn authorize(
+        &self,
+        permissions: &Permissions,
+        state: &dyn StateLookup,
+    ) -> Result<Option<CommandResponse>, Error> {
+        if permissions.is_unlimited() {
+            return Ok(None);
+        }
+        match self {
+            Self::Register(registration) => {
+                authorize_registration(registration, permissions, state)?
+            }
+            Self::Deregister(deregistration) => {
+                authorize_deregistration(deregistration, permissions, state)?;
+            }
+            Self::Kv(op) => match op.verb {
+                KvVerb::DeleteTree => {
+                    permissions.require_prefix(Resource::Key, &op.key, Access::Write)?
+                }
+                _ => permissions.require(Resource::Key, &op.key, Access::Write)?,
+            },
+            Self::Txn(ops) => return Ok(txn_denials(ops, permissions).map(CommandResponse::Txn)),
+            Self::SessionCreate(session) => {
+                authorize_node(Resource::Session, &session.node, permissions, state)?;
+            }
+            // Destroying a session that doesn't exist has no effect, so it needs no permission.
+            Self::SessionDestroy(id) => {
+                if let Some(session) = state.session(*id) {
+                    authorize_session(&session, permissions)?;
+                }
+            }
+            Self::QuerySet(set) => {
+                authorize_query(&set.query, permissions)?;
+                if let Some(before) = state.query(set.query.id).filter(|_| !set.create) {
+                    authorize_query(&before, permissions)?;
+                }
+            }
+            Self::QueryDelete(id) => {
+                if let Some(before) = state.query(*id) {
+                    authorize_query(&before, permissions)?;
+                }
+            }
+            Self::AclSet(_)
+            | Self::AclDelete(_)
+            | Self::RestoreBegin(_)
+            | Self::RestoreChunk(_)
+            | Self::RestoreCommit(_) => permissions.require_management()?,
+            // Servers authorize each coordinate on receipt, before they batch them. Only the leader proposes the others.
+            Self::Coordinates(_)
+            | Self::SessionExpire { .. }
+            | Self::LockDelaysBegin(_)
+            | Self::TombstoneReap(_) => {}
+        }
+        Ok(None)
+    }
+}
+
+impl Filter for CommandResponse {
+    /// Filters the results of a transaction, which may contain keys that the sender may not read.
+    fn filter(&mut self, permissions: &Permissions) {
+        match self {
+            Self::Txn(outcome) => outcome.filter(permissions),
+            Self::Nothing | Self::Applied(_) | Self::Id(_) => {}
+        }
+    }
+}
+
+impl ReadRequest {
+    /// Checks that the caller's token allows the request. Rows that the caller may not read are removed from the response
+    /// later, by its [`Filter`](crate::Filter).
+    ///
+    /// `Ok(Some(response))` rejects the request with that response.
+    ///
+    /// # Errors
+    /// The missing rule.
+    pub fn authorize(&self, permissions: &Permissions) -> Result<Option<ReadResponse>, Error> {
+        match self {
+            Self::TxnRead(read) => {
+                Ok(txn_denials(&read.ops, permissions).map(ReadResponse::TxnRead))
+            }
+            Self::AclList(_) => permissions.require_management().map(|()| None),
+            // The responses to these are filtered row by row.
+            Self::KvGet(_)
+            | Self::KvList(_)
+            | Self::KvKeys(_)
+            | Self::CatalogNodes(_)
+            | Self::CatalogServices(_)
+            | Self::CatalogService(_)
+            | Self::CatalogNode(_)
+            | Self::HealthNode(_)
+            | Self::HealthChecks(_)
+            | Self::HealthState(_)
+            | Self::HealthService(_)
+            | Self::SessionInfo(_)
+            | Self::SessionList(_)
+            | Self::SessionNode(_)
+            | Self::AclInfo(_)
+            | Self::QueryGet(_)
+            | Self::QueryList(_)
+            | Self::QueryExecute(_)
+            | Self::QueryExecuteRemote(_)
+            | Self::QueryExplain(_)
+            | Self::CoordinateNodes(_)
+            | Self::CoordinateLookup(_)
+            | Self::NodeLookup(_)
+            | Self::AddressLookup(_)
+            | Self::ServiceLookup(_) => Ok(None),
+        }
+    }
+}
+
+impl Operation {
+    /// Returns the name for log lines.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Peers => "Peers",
+            Self::RaftConfiguration => "RaftConfiguration",
+            Self::RaftRemovePeer(_) => "RaftRemovePeer",
+            Self::Keyring(_) => "Keyring",
+            Self::ResolveToken => "ResolveToken",
+            Self::SessionRenew(_) => "SessionRenew",
+            Self::FireEvent(_) => "FireEvent",
+            Self::UpdateCoordinate(_) => "UpdateCoordinate",
+            Self::BootstrapPromise { .. } => "BootstrapPromise",
+            Self::TransferLeader(_) => "TransferLeader",
+        }
+    }
+
+    /// Checks that the caller's token allows the operation.
+    ///
+    /// # Errors
+    /// The missing rule.
+    pub fn authorize(
+        &self,
+        permissions: &Permissions,
+        state: &dyn StateLookup,
+    ) -> Result<(), Error> {
+        match self {
+            // The first three reveal nothing that the caller can't get in other ways. The leader authorizes the renewal of
+            // a session itself, because the state here may be older than the session.
+            Self::Peers
+            | Self::ResolveToken
+            | Self::BootstrapPromise { .. }
+            | Self::SessionRenew(_) => Ok(()),
+            Self::FireEvent(event) => {
+                permissions.require(Resource::Event, &event.name, Access::Write)
+            }
+            Self::UpdateCoordinate(coordinate) => {
+                authorize_node(Resource::Node, &coordinate.node, permissions, state)
+            }
+            Self::RaftConfiguration => permissions.require(Resource::Operator, b"", Access::Read),
+            Self::RaftRemovePeer(_) | Self::TransferLeader(_) => {
+                permissions.require(Resource::Operator, b"", Access::Write)
+            }
+            // For the keyring, the original has its own error texts and another HTTP status.
+            Self::Keyring(KeyringVerb::List) => {
+                authorize_keyring(permissions, Access::Read, "Reading keyring denied by ACLs")
+            }
+            Self::Keyring(
+                KeyringVerb::Install(_) | KeyringVerb::Use(_) | KeyringVerb::Remove(_),
+            ) => authorize_keyring(
+                permissions,
+                Access::Write,
+                "Modifying keyring denied due to ACLs",
+            ),
+        }
+    }
+}
+
+fn authorize_keyring(
+    permissions: &Permissions,
+    access: Access,
+    refusal: &str,
+) -> Result<(), Error> {
+    match permissions.require(Resource::Keyring, b"", access) {
+        Err(Error::PermissionDeniedBecause(why)) => {
+            Err(Error::invalid(format!("{refusal}: {why}")))
+        }
+        result => result,
+    }
+}
+
+/// Checks that the caller may create, renew or destroy this session.
+///
+/// # Errors
+/// The missing rule.
+pub fn authorize_session(session: &Session, permissions: &Permissions) -> Result<(), Error> {
+    permissions.require(Resource::Session, &session.node, Access::Write)
+}
+
+/// Checks that the caller may write this query. Rules apply only to templates and queries with a name; any caller that
+/// knows the id may write the others.
+fn authorize_query(query: &PreparedQuery, permissions: &Permissions) -> Result<(), Error> {
+    if query.is_acl_protected() {
+        permissions.require(Resource::Query, &query.name, Access::Write)
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns an error for each operation of a transaction that is not allowed; `None` if all are allowed.
+///
+/// Reads are filtered by their results instead. Checks need read access, because their outcome reveals the key's state.
+fn txn_denials(ops: &[KvOp], permissions: &Permissions) -> Option<TxnOutcome> {
+    if permissions.is_unlimited() {
+        return None;
+    }
+    let mut is_denied = false;
+    let mut errors = Vec::new();
+    for (op_index, op) in ops.iter().enumerate() {
+        if op.key.is_empty() && op.verb != KvVerb::DeleteTree {
+            // The original reports missing keys together with missing permissions.
+            errors.push(TxnError { op_index, what: "Must provide key".to_owned() });
+            continue;
+        }
+        let allowed = match op.verb {
+            KvVerb::Get | KvVerb::GetTree => Ok(()),
+            KvVerb::CheckIndex(_) | KvVerb::CheckSession(_) => {
+                permissions.require(Resource::Key, &op.key, Access::Read)
+            }
+            KvVerb::DeleteTree => permissions.require_prefix(Resource::Key, &op.key, Access::Write),
+            KvVerb::Set
+            | KvVerb::Cas(_)
+            | KvVerb::Lock(_)
+            | KvVerb::Unlock(_)
+            | KvVerb::Delete
+            | KvVerb::DeleteCas(_) => permissions.require(Resource::Key, &op.key, Access::Write),
+        };
+        if let Err(error) = allowed {
+            is_denied = true;
+            errors.push(TxnError { op_index, what: error.to_string() });
+        }
+    }
+    is_denied.then(|| TxnOutcome { results: Vec::new(), errors })
+}
+
+fn authorize_registration(
+    registration: &Registration,
+    permissions: &Permissions,
+    state: &dyn StateLookup,
+) -> Result<(), Error> {
+    let service = registration.service.as_ref();
+    if let Some(service) = service
+        && (service.name != CONSUL || permissions.enforces_version_8())
+    {
+        permissions.require(Resource::Service, &service.name, Access::Write)?;
+    }
+    if !permissions.enforces_version_8() {
+        return Ok(());
+    }
+    let node = &registration.node;
+    let is_changed = (state.node(&node.name)).is_none_or(|before| !is_same_node(node, &before));
+    // Agents send their node with every registration. That needs no permission for the node unless it changes the node.
+    if is_changed {
+        authorize_node(Resource::Node, &node.name, permissions, state)?;
+        // A name that differs only in case is a change, too.
+        permissions.require(Resource::Node, &node.name, Access::Write)?;
+    }
+    // The leader fills in missing ids only after authorization.
+    let service_id = service.map(|service| non_empty_or(&service.id, &service.name));
+    if let Some(id) = service_id
+        && let Some(replaced) = state.service(&node.name, id)
+    {
+        permissions.require(Resource::Service, &replaced.name, Access::Write)?;
+    }
+    for check in &registration.checks {
+        let check_id = non_empty_or(&check.check_id, &check.name);
+        if !check.node.is_empty() && check.node != node.name {
+            return Err(Error::invalid(format!(
+                "Node '{}' for check '{check_id}' doesn't match register request node '{}'",
+                check.node, node.name
+            )));
+        }
+        if check.service_id.is_empty() {
+            authorize_node(Resource::Node, &node.name, permissions, state)?;
+            continue;
+        }
+        if service_id == Some(&check.service_id) {
+            continue;
+        }
+        let Some(service) = state.service(&node.name, &check.service_id) else {
+            return Err(Error::invalid(format!(
+                "Unknown service '{}' for check '{check_id}'",
+                check.service_id
+            )));
+        };
+        permissions.require(Resource::Service, &service.name, Access::Write)?;
+    }
+    Ok(())
+}
+
+/// Checks write access to a node, or to what its name controls.
+///
+/// Lookups of nodes ignore case but rules don't, so the rule for the registered spelling of the name decides.
+fn authorize_node(
+    resource: Resource,
+    given: &Text,
+    permissions: &Permissions,
+    state: &dyn StateLookup,
+) -> Result<(), Error> {
+    match state.node(given) {
+        Some(node) => permissions.require(resource, &node.name, Access::Write),
+        None => permissions.require(resource, given, Access::Write),
+    }
+}
+
+fn non_empty_or<'a>(given: &'a Text, otherwise: &'a Text) -> &'a Text {
+    if given.is_empty() { otherwise } else { given }
+}
+
+/// Returns whether the registered node equals the known one.
+fn is_same_node(given: &Node, known: &Node) -> bool {
+    given.name == known.name
+        && given.address == known.address
+        && given.tagged_addresses == known.tagged_addresses
+        && given.id == known.id
+        && given.meta == known.meta
+}
+
+fn authorize_deregistration(
+    deregistration: &Deregistration,
+    permissions: &Permissions,
+    state: &dyn StateLookup,
+) -> Result<(), Error> {
+    if !permissions.enforces_version_8() {
+        return Ok(());
+    }
+    let node = &deregistration.node;
+    match &deregistration.target {
+        DeregisterTarget::Node => authorize_node(Resource::Node, node, permissions, state),
+        DeregisterTarget::Service(id) => match state.service(node, id) {
+            Some(service) => permissions.require(Resource::Service, &service.name, Access::Write),
+            None => Err(Error::invalid(format!("Unknown service '{id}'"))),
+        },
+        DeregisterTarget::Check(id) => match state.check(node, id) {
+            Some(check) => authorize_check(&check, permissions),
+            None => Err(Error::invalid(format!("Unknown check '{id}'"))),
+        },
+    }
+}
+
+/// Checks write access to the check's service, or to its node if it has no service.
+fn authorize_check(check: &Check, permissions: &Permissions) -> Result<(), Error> {
+    if check.service_id.is_empty() {
+        permissions.require(Resource::Node, &check.node, Access::Write)
+    } else {
+        permissions.require(Resource::Service, &check.service_name, Access::Write)
+    }
+}

@@ -1,0 +1,203 @@
+//! Feature levels: the commands, requests and operations that each release supports.
+//!
+//! Messages between members and log entries have no field names, so a member can't skip fields that it doesn't know.
+//! Each server announces its level in a gossip tag. Messages of a newer level are sent, or written to the log, only once
+//! all servers of the datacenter have reached that level.
+//! `docs/upgrades.md` tells how to add a command, a read request or a field.
+
+use crate::{Command, Error, Operation, ReadRequest};
+
+/// The level of commands, read requests and operations that a server supports. It includes all lower levels.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FeatureLevel {
+    /// Everything that belongs to no other level. Servers of this release announce no level.
+    One,
+    /// [`Operation::TransferLeader`].
+    Two,
+}
+
+impl FeatureLevel {
+    /// All levels, in order.
+    const ALL: [Self; 2] = [Self::One, Self::Two];
+
+    /// The level of this program.
+    pub const NEWEST: Self = Self::Two;
+
+    /// The gossip tag in which a server announces its level.
+    pub const TAG: &str = "_level";
+
+    /// Returns the first release with this level.
+    pub fn release(self) -> &'static str {
+        match self {
+            Self::One => "0.0.0",
+            Self::Two => "0.1.0",
+        }
+    }
+
+    /// Returns the number in the gossip tag.
+    pub fn number(self) -> usize {
+        match self {
+            Self::One => 1,
+            Self::Two => 2,
+        }
+    }
+
+    /// Returns the level of a server with this gossip tag, or without one. A level that this program doesn't know yet counts
+    /// as [`Self::NEWEST`].
+    pub fn from_tag(tag: Option<&str>) -> Self {
+        let number = tag.and_then(|tag| tag.parse().ok()).unwrap_or(1);
+        let reached = |level: &Self| level.number() <= number;
+        Self::ALL.into_iter().rev().find(reached).unwrap_or(Self::One)
+    }
+
+    /// Fails unless all of these servers support this level. The level of a server that gossip doesn't know yet is `None`.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] with the required release and the first server that is older. Members of every release can
+    /// read this error.
+    pub fn require<'a>(
+        self,
+        servers: impl IntoIterator<Item = (&'a str, Option<Self>)>,
+    ) -> Result<(), Error> {
+        if self == Self::One {
+            return Ok(());
+        }
+        let mut servers = servers.into_iter();
+        let Some((name, level)) = servers.find(|(_, level)| *level < Some(self)) else {
+            return Ok(());
+        };
+        let (release, why) = (
+            self.release(),
+            match level {
+                Some(_) => "is older",
+                None => "has not reported its release yet",
+            },
+        );
+        Err(Error::Unavailable(format!(
+            "this needs all servers on release {release}; {name} {why}"
+        )))
+    }
+}
+
+// A new variant belongs to a new level. So does a variant with a new field, for values in which the field is set.
+
+impl Command {
+    /// Returns the level that all servers must support before the command is written to the log.
+    pub fn level(&self) -> FeatureLevel {
+        match self {
+            Self::Register(_)
+            | Self::Deregister(_)
+            | Self::Kv(_)
+            | Self::Txn(_)
+            | Self::SessionCreate(_)
+            | Self::SessionDestroy(_)
+            | Self::AclSet(_)
+            | Self::AclDelete(_)
+            | Self::QuerySet(_)
+            | Self::QueryDelete(_)
+            | Self::Coordinates(_)
+            | Self::SessionExpire { .. }
+            | Self::LockDelaysBegin(_)
+            | Self::TombstoneReap(_)
+            | Self::RestoreBegin(_)
+            | Self::RestoreChunk(_)
+            | Self::RestoreCommit(_) => FeatureLevel::One,
+        }
+    }
+}
+
+impl ReadRequest {
+    /// Returns the level that servers must support to respond to it.
+    pub fn level(&self) -> FeatureLevel {
+        match self {
+            Self::KvGet(_)
+            | Self::KvList(_)
+            | Self::KvKeys(_)
+            | Self::TxnRead(_)
+            | Self::CatalogNodes(_)
+            | Self::CatalogServices(_)
+            | Self::CatalogService(_)
+            | Self::CatalogNode(_)
+            | Self::HealthNode(_)
+            | Self::HealthChecks(_)
+            | Self::HealthState(_)
+            | Self::HealthService(_)
+            | Self::SessionInfo(_)
+            | Self::SessionList(_)
+            | Self::SessionNode(_)
+            | Self::AclInfo(_)
+            | Self::AclList(_)
+            | Self::QueryGet(_)
+            | Self::QueryList(_)
+            | Self::QueryExecute(_)
+            | Self::QueryExecuteRemote(_)
+            | Self::QueryExplain(_)
+            | Self::CoordinateNodes(_)
+            | Self::CoordinateLookup(_)
+            | Self::NodeLookup(_)
+            | Self::AddressLookup(_)
+            | Self::ServiceLookup(_) => FeatureLevel::One,
+        }
+    }
+}
+
+impl Operation {
+    /// Returns the level that servers must support to execute it.
+    pub fn level(&self) -> FeatureLevel {
+        match self {
+            Self::Peers
+            | Self::RaftConfiguration
+            | Self::RaftRemovePeer(_)
+            | Self::Keyring(_)
+            | Self::ResolveToken
+            | Self::SessionRenew(_)
+            | Self::FireEvent(_)
+            | Self::UpdateCoordinate(_)
+            | Self::BootstrapPromise { .. } => FeatureLevel::One,
+            Self::TransferLeader(_) => FeatureLevel::Two,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_or_invalid_tag_is_level_one() {
+        for (tag, level) in [
+            (None, FeatureLevel::One),
+            (Some(""), FeatureLevel::One),
+            (Some("0"), FeatureLevel::One),
+            (Some("-2"), FeatureLevel::One),
+            (Some("many"), FeatureLevel::One),
+            (Some("1"), FeatureLevel::One),
+            (Some("2"), FeatureLevel::Two),
+            (Some("4000000000"), FeatureLevel::NEWEST),
+        ] {
+            assert_eq!(FeatureLevel::from_tag(tag), level, "{tag:?}");
+        }
+        for level in FeatureLevel::ALL {
+            assert_eq!(FeatureLevel::from_tag(Some(&level.number().to_string())), level);
+        }
+        assert_eq!(FeatureLevel::ALL.last(), Some(&FeatureLevel::NEWEST));
+        assert!(FeatureLevel::ALL.is_sorted());
+    }
+
+    #[test]
+    fn error_names_the_first_older_server() {
+        let (old, new) = (Some(FeatureLevel::One), Some(FeatureLevel::Two));
+        let require = |level: FeatureLevel, servers: &[(&str, Option<FeatureLevel>)]| {
+            let result = level.require(servers.iter().copied());
+            result.map_err(|error| error.to_string())
+        };
+        assert_eq!(require(FeatureLevel::One, &[("s1", old), ("s2", None)]), Ok(()));
+        assert_eq!(require(FeatureLevel::Two, &[("s1", new), ("s2", new)]), Ok(()));
+        let refused = |why: &str| Err(format!("this needs all servers on release 0.1.0; {why}"));
+        assert_eq!(require(FeatureLevel::Two, &[("s1", new), ("s2", old)]), refused("s2 is older"));
+        assert_eq!(
+            require(FeatureLevel::Two, &[("s1", new), ("s3", None)]),
+            refused("s3 has not reported its release yet")
+        );
+    }
+}

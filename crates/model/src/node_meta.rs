@@ -1,0 +1,37 @@
+//! The rules for node metadata, shared by the agent's configuration and the filters of prepared queries.
+
+const PAIRS_MAX: usize = 64;
+const KEY_LENGTH_MAX: usize = 128;
+const VALUE_LENGTH_MAX: usize = 512;
+
+/// Validates the number of key/value pairs.
+///
+/// # Errors
+/// The original's message, if there are too many.
+pub fn validate_count(pairs: usize) -> Result<(), String> {
+    if pairs > PAIRS_MAX {
+        return Err(format!("Node metadata cannot contain more than {PAIRS_MAX} key/value pairs"));
+    }
+    Ok(())
+}
+
+/// Validates one key/value pair.
+///
+/// # Errors
+/// The original's message for the first rule that the pair violates.
+pub fn validate_pair(key: &[u8], value: &[u8]) -> Result<(), String> {
+    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
+    if key.is_empty() {
+        Err("Key cannot be blank".to_owned())
+    } else if !key.iter().all(is_allowed) {
+        Err("Key contains invalid characters".to_owned())
+    } else if key.len() > KEY_LENGTH_MAX {
+        Err(format!("Key is too long (limit: {KEY_LENGTH_MAX} characters)"))
+    } else if key.starts_with(b"consul-") {
+        Err("Key prefix 'consul-' is reserved for internal use".to_owned())
+    } else if value.len() > VALUE_LENGTH_MAX {
+        Err(format!("Value is too long (limit: {VALUE_LENGTH_MAX} characters)"))
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,456 @@
+//! The server side of a connection: decodes requests, runs them concurrently, and writes the responses.
+//!
+//! Everything runs in one task, so a request is never handed over between tasks.
+//! While the peer doesn't read its responses, nothing more is read from it and its running reads are not polled. So the memory of waiting responses stays small.
+//! Commands continue: each holds a permit that all members share until it is applied, and a peer that stops reading must not withhold it from others.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::future::Future;
+use std::panic::AssertUnwindSafe;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{AbortHandle, Abortable, BoxFuture, CatchUnwind};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use model::Error;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Instant, Sleep};
+use wire::compact;
+
+use crate::frame::{self, Assembler, ByteBudget, FrameError, Kind};
+use crate::frame_io::{BATCH_MAX, FrameIo, SendQueue};
+use crate::limits::Budgets;
+use crate::protocol::{Protocol, RESPONSE, WRITE_TIMEOUT};
+use crate::{Hop, Request, Response, RpcHandler, ServerError};
+
+/// How often deadlines are checked.
+const TICK: Duration = Duration::from_secs(5);
+
+/// A client with pending calls pings every few seconds. One that is silent for so long is gone.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Clients close idle connections long before, so no request is lost when the server closes one.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// A client connects because it has a request. A connection without one occupies a permit for nothing.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Twice the client's own limit.
+fn calls_max(protocol: Protocol) -> usize {
+    protocol.calls_max() * 2
+}
+
+/// The requests of all connections of a listener.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    /// The number of running requests.
+    pub(crate) requests: AtomicUsize,
+    pub(crate) requests_max: usize,
+}
+
+/// Serves a connection until it ends, and returns the reason.
+///
+/// Its requests are charged to these budgets, together with those of other connections from the same address.
+pub(crate) async fn run<T>(
+    io: T,
+    protocol: Protocol,
+    handler: Arc<dyn RpcHandler>,
+    shared: Arc<Shared>,
+    budgets: Budgets,
+) -> String
+where
+    T: AsyncRead + AsyncWrite + Unpin,
+{
+    let now = Instant::now();
+    // Raft messages can't be rejected, so their size is only counted; it limits what is read.
+    let running_bytes = match protocol {
+        Protocol::Raft => ByteBudget::new(usize::MAX),
+        Protocol::Requests | Protocol::Snapshot => budgets.running,
+    };
+    let mut connection = InboundConnection {
+        protocol,
+        io: FrameIo::new(io),
+        queue: SendQueue::default(),
+        reads: FuturesUnordered::new(),
+        running: FuturesUnordered::new(),
+        finished: VecDeque::new(),
+        blocking_reads: BTreeMap::new(),
+        assembler: Assembler::new(protocol.request_max(), budgets.partial),
+        handler,
+        shared,
+        running_bytes,
+        has_request: false,
+        last_received: now,
+        last_written: now,
+        tick: Box::pin(tokio::time::sleep(TICK)),
+    };
+    std::future::poll_fn(|cx| connection.poll(cx)).await
+}
+
+struct InboundConnection<T> {
+    protocol: Protocol,
+    io: FrameIo<T>,
+    queue: SendQueue,
+    /// Running reads. Their responses may be large, and there may be many of them, so they are polled only while there is output capacity.
+    reads: FuturesUnordered<RunningRequest>,
+    /// All other running requests; their responses are short.
+    running: FuturesUnordered<RunningRequest>,
+    /// Responses from `running` that wait for output capacity.
+    finished: VecDeque<FinishedRequest>,
+    /// The handles that cancel blocking queries.
+    blocking_reads: BTreeMap<u32, AbortHandle>,
+    assembler: Assembler,
+    handler: Arc<dyn RpcHandler>,
+    shared: Arc<Shared>,
+    /// The memory of running requests.
+    running_bytes: Arc<ByteBudget>,
+    /// Whether the peer has ever sent a request.
+    has_request: bool,
+    /// When the last bytes were received.
+    last_received: Instant,
+    /// When bytes were last written, or there was nothing to write.
+    last_written: Instant,
+    tick: Pin<Box<Sleep>>,
+}
+
+/// The output of a request.
+enum Output {
+    Response(Result<Response, ServerError>),
+    Raft(Bytes),
+    /// The caller has cancelled it.
+    Cancelled,
+}
+
+/// A running request.
+struct RunningRequest {
+    id: u32,
+    future: CatchUnwind<AssertUnwindSafe<HandlerFuture>>,
+    /// Released when the request is finished.
+    permit: Option<RequestPermit>,
+}
+
+/// A finished request.
+struct FinishedRequest {
+    id: u32,
+    /// `None` if the handler panicked.
+    output: Option<Output>,
+    _permit: Option<RequestPermit>,
+}
+
+/// The share of a request in the listener's limits, held from its arrival until its response is encoded.
+struct RequestPermit {
+    shared: Arc<Shared>,
+    budget: Arc<ByteBudget>,
+    size: usize,
+}
+
+impl RequestPermit {
+    /// Reserves `size` bytes, if they are available.
+    fn acquire(shared: &Arc<Shared>, budget: &Arc<ByteBudget>, size: usize) -> Option<Self> {
+        if !budget.try_reserve(size) {
+            return None;
+        }
+        shared.requests.fetch_add(1, Ordering::Relaxed);
+        Some(Self { shared: Arc::clone(shared), budget: Arc::clone(budget), size })
+    }
+}
+
+impl Drop for RequestPermit {
+    fn drop(&mut self) {
+        self.budget.release(self.size);
+        self.shared.requests.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+enum HandlerFuture {
+    Request(BoxFuture<'static, Result<Response, ServerError>>),
+    BlockingRead(Abortable<BoxFuture<'static, Result<Response, ServerError>>>),
+    Raft(BoxFuture<'static, Bytes>),
+}
+
+impl RunningRequest {
+    fn new(id: u32, future: HandlerFuture, permit: Option<RequestPermit>) -> Self {
+        Self { id, future: AssertUnwindSafe(future).catch_unwind(), permit }
+    }
+}
+
+impl Future for HandlerFuture {
+    type Output = Output;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Output> {
+        match self.get_mut() {
+            Self::Request(future) => future.poll_unpin(cx).map(Output::Response),
+            Self::BlockingRead(future) => {
+                future.poll_unpin(cx).map(|done| done.map_or(Output::Cancelled, Output::Response))
+            }
+            Self::Raft(future) => future.poll_unpin(cx).map(Output::Raft),
+        }
+    }
+}
+
+impl Future for RunningRequest {
+    type Output = FinishedRequest;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<FinishedRequest> {
+        let done = ready!(self.future.poll_unpin(cx));
+        Poll::Ready(FinishedRequest { id: self.id, output: done.ok(), _permit: self.permit.take() })
+    }
+}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
+    /// Reads, runs requests and writes as far as possible. Ready with the reason when the connection ends.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
+        loop {
+            // Reads first and writes last, so that the responses of one round leave in one write.
+            if self.may_read()
+                && let Poll::Ready(why) = self.poll_read(cx)
+            {
+                return Poll::Ready(why);
+            }
+            let has_progress = self.poll_running(cx);
+            match self.poll_write(cx) {
+                Poll::Ready(Ok(has_written)) if has_written || has_progress => {}
+                Poll::Ready(Ok(_)) | Poll::Pending => break,
+                Poll::Ready(Err(error)) => return Poll::Ready(format!("writing: {error}")),
+            }
+        }
+        while self.tick.as_mut().poll(cx).is_ready() {
+            if let Some(why) = self.check_deadlines() {
+                return Poll::Ready(why);
+            }
+        }
+        Poll::Pending
+    }
+
+    fn may_read(&self) -> bool {
+        // Raft messages can't be rejected. Beyond their limits they wait in the socket.
+        let has_capacity = self.protocol != Protocol::Raft
+            || (self.count() < calls_max(Protocol::Raft)
+                && self.running_bytes.taken() < Protocol::Raft.queue_max());
+        has_capacity && self.has_output_capacity()
+    }
+
+    /// The number of requests whose response is not queued yet.
+    fn count(&self) -> usize {
+        self.reads.len() + self.running.len() + self.finished.len()
+    }
+
+    /// Whether the peer reads its responses fast enough.
+    fn has_output_capacity(&self) -> bool {
+        self.queue.len() < BATCH_MAX
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<String> {
+        loop {
+            // First the frames that were left when the limits were reached.
+            if let Err(error) = self.handle_frames() {
+                return Poll::Ready(format!("invalid data: {error}"));
+            }
+            if !self.may_read() {
+                // Continues after the next write.
+                return Poll::Pending;
+            }
+            match ready!(self.io.poll_read(cx)) {
+                Ok(0) => return Poll::Ready("closed by the peer".to_owned()),
+                Ok(_) => self.last_received = Instant::now(),
+                Err(error) => return Poll::Ready(format!("reading: {error}")),
+            }
+        }
+    }
+
+    fn handle_frames(&mut self) -> Result<(), FrameError> {
+        while self.may_read()
+            && let Some((frame, size)) = frame::decode(self.io.unread())?
+        {
+            let id = frame.id;
+            match frame.kind {
+                Kind::Request => {
+                    let message = self.assembler.finish(id, frame.payload)?;
+                    self.start_request(id, message);
+                }
+                Kind::RequestPart => self.assembler.add_part(id, frame.payload)?,
+                Kind::Cancel => {
+                    // It may have finished meanwhile.
+                    if let Some(wait) = self.blocking_reads.remove(&id) {
+                        wait.abort();
+                    }
+                }
+                Kind::Ping => self.queue.push_control(Kind::Pong, 0),
+                Kind::Pong => {}
+                kind @ (Kind::Response
+                | Kind::ResponsePart
+                | Kind::Chunk
+                | Kind::End
+                | Kind::Abort) => return Err(FrameError::Unexpected(kind)),
+            }
+            self.io.consume(size);
+        }
+        Ok(())
+    }
+
+    fn start_request(&mut self, id: u32, message: Vec<u8>) {
+        self.has_request = true;
+        let size = message.len();
+        if self.protocol == Protocol::Raft {
+            let permit = RequestPermit::acquire(&self.shared, &self.running_bytes, size);
+            let future = HandlerFuture::Raft(self.handler.raft_message(Bytes::from(message)));
+            self.running.push(RunningRequest::new(id, future, permit));
+            return;
+        }
+        // Before it is decoded, because decoding may need more memory.
+        let permit = match self.admit(size) {
+            Ok(place) => place,
+            Err(error) => return self.respond_with_error(id, error),
+        };
+        let (hop, request) = match compact::from_slice::<(Hop, Request)>(&message) {
+            Ok(request) => request,
+            Err(error) => {
+                let text = format!("cannot decode the request: {error}");
+                return self.respond_with_error(id, Error::Internal(text));
+            }
+        };
+        let (is_read, is_blocking) = match &request {
+            Request::Read(_, options) => (true, options.index > 0),
+            Request::Write(..) | Request::Operate(..) | Request::Ping => (false, false),
+        };
+        let response = self.handler.handle(hop, request);
+        let work = if is_blocking {
+            let (handle, registration) = AbortHandle::new_pair();
+            self.blocking_reads.insert(id, handle);
+            HandlerFuture::BlockingRead(Abortable::new(response, registration))
+        } else {
+            HandlerFuture::Request(response)
+        };
+        let running = RunningRequest::new(id, work, Some(permit));
+        if is_read {
+            self.reads.push(running);
+        } else {
+            self.running.push(running);
+        }
+    }
+
+    /// Checks the limits. Beyond them the request fails with [`Error::Unavailable`], so its caller may use another server.
+    fn admit(&self, size: usize) -> Result<RequestPermit, Error> {
+        let is_full = self.count() >= calls_max(self.protocol)
+            || self.shared.requests.load(Ordering::Relaxed) >= self.shared.requests_max;
+        if is_full {
+            return Err(Error::Unavailable(
+                "this server has too many concurrent requests".to_owned(),
+            ));
+        }
+        RequestPermit::acquire(&self.shared, &self.running_bytes, size).ok_or_else(|| {
+            Error::Unavailable("the concurrent requests of this server are too large".to_owned())
+        })
+    }
+
+    fn respond_with_error(&mut self, id: u32, error: Error) {
+        self.respond(id, &Err(ServerError::Failed(error)));
+    }
+
+    /// Encodes a response. Called only when there is output capacity; until then the response shares its rows with the state.
+    fn respond(&mut self, id: u32, response: &Result<Response, ServerError>) {
+        let response_max = self.protocol.response_max();
+        let encoded = self.queue.push_encoded(RESPONSE, id, |out| {
+            let start = out.len();
+            compact::append(out, response).map_err(|error| error.to_string())?;
+            if out.len() - start > response_max {
+                return Err(format!("the response exceeds the maximum of {response_max} bytes"));
+            }
+            Ok(())
+        });
+        if let Err(text) = encoded {
+            let error_response: Result<Response, ServerError> =
+                Err(ServerError::Failed(Error::Internal(text)));
+            // Encoding a string can't fail. If it did, the caller would time out.
+            let _ = (self.queue)
+                .push_encoded(RESPONSE, id, |out| compact::append(out, &error_response));
+        }
+    }
+
+    /// Polls the running requests. Returns whether any has finished or was answered.
+    fn poll_running(&mut self, cx: &mut Context<'_>) -> bool {
+        let mut has_progress = false;
+        while let Poll::Ready(Some(finished)) = self.running.poll_next_unpin(cx) {
+            has_progress = true;
+            self.finished.push_back(finished);
+        }
+        while self.has_output_capacity() {
+            let next = self.finished.pop_front();
+            let Some(finished) = next.or_else(|| match self.reads.poll_next_unpin(cx) {
+                Poll::Ready(finished) => finished,
+                Poll::Pending => None,
+            }) else {
+                break;
+            };
+            has_progress = true;
+            self.finish(finished);
+        }
+        has_progress
+    }
+
+    /// Queues the response.
+    fn finish(&mut self, finished: FinishedRequest) {
+        let id = finished.id;
+        self.blocking_reads.remove(&id);
+        match finished.output {
+            Some(Output::Response(response)) => self.respond(id, &response),
+            Some(Output::Raft(answer)) => {
+                self.queue.push_message(RESPONSE, id, answer);
+            }
+            Some(Output::Cancelled) => {}
+            None => {
+                tracing::error!("the handler of a request from another member panicked");
+                if self.protocol != Protocol::Raft {
+                    let text = "the handler of the request panicked".to_owned();
+                    self.respond_with_error(id, Error::Internal(text));
+                }
+            }
+        }
+    }
+
+    /// Writes all queued frames. Returns whether there were any, and thus may be new output capacity.
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<std::io::Result<bool>> {
+        let mut has_written = false;
+        loop {
+            if self.io.is_written() {
+                self.last_written = Instant::now();
+                if self.queue.is_empty() {
+                    ready!(self.io.poll_flush(cx))?;
+                    return Poll::Ready(Ok(has_written));
+                }
+                let next = self.queue.next_batch(|_, _| {});
+                self.io.load(next);
+                has_written = true;
+            }
+            let before = self.io.written();
+            let drained = self.io.poll_flush(cx);
+            if self.io.written() > before {
+                self.last_written = Instant::now();
+            }
+            ready!(drained)?;
+        }
+    }
+
+    fn check_deadlines(&mut self) -> Option<String> {
+        let now = Instant::now();
+        self.tick.as_mut().reset(now + TICK);
+        if now.duration_since(self.last_written) >= WRITE_TIMEOUT && !self.io.is_written() {
+            return Some("the peer does not read its responses".to_owned());
+        }
+        let silence = now.duration_since(self.last_received);
+        if self.count() == 0 && self.queue.is_empty() && self.assembler.is_empty() {
+            self.io.shrink();
+            self.queue.shrink();
+            let timeout = if self.has_request { IDLE_TIMEOUT } else { FIRST_REQUEST_TIMEOUT };
+            return (silence >= timeout).then(|| "idle for too long".to_owned());
+        }
+        // While its responses wait, nothing is read from the peer, so its pings aren't seen.
+        (silence >= READ_TIMEOUT && self.has_output_capacity())
+            .then(|| "no data from the peer".to_owned())
+    }
+}

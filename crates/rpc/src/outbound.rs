@@ -1,0 +1,451 @@
+//! The client side of a connection: multiplexed calls, their frames batched into few writes.
+//!
+//! Callers queue frames and wait for the response; one task does all reading and writing.
+//! The task counts the bytes that were written. So a broken connection can report for each call whether it was sent: one whose last byte was not written can't have been carried out.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::task::AtomicWaker;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, Sleep};
+
+use crate::CallError;
+use crate::frame::{self, Assembler, ByteBudget, FrameError, Kind};
+use crate::frame_io::{FrameIo, SendQueue};
+use crate::protocol::{PING_AFTER, PONG_TIMEOUT, Protocol, REQUEST};
+
+/// How often deadlines are checked while there are calls.
+const TICK: Duration = Duration::from_secs(1);
+
+/// How often a connection without calls checks whether it has been idle for too long.
+const IDLE_TICK: Duration = Duration::from_secs(30);
+
+/// A connection to one server.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    protocol: Protocol,
+    state: Mutex<State>,
+    /// Wakes the task that drives the connection.
+    task: AtomicWaker,
+}
+
+#[derive(Debug)]
+struct State {
+    queue: SendQueue,
+    calls: BTreeMap<u32, PendingCall>,
+    next_id: u32,
+    /// Since when there has always been at least one call.
+    busy_since: Instant,
+    is_connected: bool,
+    is_stopping: bool,
+    closed: Option<Closed>,
+}
+
+/// A call that waits for its response.
+#[derive(Debug)]
+struct PendingCall {
+    reply: oneshot::Sender<Result<Bytes, CallError>>,
+    deadline: Instant,
+    /// The offset of its end in the stream of written bytes; `u64::MAX` while a long request is being sent in parts.
+    end_offset: u64,
+}
+
+/// How a connection ended.
+#[derive(Debug, Clone)]
+pub(crate) struct Closed {
+    pub(crate) at: Instant,
+    /// The reason that callers get in their error.
+    pub(crate) reason: String,
+    /// Whether the connection was ever established.
+    pub(crate) was_connected: bool,
+}
+
+/// Why a call could not be queued.
+#[derive(Debug)]
+pub(crate) enum SendError {
+    /// The connection is closed; another may be opened.
+    Closed,
+    /// A limit is reached; the text names it.
+    Full(String),
+}
+
+impl Connection {
+    /// Creates a connection that accepts calls before [`run`] has established it.
+    pub(crate) fn new(protocol: Protocol) -> Arc<Self> {
+        let mut outbox = SendQueue::default();
+        outbox.push_raw(&protocol.preface());
+        Arc::new(Self {
+            protocol,
+            state: Mutex::new(State {
+                queue: outbox,
+                calls: BTreeMap::new(),
+                next_id: 1,
+                busy_since: Instant::now(),
+                is_connected: false,
+                is_stopping: false,
+                closed: None,
+            }),
+            task: AtomicWaker::new(),
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues a request and returns the future of its response. Dropping the future cancels the call.
+    pub(crate) fn send(
+        self: &Arc<Self>,
+        message: Bytes,
+        deadline: Instant,
+        on_drop: OnDrop,
+    ) -> Result<ResponseFuture, SendError> {
+        let (reply, response) = oneshot::channel();
+        let mut state = self.lock();
+        if state.closed.is_some() || state.is_stopping {
+            return Err(SendError::Closed);
+        }
+        let calls_max = self.protocol.calls_max();
+        if state.calls.len() >= calls_max {
+            let text = format!("{calls_max} calls to this server are already pending");
+            return Err(SendError::Full(text));
+        }
+        let queue_max = self.protocol.queue_max();
+        if state.queue.len() + message.len() > queue_max {
+            let text = format!("{queue_max} bytes are already queued for this server");
+            return Err(SendError::Full(text));
+        }
+        // The ids wrap around after four billion calls, and an old call may still be pending.
+        while state.next_id == 0 || state.calls.contains_key(&state.next_id) {
+            state.next_id = state.next_id.wrapping_add(1);
+        }
+        let id = state.next_id;
+        state.next_id = id.wrapping_add(1);
+        if state.calls.is_empty() {
+            state.busy_since = Instant::now();
+        }
+        let end = state.queue.push_message(REQUEST, id, message);
+        let call = PendingCall { reply, deadline, end_offset: end.unwrap_or(u64::MAX) };
+        state.calls.insert(id, call);
+        drop(state);
+        self.task.wake();
+        Ok(ResponseFuture { connection: Arc::clone(self), id, response, on_drop, is_done: false })
+    }
+
+    /// Returns how the connection ended; `None` while it is open.
+    pub(crate) fn closed(&self) -> Option<Closed> {
+        self.lock().closed.clone()
+    }
+
+    /// Closes the connection. Its calls fail.
+    pub(crate) fn stop(&self) {
+        self.lock().is_stopping = true;
+        self.task.wake();
+    }
+
+    fn cancel(&self, id: u32, on_drop: OnDrop) {
+        let mut state = self.lock();
+        let was_waiting = state.calls.remove(&id).is_some();
+        if was_waiting && on_drop == OnDrop::Cancel && state.closed.is_none() {
+            state.queue.push_control(Kind::Cancel, id);
+            drop(state);
+            self.task.wake();
+        }
+    }
+
+    /// Closes the connection and fails all pending calls.
+    fn close(&self, why: &str, written: u64) {
+        let mut state = self.lock();
+        let calls = std::mem::take(&mut state.calls);
+        state.queue = SendQueue::default();
+        state.closed = Some(Closed {
+            at: Instant::now(),
+            reason: why.to_owned(),
+            was_connected: state.is_connected,
+        });
+        drop(state);
+        for call in calls.into_values() {
+            let error = if call.end_offset <= written {
+                CallError::OutcomeUnknown(why.to_owned())
+            } else {
+                CallError::NotSent(why.to_owned())
+            };
+            let _ = call.reply.send(Err(error));
+        }
+    }
+}
+
+/// What happens to a call whose caller drops the future.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnDrop {
+    /// The server is told to stop.
+    Cancel,
+    /// The server continues, and its response is discarded.
+    Ignore,
+}
+
+/// The future of a response.
+#[derive(Debug)]
+pub(crate) struct ResponseFuture {
+    connection: Arc<Connection>,
+    id: u32,
+    response: oneshot::Receiver<Result<Bytes, CallError>>,
+    on_drop: OnDrop,
+    is_done: bool,
+}
+
+impl Future for ResponseFuture {
+    type Output = Result<Bytes, CallError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let answered = ready!(Pin::new(&mut self.response).poll(cx));
+        self.is_done = true;
+        // The connection owns the sender, and answers every call before it drops it.
+        let gone = || Err(CallError::OutcomeUnknown("the connection was closed".to_owned()));
+        Poll::Ready(answered.unwrap_or_else(|_| gone()))
+    }
+}
+
+impl Drop for ResponseFuture {
+    fn drop(&mut self) {
+        if !self.is_done {
+            self.connection.cancel(self.id, self.on_drop);
+        }
+    }
+}
+
+/// Closes the connection when its task ends, be it by an error, a panic, or the end of the runtime.
+struct CloseGuard {
+    connection: Arc<Connection>,
+    reason: String,
+    written: u64,
+}
+
+impl Drop for CloseGuard {
+    fn drop(&mut self) {
+        self.connection.close(&self.reason, self.written);
+    }
+}
+
+/// Establishes the connection by `dial` and serves its calls until it breaks or has been idle for `idle_timeout`.
+pub(crate) async fn run<T, D>(connection: Arc<Connection>, dial: D, idle_timeout: Duration)
+where
+    T: AsyncRead + AsyncWrite + Unpin,
+    D: Future<Output = Result<T, String>>,
+{
+    let mut guard = CloseGuard {
+        connection: Arc::clone(&connection),
+        reason: "this agent is stopping".to_owned(),
+        written: 0,
+    };
+    let stopped = std::future::poll_fn(|cx| {
+        connection.task.register(cx.waker());
+        if connection.lock().is_stopping { Poll::Ready(()) } else { Poll::Pending }
+    });
+    let connected = tokio::select! {
+        biased;
+        () = stopped => return,
+        dialled = dial => dialled,
+    };
+    let io = match connected {
+        Ok(io) => io,
+        Err(why) => {
+            guard.reason = why;
+            return;
+        }
+    };
+    connection.lock().is_connected = true;
+    let budget = ByteBudget::new(usize::MAX);
+    let mut driver = Driver {
+        io: FrameIo::new(io),
+        assembler: Assembler::new(connection.protocol.response_max(), budget),
+        idle_timeout,
+        last_received: Instant::now(),
+        is_pinged: false,
+        is_idle: false,
+        tick: Box::pin(tokio::time::sleep(TICK)),
+        guard,
+        connection,
+    };
+    let why = std::future::poll_fn(|cx| {
+        let polled = driver.poll(cx);
+        // Updated here in case the task is dropped before it ends.
+        driver.guard.written = driver.io.written();
+        polled
+    })
+    .await;
+    driver.guard.reason = why;
+}
+
+/// The state of a connection's task.
+struct Driver<T> {
+    connection: Arc<Connection>,
+    io: FrameIo<T>,
+    assembler: Assembler,
+    idle_timeout: Duration,
+    /// When the last bytes were received.
+    last_received: Instant,
+    /// Whether a ping was sent since then.
+    is_pinged: bool,
+    /// Whether the timer is set to [`IDLE_TICK`].
+    is_idle: bool,
+    tick: Pin<Box<Sleep>>,
+    guard: CloseGuard,
+}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
+    /// Reads, writes and checks deadlines as far as possible. Ready with the reason when the connection ends.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
+        self.connection.task.register(cx.waker());
+        if let Poll::Ready(why) = self.poll_read(cx) {
+            return Poll::Ready(why);
+        }
+        if let Poll::Ready(why) = self.poll_write(cx) {
+            return Poll::Ready(why);
+        }
+        while self.tick.as_mut().poll(cx).is_ready() {
+            if let Some(why) = self.check_deadlines() {
+                return Poll::Ready(why);
+            }
+            // It may have queued a ping.
+            if let Poll::Ready(why) = self.poll_write(cx) {
+                return Poll::Ready(why);
+            }
+        }
+        Poll::Pending
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<String> {
+        loop {
+            if self.io.is_written() {
+                let mut guard = self.connection.lock();
+                let state = &mut *guard;
+                if state.is_stopping {
+                    return Poll::Ready("this agent is stopping".to_owned());
+                }
+                if self.is_idle && !state.calls.is_empty() {
+                    self.is_idle = false;
+                    self.tick.as_mut().reset(Instant::now() + TICK);
+                }
+                if state.queue.is_empty() {
+                    drop(guard);
+                    // Flushes the remaining bytes.
+                    return match self.io.poll_flush(cx) {
+                        Poll::Ready(Err(error)) => Poll::Ready(connection_error(&error)),
+                        Poll::Ready(Ok(())) | Poll::Pending => Poll::Pending,
+                    };
+                }
+                let State { queue: outbox, calls, .. } = state;
+                let next = outbox.next_batch(|id, end| {
+                    if let Some(call) = calls.get_mut(&id) {
+                        call.end_offset = end;
+                    }
+                });
+                self.io.load(next);
+            }
+            match ready!(self.io.poll_flush(cx)) {
+                Ok(()) => {}
+                Err(error) => return Poll::Ready(connection_error(&error)),
+            }
+        }
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<String> {
+        loop {
+            match ready!(self.io.poll_read(cx)) {
+                Ok(0) => return Poll::Ready("the server has closed the connection".to_owned()),
+                Ok(_) => {}
+                Err(error) => return Poll::Ready(connection_error(&error)),
+            }
+            self.last_received = Instant::now();
+            self.is_pinged = false;
+            if let Err(error) = self.handle_frames() {
+                return Poll::Ready(format!("invalid data from the server: {error}"));
+            }
+        }
+    }
+
+    /// Hands received responses to their callers.
+    fn handle_frames(&mut self) -> Result<(), FrameError> {
+        while let Some((frame, size)) = frame::decode(self.io.unread())? {
+            let mut needs_pong = false;
+            match frame.kind {
+                Kind::Response => {
+                    let message = self.assembler.finish(frame.id, frame.payload)?;
+                    let call = self.connection.lock().calls.remove(&frame.id);
+                    // The caller may have gone away.
+                    if let Some(call) = call {
+                        let _ = call.reply.send(Ok(Bytes::from(message)));
+                    }
+                }
+                Kind::ResponsePart => self.assembler.add_part(frame.id, frame.payload)?,
+                Kind::Ping => needs_pong = true,
+                Kind::Pong => {}
+                kind @ (Kind::Request
+                | Kind::RequestPart
+                | Kind::Cancel
+                | Kind::Chunk
+                | Kind::End
+                | Kind::Abort) => return Err(FrameError::Unexpected(kind)),
+            }
+            if needs_pong {
+                self.connection.lock().queue.push_control(Kind::Pong, 0);
+            }
+            self.io.consume(size);
+        }
+        Ok(())
+    }
+
+    /// Fails expired calls. Returns a reason if the connection itself has to be closed.
+    fn check_deadlines(&mut self) -> Option<String> {
+        let now = Instant::now();
+        let mut expired = Vec::new();
+        let mut guard = self.connection.lock();
+        let state = &mut *guard;
+        if state.calls.is_empty() {
+            let quiet_since = self.last_received.max(state.busy_since);
+            if now.duration_since(quiet_since) >= self.idle_timeout {
+                // Set under the lock that callers hold to queue a call, so no call is lost.
+                state.is_stopping = true;
+                return Some("the connection was idle".to_owned());
+            }
+            state.queue.shrink();
+            self.io.shrink();
+            self.is_idle = true;
+            let wait = IDLE_TICK.min(self.idle_timeout);
+            self.tick.as_mut().reset(now + wait);
+            return None;
+        }
+        self.tick.as_mut().reset(now + TICK);
+        let silence = now.duration_since(self.last_received.max(state.busy_since));
+        if silence >= PING_AFTER + PONG_TIMEOUT {
+            return Some(format!("no response from the server for {} s", silence.as_secs()));
+        }
+        if silence >= PING_AFTER && !self.is_pinged {
+            self.is_pinged = true;
+            state.queue.push_control(Kind::Ping, 0);
+        }
+        expired.extend(
+            state.calls.extract_if(.., |_, call| call.deadline <= now).map(|(_, call)| call),
+        );
+        drop(guard);
+        for call in expired {
+            // Not `NotSent`: a request that is still queued will be sent.
+            let error =
+                CallError::OutcomeUnknown("timed out waiting for the server's response".to_owned());
+            let _ = call.reply.send(Err(error));
+        }
+        None
+    }
+}
+
+fn connection_error(error: &std::io::Error) -> String {
+    format!("connection error: {error}")
+}

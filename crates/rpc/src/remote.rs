@@ -1,0 +1,324 @@
+//! The backend of a client agent: remote servers, called one at a time.
+//!
+//! A call that failed on the way is retried at another server if that is safe: a read always, a write only if it was not sent.
+//! An error that a server returned is final and never retried.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use model::{
+    Command, CommandResponse, Error, Operation, OperationResponse, ReadRequest, ReadResponse,
+};
+use tokio::time::{Instant, timeout};
+
+use crate::{
+    Backend, ByteStream, CallError, Hop, OperateOptions, ReadOptions, Request, Response,
+    RestoreOptions, RestoreSummary, RpcClient, SaveOptions, ServerAddress, ServerError, ServerList,
+    SnapshotStream, WithMeta, WriteOptions,
+};
+
+/// How long a request is retried until a server responds. The original holds requests as long while there is no leader.
+pub const RPC_HOLD_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// The longest delay after every server has failed once: a sixteenth of the timeout, as in the original.
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(437);
+
+/// How long a server may take to respond to a ping before the next one is tried.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A [`Backend`] that calls remote servers. Clones share the list of servers.
+#[derive(Clone)]
+pub struct RemoteBackend {
+    client: Arc<dyn RpcClient>,
+    servers: Arc<Mutex<ServerList>>,
+    hold_timeout: Duration,
+}
+
+impl std::fmt::Debug for RemoteBackend {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Distant").field("servers", &self.servers).finish_non_exhaustive()
+    }
+}
+
+impl RemoteBackend {
+    /// Creates a backend that calls the servers of this list.
+    pub fn new(client: Arc<dyn RpcClient>, servers: ServerList) -> Self {
+        Self { client, servers: Arc::new(Mutex::new(servers)), hold_timeout: RPC_HOLD_TIMEOUT }
+    }
+
+    /// Locks the list of servers, to read or to change it. Don't hold the lock across an `await`.
+    pub fn servers(&self) -> MutexGuard<'_, ServerList> {
+        self.servers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Shuffles the servers every few minutes, for as long as it is polled.
+    ///
+    /// `members` returns the size of the gossip pool: in large pools the order is kept for longer.
+    pub async fn rebalance(&self, members: impl Fn() -> usize) {
+        loop {
+            let after = self.servers().rebalance_after(members());
+            tokio::time::sleep(after).await;
+            self.shuffle().await;
+        }
+    }
+
+    /// Shuffles the servers so that the first one responds to a ping. If none does, the order stays.
+    pub async fn shuffle(&self) {
+        let mut servers = self.servers().shuffled();
+        for _ in 0..servers.len() {
+            let Some(first) = servers.first().cloned() else {
+                return;
+            };
+            if self.ping(&first).await.is_ok() {
+                self.servers().set_order(&servers);
+                return;
+            }
+            servers.rotate_left(1);
+        }
+    }
+
+    async fn ping(&self, server: &ServerAddress) -> Result<(), CallError> {
+        let ping = self.client.call(server, Hop::First, Request::Ping);
+        let timed_out =
+            || Err(CallError::OutcomeUnknown("the server did not respond to a ping".to_owned()));
+        let response = timeout(PING_TIMEOUT, ping).await;
+        response.unwrap_or_else(|_| timed_out()).map(drop)
+    }
+
+    fn first(&self) -> Result<ServerAddress, Error> {
+        self.servers().first().cloned().ok_or(Error::NoServers)
+    }
+
+    /// Sends a request, and retries it at other servers as long as that is safe.
+    ///
+    /// `request` builds each attempt from the time that has passed since the first.
+    async fn call(&self, request: impl Fn(Duration) -> Request) -> Result<Response, Error> {
+        let begun = Instant::now();
+        let mut failures = FailureStreak::default();
+        loop {
+            let server = self.first()?;
+            let attempt_start = Instant::now();
+            let request = request(begun.elapsed());
+            self.servers().require_level(request.level())?;
+            let is_idempotent = request.is_idempotent();
+            let result = self.client.call(&server, Hop::First, request).await;
+            let error = match result {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            let is_retryable = match &error {
+                // Nothing was done in either case. `NotLeader` can't occur, because it is returned for forwarded requests only.
+                CallError::NotSent(_) | CallError::Server(ServerError::NotLeader) => true,
+                CallError::OutcomeUnknown(_) => is_idempotent,
+                CallError::Server(ServerError::Failed(_)) => false,
+            };
+            if is_retryable || is_server_fault(&error) {
+                self.servers().mark_failed(&server);
+            }
+            if !is_retryable || failures.record(attempt_start, self.hold_timeout) {
+                return Err(caller_error(error, is_idempotent));
+            }
+            if failures.is_end_of_round(self.servers().all().len()) {
+                let pause = self.servers().random_delay(RETRY_DELAY_MAX);
+                tokio::time::sleep(pause).await;
+            }
+        }
+    }
+
+    /// Returns a server that responds to a ping, for requests that can be sent only once.
+    async fn live_server(&self) -> Result<ServerAddress, Error> {
+        let mut failures = FailureStreak::default();
+        loop {
+            let server = self.first()?;
+            let attempt_start = Instant::now();
+            let Err(error) = self.ping(&server).await else {
+                return Ok(server);
+            };
+            self.servers().mark_failed(&server);
+            if failures.record(attempt_start, self.hold_timeout) {
+                return Err(caller_error(error, true));
+            }
+            if failures.is_end_of_round(self.servers().all().len()) {
+                let pause = self.servers().random_delay(RETRY_DELAY_MAX);
+                tokio::time::sleep(pause).await;
+            }
+        }
+    }
+}
+
+/// Consecutive failed attempts.
+#[derive(Debug, Default)]
+struct FailureStreak {
+    since: Option<Instant>,
+    attempts: usize,
+}
+
+impl FailureStreak {
+    /// Counts an attempt that began at `asked` and failed now. Returns whether the timeout is over.
+    ///
+    /// An attempt that itself lasted longer than the timeout, as blocking queries do, starts a new streak.
+    fn record(&mut self, attempt_start: Instant, timeout: Duration) -> bool {
+        let now = Instant::now();
+        if now.duration_since(attempt_start) >= timeout {
+            *self = Self::default();
+        }
+        self.attempts += 1;
+        let since = *self.since.get_or_insert(now);
+        now.duration_since(since) >= timeout
+    }
+
+    /// Whether each of so many servers has been tried equally often.
+    fn is_end_of_round(&self, servers: usize) -> bool {
+        self.attempts.is_multiple_of(servers.max(1))
+    }
+}
+
+/// Whether the error is a reason to prefer another server for the next request.
+fn is_server_fault(error: &CallError) -> bool {
+    match error {
+        CallError::Server(ServerError::Failed(error)) => match error.kind() {
+            Error::NoLeader | Error::Unavailable(_) | Error::Internal(_) => true,
+            Error::NoServers
+            | Error::NoPath
+            | Error::PermissionDenied
+            | Error::PermissionDeniedBecause(_)
+            | Error::AclNotFound
+            | Error::NotFound(_)
+            | Error::Invalid(_)
+            | Error::Restored
+            | Error::OutcomeUnknown
+            | Error::Remote(_) => false,
+        },
+        CallError::Server(ServerError::NotLeader)
+        | CallError::NotSent(_)
+        | CallError::OutcomeUnknown(_) => true,
+    }
+}
+
+/// Converts the error of the last attempt into the caller's.
+fn caller_error(error: CallError, is_idempotent: bool) -> Error {
+    match error {
+        CallError::Server(ServerError::Failed(error)) => error.into_remote(),
+        CallError::Server(ServerError::NotLeader) => Error::NoLeader.into_remote(),
+        CallError::NotSent(why) => Error::Unavailable(why).into_remote(),
+        CallError::OutcomeUnknown(why) if is_idempotent => Error::Unavailable(why).into_remote(),
+        // The connection to the server broke; the error text says that the write may have been applied.
+        CallError::OutcomeUnknown(why) => {
+            tracing::warn!(
+                "lost the connection to the server during a write, whose outcome is unknown: {why}"
+            );
+            Error::OutcomeUnknown.into_remote()
+        }
+    }
+}
+
+fn unexpected_response() -> Error {
+    Error::Internal("a server sent a response of the wrong type".to_owned())
+}
+
+impl Backend for RemoteBackend {
+    fn read(
+        &self,
+        question: ReadRequest,
+        options: ReadOptions,
+    ) -> BoxFuture<'static, Result<WithMeta<ReadResponse>, Error>> {
+        let backend = self.clone();
+        Box::pin(async move {
+            let request = |elapsed| {
+                // The remaining wait. It stays above zero, so that the last attempt is still a blocking query.
+                let remaining = options.wait.saturating_sub(elapsed);
+                let wait = if options.index > 0 {
+                    remaining.max(Duration::from_millis(1))
+                } else {
+                    options.wait
+                };
+                let options = ReadOptions { wait, ..options.clone() };
+                Request::Read(question.clone(), options)
+            };
+            match backend.call(request).await? {
+                Response::Read(response) => Ok(response),
+                Response::Write(_) | Response::Operate(_) | Response::Ping => {
+                    Err(unexpected_response())
+                }
+            }
+        })
+    }
+
+    fn write(
+        &self,
+        command: Command,
+        options: WriteOptions,
+    ) -> BoxFuture<'static, Result<CommandResponse, Error>> {
+        let backend = self.clone();
+        Box::pin(async move {
+            let request = |_| Request::Write(command.clone(), options.clone());
+            match backend.call(request).await? {
+                Response::Write(reply) => Ok(reply),
+                Response::Read(_) | Response::Operate(_) | Response::Ping => {
+                    Err(unexpected_response())
+                }
+            }
+        })
+    }
+
+    fn save(&self, options: SaveOptions) -> BoxFuture<'static, Result<SnapshotStream, Error>> {
+        let backend = self.clone();
+        Box::pin(async move {
+            let server = backend.live_server().await?;
+            let save = backend.client.save(&server, Hop::First, options).await;
+            save.map_err(|error| {
+                if is_server_fault(&error) {
+                    backend.servers().mark_failed(&server);
+                }
+                caller_error(error, true)
+            })
+        })
+    }
+
+    fn restore(
+        &self,
+        options: RestoreOptions,
+        archive: ByteStream,
+    ) -> BoxFuture<'static, Result<RestoreSummary, Error>> {
+        let backend = self.clone();
+        Box::pin(async move {
+            // The archive can be read only once, so there is no second attempt.
+            let server = backend.live_server().await?;
+            let calls = Arc::clone(&backend.client);
+            let restored = calls.restore(&server, Hop::First, options, archive).await;
+            restored.map_err(|error| {
+                if is_server_fault(&error) {
+                    backend.servers().mark_failed(&server);
+                }
+                match error {
+                    CallError::OutcomeUnknown(why) => Error::Unavailable(format!(
+                        "lost the connection to the server during the restore ({why}): it was applied completely or not at all; it is safe to retry"
+                    ))
+                    .into_remote(),
+                    CallError::NotSent(_) | CallError::Server(_) => caller_error(error, false),
+                }
+            })
+        })
+    }
+
+    fn operate(
+        &self,
+        operation: Operation,
+        options: OperateOptions,
+    ) -> BoxFuture<'static, Result<OperationResponse, Error>> {
+        let backend = self.clone();
+        Box::pin(async move {
+            let request = |_| Request::Operate(operation.clone(), options.clone());
+            match backend.call(request).await? {
+                Response::Operate(response) => Ok(response),
+                Response::Read(_) | Response::Write(_) | Response::Ping => {
+                    Err(unexpected_response())
+                }
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

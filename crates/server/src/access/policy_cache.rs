@@ -1,0 +1,169 @@
+//! A cache of compiled token rules, so that requests do not parse them again.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use model::{AclToken, Error, Permissions};
+
+use super::rules;
+use crate::config::Acl;
+
+/// The maximum bytes of rule text per generation. A compiled policy is a few times larger.
+const GENERATION_MAX: usize = 16 * 1024 * 1024;
+
+/// The bytes charged per entry in addition to its rule text.
+const ENTRY_OVERHEAD: usize = 256;
+
+/// A two-generation cache of recently used policies.
+///
+/// When the young generation is full, it replaces the old one. A hit in the old generation moves
+/// the entry to the young one. This approximates LRU without reordering on each request.
+#[derive(Default)]
+pub(crate) struct PolicyCache(Mutex<Generations>);
+
+#[derive(Default)]
+struct Generations {
+    young: BTreeMap<RowAddress, CachedPolicy>,
+    old: BTreeMap<RowAddress, CachedPolicy>,
+    /// The size of the young generation, in bytes.
+    size: usize,
+}
+
+/// The cache key: the memory address of a token's row. Rows are immutable and each entry keeps its
+/// row alive, so an updated or restored token always has a different address.
+type RowAddress = usize;
+
+#[derive(Clone)]
+struct CachedPolicy {
+    row: Arc<AclToken>,
+    permissions: Result<Permissions, Error>,
+}
+
+impl PolicyCache {
+    /// Returns the permissions of a client token, compiling its rules on a miss.
+    pub(crate) fn get(&self, row: &Arc<AclToken>, config: &Acl) -> Result<Permissions, Error> {
+        if let Some(cached) = self.generations().find(row) {
+            return cached;
+        }
+        // Compile outside the lock, so that cache hits are not blocked.
+        let permissions = compile(row, config);
+        self.generations()
+            .insert(CachedPolicy { row: Arc::clone(row), permissions: permissions.clone() });
+        permissions
+    }
+
+    fn generations(&self) -> std::sync::MutexGuard<'_, Generations> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Generations {
+    fn find(&mut self, row: &Arc<AclToken>) -> Option<Result<Permissions, Error>> {
+        let row_address = row_address(row);
+        if let Some(cached) = self.young.get(&row_address) {
+            return Some(cached.permissions.clone());
+        }
+        let cached = self.old.remove(&row_address)?;
+        let permissions = cached.permissions.clone();
+        self.insert(cached);
+        Some(permissions)
+    }
+
+    fn insert(&mut self, cached: CachedPolicy) {
+        let size = cached.row.rules.len() + ENTRY_OVERHEAD;
+        if self.size + size > GENERATION_MAX {
+            self.old = std::mem::take(&mut self.young);
+            self.size = 0;
+        }
+        self.size += size;
+        self.young.insert(row_address(&cached.row), cached);
+    }
+}
+
+fn row_address(row: &Arc<AclToken>) -> RowAddress {
+    Arc::as_ptr(row).addr()
+}
+
+fn compile(row: &AclToken, config: &Acl) -> Result<Permissions, Error> {
+    match rules::compile(&row.rules, config.default_policy) {
+        Ok(policy) => {
+            // Such a token can't be written any more, but older releases and snapshots have some.
+            if let Some(why) = rules::without_effect(&row.rules) {
+                tracing::warn!("a rule of the token named {:?} has no effect: {why}", row.name);
+            }
+            Ok(Permissions::limited(policy, config.enforce_version_8))
+        }
+        Err(error) => {
+            tracing::error!(
+                "the rules of the token named {:?} can't be compiled, so requests that use it will fail: {error}",
+                row.name
+            );
+            // The original fails each request with such a token as well. It can't be written, but a snapshot may bring it.
+            Err(Error::Internal(error.to_string()))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Access, CLIENT, DefaultPolicy, Resource, Text};
+
+    use super::*;
+
+    fn token(rules: &str) -> Arc<AclToken> {
+        Arc::new(AclToken {
+            id: Text::from("secret"),
+            kind: Text::from(CLIENT),
+            rules: Text::from(rules),
+            ..AclToken::default()
+        })
+    }
+
+    fn deny() -> Acl {
+        Acl { datacenter: "dc1".to_owned(), default_policy: DefaultPolicy::Deny, ..Acl::default() }
+    }
+
+    #[test]
+    fn each_row_has_its_own_policy() {
+        let policies = PolicyCache::default();
+        let reader = token(r#"key "a" { policy = "read" }"#);
+        let writer = token(r#"key "a" { policy = "write" }"#);
+        for _ in 0..3 {
+            let may = |row, access| {
+                let permissions = policies.get(row, &deny()).unwrap();
+                permissions.allows(Resource::Key, b"a/b", access)
+            };
+            assert!(may(&reader, Access::Read));
+            assert!(!may(&reader, Access::Write));
+            assert!(may(&writer, Access::Write));
+        }
+    }
+
+    #[test]
+    fn invalid_rules_are_rejected() {
+        let policies = PolicyCache::default();
+        let broken = token(r#"key "a" { policy = "nope" }"#);
+        for _ in 0..2 {
+            let error = policies.get(&broken, &Acl::default()).unwrap_err();
+            assert_eq!(
+                error.to_string(),
+                r#"Invalid key policy: acl.KeyPolicy{Prefix:"a", Policy:"nope"}"#
+            );
+        }
+    }
+
+    #[test]
+    fn the_cache_is_bounded_and_keeps_used_entries() {
+        let policies = PolicyCache::default();
+        let long = "#".repeat(1024 * 1024);
+        let used = token(r#"key "a" { policy = "read" }"#);
+        for _ in 0..100 {
+            policies.get(&token(&long), &deny()).unwrap();
+            policies.get(&used, &deny()).unwrap();
+            let generations = policies.generations();
+            assert!(generations.size <= GENERATION_MAX);
+            assert!(generations.young.len() + generations.old.len() <= 40);
+            assert!(generations.young.contains_key(&row_address(&used)));
+        }
+    }
+}

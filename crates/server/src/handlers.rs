@@ -1,0 +1,138 @@
+//! The server's two entry points: in-process calls and RPCs from other members. Both use the same
+//! pipelines.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use model::{
+    Command, CommandResponse, Error, Operation, OperationResponse, ReadRequest, ReadResponse,
+};
+use rpc::{
+    Backend, ByteStream, Hop, OperateOptions, ReadOptions, Request, Response, RestoreOptions,
+    RestoreSummary, RpcHandler, SaveOptions, ServerError, SnapshotStream, WithMeta, WriteOptions,
+};
+
+use crate::core::Core;
+use crate::{operate, read, restore, save, write};
+
+/// Serves in-process requests.
+pub(crate) struct LocalBackend(pub(crate) Arc<Core>);
+
+impl Backend for LocalBackend {
+    fn read(
+        &self,
+        request: ReadRequest,
+        options: ReadOptions,
+    ) -> BoxFuture<'static, Result<WithMeta<ReadResponse>, Error>> {
+        let core = Arc::clone(&self.0);
+        Box::pin(async move {
+            let result = read::read(&core, Hop::First, request, options).await;
+            result.map_err(caller_error)
+        })
+    }
+
+    fn write(
+        &self,
+        command: Command,
+        options: WriteOptions,
+    ) -> BoxFuture<'static, Result<CommandResponse, Error>> {
+        let core = Arc::clone(&self.0);
+        Box::pin(async move {
+            let reply = write::write(&core, Hop::First, command, options).await;
+            reply.map_err(caller_error)
+        })
+    }
+
+    fn save(&self, options: SaveOptions) -> BoxFuture<'static, Result<SnapshotStream, Error>> {
+        let core = Arc::clone(&self.0);
+        Box::pin(async move {
+            let save = save::save(&core, Hop::First, options).await;
+            save.map_err(caller_error)
+        })
+    }
+
+    fn restore(
+        &self,
+        options: RestoreOptions,
+        archive: ByteStream,
+    ) -> BoxFuture<'static, Result<RestoreSummary, Error>> {
+        let core = Arc::clone(&self.0);
+        Box::pin(async move {
+            let restored = restore::restore(&core, Hop::First, options, archive).await;
+            restored.map_err(caller_error)
+        })
+    }
+
+    fn operate(
+        &self,
+        operation: Operation,
+        options: OperateOptions,
+    ) -> BoxFuture<'static, Result<OperationResponse, Error>> {
+        let core = Arc::clone(&self.0);
+        Box::pin(async move {
+            let outcome = operate::operate(&core, Hop::First, operation, options).await;
+            outcome.map_err(caller_error)
+        })
+    }
+}
+
+/// Converts an error for the original caller, to whom forwarding is invisible.
+fn caller_error(error: ServerError) -> Error {
+    match error {
+        ServerError::NotLeader => Error::NoLeader,
+        ServerError::Failed(error) => error,
+    }
+}
+
+/// Serves RPCs from other members.
+pub(crate) struct MemberHandler(pub(crate) Arc<Core>);
+
+impl RpcHandler for MemberHandler {
+    fn handle(
+        &self,
+        hop: Hop,
+        request: Request,
+    ) -> BoxFuture<'static, Result<Response, ServerError>> {
+        let core = Arc::clone(&self.0);
+        match request {
+            Request::Read(request, options) => Box::pin(async move {
+                let result = read::read(&core, hop, request, options).await;
+                result.map(Response::Read)
+            }),
+            Request::Write(command, options) => Box::pin(async move {
+                let reply = write::write(&core, hop, command, options).await;
+                reply.map(Response::Write)
+            }),
+            Request::Operate(operation, options) => Box::pin(async move {
+                let outcome = operate::operate(&core, hop, operation, options).await;
+                outcome.map(Response::Operate)
+            }),
+            Request::Ping => Box::pin(std::future::ready(Ok(Response::Ping))),
+        }
+    }
+
+    fn save(
+        &self,
+        hop: Hop,
+        options: SaveOptions,
+    ) -> BoxFuture<'static, Result<SnapshotStream, ServerError>> {
+        let core = Arc::clone(&self.0);
+        Box::pin(async move { save::save(&core, hop, options).await })
+    }
+
+    fn restore(
+        &self,
+        hop: Hop,
+        options: RestoreOptions,
+        archive: ByteStream,
+    ) -> BoxFuture<'static, Result<RestoreSummary, ServerError>> {
+        let core = Arc::clone(&self.0);
+        Box::pin(async move { restore::restore(&core, hop, options, archive).await })
+    }
+
+    fn raft_message(&self, message: Bytes) -> BoxFuture<'static, Bytes> {
+        let core = Arc::clone(&self.0);
+        Box::pin(async move { core.consensus.handle(message).await })
+    }
+}

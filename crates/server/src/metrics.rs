@@ -1,0 +1,178 @@
+//! Server metrics, under the original's names.
+//!
+//! Handles are cached because some are used on every request. Metrics labelled with a service name
+//! are looked up each time.
+
+use std::sync::LazyLock;
+
+use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
+use model::{Command, KvVerb, ReadRequest, ReadResponse, Text};
+use tokio::time::Instant;
+
+type Count = LazyLock<Counter>;
+type Timing = LazyLock<Histogram>;
+
+/// Reads evaluated by this server. A blocking query counts once per evaluation.
+pub(crate) static QUERIES: Count = LazyLock::new(|| counter!("consul.rpc.query"));
+/// Time to confirm leadership for a read.
+pub(crate) static CONSISTENT: Timing = LazyLock::new(|| histogram!("consul.rpc.consistentRead"));
+/// Time to resolve a token.
+pub(crate) static TOKENS: Timing = LazyLock::new(|| histogram!("consul.acl.resolveToken"));
+/// Time for a new leader to catch up.
+pub(crate) static BARRIER: Timing = LazyLock::new(|| histogram!("consul.leader.barrier"));
+/// Time to reconcile all members with the catalog.
+pub(crate) static RECONCILE: Timing = LazyLock::new(|| histogram!("consul.leader.reconcile"));
+/// Time to reconcile one member.
+pub(crate) static MEMBER: Timing = LazyLock::new(|| histogram!("consul.leader.reconcileMember"));
+/// Time to reap tombstones.
+pub(crate) static REAP: Timing = LazyLock::new(|| histogram!("consul.leader.reapTombstones"));
+
+/// Time to renew a session.
+pub(crate) static RENEW: Timing = LazyLock::new(|| histogram!("consul.session.renew"));
+/// Time to invalidate an expired session.
+pub(crate) static EXPIRE: Timing = LazyLock::new(|| histogram!("consul.session_ttl.invalidate"));
+/// The number of running session timers; zero on followers.
+pub(crate) static TIMERS: LazyLock<Gauge> = LazyLock::new(|| gauge!("consul.session_ttl.active"));
+
+static KVS: Timing = LazyLock::new(|| histogram!("consul.kvs.apply"));
+static TXN: Timing = LazyLock::new(|| histogram!("consul.txn.apply"));
+static TXN_READ: Timing = LazyLock::new(|| histogram!("consul.txn.read"));
+static SESSION: Timing = LazyLock::new(|| histogram!("consul.session.apply"));
+static ACL: Timing = LazyLock::new(|| histogram!("consul.acl.apply"));
+static QUERY: Timing = LazyLock::new(|| histogram!("consul.prepared-query.apply"));
+static QUERY_EXECUTE: Timing = LazyLock::new(|| histogram!("consul.prepared-query.execute"));
+static QUERY_EXECUTE_REMOTE: Timing =
+    LazyLock::new(|| histogram!("consul.prepared-query.execute_remote"));
+static QUERY_EXPLAIN: Timing = LazyLock::new(|| histogram!("consul.prepared-query.explain"));
+static REGISTER: Timing = LazyLock::new(|| histogram!("consul.catalog.register"));
+static DEREGISTER: Timing = LazyLock::new(|| histogram!("consul.catalog.deregister"));
+
+static FSM_REGISTER: Timing = LazyLock::new(|| histogram!("consul.fsm.register"));
+static FSM_DEREGISTER: Timing = LazyLock::new(|| histogram!("consul.fsm.deregister"));
+static FSM_TXN: Timing = LazyLock::new(|| histogram!("consul.fsm.txn"));
+static FSM_SET: Timing = LazyLock::new(|| histogram!("consul.fsm.kvs", "op" => "set"));
+static FSM_CAS: Timing = LazyLock::new(|| histogram!("consul.fsm.kvs", "op" => "cas"));
+static FSM_LOCK: Timing = LazyLock::new(|| histogram!("consul.fsm.kvs", "op" => "lock"));
+static FSM_UNLOCK: Timing = LazyLock::new(|| histogram!("consul.fsm.kvs", "op" => "unlock"));
+static FSM_DELETE: Timing = LazyLock::new(|| histogram!("consul.fsm.kvs", "op" => "delete"));
+static FSM_TREE: Timing = LazyLock::new(|| histogram!("consul.fsm.kvs", "op" => "delete-tree"));
+static FSM_DELETE_CAS: Timing =
+    LazyLock::new(|| histogram!("consul.fsm.kvs", "op" => "delete-cas"));
+static FSM_CREATE: Timing = LazyLock::new(|| histogram!("consul.fsm.session", "op" => "create"));
+static FSM_DESTROY: Timing = LazyLock::new(|| histogram!("consul.fsm.session", "op" => "destroy"));
+static FSM_DELAYS: Timing = LazyLock::new(|| histogram!("consul.fsm.lock-delay", "op" => "begin"));
+static FSM_ACL_SET: Timing = LazyLock::new(|| histogram!("consul.fsm.acl", "op" => "set"));
+static FSM_ACL_DELETE: Timing = LazyLock::new(|| histogram!("consul.fsm.acl", "op" => "delete"));
+static FSM_REAP: Timing = LazyLock::new(|| histogram!("consul.fsm.tombstone", "op" => "reap"));
+static FSM_COORDINATES: Timing = LazyLock::new(|| histogram!("consul.fsm.coordinate.batch-update"));
+static FSM_QUERY_CREATE: Timing =
+    LazyLock::new(|| histogram!("consul.fsm.prepared-query", "op" => "create"));
+static FSM_QUERY_UPDATE: Timing =
+    LazyLock::new(|| histogram!("consul.fsm.prepared-query", "op" => "update"));
+static FSM_QUERY_DELETE: Timing =
+    LazyLock::new(|| histogram!("consul.fsm.prepared-query", "op" => "delete"));
+static FSM_RESTORE: Timing = LazyLock::new(|| histogram!("consul.fsm.restore"));
+
+/// Records the time since `started` in milliseconds, the unit of the original's timers.
+pub(crate) fn record(timing: &Histogram, started: Instant) {
+    timing.record(started.elapsed().as_secs_f64() * 1000.0);
+}
+
+/// Returns the timer for a command from its arrival at the leader until it is applied, if the
+/// original has one.
+pub(crate) fn write_timer(command: &Command) -> Option<&'static Histogram> {
+    Some(match command {
+        Command::Kv(_) => &KVS,
+        Command::Txn(_) => &TXN,
+        Command::SessionCreate(_) | Command::SessionDestroy(_) => &SESSION,
+        Command::AclSet(_) | Command::AclDelete(_) => &ACL,
+        Command::QuerySet(_) | Command::QueryDelete(_) => &QUERY,
+        Command::Register(_) => &REGISTER,
+        Command::Deregister(_) => &DEREGISTER,
+        Command::Coordinates(_)
+        | Command::SessionExpire { .. }
+        | Command::LockDelaysBegin(_)
+        | Command::TombstoneReap(_)
+        | Command::RestoreBegin(_)
+        | Command::RestoreChunk(_)
+        | Command::RestoreCommit(_) => return None,
+    })
+}
+
+/// Returns the timer for applying a command to the state machine.
+pub(crate) fn apply_timer(command: &Command) -> &'static Histogram {
+    match command {
+        Command::Register(_) => &FSM_REGISTER,
+        Command::Deregister(_) => &FSM_DEREGISTER,
+        Command::Kv(op) => match op.verb {
+            KvVerb::Set => &FSM_SET,
+            KvVerb::Cas(_) => &FSM_CAS,
+            KvVerb::Lock(_) => &FSM_LOCK,
+            KvVerb::Unlock(_) => &FSM_UNLOCK,
+            KvVerb::Delete => &FSM_DELETE,
+            KvVerb::DeleteTree => &FSM_TREE,
+            KvVerb::DeleteCas(_) => &FSM_DELETE_CAS,
+            // These verbs occur only in transactions.
+            KvVerb::Get | KvVerb::GetTree | KvVerb::CheckIndex(_) | KvVerb::CheckSession(_) => {
+                &FSM_TXN
+            }
+        },
+        Command::Txn(_) => &FSM_TXN,
+        Command::SessionCreate(_) => &FSM_CREATE,
+        Command::SessionDestroy(_) | Command::SessionExpire { .. } => &FSM_DESTROY,
+        Command::LockDelaysBegin(_) => &FSM_DELAYS,
+        Command::AclSet(_) => &FSM_ACL_SET,
+        Command::AclDelete(_) => &FSM_ACL_DELETE,
+        Command::QuerySet(set) if set.create => &FSM_QUERY_CREATE,
+        Command::QuerySet(_) => &FSM_QUERY_UPDATE,
+        Command::QueryDelete(_) => &FSM_QUERY_DELETE,
+        Command::Coordinates(_) => &FSM_COORDINATES,
+        Command::TombstoneReap(_) => &FSM_REAP,
+        Command::RestoreBegin(_) | Command::RestoreChunk(_) | Command::RestoreCommit(_) => {
+            &FSM_RESTORE
+        }
+    }
+}
+
+/// Records the timers and per-service counters of a completed read.
+pub(crate) fn record_read(request: &ReadRequest, response: &ReadResponse, started: Instant) {
+    match (request, response) {
+        (ReadRequest::TxnRead(_), _) => record(&TXN_READ, started),
+        (ReadRequest::QueryExecute(_), _) => record(&QUERY_EXECUTE, started),
+        (ReadRequest::QueryExecuteRemote(_), _) => record(&QUERY_EXECUTE_REMOTE, started),
+        (ReadRequest::QueryExplain(_), _) => record(&QUERY_EXPLAIN, started),
+        (ReadRequest::CatalogService(query), ReadResponse::CatalogService(found)) => {
+            let service = || name(&query.service);
+            counter!("consul.catalog.service.query", "service" => service()).increment(1);
+            if let Some(tag) = &query.tag {
+                counter!("consul.catalog.service.query-tag", "service" => service(), "tag" => name(tag)).increment(1);
+            }
+            if found.is_empty() {
+                counter!("consul.catalog.service.not-found", "service" => service()).increment(1);
+            }
+        }
+        (ReadRequest::ServiceLookup(query), ReadResponse::ServiceLookup(found)) => {
+            count_health_query(&query.service, query.tag.as_ref(), !found.has_healthy);
+        }
+        (ReadRequest::HealthService(query), ReadResponse::HealthService(found)) => {
+            count_health_query(&query.service, query.tag.as_ref(), found.is_empty());
+        }
+        _ => {}
+    }
+}
+
+/// Counts a health query for a service.
+fn count_health_query(service: &Text, tag: Option<&Text>, is_missing: bool) {
+    counter!("consul.health.service.query", "service" => name(service)).increment(1);
+    if let Some(tag) = tag {
+        counter!("consul.health.service.query-tag", "service" => name(service), "tag" => name(tag))
+            .increment(1);
+    }
+    if is_missing {
+        counter!("consul.health.service.not-found", "service" => name(service)).increment(1);
+    }
+}
+
+fn name(text: &Text) -> String {
+    text.to_str_lossy().into_owned()
+}

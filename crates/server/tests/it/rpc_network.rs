@@ -1,0 +1,184 @@
+//! An in-process RPC network with loss, delay and partitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use rpc::{
+    ByteStream, CallError, Hop, Request, Response, RestoreOptions, RestoreSummary, RpcClient,
+    RpcHandler, SaveOptions, ServerAddress, SnapshotStream,
+};
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+/// How long a caller waits for a lost response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Connects servers by address. Clones share the network.
+#[derive(Clone)]
+pub(crate) struct RpcNetwork(Arc<Mutex<State>>);
+
+struct State {
+    rng: StdRng,
+    endpoints: BTreeMap<SocketAddr, Endpoint>,
+    cut: BTreeSet<(SocketAddr, SocketAddr)>,
+    loss: f64,
+    delay_max: Duration,
+    /// How many calls reached each server.
+    reached: BTreeMap<SocketAddr, u64>,
+}
+
+#[derive(Clone)]
+struct Endpoint {
+    handler: Arc<dyn RpcHandler>,
+    /// Fails in-flight calls when the server disconnects.
+    gone: Arc<Notify>,
+}
+
+impl RpcNetwork {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self(Arc::new(Mutex::new(State {
+            rng: StdRng::seed_from_u64(seed),
+            endpoints: BTreeMap::new(),
+            cut: BTreeSet::new(),
+            loss: 0.0,
+            delay_max: Duration::from_millis(2),
+            reached: BTreeMap::new(),
+        })))
+    }
+
+    /// Returns the RPC client of the server at `from`.
+    pub(crate) fn client(&self, from: SocketAddr) -> SimRpcClient {
+        SimRpcClient { rpc_network: self.clone(), from }
+    }
+
+    pub(crate) fn connect(&self, address: SocketAddr, handler: Arc<dyn RpcHandler>) {
+        let gone = Arc::new(Notify::new());
+        self.0.lock().unwrap().endpoints.insert(address, Endpoint { handler, gone });
+    }
+
+    /// Stops listening at `address` and fails in-flight calls.
+    pub(crate) fn disconnect(&self, address: SocketAddr) {
+        let endpoint = self.0.lock().unwrap().endpoints.remove(&address);
+        if let Some(endpoint) = endpoint {
+            endpoint.gone.notify_waiters();
+        }
+    }
+
+    pub(crate) fn cut(&self, from: SocketAddr, to: SocketAddr) {
+        self.0.lock().unwrap().cut.insert((from, to));
+    }
+
+    pub(crate) fn set_quality(&self, loss: f64, delay_max: Duration) {
+        let mut state = self.0.lock().unwrap();
+        state.loss = loss;
+        state.delay_max = delay_max;
+    }
+
+    pub(crate) fn heal(&self) {
+        self.0.lock().unwrap().cut.clear();
+        self.set_quality(0.0, Duration::from_millis(2));
+    }
+
+    /// How many calls have reached this server.
+    pub(crate) fn reached(&self, address: SocketAddr) -> u64 {
+        let state = self.0.lock().unwrap();
+        state.reached.get(&address).copied().unwrap_or(0)
+    }
+
+    /// Returns the delay of a message, or `None` if it is lost.
+    fn sample_delay(&self, from: SocketAddr, to: SocketAddr) -> Option<Duration> {
+        let mut guard = self.0.lock().unwrap();
+        let state = &mut *guard;
+        let is_lost = state.rng.random_bool(state.loss);
+        let most = u64::try_from(state.delay_max.as_micros()).unwrap();
+        let delay = Duration::from_micros(state.rng.random_range(0..=most));
+        (!is_lost && !state.cut.contains(&(from, to))).then_some(delay)
+    }
+
+    async fn deliver<T>(
+        self,
+        from: SocketAddr,
+        to: SocketAddr,
+        act: impl FnOnce(Arc<dyn RpcHandler>) -> BoxFuture<'static, Result<T, rpc::ServerError>>,
+    ) -> Result<T, CallError> {
+        let is_cut = self.0.lock().unwrap().cut.contains(&(from, to));
+        if is_cut {
+            sleep(REQUEST_TIMEOUT).await;
+            return Err(CallError::NotSent(format!("{to}: no route")));
+        }
+        let lost = || CallError::OutcomeUnknown(format!("{to}: no answer"));
+        let Some(delay) = self.sample_delay(from, to) else {
+            sleep(REQUEST_TIMEOUT).await;
+            return Err(lost());
+        };
+        sleep(delay).await;
+        let endpoint = {
+            let mut state = self.0.lock().unwrap();
+            *state.reached.entry(to).or_default() += 1;
+            state.endpoints.get(&to).cloned()
+        };
+        let Some(Endpoint { handler, gone }) = endpoint else {
+            return Err(CallError::NotSent(format!("{to}: connection refused")));
+        };
+        let mut gone = pin!(gone.notified());
+        gone.as_mut().enable();
+        let answer = tokio::select! {
+            biased;
+            () = gone => return Err(lost()),
+            answer = act(handler) => answer,
+        };
+        let Some(delay) = self.sample_delay(to, from) else {
+            sleep(REQUEST_TIMEOUT).await;
+            return Err(lost());
+        };
+        sleep(delay).await;
+        answer.map_err(CallError::Server)
+    }
+}
+
+/// One server's RPC client.
+pub(crate) struct SimRpcClient {
+    rpc_network: RpcNetwork,
+    from: SocketAddr,
+}
+
+impl RpcClient for SimRpcClient {
+    fn call(
+        &self,
+        server: &ServerAddress,
+        hop: Hop,
+        request: Request,
+    ) -> BoxFuture<'static, Result<Response, CallError>> {
+        let (rpc_network, from, to) = (self.rpc_network.clone(), self.from, server.address);
+        Box::pin(rpc_network.deliver(from, to, move |handler| handler.handle(hop, request)))
+    }
+
+    fn save(
+        &self,
+        server: &ServerAddress,
+        hop: Hop,
+        options: SaveOptions,
+    ) -> BoxFuture<'static, Result<SnapshotStream, CallError>> {
+        let (rpc_network, from, to) = (self.rpc_network.clone(), self.from, server.address);
+        Box::pin(rpc_network.deliver(from, to, move |handler| handler.save(hop, options)))
+    }
+
+    fn restore(
+        &self,
+        server: &ServerAddress,
+        hop: Hop,
+        options: RestoreOptions,
+        archive: ByteStream,
+    ) -> BoxFuture<'static, Result<RestoreSummary, CallError>> {
+        let (rpc_network, from, to) = (self.rpc_network.clone(), self.from, server.address);
+        Box::pin(
+            rpc_network.deliver(from, to, move |handler| handler.restore(hop, options, archive)),
+        )
+    }
+}

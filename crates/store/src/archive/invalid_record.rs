@@ -1,0 +1,103 @@
+//! Errors of invalid records, with texts close to those of the original's crashes.
+
+use model::RESTORE_RECORD_MAX;
+use wire::msgpack::DecodeError;
+
+/// The error of an invalid record.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidRecord {
+    /// The record has an unknown type.
+    #[error("Unrecognized msg type: [{0}]")]
+    Unrecognized(u8),
+    /// The record doesn't fit into a log entry. Values of the original have at most 512 KiB.
+    #[error("record of {0} bytes exceeds the limit of {RESTORE_RECORD_MAX}")]
+    TooLarge(usize),
+    /// The object can't be decoded.
+    #[error("failed decoding: {0}")]
+    Decode(#[from] DecodeError),
+    /// A list or map exceeds [`ITEMS_MAX`].
+    #[error("failed decoding: more than {ITEMS_MAX} items in {0}")]
+    TooMany(&'static str),
+    /// The object is not a valid row.
+    #[error("{step}: {fault}")]
+    Row {
+        /// The original's text for the failed step.
+        step: &'static str,
+        /// The cause.
+        fault: RowError,
+    },
+    /// Any other error.
+    #[error("{0}")]
+    Other(String),
+}
+
+/// The error of an invalid row.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RowError {
+    /// The primary key is missing.
+    #[error("object missing primary index")]
+    NoKey,
+    /// The primary key is not a valid UUID.
+    #[error("failed to build primary index: {0}")]
+    BadKey(UuidError),
+    /// A reference to another row is not a valid UUID.
+    #[error("failed to build index '{0}': {1}")]
+    BadReference(&'static str, UuidError),
+    /// The node of a check doesn't exist.
+    #[error("Missing node registration")]
+    NoNode,
+    /// The service of a check doesn't exist.
+    #[error("Missing service registration")]
+    NoService,
+    /// Another prepared query has the same name.
+    #[error("name '{0}' aliases an existing query name")]
+    NameTaken(String),
+    /// The index is too large for the log to continue from it.
+    #[error("index {0} is too large")]
+    Index(u64),
+    /// The behavior of a session is unknown.
+    #[error("Invalid session behavior: {0}")]
+    Behavior(String),
+}
+
+/// The error of parsing a UUID.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum UuidError {
+    /// The text doesn't have 36 characters.
+    #[error("UUID must be 36 characters")]
+    Length,
+    /// The text has 36 characters but isn't a UUID.
+    #[error("Invalid UUID")]
+    Form,
+}
+
+/// The maximum length of a list or map in a record.
+///
+/// Each item needs several times more memory than its encoding, so a record of many empty items could exhaust the memory.
+pub(super) const ITEMS_MAX: u32 = 65_536;
+
+/// Parses a required UUID.
+pub(super) fn key_uuid(text: &[u8]) -> Result<model::Uuid, RowError> {
+    if text.is_empty() {
+        return Err(RowError::NoKey);
+    }
+    uuid(text).map_err(RowError::BadKey)
+}
+
+/// Parses an optional UUID.
+pub(super) fn reference_uuid(
+    index: &'static str,
+    text: &[u8],
+) -> Result<Option<model::Uuid>, RowError> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    uuid(text).map(Some).map_err(|bad| RowError::BadReference(index, bad))
+}
+
+fn uuid(text: &[u8]) -> Result<model::Uuid, UuidError> {
+    if text.len() != 36 {
+        return Err(UuidError::Length);
+    }
+    model::parse_uuid(text).ok_or(UuidError::Form)
+}

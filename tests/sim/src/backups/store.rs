@@ -1,0 +1,399 @@
+//! A simulated object store that can be slow, refuse calls, hang, lose responses, fill up or
+//! truncate reads.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use backup::Name;
+use backup::stores::{Content, Store, StoreError, StoredSnapshot, Upload};
+use bytes::{Bytes, BytesMut};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
+use rand::RngExt;
+use rand_chacha::ChaCha8Rng;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use super::process::Process;
+use super::recorder::{Call, Recorder};
+use crate::history::Moment;
+use crate::history::backups::EventKind;
+
+/// The fault mode of a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Health {
+    /// No fault.
+    Good,
+    /// Calls take up to this many milliseconds.
+    Slow(u64),
+    /// All calls fail.
+    Refuses,
+    /// Calls block until the store recovers.
+    Hangs,
+    /// Some calls fail, some of them after taking effect.
+    Flaky,
+    /// Uploads fail beyond this many bytes.
+    Full(usize),
+    /// Reads return truncated content.
+    Truncates,
+}
+
+/// The Unix time at which a run starts, on an accurate clock.
+pub(super) const EPOCH: Duration = Duration::from_secs(1_700_000_000);
+
+/// Chunk size of downloads, in bytes.
+const CHUNK_BYTES: usize = 4096;
+
+/// A simulated snapshot store.
+pub(super) struct SimStore {
+    number: usize,
+    state: Mutex<State>,
+    recovered: Notify,
+    recorder: Recorder,
+}
+
+struct State {
+    rng: ChaCha8Rng,
+    health: Health,
+    snapshots: BTreeMap<Name, Object>,
+    /// Snapshots published since the last `take_fresh`.
+    fresh: Vec<(Name, Bytes)>,
+}
+
+struct Object {
+    content: Bytes,
+    written: SystemTime,
+    note: Option<Bytes>,
+}
+
+/// The outcome of a call.
+enum Outcome {
+    Done,
+    /// The call fails and has no effect.
+    Refused,
+    /// The call takes effect, but the caller gets an error.
+    Unanswered,
+}
+
+impl SimStore {
+    pub(super) fn new(number: usize, rng: ChaCha8Rng, recorder: Recorder) -> Self {
+        Self {
+            number,
+            state: Mutex::new(State {
+                rng,
+                health: Health::Good,
+                snapshots: BTreeMap::new(),
+                fresh: Vec::new(),
+            }),
+            recovered: Notify::new(),
+            recorder,
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_health(&self, health: Health) {
+        self.state().health = health;
+        self.recovered.notify_waiters();
+    }
+
+    /// The newest snapshot.
+    pub(super) fn newest(&self) -> Option<Bytes> {
+        let state = self.state();
+        let (_, object) = state.snapshots.last_key_value()?;
+        Some(object.content.clone())
+    }
+
+    /// Takes the snapshots published since the previous call.
+    pub(super) fn take_fresh(&self) -> Vec<(Name, Bytes)> {
+        std::mem::take(&mut self.state().fresh)
+    }
+
+    /// Returns a process's handle to the store.
+    pub(super) fn open(self: &Arc<Self>, process: &Process) -> Arc<dyn Store> {
+        Arc::new(StoreHandle { store: Arc::clone(self), process: process.clone() })
+    }
+
+    /// Draws the outcome of a call and waits for its latency.
+    async fn draw_outcome(&self) -> Outcome {
+        loop {
+            let recovered = self.recovered.notified();
+            let health = self.state().health;
+            if health != Health::Hangs {
+                break;
+            }
+            recovered.await;
+        }
+        let (delay, outcome) = {
+            let mut guard = self.state();
+            let State { rng, health, .. } = &mut *guard;
+            let longest = if let Health::Slow(longest) = health { *longest } else { 20 };
+            let outcome = match health {
+                Health::Refuses => Outcome::Refused,
+                Health::Flaky => match rng.random_range(0..6) {
+                    0 => Outcome::Refused,
+                    1 => Outcome::Unanswered,
+                    _ => Outcome::Done,
+                },
+                Health::Good
+                | Health::Slow(_)
+                | Health::Hangs
+                | Health::Full(_)
+                | Health::Truncates => Outcome::Done,
+            };
+            (rng.random_range(1..=longest), outcome)
+        };
+        sleep(Duration::from_millis(delay)).await;
+        outcome
+    }
+
+    fn failed(&self, what: &str) -> StoreError {
+        StoreError::Failed {
+            what: format!("cannot {what} store {}", self.number),
+            why: "connection lost".to_owned(),
+        }
+    }
+
+    /// Executes a call. It completes even if the caller stops waiting.
+    async fn execute<T: Send + 'static>(
+        self: &Arc<Self>,
+        what: &'static str,
+        act: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let store = Arc::clone(self);
+        let task = tokio::spawn(async move {
+            match store.draw_outcome().await {
+                Outcome::Refused => None,
+                Outcome::Done => Some(act(&store)),
+                Outcome::Unanswered => {
+                    act(&store);
+                    None
+                }
+            }
+        });
+        let done = task.await.unwrap_or_else(|_| None);
+        done.ok_or_else(|| self.failed(what))
+    }
+}
+
+/// One process's handle to the store.
+#[derive(Clone)]
+struct StoreHandle {
+    store: Arc<SimStore>,
+    process: Process,
+}
+
+impl fmt::Debug for StoreHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "store {}", self.store.number)
+    }
+}
+
+impl StoreHandle {
+    /// Makes a call without recording it.
+    async fn call<T: Send + 'static>(
+        &self,
+        what: &'static str,
+        act: impl FnOnce(&SimStore) -> T + Send + 'static,
+    ) -> Result<T, StoreError> {
+        self.process.wait_until_resumed().await;
+        let done = self.store.execute(what, act).await;
+        self.process.wait_until_resumed().await;
+        done
+    }
+
+    /// Makes a call and records it in the history.
+    async fn recorded_call<T: Send + 'static>(
+        &self,
+        verb: &'static str,
+        kind: EventKind,
+        act: impl FnOnce(&SimStore, Call) -> T + Send + 'static,
+    ) -> Result<T, StoreError> {
+        self.process.wait_until_resumed().await;
+        let recorder = &self.store.recorder;
+        let call = recorder.begin_call(&self.process, kind);
+        let done = self.store.execute(verb, move |store| act(store, call)).await;
+        self.process.wait_until_resumed().await;
+        if done.is_ok() {
+            recorder.end_call(&self.process, call);
+        }
+        done
+    }
+}
+
+impl Store for StoreHandle {
+    fn describe(&self) -> String {
+        format!("{self:?}")
+    }
+
+    fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>> {
+        let kind = EventKind::Lists { store: self.store.number, names: Vec::new() };
+        self.recorded_call("list", kind, |store, call| {
+            let state = store.state();
+            let stored = |(name, object): (&Name, &Object)| StoredSnapshot {
+                name: *name,
+                size: object.content.len() as u64,
+                modified_at: object.written,
+                has_note: object.note.is_some(),
+            };
+            let all: Vec<StoredSnapshot> = state.snapshots.iter().map(stored).collect();
+            drop(state);
+            store.recorder.update_call(call, |kind| {
+                if let EventKind::Lists { names, .. } = kind {
+                    *names = all.iter().map(|stored| stored.name).collect();
+                }
+            });
+            all
+        })
+        .boxed()
+    }
+
+    fn begin_upload(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
+        async move {
+            self.call("write to", |_| ()).await?;
+            let upload: Box<dyn Upload> = Box::new(SimUpload {
+                handle: self.clone(),
+                name,
+                content: BytesMut::new(),
+                uploaded: self.store.recorder.now(),
+            });
+            Ok(upload)
+        }
+        .boxed()
+    }
+
+    fn get(&self, name: Name) -> BoxFuture<'_, Result<Content, StoreError>> {
+        async move {
+            let found =
+                self.call("read from", move |store| {
+                    let state = store.state();
+                    let content = state.snapshots.get(&name).map(|object| object.content.clone());
+                    let truncates = state.health == Health::Truncates;
+                    content.map(|content| {
+                        if truncates { content.slice(..content.len() / 2) } else { content }
+                    })
+                });
+            let content = found.await?;
+            let content = content.ok_or_else(|| StoreError::NotFound(name.to_string()))?;
+            let handle = self.clone();
+            let chunks = futures::stream::unfold(content, move |mut rest| {
+                let process = handle.process.clone();
+                async move {
+                    process.wait_until_resumed().await;
+                    if rest.is_empty() {
+                        return None;
+                    }
+                    let chunk = rest.split_to(rest.len().min(CHUNK_BYTES));
+                    Some((Ok(chunk), rest))
+                }
+            });
+            Ok(chunks.boxed())
+        }
+        .boxed()
+    }
+
+    fn write_note(&self, name: Name, note: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.call("write a note to", move |store| {
+            if let Some(object) = store.state().snapshots.get_mut(&name) {
+                object.note = Some(note);
+            }
+        })
+        .boxed()
+    }
+
+    fn read_note(&self, name: Name) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>> {
+        self.call("read a note from", move |store| {
+            let state = store.state();
+            state.snapshots.get(&name).and_then(|object| object.note.clone())
+        })
+        .boxed()
+    }
+
+    fn remove(&self, name: Name) -> BoxFuture<'_, Result<(), StoreError>> {
+        let kind = EventKind::Removes { store: self.store.number, name, gone: None };
+        self.recorded_call("remove from", kind, move |store, call| {
+            store.state().snapshots.remove(&name);
+            let now = store.recorder.now();
+            store.recorder.update_call(call, |kind| {
+                if let EventKind::Removes { gone, .. } = kind {
+                    *gone = Some(now);
+                }
+            });
+        })
+        .boxed()
+    }
+}
+
+/// A snapshot that is being written.
+#[derive(Debug)]
+struct SimUpload {
+    handle: StoreHandle,
+    name: Name,
+    content: BytesMut,
+    /// When the store accepted the latest chunk.
+    uploaded: Moment,
+}
+
+impl Upload for SimUpload {
+    fn write(&mut self, bytes: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
+        async move {
+            self.handle.call("write to", |_| ()).await?;
+            self.content.extend_from_slice(&bytes);
+            self.uploaded = self.handle.store.recorder.now();
+            let health = self.handle.store.state().health;
+            match health {
+                Health::Full(room) if self.content.len() > room => Err(StoreError::Failed {
+                    what: format!("cannot write to store {}", self.handle.store.number),
+                    why: "no space left on device".to_owned(),
+                }),
+                Health::Good
+                | Health::Slow(_)
+                | Health::Refuses
+                | Health::Hangs
+                | Health::Flaky
+                | Health::Full(_)
+                | Health::Truncates => Ok(()),
+            }
+        }
+        .boxed()
+    }
+
+    fn publish(self: Box<Self>) -> BoxFuture<'static, Result<(), StoreError>> {
+        async move {
+            let Self { handle, name, content, uploaded } = *self;
+            let kind =
+                EventKind::Publishes { store: handle.store.number, name, uploaded, visible: None };
+            let content = content.freeze();
+            let publish = handle.recorded_call("publish in", kind, move |store, call| {
+                let now = store.recorder.now();
+                let object = Object {
+                    content: content.clone(),
+                    written: SystemTime::UNIX_EPOCH + EPOCH + Duration::from_nanos(now),
+                    note: None,
+                };
+                let mut state = store.state();
+                state.snapshots.insert(name, object);
+                state.fresh.push((name, content));
+                drop(state);
+                store.recorder.update_call(call, |kind| {
+                    if let EventKind::Publishes { visible, .. } = kind {
+                        *visible = Some(now);
+                    }
+                });
+            });
+            publish.await
+        }
+        .boxed()
+    }
+
+    fn abort(self: Box<Self>) -> BoxFuture<'static, ()> {
+        async move {
+            let _ = self.handle.call("abort an upload to", |_| ()).await;
+        }
+        .boxed()
+    }
+}

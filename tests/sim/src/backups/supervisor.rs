@@ -1,0 +1,249 @@
+//! Runs and restarts one snapshot agent, and injects seeded process faults.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use backup::Retention;
+use backup::agent::{AgentError, Clock, Destination, Environment, Settings, VerifyMode};
+use client::{Client, Config};
+use rand::RngExt;
+use rand_chacha::ChaCha8Rng;
+use tokio::sync::oneshot;
+use tokio::task::{JoinError, JoinHandle};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::LOCK_KEY;
+use super::machine::{Host, Loopback};
+use super::process::Process;
+use super::recorder::Recorder;
+use super::store::{EPOCH, SimStore};
+use crate::check::Violation;
+use crate::history::backups::EventKind;
+use crate::world::World;
+
+/// Maximum time for a graceful shutdown.
+const SHUTDOWN_MAX: Duration = Duration::from_secs(120);
+
+/// The process faults that are enabled in a run.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ProcessFaults {
+    pub(super) kills: bool,
+    pub(super) shutdowns: bool,
+    pub(super) suspensions: bool,
+    pub(super) hosts: bool,
+    pub(super) clocks: bool,
+}
+
+impl ProcessFaults {
+    fn any(self) -> bool {
+        self.kills || self.shutdowns || self.suspensions || self.hosts || self.clocks
+    }
+}
+
+/// The settings that all snapshot agents of a run share.
+#[derive(Clone, Debug)]
+pub(super) struct AgentSettings {
+    pub(super) interval: Duration,
+    pub(super) stale: bool,
+    pub(super) max_failures: u32,
+    pub(super) retentions: Vec<Retention>,
+}
+
+/// The supervisor of one snapshot agent.
+pub(super) struct Supervisor {
+    pub(super) host: Arc<Host>,
+    pub(super) stores: Vec<Arc<SimStore>>,
+    pub(super) settings: AgentSettings,
+    pub(super) process_faults: ProcessFaults,
+    pub(super) world: World,
+    pub(super) recorder: Recorder,
+    pub(super) rng: ChaCha8Rng,
+    /// Offset of the machine's clock, in milliseconds.
+    pub(super) offset_ms: Arc<AtomicI64>,
+}
+
+/// A running snapshot agent.
+struct Running {
+    process: Process,
+    task: JoinHandle<Result<(), AgentError>>,
+    stop: oneshot::Sender<()>,
+}
+
+impl Supervisor {
+    /// Keeps the snapshot agent running until the run ends.
+    pub(super) async fn run(mut self) {
+        if let Err(violation) = self.restart_loop().await {
+            self.world.report_violation(violation);
+        }
+    }
+
+    async fn restart_loop(&mut self) -> Result<(), Violation> {
+        loop {
+            let running = self.start()?;
+            let Some(pause) = self.supervise(running).await? else {
+                return Ok(());
+            };
+            self.idle(pause).await;
+        }
+    }
+
+    fn start(&mut self) -> Result<Running, Violation> {
+        let process = self.recorder.new_process(self.host.machine.slot);
+        let violation = |why: String| Violation::new("a snapshot agent can start", why);
+        let loopback = Loopback {
+            host: Arc::clone(&self.host),
+            process: process.clone(),
+            recorder: Some(self.recorder.clone()),
+        };
+        let client = Client::with_transport(loopback, Config::default());
+        let client = client.map_err(|why| violation(why.to_string()))?;
+        let stores = self.stores.iter().zip(&self.settings.retentions);
+        let settings = Settings {
+            interval: self.settings.interval,
+            stale: self.settings.stale,
+            max_failures: self.settings.max_failures,
+            lock_key: LOCK_KEY.to_owned(),
+            destinations: stores
+                .map(|(store, retention)| Destination {
+                    store: store.open(&process),
+                    retention: *retention,
+                })
+                .collect(),
+            ..Settings::default()
+        };
+        let (started_at, offset_ms) = (Instant::now(), Arc::clone(&self.offset_ms));
+        let since = Duration::from_nanos(self.recorder.now());
+        let clock = Clock::new(move || {
+            let now = EPOCH + since + started_at.elapsed();
+            let now = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
+            now.saturating_add_signed(offset_ms.load(Ordering::Relaxed) * 1_000_000)
+        });
+        let environment =
+            Environment { clock, seed: self.rng.random(), verify_mode: VerifyMode::Inline };
+        let (stop, stopped) = oneshot::channel();
+        let stopped = async {
+            // A dropped sender also stops the agent.
+            let _ = stopped.await;
+        };
+        self.recorder.record(&process, EventKind::Started);
+        let work = backup::agent::run(client, settings, environment, stopped);
+        let task = tokio::spawn(process.run(work));
+        Ok(Running { process, task, stop })
+    }
+
+    /// Injects faults until one ends the process. Returns the restart delay, or `None` at the end
+    /// of the run.
+    async fn supervise(&mut self, running: Running) -> Result<Option<Duration>, Violation> {
+        let Running { process, mut task, stop } = running;
+        loop {
+            let quiet = self.rng.random_range(1_000..40_000);
+            let end = Instant::now() + Duration::from_millis(quiet);
+            while Instant::now() < end && !self.world.is_stopping() {
+                tokio::select! {
+                    biased;
+                    ended = &mut task => return Err(self.unexpected_exit(&process, ended)),
+                    () = sleep(Duration::from_millis(500)) => {}
+                }
+            }
+            if self.world.is_stopping() {
+                self.end(&process, task, stop).await?;
+                return Ok(None);
+            }
+            // Faults hit the lock holder more often.
+            let is_spared = !self.recorder.leads(&process) && self.rng.random_bool(0.7);
+            if is_spared
+                || !self.process_faults.any()
+                || self.world.with(|state| state.faults_are_over)
+            {
+                continue;
+            }
+            let from = self.recorder.now();
+            match self.rng.random_range(0..8) {
+                0..=2 if self.process_faults.kills => {
+                    process.kill();
+                    task.abort();
+                    // Wait until the cancelled task has dropped its resources.
+                    let _ = task.await;
+                    self.recorder.record(&process, EventKind::Ended);
+                    let pause = self.rng.random_range(100..60_000);
+                    return Ok(Some(Duration::from_millis(pause)));
+                }
+                3 if self.process_faults.shutdowns => {
+                    self.end(&process, task, stop).await?;
+                    let pause = self.rng.random_range(100..20_000);
+                    return Ok(Some(Duration::from_millis(pause)));
+                }
+                4 if self.process_faults.suspensions => {
+                    let length = self.rng.random_range(200..90_000);
+                    process.suspend();
+                    self.idle(Duration::from_millis(length)).await;
+                    process.resume();
+                    self.recorder.record_suspension(&process, from);
+                }
+                5 if self.process_faults.hosts => {
+                    self.host.kill();
+                    let length = self.rng.random_range(200..30_000);
+                    self.idle(Duration::from_millis(length)).await;
+                    self.host.start(&mut self.rng).await?;
+                    self.recorder.record_fault(from);
+                }
+                6 | 7 if self.process_faults.clocks => {
+                    let offset = self.rng.random_range(-600_000..600_000);
+                    self.offset_ms.store(offset, Ordering::Relaxed);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    async fn end(
+        &self,
+        process: &Process,
+        task: JoinHandle<Result<(), AgentError>>,
+        stop: oneshot::Sender<()>,
+    ) -> Result<(), Violation> {
+        let from = self.recorder.now();
+        // The process may have exited already; the task's result shows that.
+        let _ = stop.send(());
+        let property = "a snapshot agent shuts down on request";
+        let number = process.number;
+        let ended = match timeout(SHUTDOWN_MAX, task).await {
+            Ok(Ok(Ok(()))) => Ok(()),
+            Ok(Ok(Err(why))) => Err(Violation::new(property, format!("process {number}: {why}"))),
+            Ok(Err(why)) => Err(Violation::new(property, format!("process {number}: {why}"))),
+            Err(_) => Err(Violation::new(
+                property,
+                format!(
+                    "process {number} is still running {SHUTDOWN_MAX:?} after the request at {from}"
+                ),
+            )),
+        };
+        process.kill();
+        self.recorder.record(process, EventKind::Ended);
+        ended
+    }
+
+    fn unexpected_exit(
+        &self,
+        process: &Process,
+        ended: Result<Result<(), AgentError>, JoinError>,
+    ) -> Violation {
+        self.recorder.record(process, EventKind::Ended);
+        Violation::new(
+            "a snapshot agent keeps running",
+            format!("process {} has ended: {ended:?}", process.number),
+        )
+    }
+
+    /// Sleeps for `length`, or until the faults are over.
+    async fn idle(&self, length: Duration) {
+        let end = Instant::now() + length;
+        while Instant::now() < end
+            && !self.world.with(|state| state.faults_are_over || state.is_stopping)
+        {
+            let left = end - Instant::now();
+            sleep(left.min(Duration::from_millis(500))).await;
+        }
+    }
+}
