@@ -1,34 +1,54 @@
 //! Strings that may contain invalid UTF-8.
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::Arc;
 
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// An immutable, reference-counted string of any bytes.
+/// An immutable string of any bytes that is cheap to clone.
 ///
 /// Keys and names in snapshots may be any bytes, and check output is truncated in the middle of characters. Both are kept
 /// unchanged. Order and equality are those of the bytes.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Text(Arc<[u8]>);
+///
+/// Short strings are stored inline, longer ones are reference-counted. Most names are short, and the persistent maps of
+/// the store clone and compare them on every write; inline, that causes no cache miss. `smol_str` and `compact_str` do the
+/// same for valid UTF-8 only.
+#[derive(Clone)]
+pub struct Text(Repr);
+
+/// The longest inline string, in bytes. With its length and the variant it fills three words.
+const INLINE_MAX: usize = 22;
+
+#[derive(Clone)]
+enum Repr {
+    Inline { len: u8, bytes: [u8; INLINE_MAX] },
+    Shared(Arc<[u8]>),
+}
 
 impl Text {
     /// Returns the bytes.
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
-        &self.0
+        match &self.0 {
+            Repr::Inline { len, bytes } => &bytes[..usize::from(*len)],
+            Repr::Shared(bytes) => bytes,
+        }
     }
 
     /// Converts it to a string, with U+FFFD in place of invalid UTF-8.
     pub fn to_str_lossy(&self) -> std::borrow::Cow<'_, str> {
-        String::from_utf8_lossy(&self.0)
+        String::from_utf8_lossy(self)
     }
 
     /// Converts it to lower case, as for lookups that ignore case. Invalid UTF-8 stays unchanged.
     pub fn to_lowercase(&self) -> Self {
-        to_lowercase(&self.0)
+        let is_lowercase = self.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase());
+        if is_lowercase { self.clone() } else { to_lowercase(self) }
     }
 }
 
@@ -49,62 +69,101 @@ pub fn to_lowercase(bytes: &[u8]) -> Text {
 
 impl Default for Text {
     fn default() -> Self {
-        Self(Arc::from(&[][..]))
+        Self(Repr::Inline { len: 0, bytes: [0; INLINE_MAX] })
     }
 }
 
 impl Deref for Text {
     type Target = [u8];
+    #[inline]
     fn deref(&self) -> &[u8] {
-        &self.0
+        self.as_bytes()
     }
 }
 
 impl Borrow<[u8]> for Text {
+    #[inline]
     fn borrow(&self) -> &[u8] {
-        &self.0
+        self.as_bytes()
     }
 }
 
 impl AsRef<[u8]> for Text {
+    #[inline]
     fn as_ref(&self) -> &[u8] {
-        &self.0
+        self.as_bytes()
     }
 }
 
 impl From<&[u8]> for Text {
-    fn from(bytes: &[u8]) -> Self {
-        Self(Arc::from(bytes))
+    fn from(source: &[u8]) -> Self {
+        let mut bytes = [0; INLINE_MAX];
+        match (u8::try_from(source.len()), bytes.get_mut(..source.len())) {
+            (Ok(len), Some(start)) => {
+                start.copy_from_slice(source);
+                Self(Repr::Inline { len, bytes })
+            }
+            _ => Self(Repr::Shared(Arc::from(source))),
+        }
     }
 }
 
 impl From<&str> for Text {
     fn from(text: &str) -> Self {
-        Self(Arc::from(text.as_bytes()))
+        Self::from(text.as_bytes())
     }
 }
 
 impl From<String> for Text {
     fn from(text: String) -> Self {
-        Self(Arc::from(text.into_bytes()))
+        Self::from(text.as_bytes())
     }
 }
 
 impl From<Vec<u8>> for Text {
     fn from(bytes: Vec<u8>) -> Self {
-        Self(Arc::from(bytes))
+        Self::from(bytes.as_slice())
+    }
+}
+
+impl PartialEq for Text {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        self.as_bytes() == other.as_bytes()
+    }
+}
+
+impl Eq for Text {}
+
+impl PartialOrd for Text {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Text {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.as_bytes().cmp(other.as_bytes())
+    }
+}
+
+impl Hash for Text {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_bytes().hash(state);
     }
 }
 
 impl PartialEq<str> for Text {
     fn eq(&self, other: &str) -> bool {
-        *self.0 == *other.as_bytes()
+        self.as_bytes() == other.as_bytes()
     }
 }
 
 impl PartialEq<&str> for Text {
     fn eq(&self, other: &&str) -> bool {
-        *self.0 == *other.as_bytes()
+        self.as_bytes() == other.as_bytes()
     }
 }
 
@@ -122,7 +181,7 @@ impl fmt::Debug for Text {
 
 impl Serialize for Text {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0)
+        serializer.serialize_bytes(self)
     }
 }
 
@@ -162,6 +221,20 @@ mod tests {
         ] {
             assert_eq!(&*to_lowercase(given), expected);
         }
+    }
+
+    #[test]
+    fn inline_and_shared_strings_compare_by_their_bytes() {
+        let lengths = [0, 1, INLINE_MAX - 1, INLINE_MAX, INLINE_MAX + 1, 256 + 1];
+        let all: Vec<Vec<u8>> =
+            lengths.iter().flat_map(|len| [vec![0; *len], vec![9; *len]]).collect();
+        for one in &all {
+            assert_eq!(Text::from(&**one).as_bytes(), one);
+            for other in &all {
+                assert_eq!(Text::from(&**one).cmp(&Text::from(&**other)), one.cmp(other));
+            }
+        }
+        assert_eq!(size_of::<Option<Text>>(), 24);
     }
 
     #[test]

@@ -182,7 +182,7 @@ fn sort_by_distance<'a>(
         return Box::new(candidates);
     };
     let measured = candidates.enumerate().map(|(position, candidate)| {
-        let to = coordinates.of(&candidate.instance.node.name);
+        let to = coordinates.get(&candidate.instance.node.name.to_lowercase());
         Reverse(ByDistance {
             // Nodes without a coordinate come last.
             distance: to.map_or(f64::INFINITY, |to| from.coord.distance_to(&to.coord)),

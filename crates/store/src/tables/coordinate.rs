@@ -29,15 +29,6 @@ impl Coordinates {
         self.rows.get(node_lower)
     }
 
-    /// Returns the coordinate of a node, ignoring case. It doesn't allocate if the name is already in lower case.
-    pub(crate) fn of(&self, node: &Text) -> Option<&NodeCoordinate> {
-        if node.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
-            self.rows.get(node)
-        } else {
-            self.rows.get(&node.to_lowercase())
-        }
-    }
-
     /// Returns all coordinates, sorted by lower-case node name.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &NodeCoordinate> {
         self.rows.values()

@@ -4,9 +4,6 @@
 //! These clones keep overwritten values alive (10 % of all, measured), and copying a branch updates reference counts all over the memory.
 //! Here the separators are short keys of their own, one for each leaf.
 
-use std::borrow::Borrow;
-use std::cmp::Ordering;
-use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -18,6 +15,9 @@ const LEAF_MAX: usize = 16;
 
 /// The length below which a leaf is merged with the next one, if both fit into one leaf.
 const LEAF_MIN: usize = LEAF_MAX / 4;
+
+/// A prefix of a real key that separates two leaves. Most are short enough to be stored inline.
+type Separator = Text;
 
 /// The entries, sorted by key.
 #[derive(Debug, Clone, Default)]
@@ -113,7 +113,7 @@ impl Rows {
 
     /// Returns the entries whose key is at least `key`.
     pub(super) fn from<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a KvEntry> {
-        let first = self.leaves.get_prev(key).map_or(key, |(separator, _)| separator.bytes());
+        let first = self.leaves.get_prev(key).map_or(key, |(separator, _)| separator.as_bytes());
         let skipped =
             self.leaves.get(first).map_or(0, |leaf| search(leaf, key).unwrap_or_else(|at| at));
         self.leaves
@@ -144,77 +144,7 @@ fn separator_between(left: &[KvEntry], right: &[KvEntry]) -> Separator {
     let shared =
         left.key().iter().zip(right.key()).take_while(|(left, right)| left == right).count();
     let end = right.key().len().min(shared + 1);
-    Separator::new(&right.key()[..end])
-}
-
-/// The maximum length of an inline separator, in bytes.
-const INLINE_MAX: usize = 22;
-
-/// A separator key, which is a prefix of a real key.
-///
-/// Most separators are short and stored inline. Comparing and cloning these needs no further memory access, which is most of the cost of a lookup.
-#[derive(Clone)]
-enum Separator {
-    Inline { len: u8, bytes: [u8; INLINE_MAX] },
-    Heap(Text),
-}
-
-impl Separator {
-    fn new(key: &[u8]) -> Self {
-        let mut bytes = [0; INLINE_MAX];
-        match (u8::try_from(key.len()), bytes.get_mut(..key.len())) {
-            (Ok(len), Some(start)) => {
-                start.copy_from_slice(key);
-                Self::Inline { len, bytes }
-            }
-            _ => Self::Heap(Text::from(key)),
-        }
-    }
-
-    fn bytes(&self) -> &[u8] {
-        match self {
-            Self::Inline { len, bytes } => &bytes[..usize::from(*len)],
-            Self::Heap(text) => text,
-        }
-    }
-}
-
-impl Default for Separator {
-    fn default() -> Self {
-        Self::new(&[])
-    }
-}
-
-impl Borrow<[u8]> for Separator {
-    fn borrow(&self) -> &[u8] {
-        self.bytes()
-    }
-}
-
-impl PartialEq for Separator {
-    fn eq(&self, other: &Self) -> bool {
-        self.bytes() == other.bytes()
-    }
-}
-
-impl Eq for Separator {}
-
-impl PartialOrd for Separator {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Separator {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.bytes().cmp(other.bytes())
-    }
-}
-
-impl fmt::Debug for Separator {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&String::from_utf8_lossy(self.bytes()), f)
-    }
+    Separator::from(&right.key()[..end])
 }
 
 #[cfg(test)]
@@ -233,7 +163,7 @@ mod tests {
     /// Keys that often repeat, some of them too long for an inline separator.
     fn key() -> impl Strategy<Value = Vec<u8>> {
         (any::<bool>(), proptest::collection::vec(0u8..4, 1..6)).prop_map(|(is_long, tail)| {
-            let mut key = if is_long { vec![1; 2 * INLINE_MAX] } else { Vec::new() };
+            let mut key = if is_long { vec![1; 44] } else { Vec::new() };
             key.extend(tail);
             key
         })
