@@ -51,7 +51,9 @@ pub use consensus::{
 };
 pub use decode::{decode_checkpoint, decode_message, decode_records, decode_segment, decode_small};
 pub use disk::{Disk, MemoryDisk, RealDisk};
-pub use machine::{ApplyResponse, Committed, MachineError, Payload, StateMachine, StateView};
+pub use machine::{
+    ApplyFuture, ApplyResponse, Committed, MachineError, Payload, StateMachine, StateView,
+};
 pub use peer::{NodeId, Peer};
 pub use recovery::DirectoryInfo;
 pub use transport::{NoTransport, Transport, TransportError, TransportFuture};

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::io;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 
 /// A committed entry: a majority holds it, and it will never change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +31,9 @@ pub enum Payload {
 /// Response of the state machine to one entry. The proposer knows its type and downcasts it.
 pub type ApplyResponse = Box<dyn Any + Send + Sync>;
 
+/// The pending responses to a batch of entries.
+pub type ApplyFuture<'a> = BoxFuture<'a, Result<Vec<ApplyResponse>, MachineError>>;
+
 /// Fatal error of a state machine. The server stops, since skipping an entry would make it differ from its peers forever.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{reason}")]
@@ -51,8 +55,8 @@ pub trait StateMachine: Send + 'static {
     /// state.
     ///
     /// The resulting state must depend on the entries alone.
-    /// An `Err` stops the server.
-    fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<ApplyResponse>, MachineError>;
+    /// Heartbeats and replication continue while the future is pending. An `Err` stops the server.
+    fn apply(&mut self, batch: Vec<Committed>) -> ApplyFuture<'_>;
 
     /// Returns an immutable view of the current state for a checkpoint, in constant time.
     ///

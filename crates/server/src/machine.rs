@@ -4,7 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus::{ApplyResponse, Committed, MachineError, Payload, StateMachine, StateView};
+use consensus::{
+    ApplyFuture, ApplyResponse, Committed, MachineError, Payload, StateMachine, StateView,
+};
 use model::{Command, LogEntry, Uuid};
 use store::{Effect, Store, View};
 use tokio::sync::{Notify, watch};
@@ -54,49 +56,51 @@ fn lifetime(command: &Command) -> Option<Duration> {
 }
 
 impl StateMachine for Machine {
-    fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<ApplyResponse>, MachineError> {
-        let mut replies: Vec<ApplyResponse> = Vec::with_capacity(batch.len());
-        let mut after = BatchEffects::default();
-        for Committed { index, term, payload } in batch {
-            let bytes = match payload {
-                Payload::Command(bytes) => bytes,
-                Payload::Blank | Payload::Membership => {
-                    self.store.advance(index, term);
-                    replies.push(Box::new(()));
-                    continue;
+    fn apply(&mut self, batch: Vec<Committed>) -> ApplyFuture<'_> {
+        Box::pin(async move {
+            let mut replies: Vec<ApplyResponse> = Vec::with_capacity(batch.len());
+            let mut after = BatchEffects::default();
+            for Committed { index, term, payload } in batch {
+                let bytes = match payload {
+                    Payload::Command(bytes) => bytes,
+                    Payload::Blank | Payload::Membership => {
+                        self.store.advance(index, term);
+                        replies.push(Box::new(()));
+                        continue;
+                    }
+                };
+                let entry: LogEntry = wire::compact::from_slice(&bytes).map_err(|error| {
+                    MachineError::new(format!("cannot decode log entry {index}: {error}"))
+                })?;
+                let (timing, started) = (metrics::apply_timer(&entry.command), Instant::now());
+                let lifetime = lifetime(&entry.command);
+                let applied = self.store.apply(index, term, entry);
+                metrics::record(timing, started);
+                for effect in applied.effects {
+                    match effect {
+                        // Start the timer before clients can see and renew the session.
+                        Effect::SessionCreated { id } => self.timers.session_created(id, lifetime),
+                        Effect::SessionDestroyed { id } => after.ended.push(id),
+                        Effect::LockDelaysPending => after.lock_delays_pending = true,
+                        Effect::StateReplaced => after.replaced = true,
+                        _ => {}
+                    }
                 }
-            };
-            let entry: LogEntry = wire::compact::from_slice(&bytes).map_err(|error| {
-                MachineError::new(format!("cannot decode log entry {index}: {error}"))
-            })?;
-            let (timing, started) = (metrics::apply_timer(&entry.command), Instant::now());
-            let lifetime = lifetime(&entry.command);
-            let applied = self.store.apply(index, term, entry);
-            metrics::record(timing, started);
-            for effect in applied.effects {
-                match effect {
-                    // Start the timer before clients can see and renew the session.
-                    Effect::SessionCreated { id } => self.timers.session_created(id, lifetime),
-                    Effect::SessionDestroyed { id } => after.ended.push(id),
-                    Effect::LockDelaysPending => after.lock_delays_pending = true,
-                    Effect::StateReplaced => after.replaced = true,
-                    _ => {}
-                }
+                replies.push(Box::new(applied.result));
             }
-            replies.push(Box::new(applied.result));
-        }
-        let before = after.replaced.then(|| self.store.reader().view());
-        self.store.publish();
-        // Remove the timers only after the sessions have become invisible.
-        self.timers.sessions_ended(&after.ended);
-        if after.lock_delays_pending {
-            self.lock_delays_pending.notify_waiters();
-        }
-        if let Some(before) = before {
-            drop_in_background(before);
-            self.notify_replaced();
-        }
-        Ok(replies)
+            let before = after.replaced.then(|| self.store.reader().view());
+            self.store.publish();
+            // Remove the timers only after the sessions have become invisible.
+            self.timers.sessions_ended(&after.ended);
+            if after.lock_delays_pending {
+                self.lock_delays_pending.notify_waiters();
+            }
+            if let Some(before) = before {
+                drop_in_background(before);
+                self.notify_replaced();
+            }
+            Ok(replies)
+        })
     }
 
     fn view(&mut self) -> Option<Box<dyn StateView>> {

@@ -459,6 +459,7 @@ impl RaftStateMachine<Types> for Machine {
                 let began = Instant::now();
                 let replies = machine
                     .apply(std::mem::take(&mut batch))
+                    .await
                     .map_err(|error| io::Error::other(error.reason))?;
                 metrics::record(&metrics::FSM_APPLY, began);
                 if replies.len() != count {

@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use super::Trace;
-use crate::machine::{ApplyResponse, Committed, MachineError, Payload, StateMachine, StateView};
+use crate::machine::{
+    ApplyFuture, ApplyResponse, Committed, MachineError, Payload, StateMachine, StateView,
+};
 
 /// Maximum length of a command in a checkpoint.
 const COMMAND_MAX: usize = 8 << 20;
@@ -113,29 +115,34 @@ impl ListMachine {
 }
 
 impl StateMachine for ListMachine {
-    fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<ApplyResponse>, MachineError> {
-        self.with(|state| {
-            state.batches += 1;
-            let mut replies: Vec<ApplyResponse> = Vec::with_capacity(batch.len());
-            for entry in batch {
-                if entry.index != state.applied + 1 && !(entry.index == 0 && state.applied == 0) {
-                    let what =
-                        format!("entry {} was applied after entry {}", entry.index, state.applied);
-                    return Err(match &state.checker {
-                        Some(checker) => checker.report(what),
-                        None => MachineError::new(what),
-                    });
+    fn apply(&mut self, batch: Vec<Committed>) -> ApplyFuture<'_> {
+        Box::pin(async move {
+            self.with(|state| {
+                state.batches += 1;
+                let mut replies: Vec<ApplyResponse> = Vec::with_capacity(batch.len());
+                for entry in batch {
+                    if entry.index != state.applied + 1 && !(entry.index == 0 && state.applied == 0)
+                    {
+                        let what = format!(
+                            "entry {} was applied after entry {}",
+                            entry.index, state.applied
+                        );
+                        return Err(match &state.checker {
+                            Some(checker) => checker.report(what),
+                            None => MachineError::new(what),
+                        });
+                    }
+                    if let Some(checker) = &state.checker {
+                        checker.apply(&entry)?;
+                    }
+                    state.applied = entry.index;
+                    if let Payload::Command(command) = entry.payload {
+                        Arc::make_mut(&mut state.commands).push((entry.index, command));
+                    }
+                    replies.push(Box::new(state.commands.len() as u64));
                 }
-                if let Some(checker) = &state.checker {
-                    checker.apply(&entry)?;
-                }
-                state.applied = entry.index;
-                if let Payload::Command(command) = entry.payload {
-                    Arc::make_mut(&mut state.commands).push((entry.index, command));
-                }
-                replies.push(Box::new(state.commands.len() as u64));
-            }
-            Ok(replies)
+                Ok(replies)
+            })
         })
     }
 

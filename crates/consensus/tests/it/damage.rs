@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::sim::{AgreementChecker, Crash, DiskFault, ListMachine, Storage, Trace};
 use consensus::{
-    ApplyResponse, Committed, Config, Consensus, MachineError, MembershipError, NoTransport, Peer,
-    ProposeError, StartError, State, StateMachine, StateView,
+    ApplyFuture, ApplyResponse, Committed, Config, Consensus, MachineError, MembershipError,
+    NoTransport, Peer, ProposeError, StartError, State, StateMachine, StateView,
 };
 
 fn run<T>(life: impl Future<Output = T>) -> T {
@@ -484,8 +484,10 @@ fn a_vote_without_members_allows_another_bootstrap() {
 struct UnwritableMachine;
 
 impl StateMachine for UnwritableMachine {
-    fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<ApplyResponse>, MachineError> {
-        Ok(batch.iter().map(|_| -> ApplyResponse { Box::new(()) }).collect())
+    fn apply(&mut self, batch: Vec<Committed>) -> ApplyFuture<'_> {
+        Box::pin(
+            async move { Ok(batch.iter().map(|_| -> ApplyResponse { Box::new(()) }).collect()) },
+        )
     }
 
     fn view(&mut self) -> Option<Box<dyn StateView>> {

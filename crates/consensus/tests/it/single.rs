@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::sim::ListMachine;
 use consensus::{
-    ApplyResponse, Committed, Config, Consensus, Disk, MachineError, MemoryDisk, NoTransport,
-    Payload, Peer, ProposeError, RealDisk, StartError, State, StateMachine, StateView,
+    ApplyFuture, ApplyResponse, Committed, Config, Consensus, Disk, MachineError, MemoryDisk,
+    NoTransport, Payload, Peer, ProposeError, RealDisk, StartError, State, StateMachine, StateView,
 };
 
 fn config() -> Config {
@@ -335,15 +335,17 @@ struct LastCommandMachine {
 }
 
 impl StateMachine for LastCommandMachine {
-    fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<ApplyResponse>, MachineError> {
-        let mut replies: Vec<ApplyResponse> = Vec::new();
-        for entry in batch {
-            if let Payload::Command(command) = entry.payload {
-                self.last = command;
+    fn apply(&mut self, batch: Vec<Committed>) -> ApplyFuture<'_> {
+        Box::pin(async move {
+            let mut replies: Vec<ApplyResponse> = Vec::new();
+            for entry in batch {
+                if let Payload::Command(command) = entry.payload {
+                    self.last = command;
+                }
+                replies.push(Box::new(()));
             }
-            replies.push(Box::new(()));
-        }
-        Ok(replies)
+            Ok(replies)
+        })
     }
 
     fn view(&mut self) -> Option<Box<dyn StateView>> {
