@@ -9,8 +9,8 @@ use model::{Error, TypedRead};
 use rpc::{Meta, ReadOptions, WithMeta};
 
 use crate::error;
-use crate::http::{Body, Request, Response, StatusCode};
-use crate::json::{self, DecodeError, Encode, Reader};
+use crate::http::{Body, Request, Response, ResponseBody, StatusCode};
+use crate::json::{self, DecodeError, Encode, Envelope, Reader};
 use crate::query_string::QueryString;
 use crate::routes::Api;
 
@@ -86,17 +86,14 @@ impl Call<'_> {
         })
     }
 
-    /// Like [`read`](Self::read), with the result as JSON.
-    pub(crate) fn read_json<Q: TypedRead + 'static>(
-        &self,
-        request: Q,
-        options: ReadOptions,
-    ) -> ResponseFuture
+    /// Like [`read`](Self::read), with the resulting list as JSON.
+    pub(crate) fn read_json<Q, T>(&self, request: Q, options: ReadOptions) -> ResponseFuture
     where
-        Q::Response: Encode,
+        Q: TypedRead<Response = Vec<T>> + 'static,
+        T: Encode + Send + 'static,
     {
         let pretty = self.pretty();
-        self.read(request, options, move |result| json(&result, pretty))
+        self.read(request, options, move |rows| json_list(rows, pretty))
     }
 
     /// The path parameter. If it is empty, the error is a 400 with the text `missing`.
@@ -137,14 +134,32 @@ pub(crate) fn decode_optional_body<'a, T: Default>(
     if bytes.is_empty() { Ok(T::default()) } else { decode_body(bytes, read) }
 }
 
-/// A response with a value as JSON.
+/// A response with a value of bounded size as JSON.
 pub(crate) fn json(value: &(impl Encode + ?Sized), pretty: bool) -> Response {
-    json_bytes(json::render(value, pretty))
+    json_body(ResponseBody::Full(json::render(value, pretty).into()))
+}
+
+/// A response with a list of any length as JSON. Long lists are streamed.
+pub(crate) fn json_list<T: Encode + Send + 'static>(rows: Vec<T>, pretty: bool) -> Response {
+    json_rows(Envelope::array(), rows, |row, out| row.encode(out), pretty)
+}
+
+/// Like [`json_list`], for a list inside of a document or with its own encoding.
+pub(crate) fn json_rows<T: Send + 'static>(
+    envelope: Envelope,
+    rows: Vec<T>,
+    encode: impl Fn(T, &mut Vec<u8>) + Send + 'static,
+    pretty: bool,
+) -> Response {
+    json_body(json::list_body(envelope, rows, encode, pretty))
 }
 
 /// A response with encoded JSON.
-pub(crate) fn json_bytes(bytes: Vec<u8>) -> Response {
-    Response::new(StatusCode::OK).with_header("Content-Type", "application/json").with_body(bytes)
+pub(crate) fn json_body(body: ResponseBody) -> Response {
+    let mut response =
+        Response::new(StatusCode::OK).with_header("Content-Type", "application/json");
+    response.body = body;
+    response
 }
 
 /// Adds the headers `X-Consul-Index`, `X-Consul-Knownleader` and `X-Consul-Lastcontact`.

@@ -2,18 +2,26 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use model::{
     CatalogNode, CatalogNodes, CatalogService, CatalogServices, Check, Command, DeregisterTarget,
-    Deregistration, Instance, Node, NodeServices, Registration, Service, Text,
+    Deregistration, Instance, Node, NodeServices, Registration, Service, ServiceTags, Text,
 };
-use rpc::WriteOptions;
+use rpc::{WithMeta, WriteOptions};
+use scheduler::Priority;
 
-use crate::call::{Call, ResponseFuture, collect_json, decode_body, json};
+use crate::call::{
+    Call, ResponseFuture, collect_json, decode_body, json, json_body, json_rows, read_error,
+    with_meta,
+};
 use crate::error::cluster_error;
-use crate::http::Response;
-use crate::json::{DecodeError, Encode, Reader, decode, object};
+use crate::http::{Response, ResponseBody};
+use crate::json::{DecodeError, Encode, Envelope, Reader, decode, object, render};
 use crate::routes::Api;
 use crate::translate;
+
+/// The longest list of service names that is encoded on the event loop.
+const INLINE_SERVICES_MAX: usize = 4096;
 
 /// Returns the names of all known datacenters: only this one, since there is no WAN gossip.
 pub(crate) fn datacenters(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -25,24 +33,31 @@ pub(crate) fn nodes(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let pretty = call.pretty();
     let translates = call.uses_wan_addresses();
-    Ok(call.read_list(
-        CatalogNodes,
-        options,
-        |node| &node.name,
-        move |mut nodes| {
-            if translates {
-                nodes.iter_mut().for_each(translate::node);
-            }
-            json(&nodes, pretty)
-        },
-    ))
+    let encode = move |mut node, out: &mut Vec<u8>| {
+        if translates {
+            translate::node(&mut node);
+        }
+        node.encode(out);
+    };
+    let show = move |nodes| json_rows(Envelope::array(), nodes, encode, pretty);
+    Ok(call.read_list(CatalogNodes, options, |node| &node.name, show))
 }
 
-/// Returns the names of all services with their tags.
+/// Returns the names of all services with their tags. Clients that get the same list share its JSON.
 pub(crate) fn services(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let pretty = call.pretty();
-    Ok(call.read(CatalogServices, options, move |services| json(&ServiceTags(&services), pretty)))
+    let cluster = call.api.cluster.clone();
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.read(CatalogServices, options).await;
+        let WithMeta { response: list, meta } = result.map_err(|error| read_error(&error))?;
+        let is_long = list.len() > INLINE_SERVICES_MAX && list.rendered(pretty).get().is_none();
+        let encode =
+            move || Arc::clone(list.rendered(pretty).get_or_init(|| render(&list, pretty).into()));
+        let encoded =
+            if is_long { scheduler::offload(Priority::Low, encode).await } else { encode() };
+        Ok(with_meta(json_body(ResponseBody::Full(Bytes::from_owner(encoded))), &meta))
+    }))
 }
 
 /// Returns the instances of a service.
@@ -54,13 +69,14 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     };
     let pretty = call.pretty();
     let translates = call.uses_wan_addresses();
-    Ok(call.read_list(request, options, node_name, move |mut instances| {
+    let encode = move |mut instance, out: &mut Vec<u8>| {
         if translates {
-            translate::instances(&mut instances);
+            translate::instance(&mut instance);
         }
-        let rows: Vec<_> = instances.iter().map(|instance| ServiceNode(instance)).collect();
-        json(&rows, pretty)
-    }))
+        ServiceNode(&instance).encode(out);
+    };
+    let show = move |instances| json_rows(Envelope::array(), instances, encode, pretty);
+    Ok(call.read_list(request, options, node_name, show))
 }
 
 fn node_name(instance: &Arc<Instance>) -> &Text {
@@ -73,11 +89,25 @@ pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let node = Text::from(call.required_path_param("Missing node name")?);
     let pretty = call.pretty();
     let translates = call.uses_wan_addresses();
-    Ok(call.read(CatalogNode { node }, options, move |mut found| {
-        if let Some(found) = found.as_mut().filter(|_| translates) {
-            translate::node(&mut found.node);
+    Ok(call.read(CatalogNode { node }, options, move |found| {
+        let Some(NodeServices { mut node, mut services }) = found else {
+            return json(&None::<Node>, pretty);
+        };
+        if translates {
+            translate::node(&mut node);
         }
-        json(&found, pretty)
+        services.sort_by(|a, b| a.id.cmp(&b.id));
+        let envelope = Envelope::nested(b"{}", |out, services| {
+            object(out, |o| {
+                o.field("Node", &node).field("Services", services);
+            });
+        });
+        let encode_member = |service: Arc<Service>, out: &mut Vec<u8>| {
+            service.id.encode(out);
+            out.push(b':');
+            service.encode(out);
+        };
+        json_rows(envelope, services, encode_member, pretty)
     }))
 }
 
@@ -264,20 +294,6 @@ impl Encode for Service {
     }
 }
 
-impl Encode for NodeServices {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            let mut services: Vec<_> = self.services.iter().collect();
-            services.sort_by(|a, b| a.id.cmp(&b.id));
-            o.field("Node", &self.node).object("Services", |o| {
-                for service in services {
-                    o.entry(&service.id, service);
-                }
-            });
-        });
-    }
-}
-
 /// A service instance in the format of `/v1/catalog/service/`: the fields of node and service in one object.
 struct ServiceNode<'a>(&'a Instance);
 
@@ -310,11 +326,9 @@ impl Encode for ServiceNode<'_> {
 }
 
 /// The tags of services by name, as an object that is sorted by name.
-struct ServiceTags<'a>(&'a [(Text, Vec<Text>)]);
-
-impl Encode for ServiceTags<'_> {
+impl Encode for ServiceTags {
     fn encode(&self, out: &mut Vec<u8>) {
-        let mut entries: Vec<_> = self.0.iter().collect();
+        let mut entries: Vec<_> = self.iter().collect();
         entries.sort_by(|a, b| a.0.cmp(&b.0));
         object(out, |o| {
             for (name, values) in entries {

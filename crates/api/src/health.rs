@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use model::{Check, HealthChecks, HealthNode, HealthService, HealthState, Instance, Text};
 
-use crate::call::{Call, ResponseFuture, json, json_bytes};
+use crate::call::{Call, ResponseFuture, json_list, json_rows};
 use crate::http::Response;
-use crate::json::{Encode, indent, object};
+use crate::json::{Encode, Envelope, object};
 use crate::translate;
 
 /// Returns the checks of a node.
@@ -25,7 +25,7 @@ pub(crate) fn checks(call: Call<'_>) -> Result<ResponseFuture, Response> {
         HealthChecks { service },
         options,
         |check| &check.node,
-        move |checks| json(&checks, pretty),
+        move |checks| json_list(checks, pretty),
     ))
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn state(call: Call<'_>) -> Result<ResponseFuture, Response> {
         HealthState { state },
         options,
         |check| &check.node,
-        move |checks| json(&checks, pretty),
+        move |checks| json_list(checks, pretty),
     ))
 }
 
@@ -53,12 +53,8 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     };
     let pretty = call.pretty();
     let translates = call.uses_wan_addresses();
-    Ok(call.read_list(request, options, node_name, move |mut instances| {
-        if translates {
-            translate::instances(&mut instances);
-        }
-        let joined = encode_instances(&instances);
-        json_bytes(if pretty { indent(&joined) } else { joined })
+    Ok(call.read_list(request, options, node_name, move |instances| {
+        json_rows(Envelope::array(), instances, instance_encoder(translates), pretty)
     }))
 }
 
@@ -66,29 +62,15 @@ fn node_name(instance: &Arc<Instance>) -> &Text {
     &instance.node.name
 }
 
-/// Encodes a list of service instances from their cached JSON.
+/// Returns the encoder of service instances, which copies their cached JSON.
 ///
 /// This is the most frequent read of a cluster, and its result rarely changes.
-fn encode_instances<I: AsRef<Instance>>(instances: &[I]) -> Vec<u8> {
-    let parts = || instances.iter().map(|instance| encoded_instance(instance.as_ref()));
-    let mut out = Vec::with_capacity(2 + parts().map(|part| part.len() + 1).sum::<usize>());
-    out.push(b'[');
-    for (at, part) in parts().enumerate() {
-        if at > 0 {
-            out.push(b',');
+pub(crate) fn instance_encoder(uses_wan_addresses: bool) -> impl Fn(Arc<Instance>, &mut Vec<u8>) {
+    move |mut instance, out| {
+        if uses_wan_addresses {
+            translate::instance(&mut instance);
         }
-        out.extend_from_slice(part);
-    }
-    out.push(b']');
-    out
-}
-
-/// A list of service instances as a field of another object.
-pub(crate) struct InstanceList<'a>(pub(crate) &'a [Arc<Instance>]);
-
-impl Encode for InstanceList<'_> {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.append(&mut encode_instances(self.0));
+        out.extend_from_slice(encoded_instance(&instance));
     }
 }
 

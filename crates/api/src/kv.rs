@@ -5,7 +5,7 @@ use model::{
 };
 use rpc::{Meta, WithMeta};
 
-use crate::call::{Call, ResponseFuture, json, with_meta};
+use crate::call::{Call, ResponseFuture, json, json_list, with_meta};
 use crate::error::{bad_request, body_error, cluster_error, internal_error};
 use crate::http::{Body, Response, StatusCode};
 use crate::json::{Base64, Encode, Lossy, object};
@@ -29,7 +29,11 @@ pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
             let result = cluster.read(request, options).await;
             let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
             let found = everything || !response.is_empty();
-            Ok(if found { with_meta(json(&response, pretty), &meta) } else { key_not_found(&meta) })
+            Ok(if found {
+                with_meta(json_list(response, pretty), &meta)
+            } else {
+                key_not_found(&meta)
+            })
         }));
     }
     if call.query.has("recurse") {
@@ -37,7 +41,11 @@ pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
             let result = cluster.read(KvList { prefix: key }, options).await;
             let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
             let found = !response.is_empty();
-            Ok(if found { with_meta(json(&response, pretty), &meta) } else { key_not_found(&meta) })
+            Ok(if found {
+                with_meta(json_list(response, pretty), &meta)
+            } else {
+                key_not_found(&meta)
+            })
         }));
     }
     if key.is_empty() {

@@ -7,6 +7,7 @@ use model::{
     to_lowercase,
 };
 use rpc::{Cluster, Consistency, ReadOptions, WithMeta};
+use scheduler::Priority;
 
 use crate::call::{Call, ResponseFuture, read_error, with_meta};
 use crate::http::Response;
@@ -39,9 +40,8 @@ impl Call<'_> {
                 ..ReadOptions::default()
             };
             let result = cluster.read(request, options).await;
-            let WithMeta { response: mut list, meta } =
-                result.map_err(|error| read_error(&error))?;
-            sort_by_distance(&cluster, distances, &source, &mut list, node).await;
+            let WithMeta { response: list, meta } = result.map_err(|error| read_error(&error))?;
+            let list = sort_by_distance(&cluster, distances, source, list, node).await;
             Ok(with_meta(show(list), &meta))
         })
     }
@@ -68,28 +68,42 @@ impl Call<'_> {
 /// Maximum number of nodes whose coordinates are read by name. For more nodes it is cheaper to read all coordinates.
 const NAMES_MAX: usize = 256;
 
+/// The longest list that is sorted on the event loop.
+const INLINE_ROWS_MAX: usize = 1024;
+
 /// Sorts a list by the distance from `source`. Its order stays if the source has no coordinate.
-async fn sort_by_distance<T>(
+async fn sort_by_distance<T: Send + 'static>(
     cluster: &Cluster,
     options: ReadOptions,
-    source: &Text,
-    list: &mut [T],
+    source: Text,
+    mut list: Vec<T>,
     node: fn(&T) -> &Text,
-) {
-    let mut nodes: BTreeSet<Text> =
-        list.iter().map(|element| node(element).to_lowercase()).collect();
-    // There is nothing to sort if all elements are on one node.
-    if nodes.len() < 2 {
-        return;
+) -> Vec<T> {
+    let mut nodes: Option<BTreeSet<Text>> = (list.len() <= INLINE_ROWS_MAX)
+        .then(|| list.iter().map(|element| node(element).to_lowercase()).collect());
+    if let Some(nodes) = &mut nodes {
+        // There is nothing to sort if all elements are on one node.
+        if nodes.len() < 2 {
+            return list;
+        }
+        nodes.insert(source.clone());
     }
-    nodes.insert(source.clone());
     let coordinates = match coordinates(cluster, nodes, options).await {
         Ok(coordinates) => coordinates,
         Err(error) => {
             tracing::debug!("failed to read coordinates, ?near= is ignored: {error}");
-            return;
+            return list;
         }
     };
+    let is_long = list.len().max(coordinates.len()) > INLINE_ROWS_MAX;
+    let sorted = move || {
+        sort(&mut list, node, &source, coordinates);
+        list
+    };
+    if is_long { scheduler::offload(Priority::Low, sorted).await } else { sorted() }
+}
+
+fn sort<T>(list: &mut [T], node: fn(&T) -> &Text, source: &Text, coordinates: Vec<NodeCoordinate>) {
     let coordinates: BTreeMap<Text, Coordinate> = coordinates
         .into_iter()
         .map(|coordinate| (coordinate.node.to_lowercase(), coordinate.coord))
@@ -104,16 +118,16 @@ async fn sort_by_distance<T>(
     });
 }
 
-/// Reads the coordinates of these nodes, and possibly of others.
+/// Reads the coordinates of these nodes, and possibly of others. `None` reads all.
 async fn coordinates(
     cluster: &Cluster,
-    nodes: BTreeSet<Text>,
+    nodes: Option<BTreeSet<Text>>,
     options: ReadOptions,
 ) -> Result<Vec<NodeCoordinate>, Error> {
-    if nodes.len() > NAMES_MAX {
+    let Some(nodes) = nodes.filter(|nodes| nodes.len() <= NAMES_MAX) else {
         let result = cluster.read(CoordinateNodes, options).await?;
         return Ok(result.response);
-    }
+    };
     let nodes = nodes.into_iter().collect();
     let result = cluster.read(CoordinateLookup { nodes }, options).await?;
     Ok(result.response)

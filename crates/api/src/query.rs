@@ -7,13 +7,12 @@ use model::{
 };
 use rpc::{Meta, WithMeta};
 
-use crate::call::{Call, ResponseFuture, collect_json, decode_body, json};
+use crate::call::{Call, ResponseFuture, collect_json, decode_body, json, json_list, json_rows};
 use crate::error::{cluster_error, internal_error, not_found};
-use crate::health::InstanceList;
+use crate::health::instance_encoder;
 use crate::http::{Response, StatusCode};
-use crate::json::{DecodeError, Encode, Object, Reader, decode, object};
+use crate::json::{DecodeError, Encode, Envelope, Object, Reader, decode, object};
 use crate::session::CreatedId;
-use crate::translate;
 
 /// Creates a prepared query.
 pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -72,7 +71,7 @@ pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     Ok(ResponseFuture::new(async move {
         let result = cluster.read(QueryList, options).await;
         let WithMeta { response, .. } = result.map_err(|error| cluster_error(&error))?;
-        Ok(json(&response, pretty))
+        Ok(json_list(response, pretty))
     }))
 }
 
@@ -128,14 +127,9 @@ fn execute(call: &Call<'_>, query: &[u8]) -> Result<ResponseFuture, Response> {
     Ok(ResponseFuture::new(async move {
         let result = api.cluster.read(request, options).await;
         let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
-        let mut result = response.map_err(|error| query_error(&error))?;
-        if api.config.translate_wan_addrs
-            && result.datacenter != here
-            && let QueryInstances::Full(instances) = &mut result.instances
-        {
-            translate::instances(instances);
-        }
-        Ok(json(&ExecuteResponse(result, meta), pretty))
+        let result = response.map_err(|error| query_error(&error))?;
+        let uses_wan_addresses = api.config.translate_wan_addrs && result.datacenter != here;
+        Ok(execute_response(result, &meta, uses_wan_addresses, pretty))
     }))
 }
 
@@ -350,20 +344,17 @@ impl Encode for PreparedQuery {
     }
 }
 
-/// The response to an execution.
-struct ExecuteResponse(QueryResult, Meta);
-
-impl Encode for ExecuteResponse {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let Self(result, meta) = self;
-        let nodes = match &result.instances {
-            QueryInstances::Full(instances) => instances.as_slice(),
-            // This wasn't requested.
-            QueryInstances::Endpoints(_) => &[],
-        };
+/// Returns the response to an execution.
+fn execute_response(
+    result: QueryResult,
+    meta: &Meta,
+    uses_wan_addresses: bool,
+    pretty: bool,
+) -> Response {
+    let envelope = Envelope::nested(b"[]", |out, nodes| {
         object(out, |o| {
             o.field("Service", &result.service)
-                .field("Nodes", &InstanceList(nodes))
+                .field("Nodes", nodes)
                 .object("DNS", |o| {
                     o.field("TTL", &result.dns_ttl);
                 })
@@ -371,7 +362,13 @@ impl Encode for ExecuteResponse {
                 .field("Failovers", &result.failovers);
             write_meta(o, meta);
         });
-    }
+    });
+    let instances = match result.instances {
+        QueryInstances::Full(instances) => instances,
+        // This wasn't requested.
+        QueryInstances::Endpoints(_) => Vec::new(),
+    };
+    json_rows(envelope, instances, instance_encoder(uses_wan_addresses), pretty)
 }
 
 /// The response to an explanation.
@@ -388,7 +385,7 @@ impl Encode for ExplainResponse<'_> {
 }
 
 /// Writes the fields that other responses have as headers. As in the original, the index is always 0.
-fn write_meta(o: &mut Object<'_>, meta: &Meta) {
+pub(crate) fn write_meta(o: &mut Object<'_>, meta: &Meta) {
     let nanos = u64::try_from(meta.last_contact.as_nanos()).unwrap_or(u64::MAX);
     o.field("Index", &0_u64).field("LastContact", &nanos).field("KnownLeader", &meta.known_leader);
 }

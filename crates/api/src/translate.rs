@@ -21,14 +21,12 @@ pub(crate) fn node(node: &mut Arc<Node>) {
     }
 }
 
-/// Replaces the addresses of the nodes of service instances. The addresses of the services stay.
-pub(crate) fn instances(instances: &mut [Arc<Instance>]) {
-    for instance in instances {
-        if wan(&instance.node).is_some() {
-            let mut translated = Arc::clone(&instance.node);
-            node(&mut translated);
-            *instance = instance.with_node(&translated);
-        }
+/// Replaces the address of a service instance's node. The address of the service stays.
+pub(crate) fn instance(instance: &mut Arc<Instance>) {
+    if wan(&instance.node).is_some() {
+        let mut translated = Arc::clone(&instance.node);
+        node(&mut translated);
+        *instance = instance.with_node(&translated);
     }
 }
 

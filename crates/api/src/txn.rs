@@ -8,11 +8,12 @@ use model::{
 };
 use rpc::Meta;
 
-use crate::call::{Call, ResponseFuture, collect_json, json_bytes, set_contact_headers};
+use crate::call::{Call, ResponseFuture, collect_json, json_rows, set_contact_headers};
 use crate::error::{bad_request, cluster_error, too_large};
 use crate::http::{Response, StatusCode};
-use crate::json::{DecodeError, Encode, Reader, decode, indent, object};
+use crate::json::{DecodeError, Encode, Envelope, Reader, decode, object};
 use crate::kv::encode_entry;
+use crate::query::write_meta;
 
 /// Executes the operations in the body atomically.
 pub(crate) fn txn(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -30,12 +31,12 @@ pub(crate) fn txn(call: Call<'_>) -> Result<ResponseFuture, Response> {
         operations.check_sizes()?;
         if !operations.errors.is_empty() {
             let outcome = TxnOutcome { results: Vec::new(), errors: operations.errors };
-            return Ok(to_response(&outcome, None, pretty));
+            return Ok(to_response(outcome, None, pretty));
         }
         let ops = operations.ops;
         if ops.iter().any(|op| op.verb.is_write()) {
             return match api.cluster.write(Command::Txn(ops), options).await {
-                Ok(CommandResponse::Txn(outcome)) => Ok(to_response(&outcome, None, pretty)),
+                Ok(CommandResponse::Txn(outcome)) => Ok(to_response(outcome, None, pretty)),
                 Ok(_) => {
                     let error =
                         Error::Internal("unexpected response type for a transaction".to_owned());
@@ -45,7 +46,7 @@ pub(crate) fn txn(call: Call<'_>) -> Result<ResponseFuture, Response> {
             };
         }
         match api.cluster.read(TxnRead { ops }, read_options).await {
-            Ok(result) => Ok(to_response(&result.response, Some(&result.meta), pretty)),
+            Ok(result) => Ok(to_response(result.response, Some(&result.meta), pretty)),
             Err(error) => {
                 let mut response = cluster_error(&error);
                 set_contact_headers(&mut response, &Meta::default());
@@ -194,24 +195,24 @@ impl<'a> TxnOp<'a> {
 }
 
 /// The response to a transaction. A read-only one has `meta`, which is added to body and headers.
-fn to_response(outcome: &TxnOutcome, meta: Option<&Meta>, pretty: bool) -> Response {
-    let failed = !outcome.errors.is_empty();
-    let mut out = Vec::with_capacity(256);
-    object(&mut out, |o| {
-        o.field("Results", &(!failed).then_some(&outcome.results))
-            .field("Errors", &failed.then_some(&outcome.errors));
-        if let Some(meta) = meta {
-            let contact = u64::try_from(meta.last_contact.as_nanos()).unwrap_or(u64::MAX);
-            // As in the original, the index is always 0.
-            o.field("Index", &0u64)
-                .field("LastContact", &contact)
-                .field("KnownLeader", &meta.known_leader);
-        }
+fn to_response(outcome: TxnOutcome, meta: Option<&Meta>, pretty: bool) -> Response {
+    let TxnOutcome { results, errors } = outcome;
+    let failed = !errors.is_empty();
+    let envelope = Envelope::nested(b"[]", |out, list| {
+        object(out, |o| {
+            o.field("Results", &(!failed).then_some(list)).field("Errors", &failed.then_some(list));
+            if let Some(meta) = meta {
+                write_meta(o, meta);
+            }
+        });
     });
-    let mut response = json_bytes(if pretty { indent(&out) } else { out });
-    if failed {
+    let mut response = if failed {
+        let mut response = json_rows(envelope, errors, |error, out| error.encode(out), pretty);
         response.status = StatusCode::CONFLICT;
-    }
+        response
+    } else {
+        json_rows(envelope, results, |result, out| result.encode(out), pretty)
+    };
     if let Some(meta) = meta {
         set_contact_headers(&mut response, meta);
     }

@@ -86,12 +86,30 @@ impl Instance {
 /// A request to register a node, and with it a service and checks, atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Registration {
-    /// The node. Its indexes are ignored.
+    /// The node. The store sets its indexes.
     pub node: Node,
     /// A service on the node. Its indexes are ignored.
     pub service: Option<Service>,
     /// Checks on the node. The store sets their indexes and service names.
     pub checks: Vec<Check>,
+}
+
+impl Registration {
+    /// The value of the node's modify index that encodes [`Self::keeps_unchanged_node`].
+    ///
+    /// Release 0.0.0 ignores this index, but stops at an unknown field. With a field of its own, no server could be
+    /// downgraded after the first registration.
+    const KEEP_UNCHANGED_NODE: Index = Index::MAX;
+
+    /// Returns whether an unchanged node keeps its modify index, so that watchers of its other services don't wake.
+    pub fn keeps_unchanged_node(&self) -> bool {
+        self.node.modify_index == Self::KEEP_UNCHANGED_NODE
+    }
+
+    /// Sets [`Self::keeps_unchanged_node`]. The leader decides it, so that all servers apply the entry alike.
+    pub fn set_keeps_unchanged_node(&mut self, keeps: bool) {
+        self.node.modify_index = if keeps { Self::KEEP_UNCHANGED_NODE } else { 0 };
+    }
 }
 
 /// A request to deregister a service, a check, or a node with everything registered on it.
@@ -146,6 +164,3 @@ pub struct NodeServices {
     /// Its services, sorted by id.
     pub services: Vec<Arc<Service>>,
 }
-
-/// The response to [`CatalogServices`]: service names with their tags, sorted by name.
-pub type ServiceTags = Vec<(Text, Vec<Text>)>;

@@ -12,7 +12,7 @@ use crate::{Command, Error, Operation, ReadRequest};
 pub enum FeatureLevel {
     /// Everything that belongs to no other level. Servers of this release announce no level.
     One,
-    /// [`Operation::TransferLeader`].
+    /// [`Operation::TransferLeader`] and [`Registration::keeps_unchanged_node`](crate::Registration::keeps_unchanged_node).
     Two,
 }
 

@@ -225,9 +225,10 @@ impl Policy {
 }
 
 /// The permissions of the bearer of a token. Every operation carries them, so they are only a pointer wide.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Permissions(Option<Arc<Limits>>);
 
+#[derive(PartialEq, Eq)]
 struct Limits {
     policy: Policy,
     version_8: bool,

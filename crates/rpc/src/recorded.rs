@@ -291,7 +291,7 @@ fn answers() -> Vec<ReadResponse> {
         ReadResponse::KvKeys(vec!["a/b".into()]),
         ReadResponse::TxnRead(outcome()),
         ReadResponse::CatalogNodes(vec![Arc::new(node())]),
-        ReadResponse::CatalogServices(vec![("api".into(), vec!["blue".into()])]),
+        ReadResponse::CatalogServices(vec![("api".into(), vec!["blue".into()])].into()),
         ReadResponse::CatalogService(vec![instance()]),
         ReadResponse::CatalogNode(Some(NodeServices {
             node: Arc::new(node()),

@@ -32,6 +32,9 @@ pub struct Config {
     pub compress_threads: usize,
     /// How snapshots are verified and written.
     pub snapshot_execution: SnapshotExecution,
+    /// The most rows that a read, or a slice of log entries, may visit on the event loop; default
+    /// [`Config::STEP_ROWS_MAX`]. Longer work is offloaded.
+    pub step_rows_max: usize,
     /// Seeds id generation: random in production, fixed in the simulator.
     pub seed: u64,
 }
@@ -109,6 +112,9 @@ impl std::fmt::Debug for Config {
 }
 
 impl Config {
+    /// The rows that take up to a millisecond when each of them misses the processor's caches.
+    pub const STEP_ROWS_MAX: usize = 1024;
+
     /// How long the original holds requests.
     pub const RPC_HOLD_TIMEOUT: Duration = Duration::from_secs(7);
 

@@ -24,6 +24,7 @@ use crate::coordinates::CoordinateBuffer;
 use crate::handlers::{LocalBackend, MemberHandler};
 use crate::leader::SessionTimers;
 use crate::machine::Machine;
+use crate::read_executor::ReadExecutor;
 use crate::route::Leader;
 use crate::{Config, bootstrap, coordinates, directory, leader, leave};
 
@@ -67,6 +68,8 @@ pub struct ServerStatus {
     pub index: model::Index,
     /// Whether this server leads.
     pub is_leader: bool,
+    /// The most rows that a client's read has visited on the event loop.
+    pub longest_inline_read: usize,
 }
 
 /// How a server with an empty log gets its first Raft configuration. Ignored if it has a log.
@@ -110,6 +113,7 @@ pub(crate) struct Core {
     pub(crate) addresses: Addresses,
     pub(crate) consensus: Consensus,
     pub(crate) state: StoreReader,
+    pub(crate) reads: ReadExecutor,
     pub(crate) clock: Arc<dyn WallClock>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// The term in which this server, as leader, has applied all earlier entries; otherwise 0.
@@ -359,8 +363,13 @@ impl Server {
         let replacements = replaced.subscribe();
         let timers = Arc::new(SessionTimers::default());
         let lock_delays_pending = Arc::new(Notify::new());
-        let machine =
-            Machine::new(store, replaced, Arc::clone(&timers), Arc::clone(&lock_delays_pending));
+        let machine = Machine::new(
+            store,
+            config.step_rows_max,
+            replaced,
+            Arc::clone(&timers),
+            Arc::clone(&lock_delays_pending),
+        );
         let machine = Box::new(machine);
         let peer_config = log.clone();
         let addresses = Addresses::default();
@@ -383,6 +392,7 @@ impl Server {
         let rng = StdRng::seed_from_u64(config.seed);
         let core = Arc::new(Core {
             leadership: consensus.leadership(),
+            reads: ReadExecutor::new(state.clone(), config.step_rows_max),
             config,
             start,
             consensus,
@@ -430,6 +440,7 @@ impl Server {
             log: self.core.consensus.status(),
             index: self.core.state.view().index(),
             is_leader: self.core.leads(),
+            longest_inline_read: self.core.reads.longest_inline(),
         }
     }
 

@@ -24,6 +24,7 @@ mod no_peers;
 mod operate;
 mod prepare;
 mod read;
+mod read_executor;
 mod recovery;
 mod registry;
 mod restore;

@@ -1,23 +1,37 @@
 //! The store as the Raft state machine.
+//!
+//! A batch of entries is applied in slices that fit the row budget of the event loop. An entry that exceeds it alone, such
+//! as the deletion of a large tree, is applied on a worker thread while reads continue on the previous version.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, mem};
 
 use consensus::{
     ApplyFuture, ApplyResponse, Committed, MachineError, Payload, StateMachine, StateView,
 };
-use model::{Command, LogEntry, Uuid};
-use store::{Effect, Store, View};
+use model::{ApplyResult, Command, LogEntry, Uuid};
+use scheduler::Priority;
+use store::{Applied, Effect, RowBudget, Store, View, Wakeups};
 use tokio::sync::{Notify, watch};
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::Instant;
 
 use crate::leader::SessionTimers;
 use crate::metrics;
 
+/// The number of blocking queries that are woken in one turn of the event loop. Its queue is first in, first out, so any
+/// other request waits for all that are woken at once.
+const WAKEUPS_PER_TURN: usize = 16;
+
 /// Applies committed entries to the store and notifies the leader duties of their effects.
 pub(crate) struct Machine {
     store: Store,
+    /// See [`Config::step_rows_max`](crate::Config::step_rows_max).
+    rows_max: usize,
+    slice: Slice,
+    /// The tasks that wake the blocking queries of earlier versions.
+    waking: JoinSet<()>,
     /// Counts replacements of the whole state. Each one restarts the leader duties.
     replaced: Arc<watch::Sender<u64>>,
     timers: Arc<SessionTimers>,
@@ -25,14 +39,124 @@ pub(crate) struct Machine {
     lock_delays_pending: Arc<Notify>,
 }
 
+/// The entries that are applied but not published: their cost, and the notifications to send once they are visible.
+///
+/// A slice is published before every `await`, so that no other task sees the timer of a session that it can't read.
+#[derive(Default)]
+struct Slice {
+    rows: usize,
+    ended: Vec<Uuid>,
+    lock_delays_pending: bool,
+    replaced: bool,
+}
+
 impl Machine {
     pub(crate) fn new(
         store: Store,
+        rows_max: usize,
         replaced: Arc<watch::Sender<u64>>,
         timers: Arc<SessionTimers>,
         lock_delays_pending: Arc<Notify>,
     ) -> Self {
-        Self { store, replaced, timers, lock_delays_pending }
+        let (slice, waking) = (Slice::default(), JoinSet::new());
+        Self { store, rows_max, slice, waking, replaced, timers, lock_delays_pending }
+    }
+
+    async fn apply_batch(
+        &mut self,
+        batch: Vec<Committed>,
+    ) -> Result<Vec<ApplyResponse>, MachineError> {
+        let mut replies: Vec<ApplyResponse> = Vec::with_capacity(batch.len());
+        for Committed { index, term, payload } in batch {
+            match payload {
+                Payload::Command(bytes) => {
+                    let entry = wire::compact::from_slice(&bytes).map_err(|error| {
+                        MachineError::new(format!("cannot decode log entry {index}: {error}"))
+                    })?;
+                    replies.push(Box::new(self.apply_entry(index, term, entry).await));
+                }
+                Payload::Blank | Payload::Membership => {
+                    self.store.advance(index, term);
+                    replies.push(Box::new(()));
+                }
+            }
+        }
+        self.publish();
+        Ok(replies)
+    }
+
+    async fn apply_entry(&mut self, index: u64, term: u64, entry: LogEntry) -> ApplyResult {
+        let budget = RowBudget::new(self.rows_max);
+        self.store.charge(&entry.command, &budget);
+        if self.slice.rows + budget.spent() > self.rows_max {
+            self.publish();
+            yield_now().await;
+        }
+        // Count at least one row, so that the slice is published before a long entry.
+        self.slice.rows += budget.spent().max(1);
+        let ttl = session_ttl(&entry.command);
+        let apply = move |store: &mut Store| {
+            let (timing, started) = (metrics::apply_timer(&entry.command), Instant::now());
+            let applied = store.apply(index, term, entry);
+            metrics::record(timing, started);
+            applied
+        };
+        if !budget.is_exceeded() {
+            let applied = apply(&mut self.store);
+            return self.record_effects(applied, ttl);
+        }
+        // The previous version is the last owner of the rows that the entry removes.
+        let previous = self.store.reader().view();
+        // Only the end of the server cancels this future, so the placeholder is never used.
+        let mut store = mem::take(&mut self.store);
+        let (applied, store) =
+            scheduler::offload(Priority::Normal, || (apply(&mut store), store)).await;
+        self.store = store;
+        let result = self.record_effects(applied, ttl);
+        self.publish();
+        scheduler::drop_in_background(previous);
+        result
+    }
+
+    fn record_effects(&mut self, applied: Applied, session_ttl: Option<Duration>) -> ApplyResult {
+        for effect in applied.effects {
+            match effect {
+                // Start the timer before clients can see and renew the session.
+                Effect::SessionCreated { id } => self.timers.session_created(id, session_ttl),
+                Effect::SessionDestroyed { id } => self.slice.ended.push(id),
+                Effect::LockDelaysPending => self.slice.lock_delays_pending = true,
+                Effect::StateReplaced => self.slice.replaced = true,
+                _ => {}
+            }
+        }
+        applied.result
+    }
+
+    /// Makes the current slice visible, and sends its notifications.
+    fn publish(&mut self) {
+        let wakeups = self.store.publish();
+        self.wake_in_portions(wakeups);
+        let slice = mem::take(&mut self.slice);
+        // Remove the timers only after the sessions have become invisible.
+        self.timers.sessions_ended(&slice.ended);
+        if slice.lock_delays_pending {
+            self.lock_delays_pending.notify_waiters();
+        }
+        if slice.replaced {
+            self.notify_replaced();
+        }
+    }
+
+    /// Wakes a first portion at once, so that a change with few watchers doesn't queue behind one with thousands.
+    fn wake_in_portions(&mut self, mut wakeups: Wakeups) {
+        if wakeups.wake(WAKEUPS_PER_TURN) {
+            while self.waking.try_join_next().is_some() {}
+            self.waking.spawn(async move {
+                while wakeups.wake(WAKEUPS_PER_TURN) {
+                    yield_now().await;
+                }
+            });
+        }
     }
 
     fn notify_replaced(&self) {
@@ -42,65 +166,14 @@ impl Machine {
     }
 }
 
-/// Notifications to send once a batch is visible to readers.
-#[derive(Default)]
-struct BatchEffects {
-    ended: Vec<Uuid>,
-    lock_delays_pending: bool,
-    replaced: bool,
-}
-
 /// Returns the TTL of the session that this command creates, if any.
-fn lifetime(command: &Command) -> Option<Duration> {
+fn session_ttl(command: &Command) -> Option<Duration> {
     if let Command::SessionCreate(session) = command { session.lifetime() } else { None }
 }
 
 impl StateMachine for Machine {
     fn apply(&mut self, batch: Vec<Committed>) -> ApplyFuture<'_> {
-        Box::pin(async move {
-            let mut replies: Vec<ApplyResponse> = Vec::with_capacity(batch.len());
-            let mut after = BatchEffects::default();
-            for Committed { index, term, payload } in batch {
-                let bytes = match payload {
-                    Payload::Command(bytes) => bytes,
-                    Payload::Blank | Payload::Membership => {
-                        self.store.advance(index, term);
-                        replies.push(Box::new(()));
-                        continue;
-                    }
-                };
-                let entry: LogEntry = wire::compact::from_slice(&bytes).map_err(|error| {
-                    MachineError::new(format!("cannot decode log entry {index}: {error}"))
-                })?;
-                let (timing, started) = (metrics::apply_timer(&entry.command), Instant::now());
-                let lifetime = lifetime(&entry.command);
-                let applied = self.store.apply(index, term, entry);
-                metrics::record(timing, started);
-                for effect in applied.effects {
-                    match effect {
-                        // Start the timer before clients can see and renew the session.
-                        Effect::SessionCreated { id } => self.timers.session_created(id, lifetime),
-                        Effect::SessionDestroyed { id } => after.ended.push(id),
-                        Effect::LockDelaysPending => after.lock_delays_pending = true,
-                        Effect::StateReplaced => after.replaced = true,
-                        _ => {}
-                    }
-                }
-                replies.push(Box::new(applied.result));
-            }
-            let before = after.replaced.then(|| self.store.reader().view());
-            self.store.publish();
-            // Remove the timers only after the sessions have become invisible.
-            self.timers.sessions_ended(&after.ended);
-            if after.lock_delays_pending {
-                self.lock_delays_pending.notify_waiters();
-            }
-            if let Some(before) = before {
-                drop_in_background(before);
-                self.notify_replaced();
-            }
-            Ok(replies)
-        })
+        Box::pin(self.apply_batch(batch))
     }
 
     fn view(&mut self) -> Option<Box<dyn StateView>> {
@@ -114,16 +187,6 @@ impl StateMachine for Machine {
         self.store.install(source).map_err(|error| MachineError::new(error.to_string()))?;
         self.notify_replaced();
         Ok(())
-    }
-}
-
-/// Drops a replaced state on its own thread: a million rows take a large fraction of a second.
-///
-/// The thread is detached, because it only frees memory.
-fn drop_in_background(state: View) {
-    let freed = std::thread::Builder::new().name("discard".to_owned()).spawn(move || drop(state));
-    if let Err(error) = freed {
-        tracing::debug!("cannot spawn a thread to free the old state: {error}");
     }
 }
 

@@ -1,14 +1,14 @@
 //! The read pipeline: route, authorize, read from a state view, and block on what was read.
 
-use model::{Error, Filter, ReadRequest, ReadResponse};
+use model::{Error, ReadRequest, ReadResponse};
 use rpc::{Consistency, Hop, Meta, ReadOptions, Request, Response, ServerError, WithMeta};
-use store::WatchSet;
 use tokio::time::{Duration, Instant};
 
 use crate::access::{self, authorize};
 use crate::core::Core;
 use crate::failover;
 use crate::metrics;
+use crate::read_executor::{Attempt, Outcome};
 use crate::registry;
 use crate::route::{self, ForwardOutcome, LeaderRequest, Target};
 
@@ -70,7 +70,7 @@ async fn read_local(
     options: &ReadOptions,
     deadline: Option<Instant>,
 ) -> Result<WithMeta<ReadResponse>, Error> {
-    loop {
+    let mut result = loop {
         let started = Instant::now();
         metrics::QUERIES.increment(1);
         ensure_consistency(core, options.consistency).await?;
@@ -89,28 +89,25 @@ async fn read_local(
             let meta = meta(core, view.index());
             return Ok(WithMeta { response, meta });
         }
-        let mut watch = if deadline.is_some() { WatchSet::enabled() } else { WatchSet::disabled() };
-        let mut found = registry::read(request, &view, &mut watch, &permissions);
-        let due = deadline.is_none_or(|at| Instant::now() >= at);
-        if due || found.is_newer_than(options.index) {
-            metrics::record_read(request, &found.response, started);
-            found.response.filter(&permissions);
-            core.timers.add_expiry(&mut found.response);
-            let mut result = WithMeta { meta: meta(core, found.index), response: found.response };
-            failover::fail_over(core, request, options, &mut result.response).await;
-            return Ok(result);
-        }
-        drop(found);
-        // The subscription knows the view that was read: a change since then wakes it at once.
-        let mut subscription = core.state.subscribe(&view, &watch);
-        drop(view);
+        let is_due = deadline.is_none_or(|at| Instant::now() >= at);
+        let after = if is_due { 0 } else { options.index };
+        let attempt = Attempt { view, permissions, after, started };
+        let mut subscription = match core.reads.execute(request, attempt).await {
+            Outcome::Ready(found) => {
+                break WithMeta { meta: meta(core, found.index), response: found.response };
+            }
+            Outcome::Unchanged(subscription) => subscription,
+        };
         let deadline = deadline.unwrap_or_else(Instant::now);
         tokio::select! {
             biased;
             () = subscription.changed() => {}
             () = tokio::time::sleep_until(deadline) => {}
         }
-    }
+    };
+    core.timers.add_expiry(&mut result.response);
+    failover::fail_over(core, request, options, &mut result.response).await;
+    Ok(result)
 }
 
 /// Waits until a local read satisfies `consistency`.

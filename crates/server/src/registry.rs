@@ -1,53 +1,51 @@
 //! Dispatches read requests to the store, one line per request type.
 
-use model::{Permissions, QueryExplain, ReadRequest, ReadResponse, Text, TypedRead};
-use store::{IndexedResponse, Read, View, WatchSet};
+use model::{QueryExplain, ReadRequest, ReadResponse, Text, TypedRead};
+use store::{IndexedResponse, Read, ReadContext, View, WatchSet};
 
 /// Executes a read request against `view` with the permissions of `reader`.
 pub(crate) fn read(
     request: &ReadRequest,
     view: &View,
-    watch: &mut WatchSet,
-    reader: &Permissions,
+    cx: ReadContext<'_>,
 ) -> IndexedResponse<ReadResponse> {
     match request {
-        ReadRequest::KvGet(request) => read_for(request, view, watch, reader),
-        ReadRequest::KvList(request) => read_for(request, view, watch, reader),
-        ReadRequest::KvKeys(request) => read_for(request, view, watch, reader),
-        ReadRequest::TxnRead(request) => read_for(request, view, watch, reader),
-        ReadRequest::CatalogNodes(request) => read_for(request, view, watch, reader),
-        ReadRequest::CatalogServices(request) => read_for(request, view, watch, reader),
-        ReadRequest::CatalogService(request) => read_for(request, view, watch, reader),
-        ReadRequest::CatalogNode(request) => read_for(request, view, watch, reader),
-        ReadRequest::HealthNode(request) => read_for(request, view, watch, reader),
-        ReadRequest::HealthChecks(request) => read_for(request, view, watch, reader),
-        ReadRequest::HealthState(request) => read_for(request, view, watch, reader),
-        ReadRequest::HealthService(request) => read_for(request, view, watch, reader),
-        ReadRequest::SessionInfo(request) => read_for(request, view, watch, reader),
-        ReadRequest::SessionList(request) => read_for(request, view, watch, reader),
-        ReadRequest::SessionNode(request) => read_for(request, view, watch, reader),
-        ReadRequest::AclInfo(request) => read_for(request, view, watch, reader),
-        ReadRequest::AclList(request) => read_for(request, view, watch, reader),
-        ReadRequest::QueryGet(request) => read_for(request, view, watch, reader),
-        ReadRequest::QueryList(request) => read_for(request, view, watch, reader),
-        ReadRequest::QueryExecute(request) => read_for(request, view, watch, reader),
-        ReadRequest::QueryExecuteRemote(request) => read_for(request, view, watch, reader),
-        ReadRequest::QueryExplain(request) => read_for(request, view, watch, reader),
-        ReadRequest::CoordinateNodes(request) => read_for(request, view, watch, reader),
-        ReadRequest::CoordinateLookup(request) => read_for(request, view, watch, reader),
-        ReadRequest::NodeLookup(request) => read_for(request, view, watch, reader),
-        ReadRequest::AddressLookup(request) => read_for(request, view, watch, reader),
-        ReadRequest::ServiceLookup(request) => read_for(request, view, watch, reader),
+        ReadRequest::KvGet(request) => read_for(request, view, cx),
+        ReadRequest::KvList(request) => read_for(request, view, cx),
+        ReadRequest::KvKeys(request) => read_for(request, view, cx),
+        ReadRequest::TxnRead(request) => read_for(request, view, cx),
+        ReadRequest::CatalogNodes(request) => read_for(request, view, cx),
+        ReadRequest::CatalogServices(request) => read_for(request, view, cx),
+        ReadRequest::CatalogService(request) => read_for(request, view, cx),
+        ReadRequest::CatalogNode(request) => read_for(request, view, cx),
+        ReadRequest::HealthNode(request) => read_for(request, view, cx),
+        ReadRequest::HealthChecks(request) => read_for(request, view, cx),
+        ReadRequest::HealthState(request) => read_for(request, view, cx),
+        ReadRequest::HealthService(request) => read_for(request, view, cx),
+        ReadRequest::SessionInfo(request) => read_for(request, view, cx),
+        ReadRequest::SessionList(request) => read_for(request, view, cx),
+        ReadRequest::SessionNode(request) => read_for(request, view, cx),
+        ReadRequest::AclInfo(request) => read_for(request, view, cx),
+        ReadRequest::AclList(request) => read_for(request, view, cx),
+        ReadRequest::QueryGet(request) => read_for(request, view, cx),
+        ReadRequest::QueryList(request) => read_for(request, view, cx),
+        ReadRequest::QueryExecute(request) => read_for(request, view, cx),
+        ReadRequest::QueryExecuteRemote(request) => read_for(request, view, cx),
+        ReadRequest::QueryExplain(request) => read_for(request, view, cx),
+        ReadRequest::CoordinateNodes(request) => read_for(request, view, cx),
+        ReadRequest::CoordinateLookup(request) => read_for(request, view, cx),
+        ReadRequest::NodeLookup(request) => read_for(request, view, cx),
+        ReadRequest::AddressLookup(request) => read_for(request, view, cx),
+        ReadRequest::ServiceLookup(request) => read_for(request, view, cx),
     }
 }
 
 fn read_for<Q: Read>(
     request: &Q,
     view: &View,
-    watch: &mut WatchSet,
-    reader: &Permissions,
+    cx: ReadContext<'_>,
 ) -> IndexedResponse<ReadResponse> {
-    let found = request.read_filtered(view, watch, reader);
+    let found = request.execute(view, cx);
     found.map(<Q as TypedRead>::into_response)
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use consensus::ProposeError;
-use model::{ApplyResult, Command, CommandResponse, Error, Filter, LogEntry};
+use model::{ApplyResult, Command, CommandResponse, Error, FeatureLevel, Filter, LogEntry};
 use rpc::{Hop, Request, Response, ServerError, WriteOptions};
 use tokio::time::Instant;
 
@@ -91,9 +91,14 @@ pub(crate) async fn propose(core: &Core, command: Command) -> Result<CommandResp
 }
 
 /// Like [`propose`], but separates commit errors (outer) from the state machine's result (inner).
-async fn commit(core: &Core, command: Command) -> Result<ApplyResult, Error> {
+async fn commit(core: &Core, mut command: Command) -> Result<ApplyResult, Error> {
     // An older server stops at a log entry that it cannot decode.
     directory::require_level(core, command.level())?;
+    if let Command::Register(registration) = &mut command {
+        // An older server would write the node anyway, and its indexes would differ from ours.
+        registration
+            .set_keeps_unchanged_node(directory::require_level(core, FeatureLevel::Two).is_ok());
+    }
     let entry = LogEntry { at_ms: core.now_ms(), command };
     let bytes = wire::compact::to_vec(&entry)
         .map_err(|error| Error::Internal(format!("cannot encode a command: {error}")))?;

@@ -37,10 +37,12 @@ mod store;
 
 mod apply;
 mod changes;
+mod cost;
 mod restore;
 mod state;
 mod tables;
 
+mod budget;
 mod reads;
 mod state_lookup;
 mod view;
@@ -51,8 +53,9 @@ pub mod checkpoint;
 mod template;
 
 pub use apply::Effect;
+pub use budget::RowBudget;
 pub use checkpoint::LoadError;
 pub use store::{Applied, Store};
 pub use template::check_template_size;
-pub use view::{IndexedResponse, Read, StoreReader, View};
-pub use watch::{Subscription, WatchSet};
+pub use view::{IndexedResponse, Read, ReadContext, StoreReader, View};
+pub use watch::{Subscription, Wakeups, WatchSet};

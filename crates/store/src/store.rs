@@ -8,11 +8,13 @@ use model::{
 };
 
 use crate::apply::{Applier, Effect};
+use crate::budget::RowBudget;
 use crate::checkpoint::{self, LoadError};
+use crate::cost;
 use crate::restore::{OpenRestore, RestoredState};
 use crate::state::State;
 use crate::view::{StoreReader, View};
-use crate::watch::ChangeSet;
+use crate::watch::{ChangeSet, Wakeups};
 
 /// The result of applying a log entry.
 #[derive(Debug, Clone, PartialEq)]
@@ -84,7 +86,13 @@ impl Store {
                 Applier::new(&mut self.state, index, &mut self.changed, &mut effects).apply(command)
             }
         };
+        self.changed.coarsen();
         Applied { index: self.state.user_index(log_index), result, effects }
+    }
+
+    /// Charges the estimated work of applying a command to a budget.
+    pub fn charge(&self, command: &Command, budget: &RowBudget) {
+        cost::charge(&self.state, command, budget);
     }
 
     /// Advances the log position over an entry without a command.
@@ -142,13 +150,13 @@ impl Store {
             .ok_or_else(|| Error::Invalid(format!("restore {id} is not in progress")))
     }
 
-    /// Makes all applied entries visible to readers, then wakes the blocking queries that they concern.
+    /// Makes all applied entries visible to readers, and returns the blocking queries that they concern.
     ///
     /// Call it once per batch: publishing a version for each entry would be expensive.
-    pub fn publish(&mut self) {
+    pub fn publish(&mut self) -> Wakeups {
         self.version += 1;
         let view = View::new(self.version, self.state.clone());
-        self.reader.publish(view, &mut self.changed);
+        self.reader.publish(view, &mut self.changed)
     }
 
     /// Returns the handle for readers.

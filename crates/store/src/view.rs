@@ -6,8 +6,9 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use model::{AclToken, Index, Permissions, Session, TypedRead, Uuid};
 
+use crate::budget::RowBudget;
 use crate::state::State;
-use crate::watch::{ChangeSet, Registry, Subscription, WatchSet};
+use crate::watch::{ChangeSet, Registry, Subscription, Wakeups, WatchSet};
 
 /// An immutable version of the state. Holding it doesn't block the writer.
 #[derive(Clone)]
@@ -144,28 +145,37 @@ impl StoreReader {
         subscription
     }
 
-    /// Makes a version visible, then wakes the subscriptions that its changes concern.
-    pub(crate) fn publish(&self, view: View, changed: &mut ChangeSet) {
+    /// Makes a version visible, and returns the subscriptions that its changes concern.
+    pub(crate) fn publish(&self, view: View, changed: &mut ChangeSet) -> Wakeups {
         self.current.store(Arc::clone(&view.0));
-        self.registry.fire(changed, view.state());
+        self.registry.take_affected(changed, view.state())
     }
 }
 
 /// A read request that can be executed on a version of the state.
 pub trait Read: TypedRead {
-    /// Executes the request, and records in `watch` what the response depends on.
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response>;
+    /// Executes the request.
+    ///
+    /// Every iteration over a table is charged to the budget. The watch set is complete even if the budget is exceeded.
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response>;
 
-    /// Executes the request with the caller's permissions. Requests with a limit need them here, so that hidden rows don't
-    /// count towards the limit.
-    fn read_filtered(
-        &self,
-        view: &View,
-        watch: &mut WatchSet,
-        _reader: &Permissions,
-    ) -> IndexedResponse<Self::Response> {
-        self.read(view, watch)
+    /// Executes the request with all permissions and without a budget.
+    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
+        let (permissions, budget) = (&Permissions::unlimited(), &RowBudget::unlimited());
+        self.execute(view, ReadContext { watch, permissions, budget })
     }
+}
+
+/// The context of one execution of a read request.
+#[derive(Debug)]
+pub struct ReadContext<'a> {
+    /// Records what the response depends on.
+    pub watch: &'a mut WatchSet,
+    /// The caller's permissions. Requests with a limit need them, so that hidden rows don't count towards the limit. The
+    /// response must still be filtered.
+    pub permissions: &'a Permissions,
+    /// Limits the rows that are visited.
+    pub budget: &'a RowBudget,
 }
 
 /// A response with the indexes that blocking queries need.

@@ -3,11 +3,12 @@
 //! The cost of waking depends on the length of the changed key, not on the number of other watches.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::future::poll_fn;
+use std::iter::Flatten;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
+use std::{fmt, vec};
 
 use model::{KvEntry, Text};
 
@@ -27,7 +28,7 @@ pub(crate) enum Topic {
 }
 
 /// The set of objects that a request has read, to subscribe to their changes.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct WatchSet {
     on: bool,
     topics: Vec<Topic>,
@@ -80,6 +81,9 @@ impl ChangeKey {
     }
 }
 
+/// The most changes that are matched against the waiters one by one. Only partial restores and the like have more.
+const EXACT_CHANGES_MAX: usize = 8192;
+
 /// The changes of a batch of log entries.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeSet {
@@ -127,6 +131,14 @@ impl ChangeSet {
 
     pub(crate) fn mark_everything(&mut self) {
         self.everything = true;
+    }
+
+    /// Replaces a very large set by "everything", so that publishing stays short. Queries whose response is unchanged
+    /// wake, compare their index and continue to wait.
+    pub(crate) fn coarsen(&mut self) {
+        if self.entries.len() + self.subjects.len() + self.nodes.len() > EXACT_CHANGES_MAX {
+            *self = Self { everything: true, ..Self::default() };
+        }
     }
 
     /// Adds the changes of another set.
@@ -207,17 +219,34 @@ impl Registry {
         }
     }
 
-    /// Wakes the waiters for changed objects. `state` is the version that has just become visible.
-    pub(crate) fn fire(&self, changed: &mut ChangeSet, state: &State) {
+    /// Removes and returns the waiters for changed objects. `state` is the version that has just become visible.
+    pub(crate) fn take_affected(&self, changed: &mut ChangeSet, state: &State) -> Wakeups {
         let changed = std::mem::take(changed);
         let mut woken = Vec::new();
         lock(&self.0).collect(&changed, state, &mut woken);
-        // Wake outside of the lock: a waker may run the request at once, which subscribes again.
-        for waiters in woken {
-            for waiter in waiters.values() {
-                waiter.fire();
-            }
+        Wakeups(woken.into_iter().flatten())
+    }
+}
+
+/// The blocking queries that a new version concerns. Dropping it wakes all that are left.
+#[derive(Debug)]
+pub struct Wakeups(Flatten<vec::IntoIter<Waiters>>);
+
+impl Wakeups {
+    /// Wakes the next `count` queries, and returns whether there may be more.
+    pub fn wake(&mut self, count: usize) -> bool {
+        let mut woken = 0;
+        for (_, waiter) in self.0.by_ref().take(count) {
+            waiter.fire();
+            woken += 1;
         }
+        woken == count
+    }
+}
+
+impl Drop for Wakeups {
+    fn drop(&mut self) {
+        self.wake(usize::MAX);
     }
 }
 

@@ -19,6 +19,7 @@ use tokio::time::sleep;
 
 use crate::archive::{KEYS, MARKS, archive, key_name};
 use crate::check::Violation;
+use crate::cluster::step_rows_max;
 use crate::history::{
     Action, Canary, Generation, GlobalAction, GlobalOperation, Operation, Outcome, Row,
     SessionNumber, StateSample, Waiting,
@@ -558,7 +559,11 @@ pub(crate) async fn sample(world: &World, handle: &ServerHandle) -> Option<Vec<u
     // The sample counts only if the applied index is the same before and after the read.
     let before = handle.server.status().index;
     let found = handle.cluster.read(query, options).await.ok()?;
-    let index = handle.server.status().index;
+    let server::ServerStatus { index, longest_inline_read, .. } = handle.server.status();
+    if longest_inline_read > step_rows_max(handle.slot) {
+        let what = format!("server {} read {longest_inline_read} rows in one step", handle.slot);
+        world.report_violation(Violation::new("long reads leave the event loop", what));
+    }
     if before != index {
         return None;
     }

@@ -253,6 +253,7 @@ impl Cluster {
             scratch_dir: std::env::temp_dir(),
             compress_threads: 1,
             snapshot_execution: SnapshotExecution::InPlace,
+            step_rows_max: step_rows_max(slot),
             seed: self.rng.random(),
         }
     }
@@ -670,4 +671,9 @@ impl Slot {
     pub(crate) fn peer(&self) -> Peer {
         Peer { id: self.id, address: address(self.number), name: format!("server-{}", self.number) }
     }
+}
+
+/// Returns the row budget of a server. Simulated states are small, so every second server gets a budget that they exceed.
+pub(crate) fn step_rows_max(slot: usize) -> usize {
+    if slot.is_multiple_of(2) { server::Config::STEP_ROWS_MAX } else { 3 }
 }

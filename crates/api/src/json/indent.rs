@@ -4,8 +4,12 @@ const INDENT: &[u8] = b"    ";
 
 /// Indents compact JSON by four spaces per level and appends a line break. The input must be valid.
 pub(crate) fn indent(compact: &[u8]) -> Vec<u8> {
+    indent_part(compact, &mut 0)
+}
+
+/// Indents a part of a JSON document that starts at nesting `depth`, and updates the depth. A part ends after a value.
+pub(super) fn indent_part(compact: &[u8], depth: &mut usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(compact.len() * 2);
-    let mut depth = 0;
     let mut bytes = compact.iter().copied().peekable();
     while let Some(byte) = bytes.next() {
         match byte {
@@ -26,24 +30,26 @@ pub(crate) fn indent(compact: &[u8]) -> Vec<u8> {
                 if let Some(close) = bytes.next_if(|next| matches!(next, b'}' | b']')) {
                     out.push(close);
                 } else {
-                    depth += 1;
-                    new_line(depth, &mut out);
+                    *depth += 1;
+                    new_line(*depth, &mut out);
                 }
             }
             b'}' | b']' => {
-                depth = depth.saturating_sub(1);
-                new_line(depth, &mut out);
+                *depth = depth.saturating_sub(1);
+                new_line(*depth, &mut out);
                 out.push(byte);
             }
             b',' => {
                 out.push(byte);
-                new_line(depth, &mut out);
+                new_line(*depth, &mut out);
             }
             b':' => out.extend_from_slice(b": "),
             _ => out.push(byte),
         }
     }
-    out.push(b'\n');
+    if *depth == 0 {
+        out.push(b'\n');
+    }
     out
 }
 

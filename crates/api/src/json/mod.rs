@@ -7,10 +7,12 @@
 mod decode;
 mod encode;
 mod indent;
+mod list;
 
 pub(crate) use decode::{DecodeError, Reader, decode};
 pub(crate) use encode::{Base64, Encode, Lossy, Object, object};
-pub(crate) use indent::indent;
+use indent::indent;
+pub(crate) use list::{Envelope, list_body};
 
 /// Encodes a value as compact or indented JSON.
 pub(crate) fn render(value: &(impl Encode + ?Sized), pretty: bool) -> Vec<u8> {

@@ -43,7 +43,7 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         "keys" => ReadResponse::KvKeys(rest.split_whitespace().map(Text::from).collect()),
         "txn" => ReadResponse::TxnRead(txn_outcome(rest)),
         "nodes" => ReadResponse::CatalogNodes(rest.split_whitespace().map(node).collect()),
-        "services" => ReadResponse::CatalogServices(services(rest)),
+        "services" => ReadResponse::CatalogServices(services(rest).into()),
         "catalog-service" => ReadResponse::CatalogService(instances(rest)),
         "node" => ReadResponse::CatalogNode((rest != "none").then(|| NodeServices {
             node: node(rest),

@@ -98,7 +98,7 @@ impl Leader {
                 Body::Membership(_) => Payload::Membership,
             },
         });
-        machine.apply(batch.collect()).await.unwrap();
+        futures::FutureExt::now_or_never(machine.apply(batch.collect())).unwrap().unwrap();
         let last = self.log[at].id;
         let meta = Meta { last, membership_id: Some(EntryId::default()), membership: members() };
         let file = MemoryDisk::new().create("checkpoint").unwrap();

@@ -307,6 +307,7 @@ mod tests {
             scratch_dir: std::path::PathBuf::new(),
             compress_threads: 1,
             snapshot_execution: crate::SnapshotExecution::InPlace,
+            step_rows_max: Config::STEP_ROWS_MAX,
             seed: 1,
         }
     }

@@ -10,6 +10,7 @@ mod partial_restores;
 mod pipelines;
 mod restores;
 mod rpc_network;
+mod scheduling;
 mod servers;
 mod sessions;
 mod setup;

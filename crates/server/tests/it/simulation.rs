@@ -173,6 +173,7 @@ impl Simulation {
         let config = server::Config {
             seed: self.rng.random(),
             snapshot_execution: SnapshotExecution::InPlace,
+            step_rows_max: server::Config::STEP_ROWS_MAX,
             rpc_hold_timeout: Duration::from_millis(100),
             ..setup::config(&peer(id).name)
         };

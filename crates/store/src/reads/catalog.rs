@@ -1,6 +1,5 @@
 //! Reads of nodes and services.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::{
@@ -9,49 +8,37 @@ use model::{
 
 use crate::changes::{ChangeKey, ChangeKind};
 use crate::tables::Table;
-use crate::view::{IndexedResponse, Read, View};
-use crate::watch::WatchSet;
+use crate::tables::catalog::eq_lowercase;
+use crate::view::{IndexedResponse, Read, ReadContext, View};
 
 impl Read for CatalogNodes {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
-        let nodes = view.state().catalog.nodes().cloned().collect();
-        IndexedResponse::for_tables(view, watch, &[Table::Nodes], nodes)
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let nodes = cx.budget.take(view.state().catalog.nodes()).cloned().collect();
+        IndexedResponse::for_tables(view, cx.watch, &[Table::Nodes], nodes)
     }
 }
 
 impl Read for CatalogServices {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
-        let mut names: BTreeMap<&Text, Vec<&Text>> = BTreeMap::new();
-        for service in view.state().catalog.services_by_name() {
-            let tags = names.entry(&service.name).or_default();
-            tags.extend(service.tags.iter().flatten());
-        }
-        let response = names
-            .into_iter()
-            .map(|(name, mut tags)| {
-                tags.sort_unstable();
-                tags.dedup();
-                (name.clone(), tags.into_iter().cloned().collect())
-            })
-            .collect();
-        IndexedResponse::for_tables(view, watch, &[Table::Services], response)
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let response = view.state().catalog.service_names().list(cx.budget);
+        IndexedResponse::for_tables(view, cx.watch, &[Table::Services], response)
     }
 }
 
 impl Read for CatalogService {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let state = view.state();
         let name = self.service.to_lowercase();
         let tag = self.tag.as_ref().map(Text::to_lowercase);
-        let instances = state
-            .catalog
-            .instances_of(&name)
+        let instances = cx
+            .budget
+            .take(state.catalog.instances_of(&name))
             .map(|row| row.instance)
             .filter(|instance| has_tag(&instance.service, tag.as_ref()))
             .collect();
         let subject = ChangeKey::new(ChangeKind::Instances, &name);
         let header = state.indexes.max(&[Table::Nodes, Table::Services]);
-        IndexedResponse::for_name(view, watch, &subject, header, instances)
+        IndexedResponse::for_name(view, cx.watch, &subject, header, instances)
     }
 }
 
@@ -59,19 +46,19 @@ impl Read for CatalogService {
 pub(super) fn has_tag(service: &Service, tag_lower: Option<&Text>) -> bool {
     tag_lower.is_none_or(|wanted| {
         let mut tags = service.tags.iter().flatten();
-        tags.any(|tag| tag.to_lowercase() == *wanted)
+        tags.any(|tag| eq_lowercase(tag, wanted))
     })
 }
 
 impl Read for CatalogNode {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let state = view.state();
         let lower = self.node.to_lowercase();
         let response = state.catalog.node(&lower).map(|node| NodeServices {
             node: Arc::clone(node),
-            services: state
-                .catalog
-                .services_of(&lower)
+            services: cx
+                .budget
+                .take(state.catalog.services_of(&lower))
                 .map(|(_, service)| Arc::clone(service))
                 .collect(),
         });
@@ -81,6 +68,6 @@ impl Read for CatalogNode {
             None => 0,
         };
         let subject = ChangeKey::new(ChangeKind::Node, &lower);
-        IndexedResponse::for_name(view, watch, &subject, header, response)
+        IndexedResponse::for_name(view, cx.watch, &subject, header, response)
     }
 }

@@ -7,38 +7,38 @@ use model::{Check, HealthChecks, HealthNode, HealthService, HealthState, Text};
 use crate::changes::{ChangeKey, ChangeKind};
 use crate::reads::catalog::has_tag;
 use crate::tables::Table;
-use crate::view::{IndexedResponse, Read, View};
+use crate::view::{IndexedResponse, Read, ReadContext, View};
 use crate::watch::WatchSet;
 
 /// The value of the parameter that selects all states.
 const ANY: &str = "any";
 
 impl Read for HealthNode {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let node = self.node.to_lowercase();
-        let checks = view.state().catalog.checks_of(&node).cloned().collect();
-        response_for_checks(view, watch, ChangeKind::NodeChecks, &node, checks)
+        let checks = cx.budget.take(view.state().catalog.checks_of(&node)).cloned().collect();
+        response_for_checks(view, cx.watch, ChangeKind::NodeChecks, &node, checks)
     }
 }
 
 impl Read for HealthChecks {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let name = self.service.to_lowercase();
         let catalog = &view.state().catalog;
-        let checks = catalog.checks_of_service(&name).cloned().collect();
-        response_for_checks(view, watch, ChangeKind::ServiceChecks, &name, checks)
+        let checks = cx.budget.take(catalog.checks_of_service(&name)).cloned().collect();
+        response_for_checks(view, cx.watch, ChangeKind::ServiceChecks, &name, checks)
     }
 }
 
 impl Read for HealthState {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let catalog = &view.state().catalog;
         if self.state == ANY {
-            let checks = catalog.checks_by_status().cloned().collect();
-            return IndexedResponse::for_tables(view, watch, &[Table::Checks], checks);
+            let checks = cx.budget.take(catalog.checks_by_status()).cloned().collect();
+            return IndexedResponse::for_tables(view, cx.watch, &[Table::Checks], checks);
         }
-        let checks = catalog.checks_in(&self.state).cloned().collect();
-        response_for_checks(view, watch, ChangeKind::Status, &self.state, checks)
+        let checks = cx.budget.take(catalog.checks_in(&self.state)).cloned().collect();
+        response_for_checks(view, cx.watch, ChangeKind::Status, &self.state, checks)
     }
 }
 
@@ -54,13 +54,13 @@ fn response_for_checks(
 }
 
 impl Read for HealthService {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let state = view.state();
         let name = self.service.to_lowercase();
         let tag = self.tag.as_ref().map(Text::to_lowercase);
         let mut changed = 0;
         let mut instances = Vec::new();
-        for row in state.catalog.instances_of(&name) {
+        for row in cx.budget.take(state.catalog.instances_of(&name)) {
             // Instances that don't match count as well, since they may have matched before the change.
             changed = row.changed.max(changed);
             let instance = row.instance;
@@ -70,11 +70,11 @@ impl Read for HealthService {
             }
         }
         let lost = ChangeKey::new(ChangeKind::Health, &name);
-        watch.subject(&lost);
+        cx.watch.subject(&lost);
         let changed = changed.max(state.changes.get(&lost).unwrap_or(0));
         let header = state.indexes.max(&[Table::Nodes, Table::Services, Table::Checks]);
         let subject = ChangeKey::new(ChangeKind::Instances, &name);
-        let mut found = IndexedResponse::for_name(view, watch, &subject, header, instances);
+        let mut found = IndexedResponse::for_name(view, cx.watch, &subject, header, instances);
         found.last_change = found.last_change.max(changed);
         found
     }

@@ -2,26 +2,19 @@
 
 use std::borrow::Cow;
 
-use model::{Access, Index, KvEntry, KvGet, KvKeys, KvList, Permissions, Resource, Text};
+use model::{Access, Index, KvEntry, KvGet, KvKeys, KvList, Resource, Text};
 
 use crate::state::State;
 use crate::tables::Table;
-use crate::view::{IndexedResponse, Read, View};
+use crate::view::{IndexedResponse, Read, ReadContext, View};
 use crate::watch::WatchSet;
 
 impl Read for KvGet {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
-        read_key(&self.key, view, watch, |_| true)
-    }
-
     /// Without read permission, the response is the same as for a key that doesn't exist, including the index.
-    fn read_filtered(
-        &self,
-        view: &View,
-        watch: &mut WatchSet,
-        permissions: &Permissions,
-    ) -> IndexedResponse<Self::Response> {
-        read_key(&self.key, view, watch, |key| permissions.allows(Resource::Key, key, Access::Read))
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        read_key(&self.key, view, cx.watch, |key| {
+            cx.permissions.allows(Resource::Key, key, Access::Read)
+        })
     }
 }
 
@@ -55,27 +48,28 @@ fn read_key(
 }
 
 impl Read for KvList {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let prefix = view.resolve_prefix(&self.prefix);
-        let entries: Vec<KvEntry> = view.state().kv.with_prefix(&prefix).cloned().collect();
+        let entries: Vec<KvEntry> =
+            cx.budget.take(view.state().kv.with_prefix(&prefix)).cloned().collect();
         let newest = entries.iter().map(KvEntry::modify_index).max();
-        response_for_prefix(view, watch, (&self.prefix, &*prefix), newest, entries)
+        response_for_prefix(view, cx, (&self.prefix, &*prefix), newest, entries)
     }
 }
 
 impl Read for KvKeys {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let prefix = view.resolve_prefix(&self.prefix);
         let mut newest = None;
         let mut keys: Vec<Text> = Vec::new();
-        for entry in view.state().kv.with_prefix(&prefix) {
+        for entry in cx.budget.take(view.state().kv.with_prefix(&prefix)) {
             newest = newest.max(Some(entry.modify_index()));
             let key = truncate_at_separator(entry.key(), prefix.len(), &self.separator);
             if keys.last().is_none_or(|last| **last != *key) {
                 keys.push(Text::from(key));
             }
         }
-        response_for_prefix(view, watch, (&self.prefix, &*prefix), newest, keys)
+        response_for_prefix(view, cx, (&self.prefix, &*prefix), newest, keys)
     }
 }
 
@@ -94,23 +88,23 @@ fn truncate_at_separator<'a>(key: &'a [u8], prefix_len: usize, separator: &[u8])
 /// Creates the response for all keys with a prefix. `newest` is the index of the last change of the existing ones.
 fn response_for_prefix<A>(
     view: &View,
-    watch: &mut WatchSet,
+    cx: ReadContext<'_>,
     (path, prefix): (&Text, &Text),
     newest: Option<Index>,
     response: A,
 ) -> IndexedResponse<A> {
-    watch.prefix(prefix);
+    cx.watch.prefix(prefix);
     if path != prefix {
-        watch.prefix(path);
+        cx.watch.prefix(path);
     }
     if prefix.is_empty() {
         let index = table_index(view);
         return IndexedResponse::new(view, response, index, index);
     }
     let tombstones = &view.state().tombstones;
-    let mut deleted = tombstones.newest_with_prefix(prefix);
+    let mut deleted = tombstones.newest_with_prefix(prefix, cx.budget);
     if path != prefix {
-        deleted = deleted.max(tombstones.newest_with_prefix(path));
+        deleted = deleted.max(tombstones.newest_with_prefix(path, cx.budget));
     }
     let changed = deleted.max(newest.unwrap_or(0));
     let header = match changed {

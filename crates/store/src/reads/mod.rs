@@ -18,7 +18,9 @@ mod key_path;
 mod kv;
 mod lookup;
 mod query;
+mod selection;
 mod session;
+mod shuffle;
 mod txn;
 
 impl<A> IndexedResponse<A> {

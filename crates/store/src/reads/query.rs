@@ -7,17 +7,16 @@ use std::collections::BinaryHeap;
 use std::sync::Arc;
 
 use model::{
-    Error, ExecuteOptions, ExplainedQuery, Permissions, PreparedQuery, QueryExecute,
-    QueryExecuteRemote, QueryExplain, QueryGet, QueryInstances, QueryList, QueryResult,
-    QueryService, ResultDetail, Row, THIS_AGENT, Text,
+    Error, ExecuteOptions, ExplainedQuery, PreparedQuery, QueryExecute, QueryExecuteRemote,
+    QueryExplain, QueryGet, QueryInstances, QueryList, QueryResult, QueryService, ResultDetail,
+    Row, THIS_AGENT, Text,
 };
 
 use crate::changes::ChangeKind;
-use crate::reads::lookup::{EndpointFilter, select_endpoints, shuffled_instances};
+use crate::reads::selection::{EndpointFilter, Selection, select_endpoints};
 use crate::tables::Table;
 use crate::tables::catalog::{Catalog, HealthyInstance, eq_lowercase};
-use crate::view::{IndexedResponse, Read, View};
-use crate::watch::WatchSet;
+use crate::view::{IndexedResponse, Read, ReadContext, View};
 
 /// The number of leading results among which the reference node's instance is moved to the front, as in the original.
 ///
@@ -29,24 +28,25 @@ const TABLES: [Table; 5] =
     [Table::Queries, Table::Nodes, Table::Services, Table::Checks, Table::Coordinates];
 
 impl Read for QueryGet {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let query = view.state().queries.get(self.id).cloned();
         let modified = query.as_ref().map(|query| query.modify_index);
         let row = (ChangeKind::Query, &self.id.as_bytes()[..]);
-        let found = IndexedResponse::for_row(view, watch, row, Table::Queries, (query, modified));
+        let found =
+            IndexedResponse::for_row(view, cx.watch, row, Table::Queries, (query, modified));
         found.map(|query| query.ok_or_else(|| Error::NotFound("Query not found".to_owned())))
     }
 }
 
 impl Read for QueryList {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
-        let queries = view.state().queries.iter().cloned().collect();
-        IndexedResponse::for_tables(view, watch, &[Table::Queries], queries)
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let queries = cx.budget.take(view.state().queries.iter()).cloned().collect();
+        IndexedResponse::for_tables(view, cx.watch, &[Table::Queries], queries)
     }
 }
 
 impl Read for QueryExplain {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let resolved = view.state().queries.resolve(&self.query);
         let explained = resolved.map(|resolved| {
             let mut query = Arc::clone(resolved.query);
@@ -55,21 +55,12 @@ impl Read for QueryExplain {
             }
             ExplainedQuery(query)
         });
-        IndexedResponse::for_tables(view, watch, &[Table::Queries], explained)
+        IndexedResponse::for_tables(view, cx.watch, &[Table::Queries], explained)
     }
 }
 
 impl Read for QueryExecute {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
-        self.read_filtered(view, watch, &Permissions::unlimited())
-    }
-
-    fn read_filtered(
-        &self,
-        view: &View,
-        watch: &mut WatchSet,
-        permissions: &Permissions,
-    ) -> IndexedResponse<Self::Response> {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let executed = view.state().queries.resolve(&self.query).map(|resolved| {
             let service = &*resolved.service;
             let near = match &self.options.source.near {
@@ -77,27 +68,18 @@ impl Read for QueryExecute {
                 near => near,
             };
             let dns_ttl = resolved.query.dns_ttl.clone();
-            execute(view, service, dns_ttl, near, &self.options, permissions)
+            execute(view, service, dns_ttl, near, &self.options, &cx)
         });
-        IndexedResponse::for_tables(view, watch, &TABLES, executed)
+        IndexedResponse::for_tables(view, cx.watch, &TABLES, executed)
     }
 }
 
 impl Read for QueryExecuteRemote {
-    fn read(&self, view: &View, watch: &mut WatchSet) -> IndexedResponse<Self::Response> {
-        self.read_filtered(view, watch, &Permissions::unlimited())
-    }
-
-    fn read_filtered(
-        &self,
-        view: &View,
-        watch: &mut WatchSet,
-        permissions: &Permissions,
-    ) -> IndexedResponse<Self::Response> {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let near = Text::default();
         let dns_ttl = self.dns_ttl.clone();
-        let executed = execute(view, &self.service, dns_ttl, &near, &self.options, permissions);
-        IndexedResponse::for_tables(view, watch, &TABLES, Ok(executed))
+        let executed = execute(view, &self.service, dns_ttl, &near, &self.options, &cx);
+        IndexedResponse::for_tables(view, cx.watch, &TABLES, Ok(executed))
     }
 }
 
@@ -116,22 +98,27 @@ fn execute(
     dns_ttl: Text,
     near: &Text,
     options: &ExecuteOptions,
-    permissions: &Permissions,
+    cx: &ReadContext<'_>,
 ) -> QueryResult {
     let catalog = &view.state().catalog;
     let wanted = Criteria::new(service);
-    let matching = shuffled_instances(catalog, &service.service, options.seed)
-        .filter(|it| wanted.matches(catalog, it) && it.instance.is_visible(permissions));
+    let matches = |it: &HealthyInstance| {
+        wanted.matches(catalog, it) && it.instance.is_visible(cx.permissions)
+    };
+    let selection = Selection::new(catalog, &service.service, &matches, options.seed, cx.budget);
     let near = match near {
         near if *near == THIS_AGENT => &options.source.node,
         near => near,
     };
     // Coordinates of other datacenters are unknown here, and a local node with the same name is a different one.
     let found = if near.is_empty() || !options.is_local() {
-        take_instances(catalog, matching, options)
+        match endpoint_filter(options) {
+            Some(filter) => take_instances(catalog, selection.for_records(filter), options),
+            None => take_instances(catalog, selection.shuffled(), options),
+        }
     } else {
         let near = near.to_lowercase();
-        let mut matching = sort_by_distance(view, &near, matching);
+        let mut matching = sort_by_distance(view, &near, selection.shuffled());
         let mut front: Vec<_> = matching.by_ref().take(NEAR_NODE_MAX).collect();
         let is_on_near_node = |it: &&HealthyInstance| eq_lowercase(&it.instance.node.name, &near);
         if let Some(at) = front.iter().position(is_on_near_node) {
@@ -158,15 +145,22 @@ fn take_instances<'a>(
         0 => usize::MAX,
         limit => limit,
     };
-    match options.detail {
-        ResultDetail::Full => {
-            let instances = candidates.take(limit).map(|it| catalog.instance_of(it));
-            QueryInstances::Full(instances.collect())
-        }
-        ResultDetail::Endpoints { record_type, translate_wan } => {
-            let filter =
-                EndpointFilter { record_type, prefer_wan: translate_wan && !options.is_local() };
+    match endpoint_filter(options) {
+        Some(filter) => {
             QueryInstances::Endpoints(select_endpoints(catalog, candidates, filter, limit))
+        }
+        None => {
+            QueryInstances::Full(candidates.take(limit).map(|it| catalog.instance_of(it)).collect())
+        }
+    }
+}
+
+/// Returns the filter for a DNS query; `None` if whole instances are requested.
+fn endpoint_filter(options: &ExecuteOptions) -> Option<EndpointFilter> {
+    match options.detail {
+        ResultDetail::Full => None,
+        ResultDetail::Endpoints { record_type, translate_wan } => {
+            Some(EndpointFilter { record_type, prefer_wan: translate_wan && !options.is_local() })
         }
     }
 }

@@ -3,12 +3,11 @@
 use model::{TxnOutcome, TxnRead};
 
 use crate::tables::kv::read_only_txn;
-use crate::view::{IndexedResponse, Read, View};
-use crate::watch::WatchSet;
+use crate::view::{IndexedResponse, Read, ReadContext, View};
 
 impl Read for TxnRead {
     /// There are no blocking queries for transactions, so the response has no index of its own.
-    fn read(&self, view: &View, _: &mut WatchSet) -> IndexedResponse<TxnOutcome> {
-        IndexedResponse::new(view, read_only_txn(&view.state().kv, &self.ops), 0, 0)
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<TxnOutcome> {
+        IndexedResponse::new(view, read_only_txn(&view.state().kv, &self.ops, cx.budget), 0, 0)
     }
 }

@@ -7,6 +7,7 @@ use model::{
 };
 
 use crate::apply::Applier;
+use crate::budget::RowBudget;
 use crate::state::State;
 use crate::tables::Table;
 
@@ -48,6 +49,16 @@ impl Kv {
             self.locked.remove(&(session, Text::from(entry.key())));
         }
         Some(entry)
+    }
+
+    /// Removes the entries with a key prefix, and passes each of their keys to `removed`.
+    fn remove_prefix(&mut self, prefix: &[u8], mut removed: impl FnMut(&[u8])) {
+        self.rows.remove_prefix(prefix, |entry| {
+            if let Some(session) = entry.session() {
+                self.locked.remove(&(session, Text::from(entry.key())));
+            }
+            removed(entry.key());
+        });
     }
 
     /// Returns the entry with this key.
@@ -131,7 +142,7 @@ impl Applier<'_> {
             let done = if op.verb.is_write() {
                 self.write_in_txn(op)
             } else {
-                read_in_txn(&self.state.kv, op)
+                read_in_txn(&self.state.kv, op, &RowBudget::unlimited())
             };
             match done {
                 Ok(results) => outcome.results.extend(results),
@@ -261,20 +272,11 @@ impl Applier<'_> {
     }
 
     fn delete_tree(&mut self, prefix: &Text) {
-        let removed: Vec<Text> =
-            self.state.kv.with_prefix(prefix).map(|entry| Text::from(entry.key())).collect();
-        if removed.is_empty() {
+        let State { kv, tombstones, .. } = &mut *self.state;
+        let before = kv.len();
+        kv.remove_prefix(prefix, |key| tombstones.insert(Text::from(key), self.index));
+        if kv.len() == before {
             return;
-        }
-        if removed.len() == self.state.kv.len() {
-            self.state.kv = Kv::default();
-        } else {
-            for key in &removed {
-                self.state.kv.remove(key);
-            }
-        }
-        for key in removed {
-            self.state.tombstones.insert(key, self.index);
         }
         self.wrote_deletions();
         self.notify_prefix(prefix.clone());
@@ -343,7 +345,7 @@ fn condition_error(op: &KvOp) -> String {
 }
 
 /// Executes a read-only transaction.
-pub(crate) fn read_only_txn(kv: &Kv, ops: &[KvOp]) -> TxnOutcome {
+pub(crate) fn read_only_txn(kv: &Kv, ops: &[KvOp], budget: &RowBudget) -> TxnOutcome {
     let mut outcome = TxnOutcome::default();
     for (op_index, op) in ops.iter().enumerate() {
         if lacks_key(op) {
@@ -354,7 +356,7 @@ pub(crate) fn read_only_txn(kv: &Kv, ops: &[KvOp]) -> TxnOutcome {
         return outcome;
     }
     for (op_index, op) in ops.iter().enumerate() {
-        match read_in_txn(kv, op) {
+        match read_in_txn(kv, op, budget) {
             Ok(results) => outcome.results.extend(results),
             Err(what) => push_error(&mut outcome, op_index, what),
         }
@@ -366,13 +368,13 @@ pub(crate) fn read_only_txn(kv: &Kv, ops: &[KvOp]) -> TxnOutcome {
 }
 
 /// Executes a read operation of a transaction.
-fn read_in_txn(kv: &Kv, op: &KvOp) -> Result<Vec<TxnResult>, String> {
+fn read_in_txn(kv: &Kv, op: &KvOp, budget: &RowBudget) -> Result<Vec<TxnResult>, String> {
     let key = || go_quoted(&op.key);
     let entry = kv.get(&op.key);
     let (entry, with_value) = match &op.verb {
         KvVerb::GetTree => {
-            return Ok(kv
-                .with_prefix(&op.key)
+            return Ok(budget
+                .take(kv.with_prefix(&op.key))
                 .map(|entry| TxnResult { entry: entry.clone(), with_value: true })
                 .collect());
         }

@@ -2,24 +2,21 @@
 
 use std::ops::Bound;
 
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 use model::{Index, Text};
+
+use crate::budget::RowBudget;
 
 /// The deleted keys with the index of their deletion, until they are reaped.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tombstones {
     rows: OrdMap<Text, Index>,
-    /// The same by index, so that reaping only visits the tombstones that it removes.
-    by_index: OrdSet<(Index, Text)>,
 }
 
 impl Tombstones {
     /// Records a deletion, and replaces an older one of the same key.
     pub(crate) fn insert(&mut self, key: Text, index: Index) {
-        if let Some(older) = self.rows.insert(key.clone(), index) {
-            self.by_index.remove(&(older, key.clone()));
-        }
-        self.by_index.insert((index, key));
+        self.rows.insert(key, index);
     }
 
     /// Returns the index of the key's last deletion, unless it was reaped.
@@ -37,23 +34,27 @@ impl Tombstones {
     }
 
     /// Returns the index of the newest deletion of a key with this prefix; 0 if there is none.
-    pub(crate) fn newest_with_prefix(&self, prefix: &[u8]) -> Index {
-        self.rows
-            .range::<_, [u8]>((Bound::Included(prefix), Bound::Unbounded))
-            .take_while(|(key, _)| key.starts_with(prefix))
-            .map(|(_, index)| *index)
-            .max()
-            .unwrap_or(0)
+    pub(crate) fn newest_with_prefix(&self, prefix: &[u8], budget: &RowBudget) -> Index {
+        let rows = self.rows.range::<_, [u8]>((Bound::Included(prefix), Bound::Unbounded));
+        let rows = rows.take_while(|(key, _)| key.starts_with(prefix));
+        budget.take(rows).map(|(_, index)| *index).max().unwrap_or(0)
     }
 
     /// Removes the tombstones up to this index. Returns the newest removed index; 0 if there was none.
+    ///
+    /// This visits all tombstones. Reaping is rare, and an index by age would double the cost of every deletion.
     pub(crate) fn reap(&mut self, upto: Index) -> Index {
-        let mut newest = 0;
-        while let Some((index, key)) = self.by_index.get_min().filter(|(index, _)| *index <= upto) {
-            let (index, key) = (*index, key.clone());
-            self.rows.remove(&key);
-            self.by_index.remove(&(index, key));
-            newest = index;
+        let all = self.clone();
+        let expired = || all.iter().filter(|(_, index)| *index <= upto);
+        let (count, newest) =
+            expired().fold((0, 0), |(count, newest), (_, index)| (count + 1, index.max(newest)));
+        if count > all.rows.len() / 2 {
+            let kept = all.iter().filter(|(_, index)| *index > upto);
+            self.rows = kept.map(|(key, index)| (key.clone(), index)).collect();
+        } else {
+            for (key, _) in expired().take(count) {
+                self.rows.remove(key);
+            }
         }
         newest
     }

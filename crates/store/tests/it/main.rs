@@ -9,5 +9,6 @@ mod model;
 mod naive;
 mod parts;
 mod released;
+mod scale;
 mod script;
 mod waking;

@@ -4,7 +4,7 @@
 //! blocking queries must agree.
 
 use proptest::prelude::*;
-use store::{IndexedResponse, Read, Store, Subscription, View, WatchSet};
+use store::{IndexedResponse, Read, ReadContext, RowBudget, Store, Subscription, View, WatchSet};
 
 use ::model::*;
 
@@ -98,16 +98,16 @@ fn registration() -> impl Strategy<Value = Registration> {
             tags: tag.map(|tag| vec![Text::from(format!("tag{tag}"))]),
             ..Service::default()
         });
-    (pick(&NODES), 0..2_u8, prop::option::of(service), prop::collection::vec(check(), 0..3))
-        .prop_map(|(name, address, service, checks)| Registration {
-            node: Node {
-                name,
-                address: Text::from(format!("10.0.0.{address}")),
-                ..Node::default()
-            },
-            service,
-            checks,
-        })
+    let checks = prop::collection::vec(check(), 0..3);
+    (pick(&NODES), 0..2_u8, prop::option::of(service), checks, any::<bool>()).prop_map(
+        |(name, address, service, checks, keeps_unchanged_node)| {
+            let node =
+                Node { name, address: Text::from(format!("10.0.0.{address}")), ..Node::default() };
+            let mut registration = Registration { node, service, checks };
+            registration.set_keeps_unchanged_node(keeps_unchanged_node);
+            registration
+        },
+    )
 }
 
 fn deregistration() -> impl Strategy<Value = Deregistration> {
@@ -280,6 +280,16 @@ fn run_read(view: &View, request: &ReadRequest) -> ReadResult {
     fn one<Q: Read>(view: &View, request: &Q) -> (ReadResponse, IndexedResponse<()>, WatchSet) {
         let mut watch = WatchSet::enabled();
         let found = request.read(view, &mut watch);
+        // With a budget, a read is complete or reports that it isn't, and watches the same either way.
+        let (mut limited_watch, budget) = (WatchSet::enabled(), RowBudget::new(2));
+        let permissions = &Permissions::unlimited();
+        let limited = request
+            .execute(view, ReadContext { watch: &mut limited_watch, permissions, budget: &budget });
+        assert_eq!(limited_watch, watch);
+        assert!(
+            budget.is_exceeded()
+                || (limited.index, limited.last_change) == (found.index, found.last_change)
+        );
         let mut response = None;
         let found = found.map(|it| response = Some(Q::into_response(it)));
         (response.unwrap(), found, watch)

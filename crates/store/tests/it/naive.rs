@@ -163,10 +163,12 @@ impl Naive {
         let name = it.node.name.to_lowercase();
         let mut node = it.node.clone();
         node.create_index = self.nodes.get(&name).map_or(index, |old| old.create_index);
-        node.modify_index = index;
-        self.nodes.insert(name.clone(), node);
+        node.modify_index = self.nodes.get(&name).map_or(index, |old| old.modify_index);
+        if !it.keeps_unchanged_node() || self.nodes.get(&name) != Some(&node) {
+            self.nodes.insert(name.clone(), Node { modify_index: index, ..node });
+            self.wrote("nodes", index);
+        }
         self.known.insert(name.clone());
-        self.wrote("nodes", index);
         if let Some(service) = &it.service {
             let place = (name.clone(), service.id.to_lowercase());
             let mut service = service.clone();

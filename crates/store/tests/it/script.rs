@@ -560,9 +560,11 @@ impl Runner {
                         .iter()
                         .for_each(|node| show_node(node, &mut out)))
                 }
-                "services" => run_read!(CatalogServices, |services| for (name, tags) in services {
-                    writeln!(out, "{name} {tags:?}").unwrap();
-                }),
+                "services" => {
+                    run_read!(CatalogServices, |services| for (name, tags) in services.iter() {
+                        writeln!(out, "{name} {tags:?}").unwrap();
+                    })
+                }
                 "service" => {
                     run_read!(
                         CatalogService { service: named.text(1), tag },

@@ -1,6 +1,6 @@
 //! Partial restores of the catalog.
 
-use model::{Check, Node, Registration, RestoreMode, Service, Text};
+use model::{Check, Registration, RestoreMode, Service, Text};
 
 use super::Catalog;
 use crate::apply::Applier;
@@ -19,16 +19,7 @@ impl Applier<'_> {
 
     fn write_changed_rows(&mut self, loaded: &Catalog) {
         for node in loaded.nodes() {
-            let before = self.state.catalog.node(&node.name.to_lowercase());
-            let is_same = before.is_some_and(|before| {
-                let as_before = Node {
-                    create_index: before.create_index,
-                    modify_index: before.modify_index,
-                    ..(**node).clone()
-                };
-                as_before == **before
-            });
-            if !is_same {
+            if !self.state.catalog.has_equal_node(node) {
                 self.write_node(node);
             }
         }

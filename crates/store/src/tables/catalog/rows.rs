@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use model::{Check, Node, Service, Text};
 
-use super::{Catalog, EAGER_SERVICES_MAX, InstanceRow, Key};
+use super::instances::{EAGER_SERVICES_MAX, InstanceRow};
+use super::{Catalog, Key};
 
 /// The rows of the catalog before its indexes and instances are built.
 #[derive(Debug, Default)]
@@ -57,12 +58,8 @@ impl CatalogRows {
         // The checks of each node itself, and those of each service, sorted by id.
         let mut of_nodes: BTreeMap<&Text, Vec<(&Text, &Arc<Check>)>> = BTreeMap::new();
         let mut of_services: BTreeMap<Key, Vec<(&Text, &Arc<Check>)>> = BTreeMap::new();
-        for ((node, id), check) in &self.checks {
-            let index_key = |under: Text| (under, node.clone(), id.clone());
-            catalog.by_status.insert(index_key(check.status.clone()));
-            if !check.service_name.is_empty() {
-                catalog.by_service.insert(index_key(check.service_name.to_lowercase()));
-            }
+        for (key @ (node, id), check) in &self.checks {
+            catalog.reindex_check(key, None, Some(check));
             if check.service_id.is_empty() {
                 of_nodes.entry(node).or_default().push((id, check));
             } else {
@@ -79,6 +76,7 @@ impl CatalogRows {
             let Some(node) = self.nodes.get(node_lower) else {
                 continue;
             };
+            catalog.service_names.replace(None, service);
             let of_node = of_nodes.get(node_lower).into_iter().flatten();
             let of_service = of_services.get(key).into_iter().flatten();
             let mut checks: Vec<&(&Text, &Arc<Check>)> = of_node.chain(of_service).collect();

@@ -89,6 +89,29 @@ impl Rows {
         Some(entry)
     }
 
+    /// Removes the entries with a key prefix, and passes them to `removed` in order. Whole leaves go in one step.
+    pub(super) fn remove_prefix(&mut self, prefix: &[u8], mut removed: impl FnMut(&KvEntry)) {
+        let has_prefix = |entry: &KvEntry| entry.key().starts_with(prefix);
+        loop {
+            let Some(first) = self.from(prefix).next().filter(|entry| has_prefix(entry)).cloned()
+            else {
+                return;
+            };
+            match self.leaves.get_prev(first.key()) {
+                Some((separator, leaf)) if leaf.iter().all(has_prefix) => {
+                    leaf.iter().for_each(&mut removed);
+                    self.len -= leaf.len();
+                    let separator = separator.clone();
+                    self.leaves.remove(&separator);
+                }
+                Some(_) | None => {
+                    removed(&first);
+                    self.remove(first.key());
+                }
+            }
+        }
+    }
+
     /// Merges a short leaf with the next one, if both fit into one leaf.
     fn merge_with_next(&mut self, separator: &Separator) {
         let after = (Bound::Excluded(separator), Bound::Unbounded);
@@ -188,6 +211,12 @@ mod tests {
                 }
                 if number % 100 == 0 {
                     versions.push((rows.clone(), plain.clone()));
+                }
+                if number % 250 == 0 {
+                    let mut removed = Vec::new();
+                    rows.remove_prefix(&probe, |entry| removed.push(entry.key().to_vec()));
+                    let expected = plain.extract_if(.., |key, _| key.starts_with(&probe));
+                    prop_assert_eq!(removed, expected.map(|(key, _)| key).collect::<Vec<_>>());
                 }
             }
             versions.push((rows, plain));

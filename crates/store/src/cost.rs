@@ -1,0 +1,104 @@
+//! Estimates of the work that applying a command takes, in the rows of a [`RowBudget`].
+//!
+//! An estimate only decides which thread applies the command. It never affects the result.
+
+use model::{Command, DeregisterTarget, KvOp, KvVerb, Registration, Text, Uuid};
+
+use crate::budget::RowBudget;
+use crate::state::State;
+
+/// The cost of writing a key, relative to reading a row.
+const KEY: usize = 2;
+
+/// The cost of writing a row with secondary indexes, such as a service instance or a session.
+const INDEXED_ROW: usize = 8;
+
+/// Charges a command to a budget. The estimate itself visits no more rows than the budget has.
+pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
+    let estimate = Estimate { state, budget };
+    match command {
+        Command::Kv(op) => estimate.kv(op),
+        Command::Txn(ops) => ops.iter().for_each(|op| estimate.kv(op)),
+        Command::Register(registration) => estimate.register(registration),
+        Command::Deregister(deregistration) => {
+            estimate.deregister(&deregistration.node.to_lowercase(), &deregistration.target);
+        }
+        Command::SessionDestroy(id) | Command::SessionExpire { id, .. } => {
+            estimate.destroy_sessions([*id].into_iter());
+        }
+        Command::LockDelaysBegin(_) => estimate.each(state.lock_delays.iter(), KEY),
+        Command::Coordinates(batch) => estimate.each(batch.iter(), KEY),
+        Command::TombstoneReap(_) => {
+            estimate.each(state.tombstones.iter(), 1);
+            estimate.each(state.changes.iter(), KEY);
+        }
+        Command::SessionCreate(_)
+        | Command::AclSet(_)
+        | Command::AclDelete(_)
+        | Command::QuerySet(_)
+        | Command::QueryDelete(_) => estimate.add(INDEXED_ROW),
+        // Even the first of these may free the rows of an abandoned restore.
+        Command::RestoreBegin(_) | Command::RestoreChunk(_) | Command::RestoreCommit(_) => {
+            estimate.add(usize::MAX);
+        }
+    }
+}
+
+struct Estimate<'a> {
+    state: &'a State,
+    budget: &'a RowBudget,
+}
+
+impl Estimate<'_> {
+    fn add(&self, rows: usize) {
+        self.budget.spend(rows);
+    }
+
+    fn each(&self, mut rows: impl Iterator, cost: usize) {
+        while rows.next().is_some() && self.budget.spend(cost) {}
+    }
+
+    fn kv(&self, op: &KvOp) {
+        self.add(KEY);
+        if matches!(op.verb, KvVerb::DeleteTree | KvVerb::GetTree) {
+            self.each(self.state.kv.with_prefix(&op.key), KEY);
+        }
+    }
+
+    fn register(&self, registration: &Registration) {
+        let State { catalog, sessions, .. } = self.state;
+        let Registration { node, service, checks } = registration;
+        let name = node.name.to_lowercase();
+        self.add(INDEXED_ROW * (usize::from(service.is_some()) + checks.len()).max(1));
+        // All instances on a node contain the node and its own checks.
+        if !registration.keeps_unchanged_node()
+            || !catalog.has_equal_node(node)
+            || checks.iter().any(|check| check.service_id.is_empty())
+        {
+            self.each(catalog.services_of(&name), INDEXED_ROW);
+        }
+        for check in checks.iter().filter(|check| check.is_critical()) {
+            self.destroy_sessions(sessions.of_check(&name, &check.check_id.to_lowercase()));
+        }
+    }
+
+    fn deregister(&self, node: &Text, target: &DeregisterTarget) {
+        let State { catalog, sessions, .. } = self.state;
+        self.add(INDEXED_ROW);
+        match target {
+            DeregisterTarget::Service(_) => self.each(catalog.checks_of(node), 1),
+            DeregisterTarget::Check(_) => self.each(catalog.services_of(node), INDEXED_ROW),
+            DeregisterTarget::Node => {
+                self.each(catalog.services_of(node), INDEXED_ROW);
+                self.each(catalog.checks_of(node), INDEXED_ROW);
+            }
+        }
+        self.destroy_sessions(sessions.of_node(node));
+    }
+
+    fn destroy_sessions(&self, ids: impl Iterator<Item = Uuid>) {
+        for id in ids.take_while(|_| self.budget.spend(INDEXED_ROW)) {
+            self.each(self.state.kv.locked_by(id), INDEXED_ROW);
+        }
+    }
+}
