@@ -32,6 +32,12 @@ const DECLINED_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Pause after a checkpoint has failed, for example because the disk was full.
 const FAILURE_RETRY_PAUSE: Duration = Duration::from_secs(10);
 
+/// Bytes of log that are dropped at a time. The log's writer removes the segments, and appends wait meanwhile.
+const PURGE_BYTES: u64 = 32 << 20;
+
+/// Pause between two such steps, in which the writer is free for appends.
+const PURGE_PAUSE: Duration = Duration::from_millis(50);
+
 pub(crate) struct Checkpointer {
     pub(crate) raft: Raft,
     pub(crate) disk: Arc<dyn Disk>,
@@ -119,6 +125,8 @@ impl Checkpointer {
         dropped
     }
 
+    /// Writes the file, at normal priority: a starved writer would hold an old state in memory, let the log grow and delay
+    /// a shutdown.
     async fn write(
         &self,
         view: Box<dyn crate::machine::StateView>,
@@ -160,6 +168,11 @@ impl Checkpointer {
         if end == 0 {
             return Ok(());
         }
+        let first = self.log.bounds().0.map_or(0, |dropped| dropped.index + 1);
+        for step in purge_steps(first, end, |end| self.log.first_within(end, PURGE_BYTES)) {
+            self.raft.trigger().purge_log(step).await.map_err(io::Error::other)?;
+            tokio::time::sleep(PURGE_PAUSE).await;
+        }
         self.raft.trigger().purge_log(end).await.map_err(io::Error::other)
     }
 
@@ -171,5 +184,33 @@ impl Checkpointer {
         }
         let start = self.log.first_within(newest + 1, self.trailing_bytes);
         start.saturating_sub(1).max(newest.saturating_sub(self.trailing_entries))
+    }
+}
+
+/// Divides the entries from `first` to `last` into steps, and returns the last index of each step but the final one.
+///
+/// `step_start` returns the first index of the step that ends before the given one.
+fn purge_steps(first: u64, last: u64, step_start: impl Fn(u64) -> u64) -> Vec<u64> {
+    let previous = |last: &u64| {
+        let start = step_start(last + 1);
+        (first < start && start <= *last).then(|| start - 1)
+    };
+    let mut steps: Vec<u64> = std::iter::successors(previous(&last), previous).collect();
+    steps.reverse();
+    steps
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_log_is_dropped_in_steps() {
+        let ten_entries = |end: u64| end.saturating_sub(10);
+        assert_eq!(purge_steps(0, 35, ten_entries), [5, 15, 25]);
+        assert_eq!(purge_steps(16, 35, ten_entries), [25]);
+        assert!(purge_steps(26, 35, ten_entries).is_empty());
+        assert!(purge_steps(40, 35, ten_entries).is_empty());
+        assert!(purge_steps(0, 35, |end| end).is_empty());
     }
 }

@@ -27,6 +27,9 @@ pub struct Config {
     /// Maximum number of proposals in flight; further ones wait in order of arrival. 1 to 65,536; default 4,096.
     pub proposals_in_flight_max: usize,
     /// Entries after which a new checkpoint is made. 16 to 10 million; default 8,192.
+    ///
+    /// After a checkpoint of more than 8 MiB on a persistent disk, this limit and the next are minimums: the log must also
+    /// have grown in proportion to that checkpoint.
     pub checkpoint_entries: u64,
     /// Bytes of log after which a new checkpoint is made, whatever the number of entries. 64 KiB to 64 GiB; default
     /// 128 MiB.

@@ -1,5 +1,9 @@
 //! The public handle on a member of the replicated log.
 
+mod error;
+mod local_state;
+mod status;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::pin::pin;
@@ -16,18 +20,22 @@ use openraft::errors::{
 use openraft::{Instant, ServerState};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
+pub use error::{BarrierError, MembershipError, ProposeError, StartError};
+use local_state::LocalState;
+pub(crate) use local_state::recover_log;
+pub use status::{State, Status};
+
 use crate::checkpointer::{self, Checkpointer};
 use crate::config::{Config, ConfigError};
 use crate::disk::Disk;
-use crate::durable;
 use crate::last_contact::LastContact;
 use crate::leader_health::{LeaderHealth, Watchdog};
-use crate::log::{Log, Sizes, recover, writer};
+use crate::log::Log;
 use crate::lost_tail::LostTail;
 use crate::machine::{ApplyResponse, StateMachine};
 use crate::metrics;
 use crate::peer::{NodeId, Peer};
-use crate::raft::machine::{CheckpointTracker, LoadError, Machine};
+use crate::raft::machine::CheckpointTracker;
 use crate::raft::network::{Addresses, Network, to_peer};
 use crate::raft::storage::Storage;
 use crate::raft::{Command, Membership, Node, Raft, Types, Vote, runtime};
@@ -36,7 +44,7 @@ use crate::request_handler::RequestHandler;
 use crate::suspension::Suspension;
 use crate::tasks::{Stop, Tasks};
 use crate::transport::Transport;
-use crate::{barrier, identity, manifest, members, recovery};
+use crate::{barrier, manifest, members, recovery};
 
 /// The largest command that can be proposed, in bytes.
 pub const COMMAND_BYTES_MAX: usize = 4 << 20;
@@ -69,211 +77,6 @@ impl std::fmt::Debug for Proposed {
             .field("term", &self.term)
             .finish_non_exhaustive()
     }
-}
-
-/// Error of [`Consensus::propose`].
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProposeError {
-    /// Nothing was written: another server leads, or none does.
-    #[error("not the leader")]
-    NotLeader {
-        /// Whom to ask instead, if known.
-        leader: Option<Peer>,
-    },
-    /// The entry was written here, and leadership was lost before it was known to be committed.
-    #[error("leadership was lost before the outcome was known")]
-    OutcomeUnknown,
-    /// Nothing was written: the command is larger than [`COMMAND_BYTES_MAX`].
-    #[error("command of {bytes} bytes is too large, at most {max} are possible")]
-    TooLarge {
-        /// Its size.
-        bytes: usize,
-        /// The limit.
-        max: usize,
-    },
-    /// This member has been shut down or had to stop; [`Status::failure`] says why.
-    #[error("the log has stopped")]
-    Stopped,
-}
-
-/// Error of [`Consensus::read_barrier`].
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BarrierError {
-    /// Another server leads, or none does.
-    #[error("not the leader")]
-    NotLeader {
-        /// Whom to ask instead, if known.
-        leader: Option<Peer>,
-    },
-    /// No majority confirmed that this server still leads.
-    #[error("no majority confirms the leader")]
-    NoQuorum,
-    /// This member has been shut down or had to stop.
-    #[error("the log has stopped")]
-    Stopped,
-}
-
-/// Error of a membership change or a leadership transfer.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum MembershipError {
-    /// Another server leads, or none does.
-    #[error("not the leader")]
-    NotLeader {
-        /// Whom to ask instead, if known.
-        leader: Option<Peer>,
-    },
-    /// The log already has members.
-    #[error("the log already has members")]
-    AlreadyBootstrapped,
-    /// The change is invalid, or cannot be made in the current state of the cluster.
-    #[error("members cannot be changed: {0}")]
-    Refused(String),
-    /// The change was written, and leadership was lost before it was known to be committed.
-    #[error("leadership was lost before the outcome was known")]
-    OutcomeUnknown,
-    /// The change was not completed in time. It may still take effect; repeating it does no harm.
-    #[error("the change timed out and may still take effect")]
-    TimedOut,
-    /// The member was added, but its log has not caught up yet. Replication to it goes on.
-    #[error("server {id} has not caught up yet: it holds {held} of {wanted} entries")]
-    Behind {
-        /// The member.
-        id: NodeId,
-        /// Index of the last entry that it is known to hold.
-        held: u64,
-        /// Index of the last entry in the log when the change began.
-        wanted: u64,
-    },
-    /// This member has been shut down or had to stop.
-    #[error("the log has stopped")]
-    Stopped,
-}
-
-/// Error of [`Consensus::start`], [`Consensus::inspect`] and [`Consensus::recover`].
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// A setting is out of range.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    /// Another process uses the data directory.
-    #[error("data directory {0} is in use by another process")]
-    InUse(String),
-    /// The data directory belongs to another cluster, or the Raft library rejects its content.
-    #[error("data directory {directory} cannot be used: {reason}")]
-    Unusable {
-        /// The directory.
-        directory: String,
-        /// Why.
-        reason: String,
-    },
-    /// A file was damaged after it was written. Starting could lose entries that this server acknowledged.
-    #[error(
-        "{directory}/{file} is damaged at offset {offset}: {reason}; to rejoin, move the data directory away and start \
-         this server empty as a new member"
-    )]
-    Damaged {
-        /// The directory.
-        directory: String,
-        /// The file.
-        file: String,
-        /// Offset of the damage.
-        offset: u64,
-        /// What is wrong at that offset.
-        reason: String,
-    },
-    /// A file is missing. Starting without it could lose entries that this server acknowledged.
-    #[error("{directory}/{file} is missing: {reason}; {remedy}")]
-    Missing {
-        /// The directory.
-        directory: String,
-        /// The file.
-        file: String,
-        /// Evidence that the file existed.
-        reason: String,
-        /// What an operator can do.
-        remedy: &'static str,
-    },
-    /// A file has the format of a later release.
-    #[error(
-        "{directory}/{file} has format {found}, and this release knows format {known}: a later release wrote it; start that \
-         release again, or move the data directory away and restore a snapshot that it saved"
-    )]
-    NewerFormat {
-        /// The directory.
-        directory: String,
-        /// The file.
-        file: String,
-        /// Its format.
-        found: String,
-        /// The latest format that this release knows.
-        known: String,
-    },
-    /// The list of recovered members is invalid, or the directory can't take one.
-    #[error("members cannot be recovered: {0}")]
-    Members(String),
-    /// The state machine rejected its checkpoint.
-    #[error("the state cannot be restored: {0}")]
-    Machine(String),
-    /// The disk failed.
-    #[error("data directory: {0}")]
-    Io(#[from] std::io::Error),
-}
-
-/// Raft role of a member.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum State {
-    /// Replicates the log without a vote, or doesn't belong to a cluster yet.
-    #[default]
-    Learner,
-    /// Follows a leader, or waits for one.
-    Follower,
-    /// Stands for election.
-    Candidate,
-    /// Leads the cluster.
-    Leader,
-    /// Has been shut down, or has failed.
-    Stopped,
-}
-
-/// Status and counters of a member.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Status {
-    /// Its role.
-    pub state: State,
-    /// Its current term.
-    pub term: u64,
-    /// Index of the last entry in its log.
-    pub last_log_index: u64,
-    /// The term of that entry.
-    pub last_log_term: u64,
-    /// Index of the last entry that it knows to be committed.
-    pub commit_index: u64,
-    /// Index of the last entry that its state machine has applied.
-    pub applied_index: u64,
-    /// Index of the last entry in its newest checkpoint; 0 if it has none.
-    pub last_checkpoint_index: u64,
-    /// The term of that entry.
-    pub last_checkpoint_term: u64,
-    /// The leader, if one is known.
-    pub leader: Option<Peer>,
-    /// Members with a vote.
-    pub voters: Vec<Peer>,
-    /// Members without a vote.
-    pub learners: Vec<Peer>,
-    /// Index of the entry that set this membership.
-    pub membership_index: u64,
-    /// Time since the last message of its leader: zero if it leads, `None` if it never had one.
-    pub last_contact: Option<Duration>,
-    /// Whether the tail of its log was lost. It doesn't vote and is in no quorum until it has caught up.
-    pub tail_lost: bool,
-    /// Groups of entries that were synced since the start.
-    pub syncs: u64,
-    /// Entries that were written since the start.
-    pub entries_written: u64,
-    /// Quorum rounds for read barriers since the start. Concurrent barriers share a round.
-    pub barrier_rounds: u64,
-    /// The failure that stopped it, if one did.
-    pub failure: Option<String>,
 }
 
 /// A member of the replicated log, in this process. Clones share the member.
@@ -318,6 +121,10 @@ const REQUESTS_MAX: usize = 1024;
 /// Maximum number of entries in one message to a peer.
 const PAYLOAD_ENTRIES_MAX: u64 = 512;
 
+/// Maximum number of commits that wait for the state machine, each a range of indexes. The library stalls on a full queue,
+/// heartbeats included, so it must hold the commits of several seconds behind one slow entry. It is allocated on demand.
+const APPLY_QUEUE_MAX: u64 = 65_536;
+
 impl Consensus {
     /// Starts a member: opens the data directory, restores the state machine from the newest checkpoint and the log after
     /// it, and joins the cluster.
@@ -345,6 +152,7 @@ impl Consensus {
         let network = Network {
             health: health.clone(),
             transport,
+            disk: Arc::clone(&disk),
             local: config.peer(identity.id),
             addresses: Addresses::default(),
             timeout: config.election_timeout_min,
@@ -761,92 +569,6 @@ impl Consensus {
     }
 }
 
-/// The state that a member loads from its data directory before Raft starts.
-struct LocalState {
-    identity: identity::Identity,
-    log: Log,
-    machine: Machine,
-    tracker: Arc<CheckpointTracker>,
-    /// Owns the log writer, which is already running.
-    tasks: Tasks,
-    recovered_members: Option<RecoveredMembership>,
-    is_tail_lost: bool,
-}
-
-impl LocalState {
-    /// Recovers the log, restores the newest checkpoint, and checks that the files are consistent with each other.
-    async fn load(
-        config: &Config,
-        disk: &Arc<dyn Disk>,
-        machine: Box<dyn StateMachine>,
-    ) -> Result<Self, StartError> {
-        let identity = identity::open(&**disk, config).await?;
-        let sizes = Sizes {
-            first_segment: config.first_segment_bytes,
-            segment: config.segment_bytes,
-            cache: config.cache_bytes,
-        };
-        let known_newest = manifest::check(&**disk)?;
-        let recovered = recover_log(disk, sizes).await?;
-        let newest = recovered.segments.back().map_or(0, |newest| newest.header.sequence);
-        if known_newest != Some(newest) {
-            manifest::write(&**disk, newest).await;
-        }
-        let last_term = recovered.last.map_or(0, |last| last.term);
-        if last_term > identity.vote.leader_id.term {
-            return Err(stale_vote(&**disk, identity.vote, last_term));
-        }
-        let recovered_members = RecoveredMembership::read(&**disk)?;
-        let mut is_tail_lost = recovered.lost_tail.is_some() || LostTail::is_marked(&**disk)?;
-        let tracker =
-            Arc::new(CheckpointTracker::new(config.checkpoint_entries, config.checkpoint_bytes));
-        // Reading the log above and the checkpoint below blocks this thread. The server handles no requests before both
-        // are read, so it delays no other work.
-        let mut machine = Machine::new(machine, Arc::clone(disk), Arc::clone(&tracker));
-        let is_log_whole = recovered.dropped.is_none();
-        machine.load(is_log_whole).map_err(|error| load_error(&**disk, error))?;
-
-        let tasks = Tasks::default();
-        let log = Log::new(Arc::clone(disk), sizes, recovered);
-        writer::start(&log, &tasks)?;
-        machine.check_replaced(&log).map_err(|error| load_error(&**disk, error))?;
-        if known_newest.is_none()
-            && !is_tail_lost
-            && let Some(damage) = ends_before_checkpoint(&log, &machine, newest)
-            && !recovered_members
-                .as_ref()
-                .is_some_and(|recovered| machine.applied().is_some_and(|id| recovered.covers(id)))
-        {
-            mark_tail_missing(&**disk, &machine, identity.id, damage).await?;
-            is_tail_lost = true;
-        }
-        align_log_with_checkpoint(disk, &log, &machine).await?;
-        machine.set_damaged_aside()?;
-
-        Ok(Self { identity, log, machine, tracker, tasks, recovered_members, is_tail_lost })
-    }
-}
-
-/// Records that the tail of the log may be missing. Fails for a sole voter, which has no leader to get it from.
-async fn mark_tail_missing(
-    disk: &dyn Disk,
-    machine: &Machine,
-    id: NodeId,
-    damage: recover::Damage,
-) -> Result<(), StartError> {
-    if is_sole_voter(machine.membership(), id) {
-        return Err(manifest::missing(disk, damage.file, damage.reason));
-    }
-    tracing::error!(
-        directory = disk.location(),
-        file = damage.file,
-        reason = damage.reason,
-        "the tail of the log may be missing"
-    );
-    LostTail::mark(disk, &damage).await?;
-    Ok(())
-}
-
 /// Starts an election at once for a sole voter, which also accepts the loss of its log's tail.
 ///
 /// Returns whether the member still has to receive a lost tail before it votes.
@@ -939,135 +661,6 @@ fn is_sole_voter(membership: &Membership, id: NodeId) -> bool {
     membership.voter_ids().eq([id])
 }
 
-/// Reads the log. If its tail is lost, the marker file is written before the tail is truncated: in the other order, a crash
-/// in between would leave no trace of the loss.
-pub(crate) async fn recover_log(
-    disk: &Arc<dyn Disk>,
-    sizes: Sizes,
-) -> Result<recover::RecoveredLog, StartError> {
-    let read = recover::recover(&**disk, sizes);
-    let mut recovered = read.map_err(|error| match error {
-        recover::RecoverError::Damaged(damage) => StartError::Damaged {
-            directory: disk.location(),
-            file: damage.file,
-            offset: damage.offset,
-            reason: damage.reason,
-        },
-        recover::RecoverError::Missing(file) => {
-            let reason = String::from("the segments before and after it exist");
-            manifest::missing(&**disk, file, reason)
-        }
-        recover::RecoverError::Io(error) => StartError::Io(error),
-    })?;
-    durable::simulate_delay(&**disk).await;
-    recover::resync(&**disk, &recovered)?;
-    if let Some(damage) = &recovered.lost_tail {
-        tracing::error!(
-            directory = disk.location(),
-            file = damage.file,
-            offset = damage.offset,
-            reason = damage.reason,
-            "the tail of the log is damaged and will be truncated"
-        );
-        LostTail::mark(&**disk, damage).await?;
-        recover::seal(&**disk, sizes, &mut recovered)?;
-    }
-    Ok(recovered)
-}
-
-/// Returns the error for a vote that is older than the log. A server saves its vote for a term before it writes an entry of
-/// that term, so the vote file is an outdated copy.
-fn stale_vote(disk: &dyn Disk, vote: Vote, last_term: u64) -> StartError {
-    let term = vote.leader_id.term;
-    StartError::Damaged {
-        directory: disk.location(),
-        file: String::from(durable::VOTE_FILE),
-        offset: 0,
-        reason: format!(
-            "it is an outdated copy of term {term}, while the log has entries of term {last_term} (for a server that is \
-             alone, raft/peers.json with its own address makes up for it)"
-        ),
-    }
-}
-
-/// Returns the first missing entry of a log that ends before the checkpoint, in a directory without a manifest.
-///
-/// A server makes checkpoints of entries that are in its log. So if it is alone, the tail of its log is lost. A server with
-/// peers may have stopped while it installed the checkpoint of its leader, and then nothing is lost. The two cases look the
-/// same, so it assumes a lost tail and catches up with its leader before it votes.
-fn ends_before_checkpoint(log: &Log, machine: &Machine, newest: u64) -> Option<recover::Damage> {
-    let checkpoint = machine.applied()?;
-    let last = log.bounds().1.map_or(0, |last| last.index);
-    (last < checkpoint.index).then(|| recover::Damage {
-        file: crate::log::segment::file_name(newest + 1),
-        offset: 0,
-        reason: format!(
-            "the log ends at entry {last}, before the checkpoint at entry {}",
-            checkpoint.index
-        ),
-    })
-}
-
-/// Makes the log continue where the checkpoint ends.
-async fn align_log_with_checkpoint(
-    disk: &Arc<dyn Disk>,
-    log: &Log,
-    machine: &Machine,
-) -> Result<(), StartError> {
-    let (dropped, last) = log.bounds();
-    let Some(checkpoint) = machine.applied() else {
-        return match dropped {
-            None => Ok(()),
-            Some(dropped) => Err(entries_missing(disk, 0, dropped.index)),
-        };
-    };
-    if let Some(dropped) = dropped
-        && dropped.index > checkpoint.index
-    {
-        return Err(entries_missing(disk, checkpoint.index + 1, dropped.index));
-    }
-    let continues = match log.id_at(checkpoint.index)? {
-        Some(id) => id == checkpoint,
-        None => false,
-    };
-    if continues {
-        return Ok(());
-    }
-    // A checkpoint from a leader replaces the log before it. The entries that are here were never committed, or are part
-    // of the checkpoint.
-    if last.is_some_and(|last| last.index >= checkpoint.index) {
-        let (done, cut) = oneshot::channel();
-        log.truncate_after(dropped, Box::new(move |outcome| drop(done.send(outcome))));
-        cut.await.unwrap_or_else(|_| Err(io::Error::other("the log is closed")))?;
-    }
-    let (done, moved) = oneshot::channel();
-    log.drop_through(checkpoint, Box::new(move |outcome| drop(done.send(outcome))));
-    moved.await.unwrap_or_else(|_| Err(io::Error::other("the log is closed")))?;
-    Ok(())
-}
-
-/// Returns the error for a log whose first entries were dropped, and that no checkpoint covers.
-fn entries_missing(disk: &Arc<dyn Disk>, first: u64, last: u64) -> StartError {
-    let names = disk.list().unwrap_or_default();
-    let mut segments = names.iter().filter_map(|name| crate::log::segment::sequence_of(name));
-    let before = segments.next().map_or(0, |oldest| oldest.saturating_sub(1));
-    manifest::missing(
-        &**disk,
-        format!("{} or the checkpoint that replaced it", crate::log::segment::file_name(before)),
-        format!("entries {first} to {last} are in neither a good checkpoint nor the log"),
-    )
-}
-
-fn load_error(disk: &dyn Disk, error: LoadError) -> StartError {
-    match error {
-        LoadError::Damaged { file, reason } => {
-            StartError::Damaged { directory: disk.location(), file, offset: 0, reason }
-        }
-        LoadError::Machine(error) => StartError::Machine(error.reason),
-        LoadError::Io(error) => StartError::Io(error),
-    }
-}
-
 fn start_error(disk: &dyn Disk, fatal: &Fatal<Types>) -> StartError {
     StartError::Unusable { directory: disk.location(), reason: fatal.to_string() }
 }
@@ -1085,6 +678,7 @@ fn raft_config(config: &Config, may_elect: bool) -> Result<openraft::Config, Sta
         snapshot_policy: openraft::SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         purge_batch_size: 1,
+        state_machine_channel_size: Some(APPLY_QUEUE_MAX),
         enable_elect: may_elect,
         enable_pre_vote: Some(true),
         allow_log_reversion: Some(false),

@@ -24,6 +24,7 @@ pub mod disk;
 
 mod barrier;
 mod checkpoint;
+mod checkpoint_policy;
 mod checkpointer;
 mod durable;
 mod format;

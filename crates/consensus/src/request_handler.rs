@@ -310,6 +310,11 @@ impl RequestHandler {
                 return Ok(None);
             }
         }
+        // The state machine may be busy with one batch and have yet to read the next from the log. After the first
+        // call the library has queued all batches, and the second waits behind them.
+        self.raft.with_raft_state(|_| ()).await.map_err(io::Error::other)?;
+        let applied = self.raft.with_state_machine(|_| Box::pin(std::future::ready(())));
+        applied.await.map_err(io::Error::other)?;
         Ok(Some(guard))
     }
 }

@@ -13,6 +13,7 @@ use super::{
     CommandResponse, LogId, SnapshotMeta, StoredMembership, Types, codec, from_log_id, to_log_id,
 };
 use crate::checkpoint;
+use crate::checkpoint_policy::{CheckpointPolicy, LogSize};
 use crate::disk::{Disk, File, Workers};
 use crate::log::{EntryId, Log};
 use crate::machine::{Committed, MachineError, Payload, StateMachine, StateView};
@@ -97,14 +98,14 @@ pub(crate) struct CheckpointTracker {
     state: Mutex<TrackerState>,
     /// Notified when a checkpoint is due.
     pub(crate) due: Notify,
-    /// Number and size of entries after which a checkpoint is due.
-    entries_max: u64,
-    bytes_max: u64,
+    policy: CheckpointPolicy,
 }
 
 #[derive(Debug, Default)]
 struct TrackerState {
     current: Option<(SnapshotMeta, CheckpointFile)>,
+    /// Size of the current checkpoint.
+    current_bytes: u64,
     /// A new checkpoint that the library hasn't fetched yet.
     built: Option<Snapshot<super::CommittedLeader, crate::NodeId, super::Node, CheckpointFile>>,
     applied: Option<LogId>,
@@ -114,16 +115,17 @@ struct TrackerState {
     in_progress: LogSize,
 }
 
-/// Number and size of applied entries.
-#[derive(Clone, Copy, Debug, Default)]
-struct LogSize {
-    entries: u64,
-    bytes: u64,
+impl TrackerState {
+    fn set_current(&mut self, meta: SnapshotMeta, file: CheckpointFile) {
+        // An unknown size only makes the next checkpoint due earlier.
+        self.current_bytes = file.file.len().unwrap_or(0);
+        self.current = Some((meta, file));
+    }
 }
 
 impl CheckpointTracker {
-    pub(crate) fn new(entries_max: u64, bytes_max: u64) -> Self {
-        Self { state: Mutex::default(), due: Notify::new(), entries_max, bytes_max }
+    pub(crate) fn new(policy: CheckpointPolicy) -> Self {
+        Self { state: Mutex::default(), due: Notify::new(), policy }
     }
 
     fn state(&self) -> MutexGuard<'_, TrackerState> {
@@ -147,7 +149,11 @@ impl CheckpointTracker {
             state.since_checkpoint.entries.saturating_sub(state.in_progress.entries);
         state.since_checkpoint.bytes =
             state.since_checkpoint.bytes.saturating_sub(state.in_progress.bytes);
-        state.current = Some((meta.clone(), file.clone()));
+        // A newer checkpoint from a leader may have been installed meanwhile, and the log before that one is gone.
+        if state.current.as_ref().is_none_or(|(current, _)| current.last_log_id <= meta.last_log_id)
+        {
+            state.set_current(meta.clone(), file.clone());
+        }
         state.built = Some(Snapshot { meta, snapshot: file });
     }
 
@@ -157,8 +163,7 @@ impl CheckpointTracker {
     }
 
     fn exceeds_limits(&self, state: &TrackerState) -> bool {
-        state.since_checkpoint.entries >= self.entries_max
-            || state.since_checkpoint.bytes >= self.bytes_max
+        self.policy.is_due(state.current_bytes, state.since_checkpoint)
     }
 
     /// Marks all entries that are applied so far as part of a checkpoint that is being written.
@@ -168,7 +173,7 @@ impl CheckpointTracker {
     }
 
     fn set_current(&self, meta: SnapshotMeta, file: CheckpointFile) {
-        self.state().current = Some((meta, file));
+        self.state().set_current(meta, file);
     }
 
     fn record_applied(&self, applied: LogId, entries: usize, bytes: usize) {
@@ -479,6 +484,10 @@ impl RaftStateMachine<Types> for Machine {
             if is_end {
                 return Ok(());
             }
+            if is_full {
+                // The entries are always ready, so a long backlog would be one step of the event loop.
+                tokio::task::yield_now().await;
+            }
         }
     }
 
@@ -532,8 +541,10 @@ impl RaftStateMachine<Types> for Machine {
             state.applied = self.applied;
             state.since_checkpoint = LogSize::default();
             state.in_progress = LogSize::default();
-            state.current =
-                Some((meta.clone(), CheckpointFile { name, file: snapshot.file, incoming: None }));
+            state.set_current(
+                meta.clone(),
+                CheckpointFile { name, file: snapshot.file, incoming: None },
+            );
         }
         let disk = Arc::clone(&self.disk);
         tasks::blocking(&self.disk, move || checkpoint::remove_old(&*disk)).await
@@ -569,6 +580,26 @@ impl RaftSnapshotBuilder<Types> for Builder {
 mod tests {
     use super::*;
     use crate::disk::MemoryDisk;
+
+    #[test]
+    fn a_slow_checkpoint_does_not_replace_a_newer_one() {
+        let disk = MemoryDisk::new();
+        let tracker =
+            CheckpointTracker::new(CheckpointPolicy::new(&crate::Config::default(), &disk));
+        let meta = |index| SnapshotMeta {
+            last_log_id: Some(to_log_id(EntryId { index, term: 1 })),
+            last_membership: StoredMembership::default(),
+        };
+        let file = |name: &str| {
+            let file = disk.create(name).unwrap();
+            file.write_at(0, name.as_bytes()).unwrap();
+            CheckpointFile { name: String::from(name), file, incoming: None }
+        };
+        tracker.set_current(meta(20), file("installed"));
+        tracker.set_built(meta(10), file("slow"));
+        assert_eq!(tracker.checkpoint(), Some(EntryId { index: 20, term: 1 }));
+        assert_eq!(tracker.state().current_bytes, 9);
+    }
 
     #[test]
     fn a_transfer_removes_only_its_own_file() {

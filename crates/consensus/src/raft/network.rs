@@ -21,9 +21,11 @@ use super::codec::{Chunk, Envelope, Malformed, Request, Response};
 use super::machine::CheckpointFile;
 use super::{Membership, Node, Types, Vote, from_log_id};
 use crate::checkpoint;
+use crate::disk::Disk;
 use crate::leader_health::LeaderHealth;
 use crate::metrics::{self, PeerMetrics};
 use crate::peer::{NodeId, Peer};
+use crate::tasks;
 use crate::transport::{Transport, TransportError};
 
 /// Size of a chunk of a checkpoint.
@@ -48,6 +50,8 @@ const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
+    /// The disk from which checkpoints are sent.
+    pub(crate) disk: Arc<dyn Disk>,
     /// Decides whether this server may send messages.
     pub(crate) health: LeaderHealth,
     /// This server.
@@ -282,8 +286,12 @@ impl Connection {
         let mut resumes = 0;
         let mut failures = 0;
         loop {
-            let mut bytes = vec![0; size];
-            checkpoint.file.read_at(offset, &mut bytes).map_err(read_error)?;
+            let file = Arc::clone(&checkpoint.file);
+            let read = move || {
+                let mut bytes = vec![0; size];
+                file.read_at(offset, &mut bytes).map(|()| bytes)
+            };
+            let bytes = tasks::blocking(&self.network.disk, read).await.map_err(read_error)?;
             let next = offset + size as u64;
             let is_last = next == length;
             let chunk =

@@ -332,6 +332,8 @@ fn the_log_stays_bounded_under_large_writes() {
 #[derive(Default)]
 struct LastCommandMachine {
     last: Bytes,
+    /// Time for which each command stays pending.
+    delay: Option<Duration>,
 }
 
 impl StateMachine for LastCommandMachine {
@@ -340,6 +342,9 @@ impl StateMachine for LastCommandMachine {
             let mut replies: Vec<ApplyResponse> = Vec::new();
             for entry in batch {
                 if let Payload::Command(command) = entry.payload {
+                    if let Some(delay) = self.delay {
+                        tokio::time::sleep(delay).await;
+                    }
                     self.last = command;
                 }
                 replies.push(Box::new(()));
@@ -349,7 +354,7 @@ impl StateMachine for LastCommandMachine {
     }
 
     fn view(&mut self) -> Option<Box<dyn StateView>> {
-        Some(Box::new(Self { last: self.last.clone() }))
+        Some(Box::new(Self { last: self.last.clone(), delay: None }))
     }
 
     fn install(&mut self, source: &mut dyn io::Read) -> Result<(), MachineError> {
@@ -388,6 +393,37 @@ fn an_idle_server_retries_a_declined_checkpoint() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let status = consensus.status();
         assert_eq!(status.last_checkpoint_index, status.applied_index);
+        consensus.shutdown().await;
+    });
+}
+
+#[test]
+fn barriers_and_checkpoints_wait_for_a_slow_entry() {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    runtime.unwrap().block_on(async {
+        let delay = Some(config().election_timeout_max * 4);
+        let machine = Box::new(LastCommandMachine { last: Bytes::new(), delay });
+        let disk = Arc::new(MemoryDisk::new());
+        let consensus =
+            Consensus::start(config(), disk, machine, Arc::new(NoTransport)).await.unwrap();
+        consensus.bootstrap(vec![me(&consensus)]).await.unwrap();
+        lead(&consensus).await;
+        let read = async {
+            tokio::time::sleep(config().election_timeout_max).await;
+            consensus.read_barrier().await.unwrap();
+            consensus.status().applied_index
+        };
+        let checkpoint = async {
+            tokio::time::sleep(config().election_timeout_max).await;
+            consensus.checkpoint().await.unwrap();
+            consensus.status().last_checkpoint_index
+        };
+        let (proposed, read, checkpoint) =
+            tokio::join!(consensus.propose(command(1)), read, checkpoint);
+        let index = proposed.unwrap().index;
+        assert_eq!((read, checkpoint), (index, index));
+        assert!(consensus.has_lease());
         consensus.shutdown().await;
     });
 }

@@ -1,0 +1,234 @@
+//! Loads the log and the checkpoint at a start, and checks them against each other.
+
+use std::io;
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use super::{StartError, is_sole_voter};
+use crate::checkpoint_policy::CheckpointPolicy;
+use crate::config::Config;
+use crate::disk::Disk;
+use crate::log::{Log, Sizes, recover, writer};
+use crate::lost_tail::LostTail;
+use crate::machine::StateMachine;
+use crate::peer::NodeId;
+use crate::raft::Vote;
+use crate::raft::machine::{CheckpointTracker, LoadError, Machine};
+use crate::recovery::RecoveredMembership;
+use crate::tasks::Tasks;
+use crate::{durable, identity, manifest};
+
+/// The state that a member loads from its data directory before Raft starts.
+pub(super) struct LocalState {
+    pub(super) identity: identity::Identity,
+    pub(super) log: Log,
+    pub(super) machine: Machine,
+    pub(super) tracker: Arc<CheckpointTracker>,
+    /// Owns the log writer, which is already running.
+    pub(super) tasks: Tasks,
+    pub(super) recovered_members: Option<RecoveredMembership>,
+    pub(super) is_tail_lost: bool,
+}
+
+impl LocalState {
+    /// Recovers the log, restores the newest checkpoint, and checks that the files are consistent with each other.
+    pub(super) async fn load(
+        config: &Config,
+        disk: &Arc<dyn Disk>,
+        machine: Box<dyn StateMachine>,
+    ) -> Result<Self, StartError> {
+        let identity = identity::open(&**disk, config).await?;
+        let sizes = Sizes {
+            first_segment: config.first_segment_bytes,
+            segment: config.segment_bytes,
+            cache: config.cache_bytes,
+        };
+        let known_newest = manifest::check(&**disk)?;
+        let recovered = recover_log(disk, sizes).await?;
+        let newest = recovered.segments.back().map_or(0, |newest| newest.header.sequence);
+        if known_newest != Some(newest) {
+            manifest::write(&**disk, newest).await;
+        }
+        let last_term = recovered.last.map_or(0, |last| last.term);
+        if last_term > identity.vote.leader_id.term {
+            return Err(stale_vote(&**disk, identity.vote, last_term));
+        }
+        let recovered_members = RecoveredMembership::read(&**disk)?;
+        let mut is_tail_lost = recovered.lost_tail.is_some() || LostTail::is_marked(&**disk)?;
+        let tracker = Arc::new(CheckpointTracker::new(CheckpointPolicy::new(config, &**disk)));
+        // Reading the log above and the checkpoint below blocks this thread. The server handles no requests before both
+        // are read, so it delays no other work.
+        let mut machine = Machine::new(machine, Arc::clone(disk), Arc::clone(&tracker));
+        let is_log_whole = recovered.dropped.is_none();
+        machine.load(is_log_whole).map_err(|error| load_error(&**disk, error))?;
+
+        let tasks = Tasks::default();
+        let log = Log::new(Arc::clone(disk), sizes, recovered);
+        writer::start(&log, &tasks)?;
+        machine.check_replaced(&log).map_err(|error| load_error(&**disk, error))?;
+        if known_newest.is_none()
+            && !is_tail_lost
+            && let Some(damage) = ends_before_checkpoint(&log, &machine, newest)
+            && !recovered_members
+                .as_ref()
+                .is_some_and(|recovered| machine.applied().is_some_and(|id| recovered.covers(id)))
+        {
+            mark_tail_missing(&**disk, &machine, identity.id, damage).await?;
+            is_tail_lost = true;
+        }
+        align_log_with_checkpoint(disk, &log, &machine).await?;
+        machine.set_damaged_aside()?;
+
+        Ok(Self { identity, log, machine, tracker, tasks, recovered_members, is_tail_lost })
+    }
+}
+
+/// Records that the tail of the log may be missing. Fails for a sole voter, which has no leader to get it from.
+async fn mark_tail_missing(
+    disk: &dyn Disk,
+    machine: &Machine,
+    id: NodeId,
+    damage: recover::Damage,
+) -> Result<(), StartError> {
+    if is_sole_voter(machine.membership(), id) {
+        return Err(manifest::missing(disk, damage.file, damage.reason));
+    }
+    tracing::error!(
+        directory = disk.location(),
+        file = damage.file,
+        reason = damage.reason,
+        "the tail of the log may be missing"
+    );
+    LostTail::mark(disk, &damage).await?;
+    Ok(())
+}
+
+/// Reads the log. If its tail is lost, the marker file is written before the tail is truncated: in the other order, a crash
+/// in between would leave no trace of the loss.
+pub(crate) async fn recover_log(
+    disk: &Arc<dyn Disk>,
+    sizes: Sizes,
+) -> Result<recover::RecoveredLog, StartError> {
+    let read = recover::recover(&**disk, sizes);
+    let mut recovered = read.map_err(|error| match error {
+        recover::RecoverError::Damaged(damage) => StartError::Damaged {
+            directory: disk.location(),
+            file: damage.file,
+            offset: damage.offset,
+            reason: damage.reason,
+        },
+        recover::RecoverError::Missing(file) => {
+            let reason = String::from("the segments before and after it exist");
+            manifest::missing(&**disk, file, reason)
+        }
+        recover::RecoverError::Io(error) => StartError::Io(error),
+    })?;
+    durable::simulate_delay(&**disk).await;
+    recover::resync(&**disk, &recovered)?;
+    if let Some(damage) = &recovered.lost_tail {
+        tracing::error!(
+            directory = disk.location(),
+            file = damage.file,
+            offset = damage.offset,
+            reason = damage.reason,
+            "the tail of the log is damaged and will be truncated"
+        );
+        LostTail::mark(&**disk, damage).await?;
+        recover::seal(&**disk, sizes, &mut recovered)?;
+    }
+    Ok(recovered)
+}
+
+/// Returns the error for a vote that is older than the log. A server saves its vote for a term before it writes an entry of
+/// that term, so the vote file is an outdated copy.
+fn stale_vote(disk: &dyn Disk, vote: Vote, last_term: u64) -> StartError {
+    let term = vote.leader_id.term;
+    StartError::Damaged {
+        directory: disk.location(),
+        file: String::from(durable::VOTE_FILE),
+        offset: 0,
+        reason: format!(
+            "it is an outdated copy of term {term}, while the log has entries of term {last_term} (for a server that is \
+             alone, raft/peers.json with its own address makes up for it)"
+        ),
+    }
+}
+
+/// Returns the first missing entry of a log that ends before the checkpoint, in a directory without a manifest.
+///
+/// A server makes checkpoints of entries that are in its log. So if it is alone, the tail of its log is lost. A server with
+/// peers may have stopped while it installed the checkpoint of its leader, and then nothing is lost. The two cases look the
+/// same, so it assumes a lost tail and catches up with its leader before it votes.
+fn ends_before_checkpoint(log: &Log, machine: &Machine, newest: u64) -> Option<recover::Damage> {
+    let checkpoint = machine.applied()?;
+    let last = log.bounds().1.map_or(0, |last| last.index);
+    (last < checkpoint.index).then(|| recover::Damage {
+        file: crate::log::segment::file_name(newest + 1),
+        offset: 0,
+        reason: format!(
+            "the log ends at entry {last}, before the checkpoint at entry {}",
+            checkpoint.index
+        ),
+    })
+}
+
+/// Makes the log continue where the checkpoint ends.
+async fn align_log_with_checkpoint(
+    disk: &Arc<dyn Disk>,
+    log: &Log,
+    machine: &Machine,
+) -> Result<(), StartError> {
+    let (dropped, last) = log.bounds();
+    let Some(checkpoint) = machine.applied() else {
+        return match dropped {
+            None => Ok(()),
+            Some(dropped) => Err(entries_missing(disk, 0, dropped.index)),
+        };
+    };
+    if let Some(dropped) = dropped
+        && dropped.index > checkpoint.index
+    {
+        return Err(entries_missing(disk, checkpoint.index + 1, dropped.index));
+    }
+    let continues = match log.id_at(checkpoint.index)? {
+        Some(id) => id == checkpoint,
+        None => false,
+    };
+    if continues {
+        return Ok(());
+    }
+    // A checkpoint from a leader replaces the log before it. The entries that are here were never committed, or are part
+    // of the checkpoint.
+    if last.is_some_and(|last| last.index >= checkpoint.index) {
+        let (done, cut) = oneshot::channel();
+        log.truncate_after(dropped, Box::new(move |outcome| drop(done.send(outcome))));
+        cut.await.unwrap_or_else(|_| Err(io::Error::other("the log is closed")))?;
+    }
+    let (done, moved) = oneshot::channel();
+    log.drop_through(checkpoint, Box::new(move |outcome| drop(done.send(outcome))));
+    moved.await.unwrap_or_else(|_| Err(io::Error::other("the log is closed")))?;
+    Ok(())
+}
+
+/// Returns the error for a log whose first entries were dropped, and that no checkpoint covers.
+fn entries_missing(disk: &Arc<dyn Disk>, first: u64, last: u64) -> StartError {
+    let names = disk.list().unwrap_or_default();
+    let mut segments = names.iter().filter_map(|name| crate::log::segment::sequence_of(name));
+    let before = segments.next().map_or(0, |oldest| oldest.saturating_sub(1));
+    manifest::missing(
+        &**disk,
+        format!("{} or the checkpoint that replaced it", crate::log::segment::file_name(before)),
+        format!("entries {first} to {last} are in neither a good checkpoint nor the log"),
+    )
+}
+
+fn load_error(disk: &dyn Disk, error: LoadError) -> StartError {
+    match error {
+        LoadError::Damaged { file, reason } => {
+            StartError::Damaged { directory: disk.location(), file, offset: 0, reason }
+        }
+        LoadError::Machine(error) => StartError::Machine(error.reason),
+        LoadError::Io(error) => StartError::Io(error),
+    }
+}
