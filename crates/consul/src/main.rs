@@ -2,6 +2,11 @@
 
 use std::process::ExitCode;
 
+use daemon::allocator::Allocator;
+
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
+
 fn main() -> ExitCode {
     consul::command::main()
 }

@@ -5,6 +5,7 @@
 //!
 //! Start with [`run`]. A new setting begins in [`config`].
 
+pub mod allocator;
 pub mod config;
 pub mod escape;
 pub mod logging;

@@ -15,6 +15,7 @@ mod banner;
 mod components;
 mod data_dir;
 mod describe;
+mod event_loop;
 mod http_threads;
 mod join;
 mod listeners;
@@ -53,7 +54,7 @@ struct Process<'a> {
     signals: Signals,
     notifier: Notifier,
     /// The limit on open file descriptors.
-    open_files: u64,
+    open_files: usize,
 }
 
 /// Runs an agent until it stops, and returns the exit status.
@@ -66,6 +67,8 @@ pub fn agent(
     settings: Settings,
     reread: &dyn Fn() -> Result<Settings, String>,
 ) -> anyhow::Result<u8> {
+    let raised = open_files::raise_limit();
+    open_files::grow_table();
     let log = Log::start(settings.process.log_level)?;
     let metrics = Registry::start(&settings.telemetry)?;
     metrics.install()?;
@@ -73,17 +76,19 @@ pub fn agent(
         say(&format!("==> WARNING: {warning}"));
     }
     say("==> Starting Consul agent...");
-    let open_files = open_files::raise_limit();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let status = runtime.block_on(async {
+    if let Err(error) = raised {
+        tracing::warn!("cannot raise the limit of open files: {error}");
+    }
+    let open_files = open_files::limit();
+    scheduler::enable_threads();
+    crate::allocator::start_purging()?;
+    let status = event_loop::run(async {
         // Install the handlers first, so that a signal during startup is not lost.
         let signals = Signals::listen(metrics.clone())?;
         let notifier = Notifier::from_environment();
         let mut process = Process { log: &log, metrics: &metrics, signals, notifier, open_files };
         run(settings, reread, &mut process).await
-    });
-    // Threads that still stream a snapshot notice that their channel is closed and exit.
-    runtime.shutdown_background();
+    })?;
     metrics.finish();
     log.release();
     log.finish();

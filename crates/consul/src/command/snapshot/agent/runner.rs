@@ -85,6 +85,7 @@ pub(super) fn run(
     // The metrics aren't sent anywhere; SIGUSR1 prints them.
     let metrics = Registry::start(&Telemetry::default())?;
     metrics.install()?;
+    daemon::allocator::start_purging()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let status = runtime.block_on(async {
         // Install the signal handlers first, so that no signal is lost.
