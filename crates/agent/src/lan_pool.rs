@@ -32,6 +32,10 @@ impl Membership for LanPool {
         self.gossip.members().into_iter().map(seen).collect()
     }
 
+    fn member(&self, name: &str) -> Option<Member> {
+        self.gossip.member(name).map(seen)
+    }
+
     fn coordinate(&self) -> Option<Coordinate> {
         self.gossip.coordinate().map(|coordinate| Coordinate {
             vec: coordinate.vec.clone(),

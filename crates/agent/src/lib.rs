@@ -368,8 +368,7 @@ impl Agent {
 
     /// This node as a member of the LAN gossip pool.
     pub fn member(&self) -> Member {
-        let members = self.membership().members();
-        let this = members.into_iter().find(|member| member.name == self.node());
+        let this = self.membership().member(self.node());
         this.unwrap_or_else(|| self.identity().member(&self.settings()))
     }
 }

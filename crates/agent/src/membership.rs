@@ -13,6 +13,11 @@ pub trait Membership: Send + Sync + 'static {
     /// they are reaped.
     fn members(&self) -> Vec<Member>;
 
+    /// The member with this name.
+    fn member(&self, name: &str) -> Option<Member> {
+        self.members().into_iter().find(|member| member.name == name)
+    }
+
     /// This node's network coordinate; `None` if coordinates are disabled.
     fn coordinate(&self) -> Option<Coordinate>;
 

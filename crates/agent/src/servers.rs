@@ -10,7 +10,7 @@ use crate::member_events::NEW_LEADER;
 pub async fn track(gossip: Gossip, datacenter: String, servers: RemoteBackend) {
     let mut events = gossip.subscribe();
     loop {
-        let members = gossip.members();
+        let members = gossip.members_tagged("role", "consul");
         let known = members.iter().filter_map(|member| server(member, &datacenter));
         let known = known.collect();
         let levels = members.iter().filter_map(|member| level(member, &datacenter));

@@ -551,7 +551,7 @@ impl Driver {
                 }
                 Output::RemoveMember(id) => {
                     let mut roster = shared.roster();
-                    roster.members.remove(&id);
+                    roster.members.remove(id);
                     roster.coordinates.remove(&id);
                 }
                 Output::PublishCoordinate(id, coordinate) => {

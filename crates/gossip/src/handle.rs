@@ -17,6 +17,7 @@ use crate::event::{EventError, Events, Subscribers, USER_EVENT_SIZE_MAX};
 use crate::identity::Id;
 use crate::item::{self, Record};
 use crate::member::{Member, Status};
+use crate::member_table::{MemberSnapshot, MemberTable};
 use crate::network::Network;
 
 /// Maximum number of queued requests to the member's task. Further callers wait.
@@ -124,18 +125,31 @@ impl Gossip {
     /// Returns this member.
     pub fn local(&self) -> Member {
         let roster = self.shared.state.roster();
-        let local = roster.members.get(&self.shared.local);
-        local.expect("a member knows itself from its start").member()
+        let local = roster.members.get(self.shared.local);
+        local.expect("a member knows itself from its start")
     }
 
     /// Returns all members sorted by name, including this one and those that failed or left and aren't reaped
-    /// yet.
+    /// yet. This copies every tag, which is too slow for the event loop in a large pool.
     pub fn members(&self) -> Vec<Member> {
-        let roster = self.shared.state.roster();
-        let mut members: Vec<_> = roster.members.values().map(PublishedMember::member).collect();
-        drop(roster);
-        members.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-        members
+        self.snapshot().into_members()
+    }
+
+    /// Returns all members without copying or sorting their names and tags.
+    pub fn snapshot(&self) -> MemberSnapshot {
+        self.shared.state.roster().members.snapshot()
+    }
+
+    /// Returns the members whose tag `name` has this value, sorted by name, whatever their status.
+    ///
+    /// The first call for a tag builds an index, and later calls copy nothing. Use it for tags of few members.
+    pub fn members_tagged(&self, name: &'static str, value: &'static str) -> Arc<Vec<Member>> {
+        self.shared.state.roster().members.tagged((name, value))
+    }
+
+    /// Returns the members with this name, ignoring case.
+    pub fn members_named(&self, name: &str) -> Vec<Member> {
+        self.shared.state.roster().members.named(name)
     }
 
     /// Returns the number of members that [`members`](Self::members) would list.
@@ -145,9 +159,7 @@ impl Gossip {
 
     /// Returns a member by its name.
     pub fn member(&self, name: &str) -> Option<Member> {
-        let roster = self.shared.state.roster();
-        let shown = roster.members.get(&Id::of(name));
-        shown.map(PublishedMember::member)
+        self.shared.state.roster().members.get(Id::of(name))
     }
 
     /// Subscribes to future events. The subscription queues up to
@@ -290,7 +302,7 @@ pub(crate) struct SharedState {
 /// Members and statistics that handles read without asking the task.
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
-    pub(crate) members: BTreeMap<Id, PublishedMember>,
+    pub(crate) members: MemberTable,
     pub(crate) coordinates: BTreeMap<Id, Coordinate>,
     pub(crate) stats: Stats,
     pub(crate) tags_wanted: Option<BTreeMap<String, String>>,

@@ -28,6 +28,7 @@ mod handle;
 mod identity;
 mod item;
 mod member;
+mod member_table;
 mod metrics;
 mod network;
 mod packet;
@@ -50,6 +51,7 @@ pub use fields::DecodeError;
 pub use handle::{Gossip, JoinReport, KeyOperation, KeyReport, Stats};
 pub use keyring::Keyring;
 pub use member::{Member, Status, Versions};
+pub use member_table::MemberSnapshot;
 pub use network::{
     DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX, Incoming, Network, NetworkFuture, RequestFilter,
 };

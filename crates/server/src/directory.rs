@@ -41,12 +41,12 @@ const CLIENT: &str = "node";
 /// The largest plausible `expect` value.
 const EXPECT_MAX: usize = 64;
 
-/// A server as described by its gossip tags.
+/// A server as described by its gossip tags. `ServerInfo<&str>` borrows from the member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ServerInfo {
-    pub(crate) name: String,
+pub(crate) struct ServerInfo<S = String> {
+    pub(crate) name: S,
     pub(crate) address: SocketAddr,
-    pub(crate) datacenter: String,
+    pub(crate) datacenter: S,
     /// The Raft id. A server that has just started may not advertise it yet.
     pub(crate) id: Option<NodeId>,
     /// The advertised bootstrap mode.
@@ -54,9 +54,8 @@ pub(crate) struct ServerInfo {
     pub(crate) status: Status,
 }
 
-impl ServerInfo {
-    /// Parses a member's tags. Returns `None` unless it is a valid server.
-    pub(crate) fn from_member(member: &Member) -> Option<Self> {
+impl<'a, S: From<&'a str>> ServerInfo<S> {
+    fn parse(member: &'a Member) -> Option<Self> {
         let tag = |name: &str| member.tags.get(name).map(String::as_str);
         if tag(ROLE) != Some(SERVER) {
             return None;
@@ -75,9 +74,9 @@ impl ServerInfo {
             }
         };
         Some(Self {
-            name: member.name.clone(),
+            name: S::from(member.name.as_str()),
             address: SocketAddr::new(member.address.ip(), port),
-            datacenter: datacenter.to_owned(),
+            datacenter: S::from(datacenter),
             id: match tag(RAFT) {
                 None => None,
                 Some(digits) => Some(parse_id(digits)?),
@@ -85,6 +84,13 @@ impl ServerInfo {
             bootstrap_mode: start,
             status: member.status,
         })
+    }
+}
+
+impl ServerInfo {
+    /// Parses a member's tags. Returns `None` unless it is a valid server.
+    pub(crate) fn from_member(member: &Member) -> Option<Self> {
+        Self::parse(member)
     }
 
     /// Returns this server as a Raft peer, if its id is known.
@@ -114,7 +120,7 @@ fn parse_id(digits: &str) -> Option<NodeId> {
 
 /// The servers of this datacenter, by name, whatever their state.
 pub(crate) fn servers(gossip: &Gossip, datacenter: &str) -> Vec<ServerInfo> {
-    let members = gossip.members();
+    let members = gossip.members_tagged(ROLE, SERVER);
     let servers = members.iter().filter_map(ServerInfo::from_member);
     servers.filter(|server| server.datacenter == datacenter).collect()
 }
@@ -124,18 +130,20 @@ pub(crate) fn servers(gossip: &Gossip, datacenter: &str) -> Vec<ServerInfo> {
 /// Raft members count even if gossip does not know them yet. Failed servers count because they may
 /// return with the same version. Servers that have left count only while they are in the Raft
 /// configuration.
+///
+/// Every registration calls this, so it reads only the servers and copies none of their tags.
 pub(crate) fn require_level(core: &Core, level: FeatureLevel) -> Result<(), Error> {
     if level == FeatureLevel::One {
         return Ok(());
     }
-    let members = core.gossip.as_ref().map(Gossip::members);
-    let members = members.iter().flatten();
+    let members = core.gossip.as_ref().map(|gossip| gossip.members_tagged(ROLE, SERVER));
+    let members = members.as_deref().into_iter().flatten();
     let known = members.filter_map(|member| {
         let tag = member.tags.get(FeatureLevel::TAG).map(String::as_str);
-        let server = ServerInfo::from_member(member)?;
+        let server = ServerInfo::<&str>::parse(member)?;
         (server.datacenter == core.config.datacenter).then(|| (server, FeatureLevel::from_tag(tag)))
     });
-    let known: Vec<(ServerInfo, FeatureLevel)> = known.collect();
+    let known: Vec<(ServerInfo<&str>, FeatureLevel)> = known.collect();
     let status = core.consensus.status();
     let others = status.voters.iter().chain(&status.learners);
     let others = others.filter(|peer| peer.id != core.consensus.id());
@@ -144,7 +152,7 @@ pub(crate) fn require_level(core: &Core, level: FeatureLevel) -> Result<(), Erro
         (peer.name.as_str(), known.map(|(_, level)| *level))
     });
     let members = known.iter().filter(|(server, _)| server.status != Status::Left);
-    let members = members.map(|(server, level)| (server.name.as_str(), Some(*level)));
+    let members = members.map(|(server, level)| (server.name, Some(*level)));
     level.require(members.chain(peers))
 }
 

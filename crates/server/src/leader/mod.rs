@@ -198,9 +198,9 @@ async fn reconcile_catalog(core: &Core) {
 
 fn is_superseded(core: &Core, member: &Member) -> bool {
     let pool = core.gossip.as_ref();
-    // Skip the scan of all members if this one is alive.
     member.status != Status::Alive
-        && pool.is_some_and(|pool| reconcile::is_superseded(member, &pool.members()))
+        && pool
+            .is_some_and(|pool| reconcile::is_superseded(member, &pool.members_named(&member.name)))
 }
 
 async fn next(events: &mut Option<Events>) -> Event {

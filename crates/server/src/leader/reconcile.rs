@@ -18,9 +18,11 @@ use std::net::IpAddr;
 use gossip::{Gossip, Member, Status};
 use model::{
     CONSUL, CRITICAL, CatalogNode, Check, Command, DeregisterTarget, Deregistration, Error,
-    HealthNode, HealthState, Node, PASSING, Registration, SERF_HEALTH, Service, Text, TextMap,
+    HealthNode, HealthState, Node, PASSING, Permissions, Registration, SERF_HEALTH, Service, Text,
+    TextMap,
 };
-use store::{Read, View, WatchSet};
+use scheduler::{Priority, offload};
+use store::{Read, ReadContext, RowBudget, View, WatchSet};
 use tokio::time::Instant;
 
 use super::INTERVAL;
@@ -29,6 +31,10 @@ use crate::core::Core;
 use crate::directory::{self, ServerInfo};
 use crate::metrics;
 use crate::write::propose;
+
+/// Members that a sweep reconciles in one step of the event loop. Each costs a read of its node's
+/// services and checks.
+const MEMBERS_PER_STEP: usize = 32;
 
 /// A gossip member as the catalog should show it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -201,21 +207,31 @@ impl Sweep {
         let Some(gossip) = &core.gossip else {
             return reconcile_member(core, &CatalogMember::local(&core.config)).await;
         };
-        let members = gossip.members();
-        for member in &members {
-            if let Some(subject) = CatalogMember::of(member, &core.config)
-                && !is_superseded(member, &members)
+        let rows_max = core.config.step_rows_max;
+        let names = member_names(gossip, rows_max).await;
+        for (done, name) in names.iter().enumerate() {
+            if done > 0 && done.is_multiple_of(MEMBERS_PER_STEP) {
+                tokio::task::yield_now().await;
+            }
+            // Use the current status: a refuted failure must not invalidate sessions.
+            if let Some(member) = gossip.member(name)
+                && let Some(subject) = CatalogMember::of(&member, &core.config)
+                && !super::is_superseded(core, &member)
             {
                 reconcile_member(core, &subject).await?;
             }
         }
-        let unknown = unknown(&members, &core.state.view());
+        let unknown = find_unknown(names, core.state.view(), rows_max).await;
         if !gossip_sees_quorum(core, gossip) {
             // Gossip may be partitioned, so a missing member proves nothing.
             self.unknown.clear();
             return Ok(());
         }
         for name in self.due(unknown, Instant::now()) {
+            if !gossip.members_named(&name.to_str_lossy()).is_empty() {
+                // The member has joined during this sweep.
+                continue;
+            }
             tracing::info!("member '{}' is unknown, deregistering", name.to_str_lossy());
             let gone = Deregistration { node: name, target: DeregisterTarget::Node };
             propose(core, Command::Deregister(gone)).await?;
@@ -255,17 +271,40 @@ pub(super) fn is_superseded(member: &Member, members: &[Member]) -> bool {
     })
 }
 
+/// Returns the sorted names of all members. More than `rows_max` are sorted off the event loop.
+async fn member_names(gossip: &Gossip, rows_max: usize) -> Vec<String> {
+    let snapshot = gossip.snapshot();
+    if gossip.members_count() <= rows_max {
+        return snapshot.into_names();
+    }
+    offload(Priority::Normal, move || snapshot.into_names()).await
+}
+
+/// Runs [`unknown`], off the event loop if there are more than `rows_max` members or checks.
+async fn find_unknown(members: Vec<String>, view: View, rows_max: usize) -> BTreeSet<Text> {
+    if members.len() <= rows_max {
+        let budget = RowBudget::new(rows_max);
+        let nodes = unknown(&members, &view, &budget);
+        if !budget.is_exceeded() {
+            return nodes;
+        }
+    }
+    // Member events wait for the sweep, so it must not queue behind the long reads of clients.
+    offload(Priority::Normal, move || unknown(&members, &view, &RowBudget::unlimited())).await
+}
+
 /// Nodes that were members and that gossip doesn't know, in lower case.
-fn unknown(members: &[Member], view: &View) -> BTreeSet<Text> {
+fn unknown(members: &[String], view: &View, budget: &RowBudget) -> BTreeSet<Text> {
     let any = HealthState { state: Text::from("any") };
-    let checks = any.read(view, &mut WatchSet::disabled()).response;
+    let (watch, permissions) = (&mut WatchSet::disabled(), &Permissions::unlimited());
+    let checks = any.execute(view, ReadContext { watch, permissions, budget }).response;
     let mut nodes: BTreeSet<Text> = checks
         .iter()
         .filter(|check| check.check_id == SERF_HEALTH)
         .map(|check| check.node.to_lowercase())
         .collect();
     for member in members {
-        nodes.remove(&Text::from(member.name.as_str()).to_lowercase());
+        nodes.remove(&Text::from(member.as_str()).to_lowercase());
     }
     nodes
 }
@@ -481,8 +520,8 @@ mod tests {
         assert_eq!(row(&catalog).meta, meta);
     }
 
-    #[test]
-    fn finds_former_members_unknown_to_gossip() {
+    #[tokio::test]
+    async fn finds_former_members_unknown_to_gossip() {
         let mut catalog = Catalog::new();
         for name in ["a", "Stranger"] {
             catalog.reconcile_member(name, "10.0.0.1:8301", Status::Alive, CLIENT_TAGS);
@@ -501,8 +540,10 @@ mod tests {
             }],
             ..Registration::default()
         })));
-        let members = [member("A", "10.0.0.1:8301", Status::Failed, CLIENT_TAGS)];
         let expected = BTreeSet::from([Text::from("stranger")]);
-        assert_eq!(unknown(&members, &catalog.view()), expected);
+        for rows_max in [0, 1, Config::STEP_ROWS_MAX] {
+            let found = find_unknown(vec!["A".to_owned()], catalog.view(), rows_max).await;
+            assert_eq!(found, expected, "{rows_max}");
+        }
     }
 }

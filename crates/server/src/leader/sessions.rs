@@ -46,6 +46,9 @@ const TTL_MULTIPLIER: u32 = 2;
 /// The maximum number of in-flight expirations.
 const EXPIRING_MAX: usize = 256;
 
+/// Sessions that are loaded in one step of the event loop. Each costs three tree operations.
+const SESSIONS_PER_STEP: usize = 512;
+
 /// The delay before a failed expiration is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -61,7 +64,7 @@ pub(crate) struct SessionTimers {
     table: Mutex<TimerTable>,
     /// Notified when the head of the queue changes or the state is replaced.
     changed: Notify,
-    /// Notified when an expiration completes or the timers stop.
+    /// Notified when an expiration completes, or the timers are loaded or stop.
     settled: Notify,
 }
 
@@ -69,6 +72,8 @@ pub(crate) struct SessionTimers {
 struct TimerTable {
     phase: Phase,
     term: u64,
+    /// The number of state replacements. Each one invalidates a load in progress.
+    replacements: u64,
     timers: BTreeMap<Uuid, Timer>,
     /// The next check of each timer. Timers with an in-flight expiration are not queued.
     queue: BTreeSet<(Instant, Uuid)>,
@@ -199,6 +204,7 @@ impl SessionTimers {
             return;
         }
         table.phase = Phase::Loading;
+        table.replacements += 1;
         let TimerTable { timers, queue, .. } = &mut *table;
         timers.retain(|_, timer| timer.is_expiring);
         queue.retain(|(_, id)| timers.contains_key(id));
@@ -242,6 +248,32 @@ impl SessionTimers {
         metrics::TIMERS.set(0.0);
         drop(table);
         self.settled.notify_waiters();
+    }
+
+    /// Starts the timers of `ids` in portions. Leaves the phase at [`Phase::Loading`] if the state
+    /// is replaced meanwhile.
+    ///
+    /// `lifetime` must read the current state, because sessions can end between portions.
+    async fn load(
+        &self,
+        mut ids: impl Iterator<Item = Uuid>,
+        lifetime: impl Fn(Uuid) -> Option<Duration>,
+    ) {
+        let replacements = self.lock().replacements;
+        while self.lock().replacements == replacements {
+            let portion: Vec<Uuid> = ids.by_ref().take(SESSIONS_PER_STEP).collect();
+            let is_last = portion.len() < SESSIONS_PER_STEP;
+            let sessions = portion.into_iter().filter_map(|id| Some((id, lifetime(id)?)));
+            if is_last {
+                self.arm_all(sessions);
+                self.settled.notify_waiters();
+                return;
+            }
+            for (id, ttl) in sessions {
+                self.lock().arm(id, ttl);
+            }
+            tokio::task::yield_now().await;
+        }
     }
 
     fn is_loading(&self) -> bool {
@@ -351,10 +383,10 @@ pub(super) async fn run(core: &Core, term: u64) {
         let mut changed = pin!(timers.changed.notified());
         // Register before checking, so that no notification is lost.
         changed.as_mut().enable();
-        if timers.is_loading() {
+        while timers.is_loading() {
             let view = core.state.view();
-            let with_ttl = |session: &Arc<Session>| Some((session.id, session.lifetime()?));
-            timers.arm_all(view.sessions().filter_map(with_ttl));
+            let lifetime = |id| core.state.view().session(id)?.lifetime();
+            timers.load(session_ids(&view), lifetime).await;
         }
         while expirations.len() < EXPIRING_MAX
             && let Some(id) = timers.due()
@@ -388,6 +420,10 @@ pub(super) async fn run(core: &Core, term: u64) {
             timers.record_pause(late);
         }
     }
+}
+
+fn session_ids(view: &store::View) -> impl Iterator<Item = Uuid> + Send {
+    view.sessions().map(|session| session.id)
 }
 
 /// Proposes the expiration of a session.
@@ -448,6 +484,10 @@ pub(crate) async fn renew(
                 // lookup.
                 Renewal::Missing if !was_missing => {
                     was_missing = true;
+                    continue;
+                }
+                Renewal::NotRunning if core.timers.is_loading() => {
+                    settled.await;
                     continue;
                 }
                 Renewal::Missing | Renewal::NotRunning => return Err(Error::NoLeader),

@@ -134,3 +134,19 @@ async fn scales_to_a_hundred_thousand_timers() {
     }
     assert_eq!(timers.next_wakeup(), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_long_load_yields_and_is_abandoned_after_a_restore() {
+    let timers = SessionTimers::default();
+    timers.begin(1);
+    let ids = || std::iter::repeat_n(id(1), SESSIONS_PER_STEP).chain([id(2), id(3)]);
+    let lifetime = |session| (session != id(3)).then_some(TTL);
+    let mut load = pin!(timers.load(ids(), lifetime));
+    assert!(futures::FutureExt::now_or_never(load.as_mut()).is_none());
+    timers.state_replaced();
+    load.await;
+    assert!(timers.is_loading());
+    timers.load(ids(), lifetime).await;
+    let renewals = [1, 2, 3].map(|number| timers.renew(id(number)));
+    assert_eq!(renewals, [Renewal::Renewed, Renewal::Renewed, Renewal::Missing]);
+}
