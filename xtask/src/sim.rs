@@ -82,6 +82,7 @@ pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
     let minutes = arguments.number("--minutes")?;
     let seconds = arguments.number("--seconds")?;
     let from = arguments.number("--from")?;
+    let size = arguments.number("--size")?;
     let use_ledger = !arguments.switch("--no-ledger");
     let kind = if arguments.switch("--crowd") {
         Kind::Crowd
@@ -96,6 +97,12 @@ pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
     };
     let seconds = seconds.unwrap_or(kind.seconds());
     let named = arguments.operands()?;
+    if let Some(size) = size {
+        if kind != Kind::Crowd || !named.is_empty() || minutes.is_some() {
+            bail!("--size requires --crowd, and selects seeds only with --from and --seeds");
+        }
+        return sized_crowd(size, from.unwrap_or(0), seeds.unwrap_or(1));
+    }
     let program = build(&root())?;
     if !named.is_empty() {
         let mut steps = Steps::default();
@@ -132,6 +139,18 @@ pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
         bail!("{} seeds violate a property, {undecided} are undecided", failed - undecided);
     }
     Ok(())
+}
+
+/// Runs crowds of `size` agents, one at a time, because their memory grows with the square of the size.
+fn sized_crowd(size: u64, from: u64, seeds: u64) -> Result<()> {
+    /// The largest datacenter that the product is designed for.
+    const SIZE_MAX: u64 = 10_000;
+    if !(1..=SIZE_MAX).contains(&size) {
+        bail!("--size must be between 1 and {SIZE_MAX}");
+    }
+    let mut command = Command::new(build(&root())?);
+    command.args([from.to_string(), (from + seeds).to_string()]);
+    run(command.args(["--crowd", &size.to_string(), "--threads", "1"]))
 }
 
 /// Builds the simulation of a source tree and returns the path of the binary.

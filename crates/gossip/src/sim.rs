@@ -82,6 +82,7 @@ struct State {
     started: Instant,
     hash: u64,
     delivered: u64,
+    delivered_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -109,6 +110,7 @@ impl Net {
             started: Instant::now(),
             hash: 0xcbf2_9ce4_8422_2325,
             delivered: 0,
+            delivered_bytes: 0,
         }));
         let arrivals = Arc::new(Notify::new());
         #[expect(
@@ -202,6 +204,11 @@ impl Net {
     pub fn delivered(&self) -> u64 {
         self.state().delivered
     }
+
+    /// Returns the total size of delivered datagrams, requests and responses, without IP, UDP and TCP headers.
+    pub fn delivered_bytes(&self) -> u64 {
+        self.state().delivered_bytes
+    }
 }
 
 impl State {
@@ -249,6 +256,7 @@ impl State {
         hash.update(bytes);
         self.hash = (self.hash ^ u64::from(hash.finalize())).wrapping_mul(0x0100_0000_01b3);
         self.delivered += 1;
+        self.delivered_bytes += bytes.len() as u64;
         let Some(end) = self.endpoints.get_mut(&to) else {
             return;
         };
@@ -344,6 +352,7 @@ impl Network for SimNetwork {
                 if net.state().is_cut(to, from) {
                     return std::future::pending().await;
                 }
+                net.state().delivered_bytes += response.len() as u64;
                 Ok(response)
             };
             tokio::time::timeout(limit, exchange)

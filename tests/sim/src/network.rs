@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, SocketAddrV4};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -35,20 +35,33 @@ const DELAY_MAX_MS: u64 = 2;
 
 /// Returns the RPC address of a slot.
 pub(crate) fn address(slot: usize) -> String {
-    format!("10.0.0.{}:8300", slot + 1)
+    format!("{}:8300", pool_address(slot).ip())
 }
 
 /// Returns the gossip address of a slot.
 pub(crate) fn pool_address(slot: usize) -> SocketAddr {
-    let host = u8::try_from(slot + 1).expect("slot numbers fit in a byte");
-    SocketAddr::from(([10, 0, 0, host], 8301))
+    let host = u16::try_from(slot + 1).expect("slot numbers fit in two bytes");
+    let [high, low] = host.to_be_bytes();
+    SocketAddr::from(([10, 0, high, low], 8301))
 }
 
 /// Returns the slot that has this address.
 fn slot_of(address: &str) -> Option<usize> {
-    let (host, _) = address.split_once(':')?;
-    let number: usize = host.strip_prefix("10.0.0.")?.parse().ok()?;
-    number.checked_sub(1)
+    let [10, 0, high, low] = address.parse::<SocketAddrV4>().ok()?.ip().octets() else {
+        return None;
+    };
+    usize::from(u16::from_be_bytes([high, low])).checked_sub(1)
+}
+
+/// Running totals of the calls that client agents made, and of the gossip that members received.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Traffic {
+    pub(crate) reads: u64,
+    pub(crate) writes: u64,
+    /// Operations and pings.
+    pub(crate) other_calls: u64,
+    pub(crate) gossip_packets: u64,
+    pub(crate) gossip_bytes: u64,
 }
 
 /// Connects the servers of a cluster. Clones share the network.
@@ -79,6 +92,7 @@ struct Links {
     loss: f64,
     duplication: f64,
     delay_max_ms: u64,
+    calls: Traffic,
 }
 
 /// The outcome of sending a message.
@@ -103,6 +117,7 @@ impl Network {
             loss: 0.0,
             duplication: 0.0,
             delay_max_ms: DELAY_MAX_MS,
+            calls: Traffic::default(),
         };
         Self {
             pool: Net::new(links.rng.random()),
@@ -119,6 +134,28 @@ impl Network {
     /// Returns the hash of all gossip traffic.
     pub(crate) fn pool_hash(&self) -> u64 {
         self.pool.hash()
+    }
+
+    /// Returns the traffic since the start.
+    pub(crate) fn traffic(&self) -> Traffic {
+        Traffic {
+            gossip_packets: self.pool.delivered(),
+            gossip_bytes: self.pool.delivered_bytes(),
+            ..self.links().calls
+        }
+    }
+
+    /// Counts a call, unless a server forwards it.
+    fn count_call(&self, from: usize, request: &Request) {
+        let mut links = self.links();
+        if links.servers.contains_key(&from) {
+            return;
+        }
+        match request {
+            Request::Read(..) => links.calls.reads += 1,
+            Request::Write(..) => links.calls.writes += 1,
+            Request::Operate(..) | Request::Ping => links.calls.other_calls += 1,
+        }
     }
 
     fn links(&self) -> MutexGuard<'_, Links> {
@@ -381,6 +418,7 @@ impl RpcClient for Endpoint {
         request: Request,
     ) -> BoxFuture<'static, Result<Response, CallError>> {
         let (endpoint, server) = (self.clone(), server.clone());
+        self.network.count_call(self.from, &request);
         let waits = match &request {
             Request::Read(_, options) if options.index > 0 => options.wait,
             Request::Read(..) | Request::Write(..) | Request::Operate(..) | Request::Ping => {
@@ -428,10 +466,10 @@ mod tests {
 
     #[test]
     fn addresses_map_to_slots() {
-        for slot in [0, 4] {
+        for slot in [0, 4, 255, 1009] {
             assert_eq!(slot_of(&address(slot)), Some(slot));
         }
-        for other in ["10.0.0.0:8300", "10.0.1.1:8300", "localhost", ""] {
+        for other in ["10.0.0.0:8300", "10.1.0.1:8300", "localhost", ""] {
             assert_eq!(slot_of(other), None, "{other}");
         }
     }

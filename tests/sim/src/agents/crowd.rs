@@ -13,6 +13,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::{Instant, sleep};
 
+use super::load::IdleLoad;
 use super::scenario::read;
 use super::{Agent, Machine};
 use crate::check::Violation;
@@ -21,7 +22,17 @@ use crate::network::Network;
 use crate::scenario::{self, Failure, Plan};
 use crate::world::World;
 
-const SERVERS: usize = 3;
+/// The size of the routine run. Larger pools get five servers, and their idle load is measured.
+const ROUTINE_AGENTS: usize = 200;
+
+fn server_count(agents: usize) -> usize {
+    if agents > ROUTINE_AGENTS { 5 } else { 3 }
+}
+
+/// Returns the factor of anti-entropy's delays, which grows by one for each doubling above 128 members.
+fn delay_factor(agents: usize) -> u32 {
+    1 + (agents + server_count(agents)).div_ceil(128).next_power_of_two().ilog2()
+}
 
 /// The slot of the first agent.
 const FIRST_SLOT: usize = 10;
@@ -45,7 +56,7 @@ const PROPAGATION_MAX: Duration = Duration::from_secs(1);
 fn catch_up_max(agents: usize) -> Duration {
     const HANG_MAX: Duration = Duration::from_secs(12);
     const RETRY: Duration = Duration::from_secs(15);
-    RETRY + RETRY * if agents > 128 { 2 } else { 1 } + HANG_MAX
+    RETRY + RETRY * delay_factor(agents) + HANG_MAX
 }
 
 /// Extra time allowed if gossip has to reconnect first.
@@ -73,6 +84,10 @@ pub struct CrowdReport {
     pub simulated: Duration,
     /// The hash of all events and gossip traffic.
     pub hash: u64,
+    /// Time from the last agent's start until every agent knew all members. Only for large pools.
+    converged: Option<Duration>,
+    /// Only for large pools.
+    idle_load: Option<IdleLoad>,
 }
 
 impl fmt::Display for CrowdReport {
@@ -80,8 +95,9 @@ impl fmt::Display for CrowdReport {
         let ms = |time: Duration| time.as_secs_f64() * 1e3;
         write!(
             f,
-            "crowd: {} agents with {SERVICES} services each, {SERVERS} servers: all registered after {:.1} s; a failed check reaches all catalogs after {:.0} ms (at most {:.0} ms); catching up after a partition of {} s takes at most {:.1} s, after one of {} s at most {:.1} s",
+            "crowd: {} agents with {SERVICES} services each, {} servers: all registered after {:.1} s; a failed check reaches all catalogs after {:.0} ms (at most {:.0} ms); catching up after a partition of {} s takes at most {:.1} s, after one of {} s at most {:.1} s",
             self.agents,
+            server_count(self.agents),
             self.registered.as_secs_f64(),
             ms(self.propagation.0),
             ms(self.propagation.1),
@@ -89,7 +105,12 @@ impl fmt::Display for CrowdReport {
             self.catch_up.0.as_secs_f64(),
             PARTITION_LENGTHS[1].as_secs(),
             self.catch_up.1.as_secs_f64(),
-        )
+        )?;
+        if let Some((converged, load)) = self.converged.zip(self.idle_load) {
+            let seconds = converged.as_secs_f64();
+            write!(f, "\ncrowd: all know all members {seconds:.1} s after the last start; {load}")?;
+        }
+        Ok(())
     }
 }
 
@@ -111,7 +132,7 @@ async fn simulate(plan: Plan, agents: usize, trace: Trace) -> Result<CrowdReport
     let network = Network::new(rng.random(), trace.clone());
     let world = World::new(network, trace, plan.prints_trace);
     let seed = ChaCha8Rng::seed_from_u64(rng.random());
-    let mut cluster = Cluster::new(SERVERS, seed, world.clone()).with_gossip();
+    let mut cluster = Cluster::new(server_count(agents), seed, world.clone()).with_gossip();
     cluster.bootstrap().await;
     cluster.form().await?;
 
@@ -120,7 +141,7 @@ async fn simulate(plan: Plan, agents: usize, trace: Trace) -> Result<CrowdReport
     for number in 0..agents {
         let machine = Machine {
             slot: FIRST_SLOT + number,
-            servers: SERVERS,
+            servers: server_count(agents),
             has_gossip: true,
             update_interval: super::script::LONG_INTERVAL,
             network: world.network.clone(),
@@ -130,11 +151,7 @@ async fn simulate(plan: Plan, agents: usize, trace: Trace) -> Result<CrowdReport
         pool.push((machine, agent));
         sleep(Duration::from_millis(rng.random_range(1..30))).await;
     }
-    let mut measured = CrowdReport {
-        agents,
-        registered: wait_until_registered(&world, &pool, started).await?,
-        ..CrowdReport::default()
-    };
+    let mut measured = measure_start(&world, &pool, started).await?;
     let mut propagation = Vec::new();
     for _ in 0..FAILURES {
         sleep(Duration::from_millis(rng.random_range(50..500))).await;
@@ -163,6 +180,42 @@ async fn simulate(plan: Plan, agents: usize, trace: Trace) -> Result<CrowdReport
         Some(violation) => Err(violation),
         None => Ok(measured),
     }
+}
+
+/// Measures how long the pool takes to form and, if it is large, its idle load.
+async fn measure_start(
+    world: &World,
+    pool: &[(Machine, Agent)],
+    started: Instant,
+) -> Result<CrowdReport, Violation> {
+    let agents = pool.len();
+    let report = CrowdReport { agents, ..CrowdReport::default() };
+    let registered = wait_until_registered(world, pool, started);
+    if agents <= ROUTINE_AGENTS {
+        return Ok(CrowdReport { registered: registered.await?, ..report });
+    }
+    let (registered, converged) =
+        futures::future::try_join(registered, wait_until_converged(pool)).await?;
+    let load = IdleLoad::measure(&world.network, agents, server_count(agents)).await;
+    Ok(CrowdReport { registered, converged: Some(converged), idle_load: Some(load), ..report })
+}
+
+/// Waits until every agent knows all members, and returns the elapsed time.
+async fn wait_until_converged(pool: &[(Machine, Agent)]) -> Result<Duration, Violation> {
+    /// Long enough for several state syncs, which repair missed broadcasts.
+    const TIMEOUT: Duration = Duration::from_secs(900);
+    let started = Instant::now();
+    let count = pool.len() + server_count(pool.len());
+    for gossip in pool.iter().filter_map(|(_, agent)| agent.gossip.as_ref()) {
+        while gossip.members_count() < count {
+            if started.elapsed() > TIMEOUT {
+                let what = format!("an agent knows {} of {count}", gossip.members_count());
+                return Err(Violation::new("all agents know all members", what));
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+    Ok(started.elapsed())
 }
 
 fn definitions() -> Definitions {
@@ -194,6 +247,8 @@ async fn wait_until_registered(
     started: Instant,
 ) -> Result<Duration, Violation> {
     const TIMEOUT: Duration = Duration::from_secs(120);
+    // Large pools stagger their syncs more widely, and each poll costs more.
+    let factor = if pool.len() > ROUTINE_AGENTS { delay_factor(pool.len()) } else { 1 };
     loop {
         let mut missing = 0;
         for handle in world.with(|state| state.handles.clone()).values() {
@@ -210,11 +265,11 @@ async fn wait_until_registered(
         if missing == 0 {
             return Ok(started.elapsed());
         }
-        if started.elapsed() > TIMEOUT {
+        if started.elapsed() > TIMEOUT * factor {
             let what = format!("{missing} nodes are missing or incomplete");
             return Err(Violation::new("all agents are in all catalogs", what));
         }
-        sleep(Duration::from_millis(100)).await;
+        sleep(Duration::from_millis(100) * factor).await;
     }
 }
 
@@ -315,7 +370,8 @@ async fn measure_catch_up(
     .await?;
 
     let others = pool.iter().map(|(other, _)| other.slot);
-    for other in (0..SERVERS).chain(others.filter(|other| *other != machine.slot)) {
+    for other in (0..server_count(pool.len())).chain(others.filter(|other| *other != machine.slot))
+    {
         world.network.cut(machine.slot, other);
         world.network.cut(other, machine.slot);
     }

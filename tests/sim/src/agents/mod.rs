@@ -7,6 +7,7 @@
 
 mod crowd;
 mod external;
+mod load;
 mod oracle;
 mod scenario;
 mod script;
