@@ -284,7 +284,8 @@ impl Job {
                 (Some(script), line)
             }
         };
-        let (group, output) = process::start(&self.exec.config.shell, &["-c".to_owned(), line])?;
+        let (group, output) =
+            process::start(&self.exec.config.shell, &["-c".to_owned(), line]).await?;
         Ok((script, group, output))
     }
 

@@ -6,12 +6,15 @@
 use std::io;
 use std::pin::pin;
 use std::process::Stdio;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 use tokio::process::{Child, ChildStdin, Command};
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::checks::Tail;
@@ -25,6 +28,12 @@ const YIELD_AFTER: u64 = 1 << 20;
 /// The size of the read buffer.
 const READ_SIZE: usize = 8 << 10;
 
+thread_local! {
+    /// Lets an event loop start one program at a time. A child holds copies of all descriptors until its `exec`, so a
+    /// concurrent start of a script that was just written could fail with `ETXTBSY`.
+    static START_PERMIT: Arc<Semaphore> = Arc::new(Semaphore::new(1));
+}
+
 /// How a program ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
@@ -36,29 +45,67 @@ pub enum Exit {
 
 /// Starts a program without input. The pipe carries standard output and standard error of the
 /// program and its children.
-pub(crate) fn start(
+pub(crate) async fn start(
     program: &str,
     arguments: &[String],
 ) -> io::Result<(ProcessGroup, pipe::Receiver)> {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null());
-    spawn(command)
+    spawn_off_loop(command).await
 }
 
 /// Starts a program with an additional environment variable and a pipe to its standard input.
 ///
 /// # Errors
 /// The system's errors.
-pub fn start_with_input(
+pub async fn start_with_input(
     program: &str,
     arguments: &[String],
     (name, value): (&str, &str),
 ) -> io::Result<(ProcessGroup, pipe::Receiver, Option<ChildStdin>)> {
     let mut command = Command::new(program);
     command.args(arguments).env(name, value).stdin(Stdio::piped());
-    let (mut group, output) = spawn(command)?;
+    let (mut group, output) = spawn_off_loop(command).await?;
     let input = group.0.stdin.take();
     Ok((group, output, input))
+}
+
+/// Starts a program on tokio's blocking pool.
+///
+/// `posix_spawn` suspends its thread until the child has been scheduled and has called `exec`. That takes milliseconds
+/// while earlier children occupy the cores. The background threads of `scheduler` don't fit, because a child would
+/// inherit their low priority.
+async fn spawn_off_loop(command: Command) -> io::Result<(ProcessGroup, pipe::Receiver)> {
+    let _permit = START_PERMIT.with(Arc::clone).acquire_owned().await.map_err(io::Error::other)?;
+    let shared = Arc::new(Mutex::new(Start { command: Some(command), result: None }));
+    let guard = CancelOnDrop(Arc::clone(&shared));
+    let starting = spawn_blocking(move || {
+        let mut start = lock(&shared);
+        start.result = start.command.take().map(spawn);
+    });
+    starting.await.map_err(io::Error::other)?;
+    lock(&guard.0).result.take().expect("only the guard cancels a start")
+}
+
+/// The state that a task shares with the thread that starts its program.
+#[derive(Default)]
+struct Start {
+    command: Option<Command>,
+    result: Option<io::Result<(ProcessGroup, pipe::Receiver)>>,
+}
+
+fn lock(start: &Mutex<Start>) -> MutexGuard<'_, Start> {
+    start.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Withdraws the command or kills its program. It waits for a start in progress, because the agent may be about to
+/// exit, which would leave an orphan.
+struct CancelOnDrop(Arc<Mutex<Start>>);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        *lock(&self.0) = Start::default();
+    }
 }
 
 /// Consumes the command, because that holds a write end of the pipe: the output would otherwise
@@ -139,5 +186,54 @@ impl ProcessGroup {
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
         self.kill();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    /// Returns a runtime whose blocking jobs run in order.
+    fn runtime() -> tokio::runtime::Runtime {
+        tokio::runtime::Builder::new_current_thread()
+            .max_blocking_threads(1)
+            .enable_all()
+            .build()
+            .unwrap()
+    }
+
+    #[test]
+    fn a_cancelled_start_leaves_no_process() {
+        for has_started in [false, true] {
+            let (mut ours, theirs) = std::os::unix::net::UnixStream::pair().unwrap();
+            let mut command = Command::new("cat");
+            command.stdin(std::os::fd::OwnedFd::from(theirs));
+            runtime().block_on(async {
+                let (release, released) = std::sync::mpsc::channel();
+                let _busy = spawn_blocking(move || released.recv());
+                let mut starting = Box::pin(spawn_off_loop(command));
+                assert!(starting.as_mut().now_or_never().is_none(), "started on the event loop");
+                if has_started {
+                    release.send(()).unwrap();
+                    spawn_blocking(|| ()).await.unwrap();
+                }
+                drop(starting);
+            });
+            // A running `cat` would keep the socket open.
+            ours.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+            assert_eq!(ours.read(&mut [0]).unwrap(), 0);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_program_has_the_priority_of_the_event_loop() {
+        let (group, _output, _input) = start_with_input("cat", &[], ("A", "b")).await.unwrap();
+        let child = Pid::from_raw(group.0.id().unwrap().try_into().unwrap());
+        let priority = |pid| rustix::process::getpriority_process(pid).unwrap();
+        assert_eq!(priority(child), priority(None));
     }
 }

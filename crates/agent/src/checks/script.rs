@@ -45,7 +45,7 @@ impl Script {
     }
 
     async fn run(&self) -> ProbeResult {
-        let (group, output) = match process::start(&self.program, &self.arguments) {
+        let (group, output) = match process::start(&self.program, &self.arguments).await {
             Ok(started) => started,
             Err(error) => {
                 return ProbeResult::critical(format!("Unable to run {:?}: {error}", self.program));

@@ -62,7 +62,7 @@ impl Program {
         let index = index.to_string();
         let variable = ("CONSUL_INDEX", index.as_str());
         let (group, output, stdin) =
-            process::start_with_input(&self.name, &self.arguments, variable)?;
+            process::start_with_input(&self.name, &self.arguments, variable).await?;
         // Input is written while output is read. A handler has no timeout, so this never completes.
         let writing = async {
             write_input(stdin, input).await;
