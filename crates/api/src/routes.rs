@@ -249,6 +249,13 @@ impl Api {
 }
 
 impl Service for Arc<Api> {
+    fn is_blocking(&self, request: &Request) -> bool {
+        // A query with index 0 returns at once.
+        let is_positive = |index: &[u8]| index.iter().any(|digit| *digit != b'0');
+        QueryString::parse(request.query())
+            .is_some_and(|query| query.get("index").is_some_and(is_positive))
+    }
+
     fn call(&self, mut request: Request) -> ServiceResponse {
         let body = request.take_body();
         // A chunked body may be as large as the limit.

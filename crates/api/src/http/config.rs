@@ -6,8 +6,12 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// Maximum number of open connections, over all listeners and threads of the server. Further
-    /// ones get `503 Service Unavailable` and are closed. Default: 16,384.
+    /// ones use the reserves, where blocking queries get `503 Service Unavailable`. Default: 16,384.
     pub connections_max: usize,
+    /// Number of open file descriptors of the process from which new connections use the reserves. Default: no limit.
+    pub descriptors_max: usize,
+    /// Number of connections in each of the [reserves](Self::RESERVES). Default: 128.
+    pub reserve_size: usize,
     /// Maximum size of the request line and the headers, in bytes. Larger requests get `431 Request
     /// Header Fields Too Large`, and the connection is closed. Default: 64 KiB.
     pub head_bytes_max: usize,
@@ -18,7 +22,7 @@ pub struct Config {
     /// [`BodyError::TimedOut`](super::BodyError::TimedOut). Default: 60 s.
     pub body_timeout: Duration,
     /// Time limit for a client to accept the next bytes of its response. After it the connection is
-    /// closed. Default: 60 s.
+    /// closed, because a streamed response keeps an old version of the state in memory. Default: 30 s.
     pub write_timeout: Duration,
     /// Time after which a connection without a request is closed. Default: 10 min.
     pub idle_timeout: Duration,
@@ -26,14 +30,21 @@ pub struct Config {
     pub shutdown_timeout: Duration,
 }
 
+impl Config {
+    /// The number of reserves: for short requests, for those from this machine, and for responding 503.
+    pub const RESERVES: usize = 3;
+}
+
 impl Default for Config {
     fn default() -> Self {
         Self {
             connections_max: 16_384,
+            descriptors_max: usize::MAX,
+            reserve_size: 128,
             head_bytes_max: 64 << 10,
             head_timeout: Duration::from_secs(10),
             body_timeout: Duration::from_secs(60),
-            write_timeout: Duration::from_secs(60),
+            write_timeout: Duration::from_secs(30),
             idle_timeout: Duration::from_secs(600),
             shutdown_timeout: Duration::from_secs(5),
         }

@@ -21,12 +21,13 @@ use rpc::tls;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::coop::consume_budget;
+use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep};
 
+use super::admission::{self, Class};
 use super::body::{Body, BodyError, BodySender};
 use super::framing::{Decoder, Framing};
 use super::head::{self, RequestError};
-use super::listener::Accepted;
 use super::request::Request;
 use super::response::{Response, ResponseBody, ResponseHead, ResponseOptions, StreamError};
 use super::scratch;
@@ -77,22 +78,11 @@ const STREAM_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 
-/// Responds `503 Service Unavailable` with a single write attempt; the caller closes the connection.
-pub(super) fn reject_connection(accepted: &Accepted) {
-    const RESPONSE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\n\
-        Content-Type: text/plain; charset=utf-8\r\nX-Content-Type-Options: nosniff\r\n\
-        Content-Length: 20\r\nConnection: close\r\n\r\ntoo many connections";
-    // The socket buffer of a new connection is empty, so one attempt is enough.
-    let outcome = match accepted {
-        Accepted::Tcp(stream, _) => stream.try_write(RESPONSE),
-        Accepted::Unix(stream) => stream.try_write(RESPONSE),
-        // A response needs a TLS handshake, and there is no capacity for it.
-        Accepted::Tls(..) => return,
-    };
-    if let Err(error) = outcome {
-        tracing::debug!("failed to respond to a rejected connection: {error}");
-    }
-}
+/// Time limit for the first byte on a connection of a reserve, so that idle clients don't occupy it.
+const RESERVE_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The number of streamed bytes after which other tasks run. tokio's budget counts writes regardless of their size.
+const STREAM_YIELD_AFTER: usize = 256 << 10;
 
 /// Serves a connection until it is closed.
 ///
@@ -224,7 +214,9 @@ impl From<RequestError> for CloseReason {
 
 impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     async fn next_request(&mut self) -> Option<Box<Exchange>> {
-        self.deadline.set(if self.input.is_empty() {
+        self.deadline.set(if self.server.class != Class::Regular {
+            RESERVE_IDLE_TIMEOUT
+        } else if self.input.is_empty() {
             self.server.config.idle_timeout
         } else {
             self.server.config.head_timeout
@@ -325,6 +317,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             !options.is_http11 && matches!(response.body, ResponseBody::Stream(_));
         let options = ResponseOptions {
             keep_alive: options.keep_alive
+                && self.server.class == Class::Regular
                 && !ends_with_connection
                 && !self.shutdown.is_begun()
                 && rest.is_some_and(|rest| rest <= DISCARD_BYTES_MAX),
@@ -352,7 +345,15 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     /// Calls the service. This is a separate function, so that no future stores the request.
     fn call(&self, exchange: Exchange) -> (ServiceResponse, ResponseOptions, Option<Box<Upload>>) {
         let Exchange { request, options, upload } = exchange;
-        (self.server.service.call(request), options, upload)
+        let service = &self.server.service;
+        let is_allowed = match self.server.class {
+            Class::Regular => true,
+            Class::Short | Class::Local => !service.is_blocking(&request),
+            Class::Rejected => false,
+        };
+        let response =
+            if is_allowed { service.call(request) } else { admission::unavailable().into() };
+        (response, options, upload)
     }
 
     /// Waits for the response to a long poll; `None` if the client disconnects or the server shuts down.
@@ -639,6 +640,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         mut chunks: BoxStream<'static, Result<Bytes, StreamError>>,
         options: ResponseOptions,
     ) -> io::Result<()> {
+        let mut sent = 0;
         while let Some(chunk) = self.next_chunk(&mut chunks).await? {
             // An empty chunk marks the end of the body.
             if chunk.is_empty() {
@@ -649,6 +651,11 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
                 self.write(&[size.as_bytes(), &chunk, b"\r\n"]).await?;
             } else {
                 self.write(&[&chunk]).await?;
+            }
+            sent += chunk.len();
+            if sent >= STREAM_YIELD_AFTER {
+                sent = 0;
+                yield_now().await;
             }
         }
         if options.is_http11 { self.write(&[b"0\r\n\r\n"]).await } else { Ok(()) }

@@ -10,10 +10,16 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rpc::tls;
-use socket2::{Domain, SockAddr, Socket, TcpKeepalive, Type};
+use socket2::{Domain, SockAddr, SockRef, Socket, TcpKeepalive, Type};
 
 /// The backlog of `listen`: how many established connections may wait to be accepted.
-const BACKLOG: i32 = 1024;
+/// This is the most that Linux allows by default. A client beyond it retries only after a second.
+const BACKLOG: i32 = 4096;
+
+/// Maximum number of unsent bytes in a socket. Without it, a socket becomes writable only when a third of a buffer of
+/// megabytes is free, so a client that reads slowly but steadily would reach the write timeout.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 256 << 10;
 
 /// Idle time before TCP keepalive probes, and the interval between them, as in the original.
 const KEEPALIVE: Duration = Duration::from_secs(30);
@@ -61,6 +67,10 @@ impl Listener {
         socket.set_tcp_nodelay(true)?;
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
         socket.set_tcp_keepalive(&keepalive)?;
+        #[cfg(target_os = "linux")]
+        if let Err(error) = socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
+            tracing::debug!("failed to set TCP_NOTSENT_LOWAT: {error}");
+        }
         socket.bind(&address.into())?;
         socket.listen(BACKLOG)?;
         Ok(socket.into())
@@ -133,6 +143,26 @@ pub(super) enum Accepted {
     /// An HTTPS connection before its handshake.
     Tls(tokio::net::TcpStream, SocketAddr, tls::Acceptor),
     Unix(tokio::net::UnixStream),
+}
+
+impl Accepted {
+    pub(super) fn socket(&self) -> SockRef<'_> {
+        match self {
+            Self::Tcp(stream, _) | Self::Tls(stream, ..) => stream.into(),
+            Self::Unix(stream) => stream.into(),
+        }
+    }
+
+    /// Returns whether the client runs on this machine.
+    pub(super) fn is_local(&self) -> bool {
+        match self {
+            Self::Tcp(stream, peer) | Self::Tls(stream, peer, _) => {
+                peer.ip().to_canonical().is_loopback()
+                    || stream.local_addr().is_ok_and(|local| local.ip() == peer.ip())
+            }
+            Self::Unix(_) => true,
+        }
+    }
 }
 
 impl Acceptor {

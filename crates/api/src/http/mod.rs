@@ -16,6 +16,7 @@
 //!
 //! Start at [`Server::serve`], then read `connection.rs`.
 
+mod admission;
 mod body;
 mod config;
 mod connection;
@@ -44,6 +45,11 @@ pub trait Service: Send + Sync + 'static {
     /// This runs on the thread of the connection, so it must not block. Work that has to wait
     /// belongs into the future of the response.
     fn call(&self, request: Request) -> ServiceResponse;
+
+    /// Returns whether a request may wait for minutes. Such requests are rejected beyond [`Config::connections_max`].
+    fn is_blocking(&self, _request: &Request) -> bool {
+        false
+    }
 }
 
 impl<F> Service for F

@@ -4,18 +4,19 @@ use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
-use tokio::task::{JoinError, JoinSet};
-use tokio::time::{Sleep, sleep, timeout};
+use tokio::task::{JoinError, JoinSet, yield_now};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::Service;
+use super::admission::{self, Admission, Class};
 use super::config::Config;
 use super::connection;
 use super::listener::{Accepted, Acceptor, Listener};
@@ -24,14 +25,20 @@ use super::listener::{Accepted, Acceptor, Listener};
 /// retry would fail as well.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// The number of connections that are accepted before other tasks run. tokio's own budget of 128 takes milliseconds.
+const ACCEPT_BATCH: usize = 32;
+
+/// Minimum time between warnings about the limit. A full server reaches it again with every connection that ends.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 /// An HTTP/1.1 server for a [`Service`].
 #[derive(Debug)]
 pub struct Server<S> {
     pub(super) service: S,
     pub(super) config: Config,
-    open: AtomicUsize,
-    /// Whether the last connection was rejected for the limit, so that only the first one is logged.
-    is_full: AtomicBool,
+    admission: Admission,
+    /// The time of the last warning about the limit.
+    warned_at: Mutex<Option<Instant>>,
 }
 
 impl<S: Service> Server<S> {
@@ -40,14 +47,14 @@ impl<S: Service> Server<S> {
         Arc::new(Self {
             service,
             config,
-            open: AtomicUsize::new(0),
-            is_full: AtomicBool::new(false),
+            admission: Admission::default(),
+            warned_at: Mutex::default(),
         })
     }
 
     /// The number of open connections.
     pub fn connections(&self) -> usize {
-        self.open.load(Ordering::Relaxed)
+        self.admission.total()
     }
 
     /// Serves connections until `shutdown` is ready. Then it stops accepting, closes idle connections
@@ -63,6 +70,7 @@ impl<S: Service> Server<S> {
         let signal = Arc::new(Shutdown::default());
         let mut connections = JoinSet::new();
         let mut shutdown = pin!(shutdown);
+        let mut batch = 0;
         loop {
             tokio::select! {
                 biased;
@@ -70,7 +78,13 @@ impl<S: Service> Server<S> {
                 Some(ended) = connections.join_next() => log_panic(ended),
                 accepted = poll_fn(|cx| acceptors.poll_accept(cx)) => {
                     self.spawn_connection(accepted, &signal, &mut connections);
+                    batch += 1;
                 }
+            }
+            if batch == ACCEPT_BATCH {
+                batch = 0;
+                acceptors.rotate();
+                yield_now().await;
             }
         }
         drop(acceptors);
@@ -95,7 +109,20 @@ impl<S: Service> Server<S> {
     }
 
     pub(super) fn connection_guard(self: &Arc<Self>) -> ConnectionGuard<S> {
-        ConnectionGuard::new(Arc::clone(self))
+        self.admission.acquire(Class::Regular);
+        ConnectionGuard { server: Arc::clone(self), class: Class::Regular }
+    }
+
+    fn warn_of_limit(&self) {
+        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            *warned_at = Some(Instant::now());
+            tracing::warn!(
+                "{} HTTP connections are open, rejecting blocking queries on further ones: \
+                 raise http_config.max_connections or the limit of open files",
+                self.connections()
+            );
+        }
     }
 
     fn spawn_connection(
@@ -104,16 +131,12 @@ impl<S: Service> Server<S> {
         signal: &Arc<Shutdown>,
         into: &mut JoinSet<()>,
     ) {
-        let guard = self.connection_guard();
-        let limit = self.config.connections_max;
-        if self.connections() > limit {
-            connection::reject_connection(&accepted);
-            if !self.is_full.swap(true, Ordering::Relaxed) {
-                tracing::warn!("rejecting HTTP connections: the limit of {limit} is reached");
-            }
-            return;
+        let class = self.admission.admit(&accepted, &self.config);
+        if class != Some(Class::Regular) {
+            self.warn_of_limit();
         }
-        self.is_full.store(false, Ordering::Relaxed);
+        let Some(class) = class else { return admission::reject_at_once(accepted) };
+        let guard = ConnectionGuard { server: Arc::clone(self), class };
         let signal = Arc::clone(signal);
         match accepted {
             Accepted::Tcp(stream, peer) => {
@@ -147,13 +170,7 @@ fn log_panic(ended: Result<(), JoinError>) {
 #[derive(Debug)]
 pub(super) struct ConnectionGuard<S> {
     server: Arc<Server<S>>,
-}
-
-impl<S> ConnectionGuard<S> {
-    fn new(server: Arc<Server<S>>) -> Self {
-        server.open.fetch_add(1, Ordering::Relaxed);
-        Self { server }
-    }
+    pub(super) class: Class,
 }
 
 impl<S> std::ops::Deref for ConnectionGuard<S> {
@@ -166,7 +183,7 @@ impl<S> std::ops::Deref for ConnectionGuard<S> {
 
 impl<S> Drop for ConnectionGuard<S> {
     fn drop(&mut self) {
-        self.server.open.fetch_sub(1, Ordering::Relaxed);
+        self.server.admission.release(self.class);
     }
 }
 
@@ -209,6 +226,11 @@ impl Acceptors {
     fn open(listeners: &[Listener]) -> io::Result<Self> {
         let acceptors = listeners.iter().map(Listener::acceptor).collect::<io::Result<_>>()?;
         Ok(Self { acceptors, pause: None })
+    }
+
+    /// Gives the next listener precedence, so that a burst on one doesn't starve the others. There must be a listener.
+    fn rotate(&mut self) {
+        self.acceptors.rotate_left(1);
     }
 
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<Accepted> {

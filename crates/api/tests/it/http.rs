@@ -44,6 +44,10 @@ impl Drop for CountGuard {
 }
 
 impl Service for TestService {
+    fn is_blocking(&self, request: &Request) -> bool {
+        request.path() == b"/park"
+    }
+
     fn call(&self, mut request: Request) -> ServiceResponse {
         let path = String::from_utf8_lossy(request.path()).into_owned();
         let query = request.query().map(|query| String::from_utf8_lossy(query).into_owned());
@@ -102,6 +106,16 @@ impl Service for TestService {
                     }
                 });
                 Response::new(StatusCode::OK).with_channel(receiver).into()
+            }
+            // Streams 1 MiB in large chunks, none of which is ready at once.
+            "/list" => {
+                let chunks = futures::stream::unfold(0, |sent| async move {
+                    yield_now().await;
+                    (sent < 4).then(|| {
+                        (std::io::Result::Ok(Bytes::from(vec![b'x'; 256 << 10])), sent + 1)
+                    })
+                });
+                Response::new(StatusCode::OK).with_stream(chunks).into()
             }
             "/stream-breaks" => {
                 let (sender, receiver) = mpsc::channel(2);
@@ -903,18 +917,64 @@ async fn shutdown_does_not_wait_for_ever() {
     assert_eq!(running.world.completed.load(Ordering::Relaxed), 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn large_chunks_reach_clients_that_close_their_sending_side() {
+    let send = async |line: &str| {
+        let mut client = connect();
+        client.send(format!("{line}\r\nHost: x\r\n\r\n")).await;
+        client.stream.shutdown().await.unwrap();
+        client
+    };
+    let chunked = send("GET /list HTTP/1.1").await.response().await;
+    assert_eq!(chunked.strip_prefix("200 OK: ").map(str::len), Some(1 << 20));
+    for (line, length) in
+        [("GET /list HTTP/1.0", 1 << 20), ("HEAD /list HTTP/1.1", 0), ("HEAD /list HTTP/1.0", 0)]
+    {
+        let mut client = send(line).await;
+        assert!(client.read_head().await.0.ends_with("200 OK"), "{line}");
+        assert_eq!(client.read_to_end().await.len(), length, "{line}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unread_stream_is_cut_off_after_30_seconds() {
+    let (mut client, serving) = test_server(Config::default()).connect();
+    let start = Instant::now();
+    client.send(get("/list")).await;
+    serving.await.unwrap();
+    assert_eq!(start.elapsed().as_secs(), 30);
+}
+
+async fn assert_unavailable(client: &mut Client<impl AsyncRead + AsyncWrite + Unpin>) {
+    let (status, headers) = client.read_head().await;
+    assert!(status.ends_with("503 Service Unavailable"), "{status}");
+    assert!(headers.contains(&"Retry-After: 5".to_owned()), "{headers:?}");
+    assert!(client.read_to_end().await.starts_with("too many connections: "));
+}
+
+#[tokio::test]
+async fn only_short_requests_are_served_over_the_limit() {
+    let listener = loopback();
+    let _running = run(Config { connections_max: 0, ..Config::default() }, listener.clone());
+    let mut blocking = connect_tcp(&listener).await;
+    blocking.send(get("/park")).await;
+    assert_unavailable(&mut blocking).await;
+    let mut short = connect_tcp(&listener).await;
+    assert_eq!(short.request(&get("/now?a")).await, "200 OK close: a");
+    short.assert_closed().await;
+}
+
 #[tokio::test]
 async fn connections_over_the_limit_are_rejected() {
     let listener = loopback();
-    let running = run(Config { connections_max: 2, ..Config::default() }, listener.clone());
+    let running =
+        run(Config { connections_max: 2, reserve_size: 0, ..Config::default() }, listener.clone());
     let mut first = connect_tcp(&listener).await;
     let mut second = connect_tcp(&listener).await;
     first.assert_open().await;
     second.assert_open().await;
     let mut third = connect_tcp(&listener).await;
-    let answer = third.response().await;
-    assert_eq!(answer, "503 Service Unavailable close: too many connections");
-    third.assert_closed().await;
+    assert_unavailable(&mut third).await;
     drop(first);
     wait_until(|| running.world.engine.connections() == 1).await;
     connect_tcp(&listener).await.assert_open().await;

@@ -52,6 +52,7 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("ports.server", json!(1)),
         alone("translate_wan_addrs", json!(true)),
         alone("http_api_response_headers", json!({"A": "b"})),
+        alone("http_config.max_connections", json!(100)),
         alone("session_ttl_min", json!("5s")),
         alone("disable_coordinates", json!(true)),
         alone("acl_datacenter", json!("dc1")),

@@ -117,6 +117,7 @@ pub const KEYS: &[Key] = &[
     key("translate_wan_addrs", Bool, Supported),
     // HTTP
     key("http_api_response_headers", Map, Supported),
+    key("http_config.max_connections", Int, Supported),
     key("ui", Bool, Unimplemented),
     key("ui_dir", Text, Unimplemented),
     // sessions, coordinates, remote execution

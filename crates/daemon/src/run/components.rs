@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use agent::{Agent, ControlRequest, EventBuffer, LanPool, LocalState, Parts, RemoteExec};
 use api::{Api, http};
-use rpc::ListenerConfig;
 use rpc::tls::Tls;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use super::local::{self, LocalTasks};
 use super::node::Node;
-use super::open_files::connections_max;
+use super::open_files::{http_config, rpc_config};
 use super::tasks::spawn_until;
 use super::{Process, describe, join, stats};
 use crate::config::Settings;
@@ -74,7 +73,9 @@ impl Components {
         };
         let agent = Agent::new(identity, reported, parts);
         let api = api::service(node.cluster.clone(), agent.clone(), describe::api_config(settings));
-        let http = http::Server::new(Arc::clone(&api), http_config(process.open_files));
+        let limits =
+            http_config(process.open_files, settings.server.enabled, settings.api.connections_max);
+        let http = http::Server::new(Arc::clone(&api), limits);
 
         let joined = interruptible(process, join::start_join(settings, &node.gossip)).await;
         if joined != Some(Ok(())) {
@@ -99,21 +100,5 @@ async fn interruptible<T>(process: &mut Process<'_>, step: impl Future<Output = 
         biased;
         () = process.signals.stop() => None,
         output = process.notifier.starting(step) => Some(output),
-    }
-}
-
-fn rpc_config(open_files: u64) -> ListenerConfig {
-    let default = ListenerConfig::default();
-    ListenerConfig {
-        connections_max: connections_max(open_files, default.connections_max),
-        ..default
-    }
-}
-
-fn http_config(open_files: u64) -> http::Config {
-    let default = http::Config::default();
-    http::Config {
-        connections_max: connections_max(open_files, default.connections_max),
-        ..default
     }
 }

@@ -168,15 +168,16 @@ async fn stalled_handshakes_do_not_block_other_clients() {
 }
 
 #[tokio::test]
-async fn connections_over_the_limit_are_dropped() {
+async fn blocking_queries_over_the_limit_are_rejected() {
     let keys = tls_configs(false);
     let listener = keys.listener();
     let config = Config { connections_max: 1, ..Config::default() };
     let _running = run(config, listener.clone());
     let mut first = connect_tls(&listener, &keys.anonymous).await;
     first.assert_open().await;
-    let mut second = connect_tcp(&listener).await;
-    second.assert_closed().await;
+    let mut second = connect_tls(&listener, &keys.anonymous).await;
+    second.send(get("/park")).await;
+    super::assert_unavailable(&mut second).await;
     first.assert_open().await;
 }
 

@@ -6,19 +6,34 @@ use super::values::Values;
 use crate::config::location::{Problem, Step};
 use crate::config::reload::{Changes, Live};
 
+const MAX_CONNECTIONS: &str = "http_config.max_connections";
+
 /// The settings of the HTTP API, other than its listeners.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiConfig {
     /// Headers added to every `/v1` response.
     pub response_headers: BTreeMap<String, String>,
+    /// The limit on connections; `None` for as many as the limit on open files allows.
+    pub connections_max: Option<usize>,
 }
 
 pub(super) fn read(values: Values<'_>) -> Result<ApiConfig, Problem> {
-    Ok(ApiConfig { response_headers: response_headers(values)? })
+    Ok(ApiConfig {
+        response_headers: response_headers(values)?,
+        connections_max: connections_max(values)?,
+    })
 }
 
 pub(super) fn compare(old: &ApiConfig, new: &ApiConfig, changes: &mut Changes) {
     changes.live_if(Live::ResponseHeaders, old.response_headers != new.response_headers);
+    changes.restart_if(MAX_CONNECTIONS, old.connections_max != new.connections_max);
+}
+
+fn connections_max(values: Values<'_>) -> Result<Option<usize>, Problem> {
+    let limit = values.int(MAX_CONNECTIONS).map(usize::try_from).transpose();
+    limit.map_err(|_| {
+        Problem::of(MAX_CONNECTIONS, format!("{MAX_CONNECTIONS} must not be negative"))
+    })
 }
 
 /// Reads and validates the headers. An invalid name or value would make every response fail.
