@@ -1,6 +1,7 @@
 //! The command-line arguments of a subcommand: flags are taken out by name, the rest are operands.
 
 use std::fmt;
+use std::path::PathBuf;
 
 use anyhow::Result;
 
@@ -46,6 +47,15 @@ impl Arguments {
 
     /// Removes `--name N` or `--name=N` and returns N.
     pub(crate) fn number(&mut self, name: &str) -> Result<Option<u64>> {
+        self.value(name, "a number")?.map(|text| parse_number(&text)).transpose()
+    }
+
+    /// Removes `--name PATH` or `--name=PATH` and returns the path, made absolute.
+    pub(crate) fn path(&mut self, name: &str) -> Result<Option<PathBuf>> {
+        Ok(self.value(name, "a path")?.map(std::path::absolute).transpose()?)
+    }
+
+    fn value(&mut self, name: &str, kind: &str) -> Result<Option<String>> {
         let Some(at) = self.words.iter().position(|word| {
             word == name || word.strip_prefix(name).is_some_and(|rest| rest.starts_with('='))
         }) else {
@@ -55,9 +65,9 @@ impl Arguments {
         let text = match word.split_once('=') {
             Some((_, text)) => text.to_owned(),
             None if at < self.words.len() => self.words.remove(at),
-            None => return Err(UsageError(format!("{name} needs a number")).into()),
+            None => return Err(UsageError(format!("{name} needs {kind}")).into()),
         };
-        parse_number(&text).map(Some)
+        Ok(Some(text))
     }
 
     /// Returns the operands once all known flags are removed. A remaining flag is an error.

@@ -50,7 +50,7 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "sim",
-        operands: "[SEED…] [--agents | --locks | --backups | --crowd] [--seeds N] [--minutes M] [--from SEED] [--seconds S] [--no-ledger]",
+        operands: "[SEED…] [--agents | --locks | --backups | --crowd [--size AGENTS]] [--seeds N] [--minutes M] [--from SEED] [--seconds S] [--no-ledger]",
         about: "simulate whole clusters: the given seeds with their traces, or the next N seeds after the last one in the ledger (default 200; 100 with --agents or --backups), or seeds for M minutes; --agents: clusters with client agents, --locks: with clients that take locks, --backups: with snapshot agents, --crowd: large clusters of agents, with times",
         run: sim::sim,
     },
@@ -98,7 +98,7 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "bench",
-        operands: "[NAME…] [--cluster] [--runs N] [--quick] [--no-build] [--list]",
+        operands: "[NAME…] [--cluster] [--runs N] [--quick] [--no-build] [--binary PATH] [--original PATH] [--list]",
         about: "run benchmarks and print a table of targets and measured values; --cluster: only those with several servers",
         run: bench::bench,
     },

@@ -1,7 +1,7 @@
 //! The cost of ACL rules: reads with a policy of 1,000 rules, compared with the same reads without ACLs.
 
 use std::fmt::Write as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use serde_json::json;
@@ -10,7 +10,7 @@ use super::Setup;
 use super::connection::{request, succeed};
 use super::kv::load_keys;
 use super::load::{Until, run};
-use super::process::{Agent, Ports};
+use super::process::Agent;
 use super::table::Measure;
 
 const RULES: usize = 1_000;
@@ -28,17 +28,8 @@ struct Servers {
 
 impl Servers {
     fn start(setup: &Setup) -> Result<Self> {
-        let [ports] = Ports::free()?;
-        let settings = json!({
-            "server": true,
-            "bootstrap": true,
-            "acl_datacenter": "dc1",
-            "acl_master_token": "root",
-        });
-        let start = Instant::now();
-        let path = setup.scratch.path();
-        let mut with_rules = Agent::launch(&setup.program, path, "bench", ports, &settings)?;
-        with_rules.wait_until_ready(start)?;
+        let settings = json!({"acl_datacenter": "dc1", "acl_master_token": "root"});
+        let with_rules = Agent::start(setup, settings)?;
         let plain = setup.agent()?;
         for agent in [&plain, &with_rules] {
             load_keys(agent.address, KEYS, 64, 7)?;

@@ -54,8 +54,8 @@ const WARM_UP: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A cluster of three servers.
-struct Cluster {
-    servers: Vec<(Ports, Agent)>,
+pub(super) struct Cluster {
+    servers: Vec<Agent>,
 }
 
 /// The configuration that all agents of the cluster share.
@@ -74,11 +74,9 @@ impl Cluster {
         let mut servers = Vec::new();
         for (at, ports) in all.into_iter().enumerate() {
             let name = format!("bench-{at}");
-            let folder = setup.scratch.path();
-            let agent = Agent::launch(&setup.program, folder, &name, ports, &settings)?;
-            servers.push((ports, agent));
+            servers.push(Agent::launch(setup, &name, ports, &settings)?);
         }
-        for (_, server) in &mut servers {
+        for server in &mut servers {
             server.wait_until_ready(start)?;
         }
         let cluster = Self { servers };
@@ -86,15 +84,58 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Adds two servers to a single one, and waits until they vote and have its state.
+    pub(super) fn around(setup: &Setup, first: Agent) -> Result<Self> {
+        /// The new servers may have to replay a long log.
+        const CATCH_UP_MAX: Duration = Duration::from_secs(300);
+        first.put("/v1/kv/replicated", b"")?;
+        let mut settings = settings(&[first.ports]);
+        settings["server"] = json!(true);
+        let mut servers = vec![first];
+        for (at, ports) in Ports::free::<2>()?.into_iter().enumerate() {
+            servers.push(Agent::launch(setup, &format!("bench-{at}"), ports, &settings)?);
+        }
+        let is_voter = |server: &Agent| {
+            let path = "/v1/operator/raft/configuration?stale";
+            get_json(server.address, path)
+                .is_ok_and(|raft| (0..3).all(|at| raft["Servers"][at]["Voter"] == true))
+        };
+        let has_state =
+            |server: &Agent| get_json(server.address, "/v1/kv/replicated?stale").is_ok();
+        let start = Instant::now();
+        while !servers.iter().all(|server| is_voter(server) && has_state(server)) {
+            if start.elapsed() > CATCH_UP_MAX {
+                bail!("the new servers didn't catch up within {CATCH_UP_MAX:?}");
+            }
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        servers.iter().try_for_each(Agent::settle_briefly)?;
+        Ok(Self { servers })
+    }
+
+    /// Returns the highest Raft term of any server.
+    pub(super) fn term(&self) -> Result<f64> {
+        self.servers.iter().try_fold(0.0, |highest, server| {
+            let agent = get_json(server.address, "/v1/agent/self")?;
+            let term = agent["Stats"]["raft"]["term"].as_str().and_then(|term| term.parse().ok());
+            Ok(f64::max(highest, term.context("the term in /v1/agent/self")?))
+        })
+    }
+
+    /// Returns the server that leads.
+    pub(super) fn leading(&self) -> Result<&Agent> {
+        Ok(&self.servers[self.leader()?])
+    }
+
     /// Waits until all servers know each other and are idle.
     fn wait_until_settled(&self) -> Result<()> {
         let start = Instant::now();
         loop {
-            let counts = self.servers.iter().map(|(_, server)| -> Result<usize> {
+            let counts = self.servers.iter().map(|server| -> Result<usize> {
                 let members = get_json(server.address, "/v1/agent/members")?;
                 Ok(members.as_array().map_or(0, Vec::len))
             });
-            let nodes = get_json(self.servers[0].1.address, "/v1/catalog/nodes")?;
+            let nodes = get_json(self.servers[0].address, "/v1/catalog/nodes")?;
             let known = nodes.as_array().map_or(0, Vec::len);
             let counts: Vec<usize> = counts.collect::<Result<_>>()?;
             if counts.iter().all(|count| *count == 3) && known == 3 {
@@ -107,7 +148,7 @@ impl Cluster {
             }
             std::thread::sleep(Duration::from_millis(20));
         }
-        for (_, server) in &self.servers {
+        for server in &self.servers {
             server.settle()?;
         }
         Ok(())
@@ -116,10 +157,10 @@ impl Cluster {
     fn leader(&self) -> Result<usize> {
         let start = Instant::now();
         loop {
-            let leader = get_json(self.servers[0].1.address, "/v1/status/leader")?;
+            let leader = get_json(self.servers[0].address, "/v1/status/leader")?;
             let leader = leader.as_str().unwrap_or_default();
             let mut servers = self.servers.iter();
-            if let Some(at) = servers.position(|(ports, _)| ports.server() == leader) {
+            if let Some(at) = servers.position(|server| server.ports.server() == leader) {
                 return Ok(at);
             }
             if start.elapsed() > TIMEOUT {
@@ -133,12 +174,12 @@ impl Cluster {
     fn address(&self, leads: bool) -> Result<SocketAddr> {
         let leader = self.leader()?;
         let at = if leads { leader } else { (leader + 1) % 3 };
-        Ok(self.servers[at].1.address)
+        Ok(self.servers[at].address)
     }
 
     /// Returns the user and system time of all servers so far.
     fn cpu(&self) -> Result<Duration> {
-        self.servers.iter().map(|(_, server)| server.cpu()).sum()
+        self.servers.iter().map(|server| server.cpu()).sum()
     }
 
     /// Measures the CPU time per request on all servers, in microseconds, and the requests per second.
@@ -195,12 +236,16 @@ fn put_at_follower(setup: &Setup) -> Result<Vec<Measure>> {
     ])
 }
 
-fn get(setup: &Setup, leads: bool, query: &str) -> Result<(f64, f64)> {
+fn filled(setup: &Setup) -> Result<Cluster> {
     let cluster = Cluster::start(setup)?;
     cluster.fill()?;
-    for (_, server) in &cluster.servers {
+    for server in &cluster.servers {
         server.settle()?;
     }
+    Ok(cluster)
+}
+
+fn get(setup: &Setup, cluster: &Cluster, leads: bool, query: &str) -> Result<(f64, f64)> {
     let mut rng = Rng::new(7);
     cluster.cost(cluster.address(leads)?, setup.time, |_, out| {
         let key = format!("/v1/kv/bench/{}{query}", rng.below(KEYS));
@@ -209,7 +254,7 @@ fn get(setup: &Setup, leads: bool, query: &str) -> Result<(f64, f64)> {
 }
 
 fn get_at_follower(setup: &Setup) -> Result<Vec<Measure>> {
-    let (cpu, throughput) = get(setup, false, "")?;
+    let (cpu, throughput) = get(setup, &filled(setup)?, false, "")?;
     Ok(vec![
         Measure::at_most("3 servers: GET, 64 connections, follower: CPU (151)", "µs", cpu, 60.0),
         Measure::info("3 servers: GET, 64 connections, follower: throughput", "/s", throughput),
@@ -217,9 +262,12 @@ fn get_at_follower(setup: &Setup) -> Result<Vec<Measure>> {
 }
 
 fn consistent_get(setup: &Setup) -> Result<Vec<Measure>> {
-    let (cpu, throughput) = get(setup, true, "?consistent")?;
+    let cluster = filled(setup)?;
+    let (plain, _) = get(setup, &cluster, true, "")?;
+    let (cpu, throughput) = get(setup, &cluster, true, "?consistent")?;
     Ok(vec![
-        Measure::at_most("3 servers: GET ?consistent, leader: CPU (111)", "µs", cpu, 35.0),
+        Measure::at_most("3 servers: GET ?consistent, leader: CPU (111)", "µs", cpu, plain * 2.0)
+            .with_ceiling(plain),
         Measure::info("3 servers: GET ?consistent, leader: throughput", "/s", throughput),
     ])
 }
@@ -242,12 +290,12 @@ fn kill(setup: &Setup) -> Result<Vec<Measure>> {
     cluster.fill()?;
     let leader = cluster.leader()?;
     let mut addresses = Vec::new();
-    for (at, (_, server)) in cluster.servers.iter().enumerate() {
+    for (at, server) in cluster.servers.iter().enumerate() {
         if at != leader {
             addresses.push(server.address);
         }
     }
-    let victim = &mut cluster.servers[leader].1;
+    let victim = &mut cluster.servers[leader];
     let report = Mutex::new(Report::default());
     let answered = AtomicU64::new(0);
     let (killed, ends) = (AtomicBool::new(false), AtomicBool::new(false));
@@ -347,15 +395,9 @@ fn record(report: &mut Report, response: Result<Response>, is_write_after_kill: 
 fn client(setup: &Setup) -> Result<Vec<Measure>> {
     let cluster = Cluster::start(setup)?;
     let [ports] = Ports::free()?;
-    let all: Vec<Ports> = cluster.servers.iter().map(|(ports, _)| *ports).collect();
+    let all: Vec<Ports> = cluster.servers.iter().map(|server| server.ports).collect();
     let start = Instant::now();
-    let mut client = Agent::launch(
-        &setup.program,
-        setup.scratch.path(),
-        "bench-client",
-        ports,
-        &settings(&all),
-    )?;
+    let mut client = Agent::launch(setup, "bench-client", ports, &settings(&all))?;
     client.wait_until_ready(start)?;
     client.settle()?;
     Ok(vec![Measure::at_most(

@@ -8,6 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 
+/// After this time a server counts as hung.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
 /// Writes one request.
 pub(crate) fn request(out: &mut Vec<u8>, method: &str, path: &str, body: &[u8]) {
     out.clear();
@@ -98,6 +101,17 @@ impl Response {
         Ok(false)
     }
 
+    /// Drops the part of the body that is parsed already.
+    fn discard_body(&mut self) {
+        if self.chunked {
+            self.bytes.drain(self.body..self.chunk);
+            self.chunk = self.body;
+        } else if self.body > 0 {
+            self.length = self.length.saturating_sub(self.bytes.len() - self.body);
+            self.bytes.truncate(self.body);
+        }
+    }
+
     fn read_head(&mut self, end: usize) -> Result<()> {
         let head = std::str::from_utf8(&self.bytes[..end]).context("head of a response")?;
         let mut lines = head.split("\r\n");
@@ -126,8 +140,16 @@ fn chunk_size(line: &[u8]) -> Result<usize> {
 }
 
 fn find(bytes: &[u8], needle: &[u8], from: usize) -> Option<usize> {
-    let rest = bytes.get(from..)?;
-    rest.windows(needle.len()).position(|window| window == needle).map(|at| from + at)
+    // Without optimization, iterator adapters cost several calls for each byte.
+    let (first, end) = (needle[0], bytes.len());
+    let mut at = from;
+    while at < end {
+        if bytes[at] == first && bytes[at..].starts_with(needle) {
+            return Some(at);
+        }
+        at += 1;
+    }
+    None
 }
 
 /// A connection with at most one outstanding request.
@@ -165,13 +187,16 @@ impl Connection {
     }
 
     /// Returns true when the response is complete.
-    fn read(&mut self, scratch: &mut [u8]) -> Result<bool> {
+    fn read(&mut self, scratch: &mut [u8], discards_body: bool) -> Result<bool> {
         loop {
             match self.stream.read(scratch) {
                 Ok(0) => bail!("the server closed the connection before its response was complete"),
                 Ok(n) => {
                     if self.response.push(&scratch[..n])? {
                         return Ok(true);
+                    }
+                    if discards_body {
+                        self.response.discard_body();
                     }
                     if n < scratch.len() {
                         return Ok(false);
@@ -190,6 +215,7 @@ pub(crate) struct Pool {
     pub(crate) connections: Vec<Connection>,
     events: Vec<epoll::Event>,
     scratch: Vec<u8>,
+    discards_bodies: bool,
 }
 
 impl Pool {
@@ -207,7 +233,80 @@ impl Pool {
             connections,
             events: Vec::with_capacity(1024),
             scratch: vec![0; 256 * 1024],
+            discards_bodies: false,
         })
+    }
+
+    /// Drops bodies as they arrive, so that long lists cost this process no page faults.
+    pub(crate) fn discarding_bodies(self) -> Self {
+        Self { discards_bodies: true, ..self }
+    }
+
+    /// Sends a request on the first connection, waits for its response, and returns the latency.
+    pub(crate) fn exchange(&mut self, method: &str, path: &str, body: &[u8]) -> Result<Duration> {
+        request(&mut self.connections[0].out, method, path, body);
+        self.send(0)?;
+        self.receive(1, |_, _| Ok(()))?;
+        Ok(self.connections[0].sent.elapsed())
+    }
+
+    /// Polls until at least `count` responses are complete.
+    pub(crate) fn receive(
+        &mut self,
+        count: usize,
+        mut done: impl FnMut(&mut Self, usize) -> Result<()>,
+    ) -> Result<()> {
+        let start = Instant::now();
+        let mut complete = 0;
+        while complete < count {
+            if start.elapsed() > TIMEOUT {
+                bail!("only {complete} of {count} responses within {TIMEOUT:?}");
+            }
+            complete += self.poll(Duration::from_millis(100), &mut done)?;
+        }
+        Ok(())
+    }
+
+    /// Polls until no byte has arrived for 50 ms, and returns the number of complete responses.
+    pub(crate) fn drain(
+        &mut self,
+        mut done: impl FnMut(&mut Self, usize) -> Result<()>,
+    ) -> Result<usize> {
+        let mut complete = 0;
+        loop {
+            complete += self.poll(Duration::from_millis(50), &mut done)?;
+            if self.events.is_empty() {
+                return Ok(complete);
+            }
+        }
+    }
+
+    /// Calls `trigger` and returns the time until every connection is readable, accurate to a millisecond.
+    ///
+    /// Nothing is read, because this process parses a small response more slowly than the server writes one.
+    pub(crate) fn time_until_readable(
+        &self,
+        trigger: impl FnOnce() -> Result<()>,
+    ) -> Result<Duration> {
+        let arrivals = epoll::create(CreateFlags::CLOEXEC).context("creating an epoll")?;
+        let flags = EventFlags::IN | EventFlags::ONESHOT;
+        for connection in &self.connections {
+            epoll::add(&arrivals, &connection.stream, EventData::new_u64(0), flags)?;
+        }
+        let count = self.connections.len();
+        let mut events = Vec::with_capacity(count);
+        let timeout = TIMEOUT.try_into().context("a timeout")?;
+        let start = Instant::now();
+        trigger()?;
+        while events.len() < count {
+            // On loopback the server would pay for waking this thread with each response.
+            std::thread::sleep(Duration::from_millis(1));
+            let free = rustix::buffer::spare_capacity(&mut events);
+            if epoll::wait(&arrivals, free, Some(&timeout))? == 0 {
+                bail!("only {} of {count} responses within {TIMEOUT:?}", events.len());
+            }
+        }
+        Ok(start.elapsed())
     }
 
     /// Sends the request in the connection's `out`.
@@ -250,7 +349,7 @@ impl Pool {
                 epoll::modify(&self.epoll, &connection.stream, event.data, EventFlags::IN)?;
             }
             let readable = flags.intersects(EventFlags::IN | EventFlags::HUP | EventFlags::ERR);
-            if readable && connection.read(&mut self.scratch)? {
+            if readable && connection.read(&mut self.scratch, self.discards_bodies)? {
                 complete += 1;
                 done(self, at)?;
             }
@@ -265,7 +364,7 @@ pub(crate) fn once(address: SocketAddr, method: &str, path: &str, body: &[u8]) -
     let mut stream =
         TcpStream::connect(address).with_context(|| format!("connecting to {address}"))?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(Duration::from_secs(120)))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut out = Vec::new();
     request(&mut out, method, path, body);
     stream.write_all(&out).with_context(|| format!("{method} {path}"))?;
@@ -316,6 +415,12 @@ mod tests {
                 let body = response.into_body().unwrap();
                 assert_eq!(String::from_utf8(body).unwrap(), text);
             }
+            let mut response = Response::default();
+            for (at, byte) in bytes.iter().enumerate() {
+                assert_eq!(response.push(&[*byte]).unwrap(), at + 1 == bytes.len());
+                response.discard_body();
+            }
+            assert!(response.body().is_empty());
         }
     }
 

@@ -9,8 +9,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use super::Setup;
-use super::connection::succeed;
+use super::connection::{request, succeed};
+use super::load::{Until, run};
 use super::process::{Agent, cpu_of};
+use super::services::registration;
 use super::table::Measure;
 
 /// The number of outstanding queries.
@@ -41,6 +43,20 @@ pub(super) fn many(setup: &Setup) -> Result<Vec<Measure>> {
     let measured = over_udp(setup, &agent, names, &WEB)?;
     Ok(vec![
         Measure::at_most("DNS A, 1,000 instances, a server: CPU", "µs", measured.cpu, 30.0)
+            .with_ceiling(measured.ceiling),
+    ])
+}
+
+pub(super) fn one_address(setup: &Setup) -> Result<Vec<Measure>> {
+    let (agent, names) = Agent::start_with_dns(setup)?;
+    run(agent.address, 64, Until::Count(10_000), |at, out| {
+        let body = registration(&format!("node-{at:04}"), "web", "");
+        request(out, "PUT", "/v1/catalog/register", body.as_bytes());
+    })?;
+    agent.settle_briefly()?;
+    let measured = over_udp(setup, &agent, names, &WEB)?;
+    Ok(vec![
+        Measure::at_most("DNS A, 10,000 instances at one address: CPU", "µs", measured.cpu, 30.0)
             .with_ceiling(measured.ceiling),
     ])
 }
@@ -103,7 +119,7 @@ fn create(agent: &Agent, definition: &str) -> Result<()> {
 
 /// Starts a server with a service of `instances` instances, each on its own node; returns its DNS address too.
 fn agent(setup: &Setup, instances: usize) -> Result<(Agent, SocketAddr)> {
-    let (agent, names) = Agent::start_with_dns(&setup.program, setup.scratch.path())?;
+    let (agent, names) = Agent::start_with_dns(setup)?;
     for at in 0..instances {
         let body = format!(
             r#"{{"Node":"node-{at:04}","Address":"10.1.{}.{}",

@@ -17,6 +17,9 @@ use super::table::Measure;
 const KEYS: u64 = 1000;
 /// The number of operations in a transaction: the limit of Consul 0.7.1.
 pub(super) const PER_TRANSACTION: u64 = 64;
+/// The distinct values of a bulk load. Encoding one for each key would take longer than the server needs to store it;
+/// these repeat far beyond the 32 KiB window of deflate.
+const VALUES: usize = 4096;
 const WARM_UP: Duration = Duration::from_millis(500);
 
 /// The result of a load, and the server's CPU time per request in microseconds.
@@ -55,7 +58,7 @@ pub(super) fn put_one(setup: &Setup) -> Result<Vec<Measure>> {
     drop(agent);
     let after = append_and_sync(setup.scratch.path(), 500)?;
     let ceiling = f64::midpoint(before.prepared, after.prepared);
-    let limit = (ceiling + 150.0).max(ceiling * 1.3);
+    let limit = ceiling + 120.0;
     let growing = f64::midpoint(before.growing, after.growing);
     Ok(vec![
         Measure::at_most(
@@ -72,11 +75,13 @@ pub(super) fn put_one(setup: &Setup) -> Result<Vec<Measure>> {
 
 pub(super) fn put_many(setup: &Setup) -> Result<Vec<Measure>> {
     let agent = setup.agent()?;
+    let ceiling = echo(64, setup.time, "/v1/kv/bench/7", "true".len())?;
     let mut rng = Rng::new(2);
     let Cost { report, cpu } =
         run_with_cpu(&agent, 64, Until::Time(setup.time), |_, out| put(&mut rng, out))?;
     Ok(vec![
-        Measure::at_most("PUT 64 B, durable, 64 connections: CPU", "µs", cpu, 35.0),
+        Measure::at_most("PUT 64 B, durable, 64 connections: CPU", "µs", cpu, ceiling * 3.0)
+            .with_ceiling(ceiling),
         Measure::info("PUT 64 B, durable, 64 connections: throughput", "/s", report.per_second()),
     ])
 }
@@ -93,7 +98,7 @@ pub(super) fn get(setup: &Setup) -> Result<Vec<Measure>> {
         request(out, "GET", &format!("/v1/kv/bench/{}", rng.below(KEYS)), b"");
     })?;
     Ok(vec![
-        Measure::at_most("GET, 64 connections: CPU", "µs", cpu, ceiling * 1.5)
+        Measure::at_most("GET, 64 connections: CPU", "µs", cpu, ceiling * 1.3)
             .with_ceiling(ceiling),
         Measure::info("GET, 64 connections: throughput", "/s", report.per_second()),
     ])
@@ -122,6 +127,11 @@ pub(super) fn load_keys(address: SocketAddr, keys: u64, size: usize, seed: u64) 
         bail!("{keys} keys don't fill whole transactions of {PER_TRANSACTION}");
     }
     let mut rng = Rng::new(seed);
+    let mut values = vec![Vec::new(); VALUES];
+    for value in &mut values {
+        base64(&rng.value(size), value);
+    }
+    let mut next = 0;
     let mut body = Vec::new();
     run(address, 4, Until::Count(keys / PER_TRANSACTION), |number, out| {
         body.clear();
@@ -134,7 +144,8 @@ pub(super) fn load_keys(address: SocketAddr, keys: u64, size: usize, seed: u64) 
             body.extend_from_slice(
                 format!(r#"{{"KV":{{"Verb":"set","Key":"{key}","Value":""#).as_bytes(),
             );
-            base64(&rng.value(size), &mut body);
+            body.extend_from_slice(&values[next % VALUES]);
+            next += 1;
             body.extend_from_slice(br#""}}"#);
         }
         body.push(b']');

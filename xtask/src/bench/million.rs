@@ -13,13 +13,13 @@ use super::process::Agent;
 use super::random::Rng;
 use super::table::Measure;
 
-const KEYS: u64 = 1_000_000;
-const SIZE: usize = 256;
-const MEGABYTE: f64 = 1e6;
+pub(super) const KEYS: u64 = 1_000_000;
+pub(super) const SIZE: usize = 256;
+pub(super) const MEGABYTE: f64 = 1e6;
 /// Enough writers to notice a pause of the server, few enough not to use both cores fully.
 const WRITERS: usize = 4;
 
-fn loaded(setup: &Setup) -> Result<Agent> {
+pub(super) fn loaded(setup: &Setup) -> Result<Agent> {
     let agent = setup.agent()?;
     load_keys(agent.address, KEYS, SIZE, 5)?;
     agent.settle()?;
@@ -102,7 +102,7 @@ fn overwrite(agent: &Agent, until: Until) -> Result<Report> {
 }
 
 /// Saves a snapshot and returns it with the time from the request to its last byte.
-fn save_once(agent: &Agent) -> Result<(Vec<u8>, Duration)> {
+pub(super) fn save_once(agent: &Agent) -> Result<(Vec<u8>, Duration)> {
     let start = Instant::now();
     let response = succeed(agent.address, "GET", "/v1/snapshot", b"")?;
     let took = start.elapsed();

@@ -7,15 +7,21 @@
 
 mod acl;
 mod ceiling;
+mod checkpoints;
 mod cluster;
 pub(crate) mod connection;
+mod connection_limit;
+mod datacenter;
 mod dns;
+mod event_loop;
 mod idle;
 mod kv;
+mod large;
+mod large_kv;
 mod load;
 mod locks;
 mod million;
-
+mod probe;
 pub(crate) mod process;
 mod random;
 mod s3;
@@ -25,12 +31,13 @@ mod table;
 mod watchers;
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 
+use self::event_loop::Collector;
 use self::process::Agent;
 use self::table::Measure;
 use crate::arguments::{Arguments, unknown_name};
@@ -58,6 +65,11 @@ const BENCHMARKS: &[Benchmark] = &[
         name: "dns1000",
         about: "DNS lookup of a service with 1,000 instances",
         measure: dns::many,
+    },
+    Benchmark {
+        name: "dns-one-address",
+        about: "DNS lookup of 10,000 instances at one address",
+        measure: dns::one_address,
     },
     Benchmark {
         name: "dns-srv",
@@ -110,6 +122,26 @@ const BENCHMARKS: &[Benchmark] = &[
         about: "start time, idle memory, size of the binary",
         measure: idle::idle,
     },
+    Benchmark {
+        name: "written",
+        about: "bytes written per put with a small state",
+        measure: checkpoints::small_state,
+    },
+    Benchmark {
+        name: "large",
+        about: "a datacenter of 100, 1,000 and 10,000 nodes",
+        measure: large::large,
+    },
+    Benchmark {
+        name: "large-kv",
+        about: "a million keys: listing, restore, restart, bytes written, deletion",
+        measure: large_kv::large_kv,
+    },
+    Benchmark {
+        name: "connections",
+        about: "blocking queries up to the limit of open files",
+        measure: connection_limit::connections,
+    },
 ];
 
 /// What every benchmark uses.
@@ -120,11 +152,24 @@ struct Setup {
     scratch: TempDir,
     /// The duration of a load.
     time: Duration,
+    collector: Collector,
 }
 
 impl Setup {
+    fn new(program: PathBuf, quick: bool) -> Result<Self> {
+        if !program.is_file() {
+            bail!("{} is not a file", program.display());
+        }
+        let target = root().join("target");
+        let scratch = std::fs::create_dir_all(&target)
+            .and_then(|()| TempDir::with_prefix_in("bench-", &target))
+            .context("creating a scratch folder")?;
+        let time = Duration::from_secs(if quick { 2 } else { 4 });
+        Ok(Self { program, scratch, time, collector: Collector::default() })
+    }
+
     fn agent(&self) -> Result<Agent> {
-        Agent::start(&self.program, self.scratch.path())
+        Agent::start(self, serde_json::json!({}))
     }
 }
 
@@ -134,9 +179,11 @@ pub(crate) fn bench(mut arguments: Arguments) -> Result<()> {
     let list = arguments.switch("--list");
     let as_built = arguments.switch("--no-build");
     let only_cluster = arguments.switch("--cluster");
+    let binary = arguments.path("--binary")?;
+    let original = arguments.path("--original")?;
     let named = arguments.operands()?;
     let single = if only_cluster { &[] } else { BENCHMARKS };
-    let benchmarks: Vec<&Benchmark> = single.iter().chain(cluster::BENCHMARKS).collect();
+    let mut benchmarks: Vec<&Benchmark> = single.iter().chain(cluster::BENCHMARKS).collect();
     if list {
         for benchmark in benchmarks {
             println!("{:<19} {}", benchmark.name, benchmark.about);
@@ -147,34 +194,46 @@ pub(crate) fn bench(mut arguments: Arguments) -> Result<()> {
     if let Some(name) = named.iter().find(|name| !names.contains(&name.as_str())) {
         return Err(unknown_name(name, &names));
     }
-    if !as_built {
+    if !as_built && binary.is_none() {
         println!("== building");
         run(&mut cargo(&["build", "--profile", "dist", "-p", "consul", "--locked"]))?;
     }
-    let target = root().join("target");
-    let setup = Setup {
-        program: target.join("dist/consul"),
-        scratch: TempDir::with_prefix_in("bench-", &target).context("creating a scratch folder")?,
-        time: Duration::from_secs(if quick { 2 } else { 4 }),
-    };
+    let setup = Setup::new(binary.unwrap_or_else(|| root().join("target/dist/consul")), quick)?;
+    let original = original.map(|program| Setup::new(program, quick)).transpose()?;
     raise_open_files()?;
-    let mut rows = Vec::new();
+    benchmarks
+        .retain(|benchmark| named.is_empty() || named.iter().any(|name| name == benchmark.name));
+    report(&benchmarks, &setup, original.as_ref(), runs)
+}
+
+/// Runs the benchmarks and prints the table. The original's results don't affect the outcome.
+fn report(
+    benchmarks: &[&Benchmark],
+    setup: &Setup,
+    original: Option<&Setup>,
+    runs: u64,
+) -> Result<()> {
+    let (mut rows, mut original_rows) = (Vec::new(), Vec::new());
     let mut failed = Vec::new();
-    for benchmark in benchmarks
-        .into_iter()
-        .filter(|benchmark| named.is_empty() || named.iter().any(|name| name == benchmark.name))
-    {
+    for benchmark in benchmarks {
         println!("== {}: {}", benchmark.name, benchmark.about);
-        match measure(benchmark, &setup, runs) {
+        match measure(benchmark, setup, runs) {
             Ok(measured) => rows.extend(measured),
             Err(error) => {
                 println!("{error:#}");
                 failed.push(benchmark.name);
             }
         }
+        if let Some(original) = original {
+            println!("== {}: the original", benchmark.name);
+            match measure(benchmark, original, runs) {
+                Ok(measured) => original_rows.extend(measured),
+                Err(error) => println!("{error:#}"),
+            }
+        }
     }
     println!("\nmedians of {runs} runs:\n");
-    print!("{}", table::render(&rows));
+    print!("{}", table::render(&rows, &original_rows));
     if !failed.is_empty() {
         bail!("failed benchmarks: {}", failed.join(", "));
     }
@@ -187,8 +246,12 @@ pub(crate) fn bench(mut arguments: Arguments) -> Result<()> {
 fn measure(benchmark: &Benchmark, setup: &Setup, runs: u64) -> Result<Vec<Measure>> {
     let mut all = Vec::new();
     for number in 1..=runs {
-        let measures = (benchmark.measure)(setup)
-            .with_context(|| format!("{}, run {number}", benchmark.name))?;
+        let start = Instant::now();
+        let outcome = (benchmark.measure)(setup);
+        let event_loop = setup.collector.take(benchmark.name);
+        let mut measures = outcome.with_context(|| format!("{}, run {number}", benchmark.name))?;
+        measures.extend(event_loop);
+        println!("   {number}: took {:.0?}", start.elapsed());
         for measure in &measures {
             println!("   {number}: {measure}");
         }

@@ -1,9 +1,10 @@
 //! The measured agent as a child process, and its CPU time and memory from `/proc`.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,12 @@ use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use super::Setup;
 use super::connection::{once, succeed};
+use super::event_loop::{Collector, LoopMetrics};
+
+/// A key that exists on every agent that is ready.
+pub(super) const READY_KEY: &str = "/v1/kv/ready";
 
 /// A running agent with its own data directory. Killed when dropped.
 #[derive(Debug)]
@@ -20,7 +26,10 @@ pub(crate) struct Agent {
     pub(crate) address: SocketAddr,
     /// The time from the start of the process to its first accepted write.
     pub(crate) ready_after: Duration,
+    pub(super) ports: Ports,
     folder: TempDir,
+    /// Receives the metrics before the process is killed.
+    collector: Option<Collector>,
 }
 
 /// The ports of one agent.
@@ -30,17 +39,19 @@ pub(crate) struct Ports {
     server: u16,
     serf: u16,
     wan: u16,
+    /// The port for commands, which only the original opens.
+    rpc: u16,
 }
 
 impl Ports {
     /// Finds free ports for N agents.
     pub(crate) fn free<const N: usize>() -> Result<[Self; N]> {
-        let mut ports = [const { [0; 4] }; N];
-        let found = free_ports(N * 4)?;
+        let mut ports = [const { [0; 5] }; N];
+        let found = free_ports(N * 5)?;
         for (at, port) in found.into_iter().enumerate() {
-            ports[at / 4][at % 4] = port;
+            ports[at / 5][at % 5] = port;
         }
-        Ok(ports.map(|[http, server, serf, wan]| Self { http, server, serf, wan }))
+        Ok(ports.map(|[http, server, serf, wan, rpc]| Self { http, server, serf, wan, rpc }))
     }
 
     /// Returns the address of LAN gossip.
@@ -55,48 +66,45 @@ impl Ports {
 }
 
 impl Agent {
-    /// Starts a server with an empty data directory under `scratch`, and waits for its first accepted write.
-    pub(crate) fn start(program: &Path, scratch: &Path) -> Result<Self> {
+    /// Starts a single server with these further settings, and waits for its first accepted write.
+    pub(super) fn start(setup: &Setup, mut settings: Value) -> Result<Self> {
         let [ports] = Ports::free()?;
-        let settings = json!({"server": true, "bootstrap": true});
+        settings["server"] = json!(true);
+        settings["bootstrap"] = json!(true);
         let start = Instant::now();
-        let mut agent = Self::launch(program, scratch, "bench", ports, &settings)?;
+        let mut agent = Self::launch(setup, "bench", ports, &settings)?;
         agent.wait_until_ready(start)?;
         agent.ready_after = start.elapsed();
         Ok(agent)
     }
 
     /// Like [`Self::start`], with a DNS server, whose address is returned too.
-    pub(crate) fn start_with_dns(program: &Path, scratch: &Path) -> Result<(Self, SocketAddr)> {
-        let [ports] = Ports::free()?;
+    pub(super) fn start_with_dns(setup: &Setup) -> Result<(Self, SocketAddr)> {
         let [names] = free_ports(1)?[..] else {
             bail!("found no free port");
         };
-        let settings = json!({"server": true, "bootstrap": true, "ports": {"dns": names}});
-        let start = Instant::now();
-        let mut agent = Self::launch(program, scratch, "bench", ports, &settings)?;
-        agent.wait_until_ready(start)?;
+        let agent = Self::start(setup, json!({"ports": {"dns": names}}))?;
         Ok((agent, SocketAddr::from((Ipv4Addr::LOCALHOST, names))))
     }
 
-    /// Starts an agent with an empty data directory under `scratch` and these settings, without waiting for it.
-    pub(crate) fn launch(
-        program: &Path,
-        scratch: &Path,
+    /// Starts an agent with an empty data directory and these settings, without waiting for it.
+    pub(super) fn launch(
+        setup: &Setup,
         name: &str,
         ports: Ports,
         settings: &Value,
     ) -> Result<Self> {
-        let folder =
-            TempDir::with_prefix_in("agent-", scratch).context("creating a data directory")?;
-        let Ports { http, server, serf, wan } = ports;
+        let folder = TempDir::with_prefix_in("agent-", &setup.scratch)
+            .context("creating a data directory")?;
+        let Ports { http, server, serf, wan, rpc } = ports;
         let mut all = json!({
             "node_name": name,
             "log_level": "warn",
+            "disable_update_check": true,
             "bind_addr": "127.0.0.1",
             "client_addr": "127.0.0.1",
             "data_dir": folder.path().join("data"),
-            "ports": {"http": http, "server": server, "serf_lan": serf, "serf_wan": wan, "dns": -1},
+            "ports": {"http": http, "server": server, "serf_lan": serf, "serf_wan": wan, "rpc": rpc, "dns": -1},
         });
         for (name, value) in settings.as_object().into_iter().flatten() {
             match (all[name].as_object_mut(), value.as_object()) {
@@ -106,27 +114,34 @@ impl Agent {
         }
         let configuration = folder.path().join("agent.json");
         std::fs::write(&configuration, all.to_string()).context("writing the configuration")?;
-        let log = File::create(folder.path().join("log")).context("creating the log")?;
-        let child = Command::new(program)
-            .arg("agent")
-            .arg(format!("-config-file={}", configuration.display()))
-            .stdin(Stdio::null())
-            .stderr(log.try_clone()?)
-            .stdout(log)
-            .spawn()
-            .with_context(|| format!("starting {}", program.display()))?;
         Ok(Self {
-            child,
+            child: spawn(&setup.program, folder.path())?,
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, http)),
             ready_after: Duration::ZERO,
+            ports,
             folder,
+            collector: Some(setup.collector.clone()),
         })
+    }
+
+    /// Starts a killed agent on its data directory, and waits for its first accepted write.
+    pub(super) fn restart(&mut self, setup: &Setup) -> Result<()> {
+        let start = Instant::now();
+        self.child = spawn(&setup.program, self.folder.path())?;
+        self.collector = Some(setup.collector.clone());
+        self.wait_until_ready(start)?;
+        self.ready_after = start.elapsed();
+        Ok(())
+    }
+
+    pub(super) fn raft_folder(&self) -> PathBuf {
+        self.folder.path().join("data/raft")
     }
 
     /// Waits for its first accepted write.
     pub(crate) fn wait_until_ready(&mut self, start: Instant) -> Result<()> {
         loop {
-            if let Ok(response) = once(self.address, "PUT", "/v1/kv/ready", b"")
+            if let Ok(response) = once(self.address, "PUT", READY_KEY, b"")
                 && response.status == 200
             {
                 return Ok(());
@@ -141,8 +156,13 @@ impl Agent {
         }
     }
 
-    /// Kills the process with SIGKILL.
+    /// Collects the metrics of the process and kills it with SIGKILL.
     pub(crate) fn kill(&mut self) {
+        if let Some(collector) = self.collector.take()
+            && matches!(self.child.try_wait(), Ok(None))
+        {
+            collector.add(LoopMetrics::scrape(self.address));
+        }
         // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -155,6 +175,44 @@ impl Agent {
     /// Returns the user and system time so far.
     pub(crate) fn cpu(&self) -> Result<Duration> {
         cpu_of(&format!("/proc/{}/stat", self.child.id()))
+    }
+
+    /// Returns the result of short `work` and the agent's CPU time for it. Unlike [`Self::cpu`] it counts nanoseconds
+    /// instead of ticks of 10 ms, but omits threads that end in between.
+    pub(super) fn cpu_during<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, Duration)> {
+        let before = self.thread_times()?;
+        let result = work()?;
+        // The kernel updates the time of a thread when the thread blocks.
+        std::thread::sleep(Duration::from_millis(2));
+        let used = |(thread, time): (PathBuf, u64)| {
+            time.saturating_sub(before.get(&thread).copied().unwrap_or(0))
+        };
+        Ok((result, Duration::from_nanos(self.thread_times()?.into_iter().map(used).sum())))
+    }
+
+    fn thread_times(&self) -> Result<BTreeMap<PathBuf, u64>> {
+        let folder = format!("/proc/{}/task", self.child.id());
+        let mut times = BTreeMap::new();
+        for thread in std::fs::read_dir(&folder).with_context(|| format!("listing {folder}"))? {
+            let path = thread?.path().join("schedstat");
+            // The thread may have ended.
+            if let Ok(text) = std::fs::read_to_string(&path) {
+                let time = text.split(' ').next().unwrap_or_default();
+                times.insert(path, time.parse().context("a schedstat file")?);
+            }
+        }
+        if times.is_empty() {
+            bail!("no thread in {folder} has a schedstat file");
+        }
+        Ok(times)
+    }
+
+    /// Returns the bytes that the process has passed to `write` and its variants.
+    pub(super) fn written(&self) -> Result<u64> {
+        let path = format!("/proc/{}/io", self.child.id());
+        let text = std::fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
+        let bytes = text.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok());
+        bytes.with_context(|| format!("wchar in {path}"))
     }
 
     /// Returns the resident memory in bytes.
@@ -195,6 +253,22 @@ impl Agent {
         bail!("the server is still busy two minutes after the load")
     }
 
+    /// Like [`Self::settle`] with five percent for 50 ms: enough to know that all sent requests are processed.
+    pub(super) fn settle_briefly(&self) -> Result<()> {
+        const WINDOW: Duration = Duration::from_millis(50);
+        let start = Instant::now();
+        while start.elapsed() < Duration::from_secs(120) {
+            let ((), cpu) = self.cpu_during(|| {
+                std::thread::sleep(WINDOW);
+                Ok(())
+            })?;
+            if cpu <= WINDOW / 20 {
+                return Ok(());
+            }
+        }
+        bail!("the server is still busy two minutes after the requests")
+    }
+
     pub(crate) fn put(&self, path: &str, body: &[u8]) -> Result<()> {
         succeed(self.address, "PUT", path, body).map(drop)
     }
@@ -204,6 +278,19 @@ impl Drop for Agent {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+/// Starts an agent with the configuration in `folder`.
+fn spawn(program: &Path, folder: &Path) -> Result<Child> {
+    let log = File::create(folder.join("log")).context("creating the log")?;
+    Command::new(program)
+        .arg("agent")
+        .arg(format!("-config-file={}", folder.join("agent.json").display()))
+        .stdin(Stdio::null())
+        .stderr(log.try_clone()?)
+        .stdout(log)
+        .spawn()
+        .with_context(|| format!("starting {}", program.display()))
 }
 
 /// Reads a size from the status file of a process, in bytes.

@@ -5,12 +5,14 @@ use std::fmt;
 /// A measured value with its target.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Measure {
-    pub(crate) name: &'static str,
+    pub(crate) name: String,
     pub(crate) unit: &'static str,
     pub(crate) value: f64,
     pub(crate) limit: Limit,
     /// What the machine could do at best in the same run.
     pub(crate) ceiling: Option<f64>,
+    /// Whether the program may lack this value, which is then NaN.
+    pub(crate) is_optional: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -22,16 +24,45 @@ pub(crate) enum Limit {
 }
 
 impl Measure {
-    pub(crate) fn at_most(name: &'static str, unit: &'static str, value: f64, limit: f64) -> Self {
-        Self { name, unit, value, limit: Limit::AtMost(limit), ceiling: None }
+    pub(crate) fn at_most(
+        name: impl Into<String>,
+        unit: &'static str,
+        value: f64,
+        limit: f64,
+    ) -> Self {
+        Self { limit: Limit::AtMost(limit), ..Self::info(name, unit, value) }
     }
 
-    pub(crate) fn at_least(name: &'static str, unit: &'static str, value: f64, limit: f64) -> Self {
-        Self { name, unit, value, limit: Limit::AtLeast(limit), ceiling: None }
+    pub(crate) fn at_least(
+        name: impl Into<String>,
+        unit: &'static str,
+        value: f64,
+        limit: f64,
+    ) -> Self {
+        Self { limit: Limit::AtLeast(limit), ..Self::info(name, unit, value) }
     }
 
-    pub(crate) fn info(name: &'static str, unit: &'static str, value: f64) -> Self {
-        Self { name, unit, value, limit: Limit::None, ceiling: None }
+    pub(crate) fn info(name: impl Into<String>, unit: &'static str, value: f64) -> Self {
+        Self {
+            name: name.into(),
+            unit,
+            value,
+            limit: Limit::None,
+            ceiling: None,
+            is_optional: false,
+        }
+    }
+
+    pub(crate) fn optional(self) -> Self {
+        Self { is_optional: true, ..self }
+    }
+
+    pub(crate) fn prefixed(self, prefix: &str) -> Self {
+        Self { name: format!("{prefix}: {}", self.name), ..self }
+    }
+
+    fn is_absent(&self) -> bool {
+        self.is_optional && self.value.is_nan()
     }
 
     pub(crate) fn with_ceiling(mut self, ceiling: f64) -> Self {
@@ -39,8 +70,11 @@ impl Measure {
         self
     }
 
-    /// Returns whether the target is met; NaN meets none.
+    /// Returns whether the target is met; NaN meets none unless the value is optional.
     pub(crate) fn is_met(&self) -> bool {
+        if self.is_absent() {
+            return true;
+        }
         match self.limit {
             Limit::AtMost(limit) => self.value <= limit,
             Limit::AtLeast(limit) => self.value >= limit,
@@ -57,14 +91,19 @@ impl Measure {
     }
 
     fn measured(&self) -> String {
+        if self.is_absent() {
+            return "–".to_owned();
+        }
         format!("{} {}", number(self.value), self.unit)
     }
 
     fn mark(&self) -> &'static str {
-        match self.limit {
-            Limit::None => "",
-            _ if self.is_met() => "ok",
-            _ => "MISSED",
+        if self.limit == Limit::None || self.is_absent() {
+            ""
+        } else if self.is_met() {
+            "ok"
+        } else {
+            "MISSED"
         }
     }
 }
@@ -101,7 +140,7 @@ pub(crate) fn medians(runs: &[Vec<Measure>]) -> Vec<Measure> {
     medians
 }
 
-fn median(mut values: Vec<f64>) -> f64 {
+pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     let middle = values.len() / 2;
     match values.len() {
@@ -111,31 +150,42 @@ fn median(mut values: Vec<f64>) -> f64 {
     }
 }
 
-/// Renders the measures as a Markdown table.
-pub(crate) fn render(measures: &[Measure]) -> String {
-    let mut rows = vec![["name", "target", "measured", "ceiling of the run", ""].map(String::from)];
+/// Renders the measures as a Markdown table, with a column for the original if it has measures.
+pub(crate) fn render(measures: &[Measure], original: &[Measure]) -> String {
+    let mut rows = vec![
+        ["name", "target", "measured", "original", "ceiling of the run", ""]
+            .map(String::from)
+            .to_vec(),
+    ];
     for measure in measures {
         let ceiling =
             measure.ceiling.map(|ceiling| format!("{} {}", number(ceiling), measure.unit));
-        rows.push([
-            measure.name.to_owned(),
+        let other = original.iter().find(|other| other.name == measure.name);
+        rows.push(vec![
+            measure.name.clone(),
             measure.target(),
             measure.measured(),
+            other.map(Measure::measured).unwrap_or_default(),
             ceiling.unwrap_or_default(),
             measure.mark().to_owned(),
         ]);
     }
+    if original.is_empty() {
+        for row in &mut rows {
+            row.remove(3);
+        }
+    }
     let width =
         |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths = [0, 1, 2, 3, 4].map(width);
+    let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
     let mut text = String::new();
     for (at, row) in rows.iter().enumerate() {
-        for (cell, width) in row.iter().zip(widths) {
+        for (cell, &width) in row.iter().zip(&widths) {
             text.push_str(&format!("| {cell:<width$} "));
         }
         text.push_str("|\n");
         if at == 0 {
-            for width in widths {
+            for &width in &widths {
                 text.push_str(&format!("| {} ", "-".repeat(width.max(3))));
             }
             text.push_str("|\n");
@@ -145,7 +195,7 @@ pub(crate) fn render(measures: &[Measure]) -> String {
 }
 
 /// Formats a value with about three significant digits and thousands separators.
-fn number(value: f64) -> String {
+pub(crate) fn number(value: f64) -> String {
     if !value.is_finite() {
         return "?".to_owned();
     }
@@ -206,11 +256,23 @@ mod tests {
     }
 
     #[test]
+    fn the_original_is_matched_by_name() {
+        let row = |name, value| Measure::info(name, "s", value);
+        let text = render(&[row("a", 1.0), row("b", 2.0)], &[row("b", 7.0)]);
+        let column: Vec<&str> =
+            text.lines().map(|line| line.split('|').nth(4).unwrap().trim()).collect();
+        assert_eq!(column, ["original", "--------", "", "7 s"]);
+    }
+
+    #[test]
     fn the_table_marks_missed_targets() {
-        let text = render(&[
-            Measure::at_most("a", "s", 2.0, 1.0),
-            Measure::at_least("b", "/s", 2.0, 1.0).with_ceiling(3.0),
-        ]);
+        let text = render(
+            &[
+                Measure::at_most("a", "s", 2.0, 1.0),
+                Measure::at_least("b", "/s", 2.0, 1.0).with_ceiling(3.0),
+            ],
+            &[],
+        );
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[2].contains("MISSED") && lines[2].contains("≤ 1 s"), "{text}");
         assert!(lines[3].contains("ok") && lines[3].contains("3 /s"), "{text}");

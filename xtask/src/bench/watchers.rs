@@ -7,14 +7,17 @@ use anyhow::{Result, bail};
 
 use super::Setup;
 use super::connection::{Connection, Pool, request};
+use super::event_loop::LoopMetrics;
+use super::probe::{self, SMALL_REQUEST_MAX};
 use super::process::Agent;
 use super::services::{register, registration};
-use super::table::Measure;
+use super::table::{Measure, median};
 
 const WATCHERS: usize = 9_500;
 const SERVICE_WATCHERS: usize = 5_000;
 const SERVICES: usize = 50;
 const WAKES: usize = 5;
+const KEY: &str = "/v1/kv/watched/one";
 
 /// Sends a plain request on every connection and waits for all responses, from which each takes its index.
 fn query_all(pool: &mut Pool, path: impl Fn(usize) -> String) -> Result<()> {
@@ -26,30 +29,26 @@ fn query_all(pool: &mut Pool, path: impl Fn(usize) -> String) -> Result<()> {
             request(&mut pool.connections[at].out, "GET", &path(at), b"");
             pool.send(at)?;
         }
-        let mut left = end - start;
-        let begin = Instant::now();
-        while left > 0 {
-            left -= pool.poll(Duration::from_millis(100), |pool, at| {
-                expect_success(&pool.connections[at])
-            })?;
-            if begin.elapsed() > Duration::from_secs(60) {
-                bail!("{left} requests got no response within a minute");
-            }
-        }
+        pool.receive(end - start, |pool, at| expect_success(&pool.connections[at]))?;
     }
     Ok(())
 }
 
 /// Sends a blocking query with the index of the connection's last response.
 fn watch(pool: &mut Pool, at: usize, path: &str) -> Result<()> {
+    watch_from(pool, at, path, pool.connections[at].response.index)
+}
+
+/// Sends a blocking query with this index.
+pub(super) fn watch_from(pool: &mut Pool, at: usize, path: &str, index: u64) -> Result<()> {
     let connection = &mut pool.connections[at];
     let separator = if path.contains('?') { '&' } else { '?' };
-    let path = format!("{path}{separator}wait=10m&index={}", connection.response.index);
+    let path = format!("{path}{separator}wait=10m&index={index}");
     request(&mut connection.out, "GET", &path, b"");
     pool.send(at)
 }
 
-fn expect_success(connection: &Connection) -> Result<()> {
+pub(super) fn expect_success(connection: &Connection) -> Result<()> {
     if connection.response.status != 200 {
         bail!("unexpected response to a watcher: {}", connection.response.shown());
     }
@@ -57,7 +56,6 @@ fn expect_success(connection: &Connection) -> Result<()> {
 }
 
 pub(super) fn one_key(setup: &Setup) -> Result<Vec<Measure>> {
-    const KEY: &str = "/v1/kv/watched/one";
     let agent = setup.agent()?;
     agent.put(KEY, b"0")?;
     agent.settle()?;
@@ -69,53 +67,44 @@ pub(super) fn one_key(setup: &Setup) -> Result<Vec<Measure>> {
     }
     agent.settle()?;
     let each = (agent.memory()? - memory) / WATCHERS as f64;
-    let mut last = Vec::new();
-    let mut cpu = Duration::ZERO;
-    for wake in 0..WAKES {
-        let before = agent.cpu()?;
-        let (time, woken) = wake_all(&agent, &mut pool, KEY, wake)?;
-        if woken != WATCHERS {
-            bail!("only {woken} of {WATCHERS} watchers were woken");
-        }
+    let metrics = LoopMetrics::scrape(agent.address);
+    let (mut last, mut cpu, mut reads) = (Vec::new(), Vec::new(), Vec::new());
+    for wake in 1..=WAKES {
+        let (time, used) = agent.cpu_during(|| wake_all(&agent, &pool, wake))?;
         last.push(time.as_secs_f64() * 1e3);
-        agent.settle()?;
-        cpu += agent.cpu()? - before;
-        for at in 0..WATCHERS {
-            watch(&mut pool, at, KEY)?;
-        }
-        agent.settle()?;
+        cpu.push(used.as_secs_f64() * 1e6 / WATCHERS as f64);
+        watch_again(&agent, &mut pool)?;
+        // Probes cost CPU time, so they have a round of their own.
+        reads.push(probe::beside(agent.address, || wake_all(&agent, &pool, 0).map(drop))?.read);
+        watch_again(&agent, &mut pool)?;
     }
-    last.sort_by(f64::total_cmp);
-    let cpu = cpu.as_secs_f64() * 1e6 / (WATCHERS * WAKES) as f64;
-    Ok(vec![
-        Measure::at_most("9,500 watchers on one key: memory each", "kB", each / 1e3, 4.0),
-        Measure::at_most(
-            "9,500 watchers on one key: last one woken",
-            "ms",
-            last[last.len() / 2],
-            150.0,
-        ),
-        Measure::at_most("9,500 watchers on one key: CPU each", "µs", cpu, 18.0),
-    ])
+    let name = "9,500 watchers on one key";
+    let rows = [
+        Measure::at_most("memory each", "kB", each / 1e3, 4.0),
+        Measure::at_most("last one woken", "ms", median(last), WATCHERS as f64 * 0.01),
+        Measure::at_most("CPU each", "µs", median(cpu), 18.0),
+        Measure::at_most("slowest small GET", "ms", median(reads), SMALL_REQUEST_MAX),
+    ];
+    let rows = rows.into_iter().map(|row| row.prefixed(name));
+    Ok(rows.chain(metrics.measures_since(agent.address, name)).collect())
 }
 
-/// Writes the key; returns the time until the last watcher got its response, and how many did.
-fn wake_all(agent: &Agent, pool: &mut Pool, key: &str, value: usize) -> Result<(Duration, usize)> {
-    let start = Instant::now();
-    std::thread::scope(|scope| {
-        // The write returns while watchers are still being woken.
-        let writer = scope.spawn(|| agent.put(key, value.to_string().as_bytes()));
-        let mut woken = 0;
-        let mut last = start;
-        while woken < WATCHERS && start.elapsed() < Duration::from_secs(20) {
-            woken += pool.poll(Duration::from_millis(50), |pool, at| {
-                last = Instant::now();
-                expect_success(&pool.connections[at])
-            })?;
-        }
-        writer.join().map_err(|_| anyhow::anyhow!("the writer panicked"))??;
-        Ok((last.duration_since(start), woken))
-    })
+/// Writes the key; returns the time until the response to the last watcher has arrived.
+fn wake_all(agent: &Agent, pool: &Pool, value: usize) -> Result<Duration> {
+    let mut writer = Pool::open(agent.address, 1)?;
+    request(&mut writer.connections[0].out, "PUT", KEY, value.to_string().as_bytes());
+    let time = pool.time_until_readable(|| writer.send(0))?;
+    writer.receive(1, |writer, at| expect_success(&writer.connections[at]))?;
+    Ok(time)
+}
+
+/// Checks the responses of all watchers and sends their next queries.
+fn watch_again(agent: &Agent, pool: &mut Pool) -> Result<()> {
+    pool.receive(WATCHERS, |pool, at| {
+        expect_success(&pool.connections[at])?;
+        watch(pool, at, KEY)
+    })?;
+    agent.settle_briefly()
 }
 
 pub(super) fn unrelated_changes(setup: &Setup) -> Result<Vec<Measure>> {

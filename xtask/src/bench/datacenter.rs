@@ -1,0 +1,76 @@
+//! The catalog of a large datacenter: 17.2 instances per node, each with a check, and 100 instances per service.
+//!
+//! Groups of 100 nodes run the same 17 or 18 services, so a small catalog is a prefix of a larger one.
+
+use super::connection::request;
+
+pub(super) const PER_SERVICE: u64 = 100;
+const SERVICES_PER_TEN_GROUPS: u64 = 172;
+
+/// Returns the number of instances on the first `nodes` nodes.
+pub(super) fn instances(nodes: u64) -> u64 {
+    (nodes / PER_SERVICE * SERVICES_PER_TEN_GROUPS).div_ceil(10) * PER_SERVICE
+}
+
+pub(super) fn service_name(number: u64) -> String {
+    format!("service-{number:04}")
+}
+
+/// An instance of a service on a node.
+#[derive(Debug)]
+pub(super) struct Instance {
+    node: u64,
+    service: String,
+    id: String,
+}
+
+impl Instance {
+    /// Returns the n-th instance of the catalog.
+    pub(super) fn nth(number: u64) -> Self {
+        let service = number / PER_SERVICE;
+        let node = service * 10 / SERVICES_PER_TEN_GROUPS * PER_SERVICE + number % PER_SERVICE;
+        Self { node, service: service_name(service), id: service_name(service) }
+    }
+
+    /// Returns an instance of a service that the catalog doesn't have.
+    pub(super) fn of_new_service() -> Self {
+        Self { node: 0, service: "new".to_owned(), id: "new".to_owned() }
+    }
+
+    /// Returns a second instance of the same service on the same node.
+    pub(super) fn sibling(self) -> Self {
+        Self { id: format!("{}-b", self.id), ..self }
+    }
+
+    /// Writes the request that anti-entropy sends for a check with this status: node, service and check.
+    pub(super) fn register(&self, status: &str, out: &mut Vec<u8>) {
+        let Self { node, service, id } = self;
+        let body = format!(
+            r#"{{"Node":"node-{node:05}","Address":"10.1.{}.{}",
+            "Service":{{"ID":"{id}","Service":"{service}","Tags":["primary","v1"],"Port":8080}},
+            "Check":{{"CheckID":"service:{id}","Name":"health","Status":"{status}","ServiceID":"{id}"}}}}"#,
+            node / 250,
+            node % 250 + 1,
+        );
+        request(out, "PUT", "/v1/catalog/register", body.as_bytes());
+    }
+
+    pub(super) fn deregister(&self, out: &mut Vec<u8>) {
+        let body = format!(r#"{{"Node":"node-{:05}","ServiceID":"{}"}}"#, self.node, self.id);
+        request(out, "PUT", "/v1/catalog/deregister", body.as_bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_size_ends_with_its_last_node() {
+        for (nodes, count) in [(100, 1_800), (1_000, 17_200), (10_000, 172_000)] {
+            assert_eq!(instances(nodes), count);
+            assert_eq!(Instance::nth(count - 1).node, nodes - 1);
+            assert_eq!(Instance::nth(count).node, nodes);
+        }
+    }
+}
