@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::message::Message;
+
 /// The size of a frame's header, in bytes.
 pub const HEADER_SIZE: usize = 9;
 
@@ -19,6 +21,9 @@ pub const PAYLOAD_MAX: usize = 64 << 10;
 
 /// The number of incomplete messages at the same time, in one direction of a connection.
 pub const PARTIAL_MAX: usize = 8;
+
+/// The size of a segment of a received response. It holds any Raft response, so those are never joined.
+const SEGMENT_SIZE: usize = 1 << 20;
 
 /// The kind of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -199,7 +204,8 @@ impl ByteBudget {
 /// Reassembles messages from their parts.
 #[derive(Debug)]
 pub struct Assembler {
-    partial: BTreeMap<u32, Vec<u8>>,
+    partial: BTreeMap<u32, Message>,
+    segment_size: usize,
     message_max: usize,
     budget: Arc<ByteBudget>,
 }
@@ -207,7 +213,13 @@ pub struct Assembler {
 impl Assembler {
     /// Creates an assembler for messages of at most `message_max` bytes. The parts of incomplete messages are charged to `budget`.
     pub fn new(message_max: usize, room: Arc<ByteBudget>) -> Self {
-        Self { partial: BTreeMap::new(), message_max, budget: room }
+        Self { partial: BTreeMap::new(), segment_size: usize::MAX, message_max, budget: room }
+    }
+
+    /// Creates an assembler for responses, which may be too long to be copied on the event loop.
+    pub(crate) fn for_responses(message_max: usize) -> Self {
+        let budget = ByteBudget::new(usize::MAX);
+        Self { partial: BTreeMap::new(), segment_size: SEGMENT_SIZE, message_max, budget }
     }
 
     /// Whether there are no incomplete messages.
@@ -225,7 +237,7 @@ impl Assembler {
         }
         let message = self.partial.entry(id).or_default();
         // Stored even if the message becomes too large, so that `drop` releases what was reserved.
-        message.extend_from_slice(payload);
+        message.append(payload, self.segment_size);
         if message.len() > self.message_max {
             return Err(FrameError::MessageTooLong(self.message_max));
         }
@@ -234,25 +246,28 @@ impl Assembler {
 
     /// Adds the last part, perhaps the only one, and returns the whole message.
     pub fn finish(&mut self, id: u32, payload: &[u8]) -> Result<Vec<u8>, FrameError> {
-        let Some(mut message) = self.partial.remove(&id) else {
-            return if payload.len() > self.message_max {
-                Err(FrameError::MessageTooLong(self.message_max))
-            } else {
-                Ok(payload.to_vec())
-            };
-        };
-        self.budget.release(message.len());
+        self.finish_message(id, payload).map(Message::into_vec)
+    }
+
+    /// Adds the last part, and returns the message without joining its segments.
+    pub(crate) fn finish_message(
+        &mut self,
+        id: u32,
+        payload: &[u8],
+    ) -> Result<Message, FrameError> {
+        let parts = self.partial.remove(&id).inspect(|parts| self.budget.release(parts.len()));
+        let mut message = parts.unwrap_or_default();
         if message.len() + payload.len() > self.message_max {
             return Err(FrameError::MessageTooLong(self.message_max));
         }
-        message.extend_from_slice(payload);
+        message.append(payload, self.segment_size);
         Ok(message)
     }
 }
 
 impl Drop for Assembler {
     fn drop(&mut self) {
-        let held = self.partial.values().map(Vec::len).sum();
+        let held = self.partial.values().map(Message::len).sum();
         self.budget.release(held);
     }
 }

@@ -181,7 +181,8 @@ impl SendQueue {
         self.push_frame(kind, id, &[]);
     }
 
-    fn push_frame(&mut self, kind: Kind, id: u32, payload: &[u8]) {
+    /// Appends a frame.
+    pub(crate) fn push_frame(&mut self, kind: Kind, id: u32, payload: &[u8]) {
         frame::append(&mut self.ready, Frame { kind, id, payload });
         self.queued += (HEADER_SIZE + payload.len()) as u64;
     }
@@ -202,26 +203,21 @@ impl SendQueue {
         None
     }
 
-    /// Queues a message that `encode` appends to the buffer. If it fails, nothing is queued.
+    /// Queues a frame whose payload, at most [`PAYLOAD_MAX`] bytes, `encode` appends to the buffer. If it fails, nothing is queued.
     pub(crate) fn push_encoded<E>(
         &mut self,
-        kinds: (Kind, Kind),
+        kind: Kind,
         id: u32,
         encode: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
     ) -> Result<(), E> {
         let start = self.ready.len();
-        frame::append(&mut self.ready, Frame { kind: kinds.1, id, payload: &[] });
+        frame::append(&mut self.ready, Frame { kind, id, payload: &[] });
         if let Err(error) = encode(&mut self.ready) {
             self.ready.truncate(start);
             return Err(error);
         }
         let size = self.ready.len() - start - HEADER_SIZE;
-        if size > PAYLOAD_MAX {
-            let message = self.ready.split_off(start + HEADER_SIZE);
-            self.ready.truncate(start);
-            self.push_message(kinds, id, Bytes::from(message));
-            return Ok(());
-        }
+        assert!(size <= PAYLOAD_MAX, "the payload is too long for a frame");
         let length = u32::try_from(size).unwrap_or(u32::MAX).to_le_bytes();
         let length_field = start + HEADER_SIZE - length.len()..start + HEADER_SIZE;
         if let Some(place) = self.ready.get_mut(length_field) {

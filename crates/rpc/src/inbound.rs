@@ -1,8 +1,13 @@
 //! The server side of a connection: decodes requests, runs them concurrently, and writes the responses.
 //!
-//! Everything runs in one task, so a request is never handed over between tasks.
+//! Everything runs in one task, so a request is never handed over between tasks. Only long responses are encoded elsewhere.
 //! While the peer doesn't read its responses, nothing more is read from it and its running reads are not polled. So the memory of waiting responses stays small.
 //! Commands continue: each holds a permit that all members share until it is applied, and a peer that stops reading must not withhold it from others.
+
+mod encoder;
+mod long_responses;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -22,10 +27,13 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, Sleep};
 use wire::compact;
 
-use crate::frame::{self, Assembler, ByteBudget, FrameError, Kind};
+use self::encoder::{Encoder, Reply};
+use self::long_responses::LongResponses;
+use crate::frame::{self, Assembler, ByteBudget, FrameError, Kind, PAYLOAD_MAX};
 use crate::frame_io::{BATCH_MAX, FrameIo, SendQueue};
 use crate::limits::Budgets;
 use crate::protocol::{Protocol, RESPONSE, WRITE_TIMEOUT};
+use crate::turn::{self, Quota, TurnEnd};
 use crate::{Hop, Request, Response, RpcHandler, ServerError};
 
 /// How often deadlines are checked.
@@ -39,6 +47,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A client connects because it has a request. A connection without one occupies a permit for nothing.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The number of long responses at which blocking queries are suspended, because each response holds its rows until it is sent.
+/// Other reads are suspended at twice as many, so that they pass a burst of watchers.
+const LONG_RESPONSES_MAX: usize = 32;
 
 /// Twice the client's own limit.
 fn calls_max(protocol: Protocol) -> usize {
@@ -77,6 +89,12 @@ where
         io: FrameIo::new(io),
         queue: SendQueue::default(),
         reads: FuturesUnordered::new(),
+        watches: FuturesUnordered::new(),
+        is_watch_next: false,
+        long: LongResponses::default(),
+        reading: Quota::default(),
+        responding: Quota::default(),
+        writing: Quota::default(),
         running: FuturesUnordered::new(),
         finished: VecDeque::new(),
         blocking_reads: BTreeMap::new(),
@@ -89,7 +107,12 @@ where
         last_written: now,
         tick: Box::pin(tokio::time::sleep(TICK)),
     };
-    std::future::poll_fn(|cx| connection.poll(cx)).await
+    let why = turn::run(|cx| connection.poll_turn(cx)).await;
+    if !connection.finished.is_empty() {
+        // The result of a transaction may hold a whole tree.
+        scheduler::drop_in_background(connection.finished);
+    }
+    why
 }
 
 struct InboundConnection<T> {
@@ -98,7 +121,15 @@ struct InboundConnection<T> {
     queue: SendQueue,
     /// Running reads. Their responses may be large, and there may be many of them, so they are polled only while there is output capacity.
     reads: FuturesUnordered<RunningRequest>,
-    /// All other running requests; their responses are short.
+    /// Running blocking queries. They alternate with `reads`, which thus don't queue behind thousands of them.
+    watches: FuturesUnordered<RunningRequest>,
+    is_watch_next: bool,
+    long: LongResponses,
+    /// Each kind of work has its own quota, so that none starves another.
+    reading: Quota,
+    responding: Quota,
+    writing: Quota,
+    /// All other running requests.
     running: FuturesUnordered<RunningRequest>,
     /// Responses from `running` that wait for output capacity.
     finished: VecDeque<FinishedRequest>,
@@ -142,7 +173,7 @@ struct FinishedRequest {
     _permit: Option<RequestPermit>,
 }
 
-/// The share of a request in the listener's limits, held from its arrival until its response is encoded.
+/// The share of a request in the listener's limits, held from its arrival until its response is queued.
 struct RequestPermit {
     shared: Arc<Shared>,
     budget: Arc<ByteBudget>,
@@ -197,13 +228,31 @@ impl Future for RunningRequest {
     type Output = FinishedRequest;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<FinishedRequest> {
+        if !tokio::task::coop::has_budget_remaining() {
+            // `FuturesUnordered` stops at futures that wake themselves. Otherwise it would poll every woken request, and none could proceed.
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let done = ready!(self.future.poll_unpin(cx));
         Poll::Ready(FinishedRequest { id: self.id, output: done.ok(), _permit: self.permit.take() })
     }
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
-    /// Reads, runs requests and writes as far as possible. Ready with the reason when the connection ends.
+    fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<TurnEnd> {
+        (self.reading, self.responding, self.writing) = Default::default();
+        match self.poll(cx) {
+            Poll::Ready(why) => Poll::Ready(TurnEnd::Closed(why)),
+            Poll::Pending if self.must_yield() => Poll::Ready(TurnEnd::Yield),
+            Poll::Pending => Poll::Pending,
+        }
+    }
+
+    fn must_yield(&self) -> bool {
+        self.reading.is_spent() || self.responding.is_spent() || self.writing.is_spent()
+    }
+
+    /// Reads, runs requests and writes as far as the quotas allow. Ready with the reason when the connection ends.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
         loop {
             // Reads first and writes last, so that the responses of one round leave in one write.
@@ -214,7 +263,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
             }
             let has_progress = self.poll_running(cx);
             match self.poll_write(cx) {
-                Poll::Ready(Ok(has_written)) if has_written || has_progress => {}
+                Poll::Ready(Ok(has_written))
+                    if (has_written || has_progress) && !self.must_yield() => {}
                 Poll::Ready(Ok(_)) | Poll::Pending => break,
                 Poll::Ready(Err(error)) => return Poll::Ready(format!("writing: {error}")),
             }
@@ -232,12 +282,16 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
         let has_capacity = self.protocol != Protocol::Raft
             || (self.count() < calls_max(Protocol::Raft)
                 && self.running_bytes.taken() < Protocol::Raft.queue_max());
-        has_capacity && self.has_output_capacity()
+        has_capacity && self.has_output_capacity() && !self.reading.is_spent()
     }
 
     /// The number of requests whose response is not queued yet.
     fn count(&self) -> usize {
-        self.reads.len() + self.running.len() + self.finished.len()
+        self.reads.len()
+            + self.watches.len()
+            + self.long.len()
+            + self.running.len()
+            + self.finished.len()
     }
 
     /// Whether the peer reads its responses fast enough.
@@ -252,7 +306,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
                 return Poll::Ready(format!("invalid data: {error}"));
             }
             if !self.may_read() {
-                // Continues after the next write.
+                // Continues after the next write, or in the next turn.
                 return Poll::Pending;
             }
             match ready!(self.io.poll_read(cx)) {
@@ -289,6 +343,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
                 | Kind::Abort) => return Err(FrameError::Unexpected(kind)),
             }
             self.io.consume(size);
+            self.reading.charge(size);
         }
         Ok(())
     }
@@ -327,7 +382,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
             HandlerFuture::Request(response)
         };
         let running = RunningRequest::new(id, work, Some(permit));
-        if is_read {
+        if is_blocking {
+            self.watches.push(running);
+        } else if is_read {
             self.reads.push(running);
         } else {
             self.running.push(running);
@@ -349,26 +406,18 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
     }
 
     fn respond_with_error(&mut self, id: u32, error: Error) {
-        self.respond(id, &Err(ServerError::Failed(error)));
+        self.respond(id, Err(ServerError::Failed(error)));
     }
 
-    /// Encodes a response. Called only when there is output capacity; until then the response shares its rows with the state.
-    fn respond(&mut self, id: u32, response: &Result<Response, ServerError>) {
-        let response_max = self.protocol.response_max();
-        let encoded = self.queue.push_encoded(RESPONSE, id, |out| {
-            let start = out.len();
-            compact::append(out, response).map_err(|error| error.to_string())?;
-            if out.len() - start > response_max {
-                return Err(format!("the response exceeds the maximum of {response_max} bytes"));
-            }
-            Ok(())
-        });
-        if let Err(text) = encoded {
-            let error_response: Result<Response, ServerError> =
-                Err(ServerError::Failed(Error::Internal(text)));
-            // Encoding a string can't fail. If it did, the caller would time out.
-            let _ = (self.queue)
-                .push_encoded(RESPONSE, id, |out| compact::append(out, &error_response));
+    /// Encodes a response if it fits into a frame, and otherwise adds it to the long ones. Called only when there is output capacity.
+    fn respond(&mut self, id: u32, reply: Reply) {
+        let before = self.queue.len();
+        let encode = |out: &mut Vec<u8>| encoder::write_bounded(out, &reply, PAYLOAD_MAX);
+        if self.queue.push_encoded(Kind::Response, id, encode).is_ok() {
+            self.responding.charge(self.queue.len() - before);
+        } else {
+            self.responding.charge(PAYLOAD_MAX);
+            self.long.push(id, Encoder::new(reply, self.protocol.response_max()));
         }
     }
 
@@ -379,12 +428,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
             has_progress = true;
             self.finished.push_back(finished);
         }
-        while self.has_output_capacity() {
-            let next = self.finished.pop_front();
-            let Some(finished) = next.or_else(|| match self.reads.poll_next_unpin(cx) {
-                Poll::Ready(finished) => finished,
-                Poll::Pending => None,
-            }) else {
+        while self.has_output_capacity() && !self.responding.is_spent() {
+            let Some(finished) = self.finished.pop_front().or_else(|| self.next_read(cx)) else {
                 break;
             };
             has_progress = true;
@@ -393,16 +438,35 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
         has_progress
     }
 
+    /// Returns a finished read, from `watches` and `reads` in turn.
+    fn next_read(&mut self, cx: &mut Context<'_>) -> Option<FinishedRequest> {
+        for is_watch in [self.is_watch_next, !self.is_watch_next] {
+            let (requests, long_max) = if is_watch {
+                (&mut self.watches, LONG_RESPONSES_MAX)
+            } else {
+                (&mut self.reads, 2 * LONG_RESPONSES_MAX)
+            };
+            if !requests.is_empty()
+                && self.long.len() < long_max
+                && let Poll::Ready(finished) = requests.poll_next_unpin(cx)
+            {
+                self.is_watch_next = !is_watch;
+                return finished;
+            }
+        }
+        None
+    }
+
     /// Queues the response.
     fn finish(&mut self, finished: FinishedRequest) {
         let id = finished.id;
         self.blocking_reads.remove(&id);
         match finished.output {
-            Some(Output::Response(response)) => self.respond(id, &response),
+            Some(Output::Response(response)) => self.respond(id, response),
             Some(Output::Raft(answer)) => {
                 self.queue.push_message(RESPONSE, id, answer);
             }
-            Some(Output::Cancelled) => {}
+            Some(Output::Cancelled) => self.responding.charge(0),
             None => {
                 tracing::error!("the handler of a request from another member panicked");
                 if self.protocol != Protocol::Raft {
@@ -413,17 +477,23 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
         }
     }
 
-    /// Writes all queued frames. Returns whether there were any, and thus may be new output capacity.
+    /// Writes queued frames. Returns whether there were any, and thus may be new output capacity.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<std::io::Result<bool>> {
         let mut has_written = false;
         loop {
             if self.io.is_written() {
                 self.last_written = Instant::now();
+                if self.writing.is_spent() {
+                    return Poll::Ready(Ok(has_written));
+                }
+                // One part in each batch, so that neither long nor short responses starve.
+                self.long.queue_frame(cx, &mut self.queue);
                 if self.queue.is_empty() {
                     ready!(self.io.poll_flush(cx))?;
                     return Poll::Ready(Ok(has_written));
                 }
                 let next = self.queue.next_batch(|_, _| {});
+                self.writing.charge(next.len());
                 self.io.load(next);
                 has_written = true;
             }
@@ -441,6 +511,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
         self.tick.as_mut().reset(now + TICK);
         if now.duration_since(self.last_written) >= WRITE_TIMEOUT && !self.io.is_written() {
             return Some("the peer does not read its responses".to_owned());
+        }
+        if !self.long.is_empty() {
+            // A client doesn't ping while it receives parts.
+            self.last_received = now;
         }
         let silence = now.duration_since(self.last_received);
         if self.count() == 0 && self.queue.is_empty() && self.assembler.is_empty() {

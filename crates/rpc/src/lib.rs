@@ -33,6 +33,10 @@ mod snapshots;
 
 mod frame_io;
 
+mod message;
+
+mod turn;
+
 pub mod event;
 
 pub mod frame;

@@ -3,13 +3,14 @@
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
 
@@ -26,6 +27,8 @@ pub struct ListenerConfig {
     /// The number of open connections. Further ones are closed at once, and so are those beyond a quarter of the limit from one address.
     /// Default 16,384. Each uses a file descriptor, so the limit has to stay below that of the process.
     pub connections_max: usize,
+    /// The number of open file descriptors of the process from which new connections are closed at once. Default: no limit.
+    pub descriptors_max: usize,
     /// The number of concurrent requests, blocking queries included; further ones are refused. Default 262,144.
     pub requests_max: usize,
     /// The total size of concurrent requests in bytes, blocking queries included; those from one address may use a quarter of it. Further ones are refused. Default 512 MiB.
@@ -36,10 +39,19 @@ pub struct ListenerConfig {
     pub preface_timeout: Duration,
 }
 
+impl ListenerConfig {
+    fn admits(&self, socket: &impl AsRawFd, connections: usize) -> bool {
+        // A new descriptor has the lowest free number, so all below it are open.
+        connections < self.connections_max
+            && usize::try_from(socket.as_raw_fd()).is_ok_and(|open| open < self.descriptors_max)
+    }
+}
+
 impl Default for ListenerConfig {
     fn default() -> Self {
         Self {
             connections_max: 16_384,
+            descriptors_max: usize::MAX,
             requests_max: 262_144,
             request_bytes_max: 512 << 20,
             partial_bytes_max: 256 << 20,
@@ -50,6 +62,9 @@ impl Default for ListenerConfig {
 
 /// How long to wait after `accept` failed, as when the process has no free file descriptor.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The length of the accept queue; Linux's default maximum. Thousands of agents connect at once when another server fails.
+const BACKLOG: u32 = 4096;
 
 /// Listens for connections of other members.
 #[derive(Debug)]
@@ -64,8 +79,10 @@ impl Listener {
     /// # Errors
     /// The operating system's error.
     pub async fn bind(address: SocketAddr, config: ListenerConfig) -> io::Result<Self> {
-        let socket = TcpListener::bind(address).await?;
-        Ok(Self { socket, config })
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        Ok(Self { socket: socket.listen(BACKLOG)?, config })
     }
 
     /// Returns the address, with the selected port.
@@ -112,7 +129,7 @@ impl Listener {
                 accepted = socket.accept() => accepted,
             };
             match accepted {
-                Ok((stream, peer)) if connections.len() < config.connections_max => {
+                Ok((stream, peer)) if config.admits(&stream, connections.len()) => {
                     is_full = false;
                     match limits.acquire(peer.ip()) {
                         Ok(permit) => {
@@ -132,7 +149,7 @@ impl Listener {
                 }
                 Ok(_) => {
                     if !std::mem::replace(&mut is_full, true) {
-                        let limit = config.connections_max;
+                        let limit = connections.len();
                         tracing::warn!(
                             "members have {limit} open connections, closing further ones"
                         );

@@ -17,9 +17,11 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep};
 
 use crate::CallError;
-use crate::frame::{self, Assembler, ByteBudget, FrameError, Kind};
+use crate::frame::{self, Assembler, FrameError, Kind};
 use crate::frame_io::{FrameIo, SendQueue};
+use crate::message::Message;
 use crate::protocol::{PING_AFTER, PONG_TIMEOUT, Protocol, REQUEST};
+use crate::turn::{self, Quota, TurnEnd};
 
 /// How often deadlines are checked while there are calls.
 const TICK: Duration = Duration::from_secs(1);
@@ -51,7 +53,7 @@ struct State {
 /// A call that waits for its response.
 #[derive(Debug)]
 struct PendingCall {
-    reply: oneshot::Sender<Result<Bytes, CallError>>,
+    reply: oneshot::Sender<Result<Message, CallError>>,
     deadline: Instant,
     /// The offset of its end in the stream of written bytes; `u64::MAX` while a long request is being sent in parts.
     end_offset: u64,
@@ -196,13 +198,13 @@ pub(crate) enum OnDrop {
 pub(crate) struct ResponseFuture {
     connection: Arc<Connection>,
     id: u32,
-    response: oneshot::Receiver<Result<Bytes, CallError>>,
+    response: oneshot::Receiver<Result<Message, CallError>>,
     on_drop: OnDrop,
     is_done: bool,
 }
 
 impl Future for ResponseFuture {
-    type Output = Result<Bytes, CallError>;
+    type Output = Result<Message, CallError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let answered = ready!(Pin::new(&mut self.response).poll(cx));
@@ -262,10 +264,11 @@ where
         }
     };
     connection.lock().is_connected = true;
-    let budget = ByteBudget::new(usize::MAX);
     let mut driver = Driver {
         io: FrameIo::new(io),
-        assembler: Assembler::new(connection.protocol.response_max(), budget),
+        assembler: Assembler::for_responses(connection.protocol.response_max()),
+        reading: Quota::default(),
+        writing: Quota::default(),
         idle_timeout,
         last_received: Instant::now(),
         is_pinged: false,
@@ -274,8 +277,8 @@ where
         guard,
         connection,
     };
-    let why = std::future::poll_fn(|cx| {
-        let polled = driver.poll(cx);
+    let why = turn::run(|cx| {
+        let polled = driver.poll_turn(cx);
         // Updated here in case the task is dropped before it ends.
         driver.guard.written = driver.io.written();
         polled
@@ -289,6 +292,8 @@ struct Driver<T> {
     connection: Arc<Connection>,
     io: FrameIo<T>,
     assembler: Assembler,
+    reading: Quota,
+    writing: Quota,
     idle_timeout: Duration,
     /// When the last bytes were received.
     last_received: Instant,
@@ -301,7 +306,18 @@ struct Driver<T> {
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
-    /// Reads, writes and checks deadlines as far as possible. Ready with the reason when the connection ends.
+    fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<TurnEnd> {
+        (self.reading, self.writing) = Default::default();
+        match self.poll(cx) {
+            Poll::Ready(why) => Poll::Ready(TurnEnd::Closed(why)),
+            Poll::Pending if self.reading.is_spent() || self.writing.is_spent() => {
+                Poll::Ready(TurnEnd::Yield)
+            }
+            Poll::Pending => Poll::Pending,
+        }
+    }
+
+    /// Reads, writes and checks deadlines as far as the quotas allow. Ready with the reason when the connection ends.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
         self.connection.task.register(cx.waker());
         if let Poll::Ready(why) = self.poll_read(cx) {
@@ -334,7 +350,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
                     self.is_idle = false;
                     self.tick.as_mut().reset(Instant::now() + TICK);
                 }
-                if state.queue.is_empty() {
+                if state.queue.is_empty() || self.writing.is_spent() {
                     drop(guard);
                     // Flushes the remaining bytes.
                     return match self.io.poll_flush(cx) {
@@ -348,6 +364,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
                         call.end_offset = end;
                     }
                 });
+                self.writing.charge(next.len());
                 self.io.load(next);
             }
             match ready!(self.io.poll_flush(cx)) {
@@ -359,6 +376,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
 
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<String> {
         loop {
+            // First the frames that the last turn has left.
+            if let Err(error) = self.handle_frames() {
+                return Poll::Ready(format!("invalid data from the server: {error}"));
+            }
+            if self.reading.is_spent() {
+                return Poll::Pending;
+            }
             match ready!(self.io.poll_read(cx)) {
                 Ok(0) => return Poll::Ready("the server has closed the connection".to_owned()),
                 Ok(_) => {}
@@ -366,23 +390,22 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
             }
             self.last_received = Instant::now();
             self.is_pinged = false;
-            if let Err(error) = self.handle_frames() {
-                return Poll::Ready(format!("invalid data from the server: {error}"));
-            }
         }
     }
 
     /// Hands received responses to their callers.
     fn handle_frames(&mut self) -> Result<(), FrameError> {
-        while let Some((frame, size)) = frame::decode(self.io.unread())? {
+        while !self.reading.is_spent()
+            && let Some((frame, size)) = frame::decode(self.io.unread())?
+        {
             let mut needs_pong = false;
             match frame.kind {
                 Kind::Response => {
-                    let message = self.assembler.finish(frame.id, frame.payload)?;
+                    let message = self.assembler.finish_message(frame.id, frame.payload)?;
                     let call = self.connection.lock().calls.remove(&frame.id);
                     // The caller may have gone away.
                     if let Some(call) = call {
-                        let _ = call.reply.send(Ok(Bytes::from(message)));
+                        let _ = call.reply.send(Ok(message));
                     }
                 }
                 Kind::ResponsePart => self.assembler.add_part(frame.id, frame.payload)?,
@@ -399,6 +422,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
                 self.connection.lock().queue.push_control(Kind::Pong, 0);
             }
             self.io.consume(size);
+            self.reading.charge(size);
         }
         Ok(())
     }

@@ -227,7 +227,7 @@ impl Pool {
             let response = response?.await;
             // Dropping the last handle closes all connections, so the call keeps one.
             drop(pool);
-            response
+            response.map(|message| Bytes::from(message.into_vec()))
         }
     }
 
@@ -384,7 +384,7 @@ impl Pool {
         )?;
         let response = response.await?;
         let answer: Result<Response, ServerError> =
-            compact::from_slice(&response).map_err(|error| outcome_unknown(error.to_string()))?;
+            response.decode().await.map_err(|error| outcome_unknown(error.to_string()))?;
         Ok(answer?)
     }
 

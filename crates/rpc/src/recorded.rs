@@ -283,7 +283,7 @@ fn executed(found: QueryInstances) -> QueryResult {
     }
 }
 
-fn answers() -> Vec<ReadResponse> {
+pub(crate) fn answers() -> Vec<ReadResponse> {
     vec![
         ReadResponse::KvGet(Some(entry())),
         ReadResponse::KvGet(None),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::msgpack;
 
-/// Encoding error. Only types that the format can't express result in one.
+/// Encoding error. Only types that the format can't express, and failing writers, result in one.
 #[derive(Debug, thiserror::Error)]
 #[error("encoding a value: {0}")]
 pub struct EncodeError(#[from] rmp_serde::encode::Error);
@@ -30,6 +30,14 @@ pub fn to_vec<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, EncodeError> 
 
 /// Encodes a value, and appends it to `out`.
 pub fn append<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> Result<(), EncodeError> {
+    Ok(rmp_serde::encode::write(out, value)?)
+}
+
+/// Encodes a value to a writer, and stops at the writer's first error.
+pub fn write<T: Serialize + ?Sized>(
+    out: &mut impl std::io::Write,
+    value: &T,
+) -> Result<(), EncodeError> {
     Ok(rmp_serde::encode::write(out, value)?)
 }
 
