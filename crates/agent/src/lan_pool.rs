@@ -29,11 +29,15 @@ impl LanPool {
 
 impl Membership for LanPool {
     fn members(&self) -> Vec<Member> {
-        self.gossip.members().into_iter().map(seen).collect()
+        self.gossip.members().into_iter().map(to_member).collect()
+    }
+
+    fn member_count(&self) -> usize {
+        self.gossip.members_count()
     }
 
     fn member(&self, name: &str) -> Option<Member> {
-        self.gossip.member(name).map(seen)
+        self.gossip.member(name).map(to_member)
     }
 
     fn coordinate(&self) -> Option<Coordinate> {
@@ -79,7 +83,7 @@ impl Membership for LanPool {
 }
 
 /// Converts a member to what clients see of it.
-fn seen(member: gossip::Member) -> Member {
+fn to_member(member: gossip::Member) -> Member {
     let mut tags = member.tags;
     tags.retain(|name, _| !name.starts_with(HIDDEN_TAG_PREFIX));
     Member {

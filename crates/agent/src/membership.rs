@@ -13,6 +13,11 @@ pub trait Membership: Send + Sync + 'static {
     /// they are reaped.
     fn members(&self) -> Vec<Member>;
 
+    /// The number of members.
+    fn member_count(&self) -> usize {
+        self.members().len()
+    }
+
     /// The member with this name.
     fn member(&self, name: &str) -> Option<Member> {
         self.members().into_iter().find(|member| member.name == name)

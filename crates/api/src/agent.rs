@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use model::{Access, Error, Resource};
 
-use crate::call::{Call, ResponseFuture, json};
+use crate::call::{Call, ResponseFuture, json, json_list};
 use crate::error::{bad_request, cluster_error, internal_error};
 use crate::http::{Response, StatusCode};
 use crate::json::{Encode, object};
@@ -54,6 +54,9 @@ pub(crate) fn agent_self(call: Call<'_>) -> Result<ResponseFuture, Response> {
     Ok(call.with_agent_access(Access::Read, async move { Ok(json(&AgentSelf(&agent), pretty)) }))
 }
 
+/// The most members that are listed on the event loop. Each is copied with a dozen tags.
+const INLINE_MEMBERS_MAX: usize = 256;
+
 /// Returns the members of the LAN gossip pool that the token may read.
 ///
 /// With `?wan` the list is empty on a server, and null on a client agent as in the original.
@@ -62,18 +65,19 @@ pub(crate) fn members(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (wan, authorization) = (is_wan(&call), call.authorization());
     Ok(ResponseFuture::new(async move {
         let authorization = authorization.await?;
-        let members = match (wan, agent.identity().role) {
-            (false, _) => {
-                let mut members = agent.membership().members();
-                members.retain(|member| {
-                    authorization.allows(Resource::Node, member.name.as_bytes(), Access::Read)
-                });
-                Some(members)
-            }
-            (true, Role::Server(_)) => Some(Vec::new()),
-            (true, Role::Client) => None,
+        if wan {
+            let is_server = matches!(agent.identity().role, Role::Server(_));
+            return Ok(json(&is_server.then(Vec::<Member>::new), pretty));
+        }
+        let is_long = agent.membership().member_count() > INLINE_MEMBERS_MAX;
+        let list = move || {
+            let mut members = agent.membership().members();
+            members.retain(|member| {
+                authorization.allows(Resource::Node, member.name.as_bytes(), Access::Read)
+            });
+            json_list(members, pretty)
         };
-        Ok(json(&members, pretty))
+        Ok(if is_long { scheduler::offload(scheduler::Priority::Low, list).await } else { list() })
     }))
 }
 

@@ -10,7 +10,7 @@ pub struct Config {
     pub connections_max: usize,
     /// Number of open file descriptors of the process from which new connections use the reserves. Default: no limit.
     pub descriptors_max: usize,
-    /// Number of connections in each of the [reserves](Self::RESERVES). Default: 128.
+    /// Number of connections in each of the [reserves](Self::RESERVES). Default: 32.
     pub reserve_size: usize,
     /// Maximum size of the request line and the headers, in bytes. Larger requests get `431 Request
     /// Header Fields Too Large`, and the connection is closed. Default: 64 KiB.
@@ -40,7 +40,7 @@ impl Default for Config {
         Self {
             connections_max: 16_384,
             descriptors_max: usize::MAX,
-            reserve_size: 128,
+            reserve_size: 32,
             head_bytes_max: 64 << 10,
             head_timeout: Duration::from_secs(10),
             body_timeout: Duration::from_secs(60),

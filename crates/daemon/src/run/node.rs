@@ -279,7 +279,7 @@ fn server_config(settings: &Settings, scratch_dir: PathBuf) -> server::Config {
         scratch_dir,
         compress_threads: thread::available_parallelism().map_or(1, usize::from).min(2),
         snapshot_execution: server::SnapshotExecution::OnAThread,
-step_rows_max: server::Config::STEP_ROWS_MAX,
+        step_rows_max: server::Config::STEP_ROWS_MAX,
         seed: rand::random(),
     }
 }

@@ -55,16 +55,19 @@ pub(super) fn rpc_config(open_files: usize) -> ListenerConfig {
     }
 }
 
-/// Returns the limits of the HTTP server. On a server it leaves an eighth of the descriptors to further RPC
-/// connections, such as those of a failed server's agents.
+/// Returns the limits of the HTTP server. On a server it leaves some descriptors to further RPC connections, so that
+/// HTTP clients can't keep a restarted Raft peer out.
 pub(super) fn http_config(
     open_files: usize,
     is_server: bool,
     connections_max: Option<usize>,
 ) -> http::Config {
     let ceiling = ceiling(open_files);
-    let for_rpc =
-        if is_server { (ceiling / 8).min(rpc_config(open_files).connections_max) } else { 0 };
+    let for_rpc = if is_server {
+        (ceiling / 200).clamp(16, rpc_config(open_files).connections_max)
+    } else {
+        0
+    };
     let descriptors_max = ceiling - for_rpc;
     http::Config {
         connections_max: connections_max.unwrap_or(descriptors_max),
@@ -91,8 +94,8 @@ mod tests {
 
     #[test]
     fn http_gets_all_but_the_reserves_by_default() {
-        assert_eq!(http_config(20_000, false, None).connections_max, 19_360);
-        assert_eq!(http_config(20_000, true, None).connections_max, 16_940);
+        assert_eq!(http_config(20_000, false, None).connections_max, 19_648);
+        assert_eq!(http_config(20_000, true, None).connections_max, 19_550);
         assert_eq!(http_config(20_000, true, Some(100)).connections_max, 100);
     }
 
