@@ -1,10 +1,10 @@
 //! The HTTP API: all endpoints under `/v1`.
 //!
-//! This crate converts HTTP requests to the reads and commands of `model`, sends them to the [`Cluster`], and encodes the results as JSON.
+//! This crate converts HTTP requests to the read requests and commands of `model`, sends them to the [`Cluster`], and encodes the results as JSON.
 //! Status codes and JSON are defined here and nowhere else. Domain rules, such as who may lock a key, belong to the servers.
 //!
 //! Start with the table in `routes.rs`. The handlers of each subject are in a file with its name.
-//! To add an endpoint, write its handler there and add a line to the table.
+//! To add an endpoint, write its handler there and add its route to `ROUTES`.
 //! [`http`] is the HTTP server, which knows nothing of the endpoints.
 //!
 //! | endpoints | file |

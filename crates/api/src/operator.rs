@@ -30,7 +30,7 @@ pub(crate) fn raft_remove_peer(call: Call<'_>) -> Result<ResponseFuture, Respons
     Ok(operate(&call, Operation::RaftRemovePeer(address), |_| Response::new(StatusCode::OK)))
 }
 
-/// Transfers the leadership, to the server `?id` if it is given. Later releases have the same endpoint.
+/// Transfers leadership, as in Consul after 0.7.1. The optional `?id` is the `ip:port` of the new leader.
 pub(crate) fn raft_transfer_leader(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let address = call.query.non_empty("id");
     let address = address.map(|address| String::from_utf8_lossy(address).into_owned());
@@ -105,7 +105,7 @@ fn pool_errors(pools: &[KeyringPool]) -> Option<String> {
     Some(text)
 }
 
-/// Validates `?relay-factor`, which later clients send. It has no effect: responses of members need no relays here.
+/// Validates `?relay-factor`, which clients of Consul after 0.7.1 send. It has no effect: responses are not relayed.
 fn check_relay_factor(call: &Call<'_>) -> Result<(), Response> {
     let Some(text) = call.query.non_empty("relay-factor") else {
         return Ok(());
@@ -121,16 +121,17 @@ fn check_relay_factor(call: &Call<'_>) -> Result<(), Response> {
     }
 }
 
+/// Sends the operation to a server and converts its result with `respond`.
 fn operate(
     call: &Call<'_>,
     operation: Operation,
-    show: impl FnOnce(OperationResponse) -> Response + Send + 'static,
+    respond: impl FnOnce(OperationResponse) -> Response + Send + 'static,
 ) -> ResponseFuture {
     let options = options(call);
     let cluster = call.api.cluster.clone();
     ResponseFuture::new(async move {
         let result = cluster.operate(operation, options).await;
-        Ok(show(result.map_err(|error| cluster_error(&error))?))
+        Ok(respond(result.map_err(|error| cluster_error(&error))?))
     })
 }
 

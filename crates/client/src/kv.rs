@@ -22,10 +22,10 @@ pub struct KvPair {
     /// The index at which it last changed.
     #[serde(default)]
     pub modify_index: u64,
-    /// How often the key has been locked.
+    /// The number of times the lock has been acquired.
     #[serde(default)]
     pub lock_index: u64,
-    /// A number of the writer's choice.
+    /// Opaque flags for use by applications.
     #[serde(default)]
     pub flags: u64,
     /// The value; empty if it was never set.
@@ -43,7 +43,7 @@ pub struct KvPut {
     pub key: String,
     /// The value.
     pub value: Bytes,
-    /// A number of the writer's choice.
+    /// Opaque flags for use by applications.
     pub flags: u64,
     /// The condition of the write.
     pub condition: PutCondition,
@@ -54,7 +54,7 @@ pub struct KvPut {
 pub enum PutCondition {
     /// No condition.
     Always,
-    /// The key's `modify_index` is this one; 0 if the key must not exist.
+    /// Check-and-set (`?cas`): the key's `modify_index` equals this index; 0 if the key must not exist.
     Unchanged(u64),
     /// The key isn't locked by another session; the write locks it with this one.
     Acquire(String),
@@ -67,20 +67,20 @@ pub enum PutCondition {
 pub enum DeleteCondition {
     /// No condition.
     Always,
-    /// The key's `modify_index` is this one.
+    /// Check-and-set (`?cas`): the key's `modify_index` equals this index.
     Unchanged(u64),
 }
 
 /// One operation of a transaction.
 #[derive(Debug, Serialize)]
-struct Operation<'a> {
+struct TxnOp<'a> {
     #[serde(rename = "KV")]
-    kv: Set<'a>,
+    kv: KvTxnOp<'a>,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Set<'a> {
+struct KvTxnOp<'a> {
     verb: &'static str,
     key: &'a str,
     value: String,
@@ -116,8 +116,8 @@ impl Client {
         Ok(Answer { value: value.unwrap_or_default(), meta })
     }
 
-    /// Returns the names of the keys with a prefix, each cut after the first `separator` behind the prefix;
-    ///  with an empty separator the full names.
+    /// Returns the names of the keys with a prefix, each truncated after the first `separator` that follows the prefix.
+    /// An empty separator returns the full names.
     ///
     /// # Errors
     /// If the request fails, or the response is not the expected one.
@@ -163,10 +163,10 @@ impl Client {
     /// # Errors
     /// If the request fails, or the response is not the expected one.
     pub async fn kv_put_all(&self, puts: &[KvPut], options: &WriteOptions) -> Result<bool, Error> {
-        let operations: Vec<Operation<'_>> = puts
+        let operations: Vec<TxnOp<'_>> = puts
             .iter()
-            .map(|put| Operation {
-                kv: Set {
+            .map(|put| TxnOp {
+                kv: KvTxnOp {
                     verb: "set",
                     key: &put.key,
                     value: base64_simd::STANDARD.encode_to_string(&put.value),
@@ -174,7 +174,8 @@ impl Client {
                 },
             })
             .collect();
-        let body = serde_json::to_vec(&operations).map_err(|why| Error::Decode(why.to_string()))?;
+        let body =
+            serde_json::to_vec(&operations).map_err(|error| Error::Decode(error.to_string()))?;
         let request = ApiRequest::new(Method::PUT, "/v1/txn")
             .parameters(options.parameters())
             .token(&options.token)
@@ -246,8 +247,8 @@ fn key_path(key: &str) -> Result<String, Error> {
     let keep_slashes = !key.split('/').any(|segment| segment == "." || segment == "..");
     let mut path = String::with_capacity("/v1/kv/".len() + key.len());
     path.push_str("/v1/kv/");
-    let plain: &[u8] = if keep_slashes { b"-._~/" } else { b"-._~" };
-    path::push(&mut path, key, plain);
+    let unescaped: &[u8] = if keep_slashes { b"-._~/" } else { b"-._~" };
+    path::push(&mut path, key, unescaped);
     Ok(path)
 }
 

@@ -39,19 +39,19 @@ const VERSION: u8 = 1;
 
 /// Reads the identity of the directory, or creates one if the directory is empty.
 pub(crate) async fn open(disk: &dyn Disk, config: &Config) -> Result<Identity, StartError> {
-    // Removes files that were being written when the server stopped.
+    // Removes files that were being written when the server stopped, and the preallocated log segment (`spare`).
     let (unfinished, names): (Vec<_>, Vec<_>) =
         disk.list()?.into_iter().partition(|name| name.ends_with(".tmp") || name == "spare");
     format::check(disk, &names)?;
     for name in &unfinished {
         disk.remove(name)?;
     }
-    let has = |is: fn(&str) -> bool| names.iter().any(|name| is(name));
+    let has = |matches: fn(&str) -> bool| names.iter().any(|name| matches(name));
     let has_log = has(|name| segment::sequence_of(name).is_some());
     let has_checkpoint = has(|name| checkpoint::entry_of(name).is_some());
     let has_manifest = has(|name| name == MANIFEST_FILE);
-    // All of these are written after the identity and the first vote.
-    let has_history = has_log || has_checkpoint || has_manifest;
+    // All of these are written after the identity and the empty vote.
+    let has_raft_state = has_log || has_checkpoint || has_manifest;
     let vote = match durable::read(disk, VOTE_FILE)? {
         durable::Read::Content(content) => {
             let vote = codec::decode_vote(&content)
@@ -65,7 +65,7 @@ pub(crate) async fn open(disk: &dyn Disk, config: &Config) -> Result<Identity, S
     let content = match durable::read(disk, IDENTITY_FILE)? {
         durable::Read::Content(content) => content,
         durable::Read::Damaged(reason) => return Err(damaged(disk, IDENTITY_FILE, reason)),
-        durable::Read::Missing if has_history || has_voted => {
+        durable::Read::Missing if has_raft_state || has_voted => {
             let reason = "the other files do not identify their server";
             return Err(missing(disk, IDENTITY_FILE, reason));
         }
@@ -77,7 +77,7 @@ pub(crate) async fn open(disk: &dyn Disk, config: &Config) -> Result<Identity, S
             Err(manifest::log_missing(disk, manifest::read(disk)?))
         }
         Some(vote) => Ok(Identity { id, vote }),
-        None if has_history => {
+        None if has_raft_state => {
             let reason = "without it this server could vote twice in one term";
             Err(missing(disk, VOTE_FILE, reason))
         }

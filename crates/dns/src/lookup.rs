@@ -1,4 +1,4 @@
-//! The grammar of names in the domain and of reverse names.
+//! Parses query names: those in the Consul domain, and reverse names under `arpa`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -18,15 +18,15 @@ pub(crate) enum Lookup {
     Service { name: Text, tag: Option<Text>, datacenter: Option<Text> },
     /// `<id or name>.query[.<dc>]`.
     PreparedQuery { name: Text, datacenter: Option<Text> },
-    /// `<hex>.addr[.<dc>]`, the name of an address as SRV records use it.
+    /// `<hex>.addr[.<dc>]`, an SRV target that encodes an IP address.
     Address(IpAddr),
-    /// `<hex>.addr[.<dc>]` with a number of digits that no address has. As in the original, the name exists and has no records.
+    /// `<hex>.addr[.<dc>]` with neither 8 nor 32 digits. As in the original, the name exists and has no records.
     InvalidAddressLength,
     /// A reverse name, such as `1.0.0.10.in-addr.arpa`; `None` if it contains no address.
     Reverse(Option<IpAddr>),
-    /// The beginning of a reverse name, such as `10.in-addr.arpa`. It has no records, but the names of addresses in this network are below it.
+    /// The reverse name of a network prefix, such as `10.in-addr.arpa`. It has no records, but the names of addresses in this network are below it.
     ReverseNetwork(Network),
-    /// A keyword without a name before it, or a datacenter: it has no records, but there are names below it.
+    /// `service`, `node`, `query` or `addr` without a name before it, or a datacenter alone: it has no records, but there are names below it.
     EmptyNonTerminal { datacenter: Option<Text> },
     /// A name in the domain that can't exist.
     NoSuchName,
@@ -176,9 +176,9 @@ fn parse_reverse(labels: &[&[u8]]) -> Lookup {
 
 /// Parses a decimal byte without leading zeros or a sign.
 fn parse_octet(digits: &[u8]) -> Option<u8> {
-    let is_plain =
+    let is_canonical =
         digits.iter().all(u8::is_ascii_digit) && (digits.len() == 1 || digits[0] != b'0');
-    let text = std::str::from_utf8(digits).ok().filter(|_| is_plain)?;
+    let text = std::str::from_utf8(digits).ok().filter(|_| is_canonical)?;
     text.parse().ok()
 }
 

@@ -35,7 +35,7 @@ pub struct PoolConfig {
     ///
     /// Servers hold requests for 7 s while there is no leader; the rest is for slow disks.
     pub response_timeout: Duration,
-    /// How long an unused connection is kept; default 120 s, less than the ten minutes of a listener.
+    /// How long an unused connection is kept; default 120 s, less than the server's idle timeout of ten minutes.
     pub idle_timeout: Duration,
     /// After a failed connection attempt, how long calls fail without another attempt. Doubles up to [`Self::retry_delay_max`]; default 50 ms.
     pub retry_delay_min: Duration,
@@ -55,7 +55,7 @@ impl Default for PoolConfig {
     }
 }
 
-/// How long a Raft message may take to be answered. Its sender gives up long before.
+/// The upper bound on the wait for a Raft response. Callers apply shorter timeouts.
 const RAFT_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// How long a shutdown waits for snapshots that are being sent.
@@ -151,33 +151,34 @@ impl Dialer {
     /// Connects to the server at this address.
     ///
     /// # Errors
-    /// Nothing was sent. The text begins like the original's.
+    /// If the connection or TLS handshake fails or times out. The message has the same prefix as the original's.
     pub(crate) async fn dial(
         &self,
         address: SocketAddr,
         datacenter: &str,
     ) -> Result<MaybeTlsStream, String> {
-        let failed =
-            |why: &dyn std::fmt::Display| format!("failed to get conn: dial tcp {address}: {why}");
+        let failed = |reason: &dyn std::fmt::Display| {
+            format!("failed to get conn: dial tcp {address}: {reason}")
+        };
         let connected = timeout(self.timeout, async {
             let mut stream =
                 TcpStream::connect(address).await.map_err(|error| failed(&describe(&error)))?;
             // Writes are batched already.
             let _ = stream.set_nodelay(true);
-            let Some(outgoing) = self.tls.as_ref().and_then(Tls::connector) else {
+            let Some(connector) = self.tls.as_ref().and_then(Tls::connector) else {
                 return Ok(MaybeTlsStream::Plain(stream));
             };
             stream.write_u8(TLS).await.map_err(|error| failed(&error))?;
             let datacenter = if datacenter.is_empty() { &self.datacenter } else { datacenter };
             let (stream, _) =
-                outgoing.connect(stream, datacenter).await.map_err(|error| failed(&error))?;
+                connector.connect(stream, datacenter).await.map_err(|error| failed(&error))?;
             Ok(MaybeTlsStream::Tls(Box::new(stream)))
         });
         connected.await.unwrap_or_else(|_| Err(failed(&"i/o timeout")))
     }
 }
 
-/// The error's text, without the error number of the operating system.
+/// Formats an I/O error; a refused connection is shown without its OS error number.
 fn describe(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
@@ -218,7 +219,7 @@ impl Pool {
         let (protocol, on_drop) = (Protocol::Raft, OnDrop::Ignore);
         let response = self.send(protocol, address, "", message, deadline, on_drop).map_err(
             |error| match error {
-                CallError::NotSent(why) => CallError::NotSent(format!("{node}: {why}")),
+                CallError::NotSent(reason) => CallError::NotSent(format!("{node}: {reason}")),
                 CallError::OutcomeUnknown(_) | CallError::Server(_) => error,
             },
         );
@@ -255,8 +256,9 @@ impl Pool {
             std::mem::take(&mut slots.tasks)
         };
         // A snapshot task waits for its reader, which may never continue.
-        let quiet = timeout(SHUTDOWN_TIMEOUT, async { while tasks.join_next().await.is_some() {} });
-        if quiet.await.is_err() {
+        let drained =
+            timeout(SHUTDOWN_TIMEOUT, async { while tasks.join_next().await.is_some() {} });
+        if drained.await.is_err() {
             tasks.shutdown().await;
         }
     }
@@ -353,10 +355,10 @@ impl Pool {
         datacenter: String,
     ) -> impl Future<Output = ()> + Send + 'static {
         let dialer = self.0.dialer.clone();
-        let idle_max = self.0.config.idle_timeout;
+        let idle_timeout = self.0.config.idle_timeout;
         async move {
             let dial = async { dialer.dial(address, &datacenter).await };
-            outbound::run(connection, dial, idle_max).await;
+            outbound::run(connection, dial, idle_timeout).await;
         }
     }
 

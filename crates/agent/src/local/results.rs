@@ -1,8 +1,8 @@
 //! Persists the latest check results from a clean shutdown to the next start.
 //!
 //! Otherwise a healthy service would be missing from DNS after each restart until its checks have
-//! run, which takes up to an interval. The data directory's documentation describes the file. It is
-//! written once at shutdown and removed by the start that has read it, so it does not exist after a
+//! run, which takes up to an interval. `docs/data-directory.md` describes the file. It is
+//! written once at shutdown and removed at the next startup, so it does not exist after a
 //! crash. Times are relative to the boot of the machine, because the wall clock may jump, and
 //! results expire with a reboot.
 
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::files;
 use crate::definition::Status;
 
-/// The file name. Neither the original nor released agents use it.
+/// The file name. It collides with no file of the original or of earlier releases.
 const FILE: &str = "check-results.json";
 
 /// The largest file that is read. The largest possible number of checks comes close to it.
@@ -65,12 +65,12 @@ impl Uptime {
 struct ResultsFile {
     #[serde(rename = "BootID")]
     boot_id: String,
-    results: Vec<ResultShape>,
+    results: Vec<ResultRecord>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct ResultShape {
+struct ResultRecord {
     #[serde(rename = "CheckID")]
     check_id: String,
     status: String,
@@ -87,11 +87,11 @@ pub(super) fn write(data_dir: &Path, results: &[LastResult]) {
     }
     let path = data_dir.join(FILE);
     let written = Uptime::now().and_then(|now| {
-        let aside = path.with_extension("tmp");
-        let mut file = files::create(&aside)?;
+        let temp_path = path.with_extension("tmp");
+        let mut file = files::create(&temp_path)?;
         file.set_len(0)?;
         file.write_all(&json(results, &now))?;
-        fs::rename(&aside, &path)
+        fs::rename(&temp_path, &path)
     });
     if let Err(error) = written {
         tracing::warn!(
@@ -129,7 +129,7 @@ pub(super) fn remove(data_dir: &Path) {
 
 fn json(results: &[LastResult], now: &Uptime) -> Vec<u8> {
     let mut budget = OUTPUT_BYTES_MAX;
-    let shapes = results.iter().map(|result| {
+    let records = results.iter().map(|result| {
         let output = match budget.checked_sub(result.output.len()) {
             Some(left) => {
                 budget = left;
@@ -137,7 +137,7 @@ fn json(results: &[LastResult], now: &Uptime) -> Vec<u8> {
             }
             None => String::new(),
         };
-        ResultShape {
+        ResultRecord {
             check_id: result.id.to_string(),
             status: result.status.name().to_owned(),
             output,
@@ -145,7 +145,7 @@ fn json(results: &[LastResult], now: &Uptime) -> Vec<u8> {
             expires: now.elapsed.saturating_add(result.remaining).as_secs(),
         }
     });
-    files::json(&ResultsFile { boot_id: now.boot_id.clone(), results: shapes.collect() })
+    files::json(&ResultsFile { boot_id: now.boot_id.clone(), results: records.collect() })
 }
 
 fn parse(bytes: &[u8], now: &Uptime) -> Result<Vec<LastResult>, String> {
@@ -153,13 +153,13 @@ fn parse(bytes: &[u8], now: &Uptime) -> Result<Vec<LastResult>, String> {
     if file.boot_id != now.boot_id {
         return Ok(Vec::new());
     }
-    let results = file.results.into_iter().filter_map(|shape| {
-        let left = shape.expires.checked_sub(now.elapsed.as_secs())?;
+    let results = file.results.into_iter().filter_map(|record| {
+        let left = record.expires.checked_sub(now.elapsed.as_secs())?;
         Some(LastResult {
-            id: Text::from(shape.check_id),
-            status: Status::from_name(shape.status.as_bytes())?,
-            output: Text::from(shape.output),
-            definition: shape.definition,
+            id: Text::from(record.check_id),
+            status: Status::from_name(record.status.as_bytes())?,
+            output: Text::from(record.output),
+            definition: record.definition,
             remaining: Duration::from_secs(left),
         })
     });
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn results_count_until_they_expire_or_the_machine_reboots() {
+    fn results_are_valid_until_they_expire_or_the_machine_reboots() {
         let stopped = uptime("a", 1000 * SECOND);
         let written = json(&[result("web", 15 * SECOND), result("db", 5 * SECOND)], &stopped);
         let ids = |now| {
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn outputs_are_kept_as_far_as_there_is_room() {
+    fn outputs_over_the_size_limit_are_dropped() {
         let now = uptime("a", SECOND);
         let long = LastResult {
             output: "x".repeat(OUTPUT_BYTES_MAX - 10).into(),

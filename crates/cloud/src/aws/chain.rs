@@ -1,4 +1,4 @@
-//! The credential chain: finds the source of credentials without any request.
+//! The credential chain: finds the source of credentials without network requests.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use super::sts::Role;
 use super::{Credentials, MetadataService};
 use crate::{EnvLookup, Error, Secret};
 
-/// The program's own settings. An unset one comes from the environment, the AWS configuration files or this machine.
+/// Explicit credential settings. An unset one comes from the environment, the AWS configuration files or the instance metadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings {
     /// Static keys.
@@ -89,22 +89,22 @@ impl Source {
     /// # Errors
     /// If a configured source can't be used, or there is none.
     pub fn resolve(settings: &Settings, environment: EnvLookup<'_>) -> Result<Self, Error> {
-        let search = Resolver { settings, environment };
-        let has_token = environment(TOKEN_FILE).is_some();
+        let resolver = Resolver { settings, environment };
+        let has_token_file = environment(TOKEN_FILE).is_some();
         let source = if let Some(keys) = &settings.keys {
             Self::Keys(keys.clone().validated("the settings")?)
         } else if let Some(file) = &settings.web_identity_token_file {
-            return search.web_identity(file.clone(), "a web identity token", None, None);
-        } else if let Some(keys) = search.keys()? {
+            return resolver.web_identity(file.clone(), "a web identity token", None, None);
+        } else if let Some(keys) = resolver.keys()? {
             Self::Keys(keys)
         } else {
-            search.profile_or_machine(has_token)?
+            resolver.profile_container_or_instance(has_token_file)?
         };
-        // `AWS_ROLE_ARN` then belongs to the token.
-        let is_by_token = settings.keys.is_none() && has_token;
+        // With a token file and no configured keys, `role_arn` is only for `AssumeRoleWithWebIdentity`.
+        let uses_web_identity = settings.keys.is_none() && has_token_file;
         Ok(match &settings.role_arn {
-            Some(arn) if !is_by_token => {
-                Self::AssumedRole { role: search.role(arn.clone(), None), base: Box::new(source) }
+            Some(arn) if !uses_web_identity => {
+                Self::AssumedRole { role: resolver.role(arn.clone(), None), base: Box::new(source) }
             }
             _ => source,
         })
@@ -144,20 +144,20 @@ impl Resolver<'_> {
     }
 
     /// Searches the profile, the container and the instance.
-    fn profile_or_machine(&self, has_token: bool) -> Result<Source, Error> {
-        let by_token = || {
+    fn profile_container_or_instance(&self, has_token_file: bool) -> Result<Source, Error> {
+        let web_identity = || {
             let file = self.var(TOKEN_FILE).unwrap_or_default();
             self.web_identity(file.into(), TOKEN_FILE, None, None)
         };
-        if has_token && self.settings.role_arn.is_some() {
-            return by_token();
+        if has_token_file && self.settings.role_arn.is_some() {
+            return web_identity();
         }
         let profiles = Profiles::read(self.environment)?;
         let name = profile_name(self.environment);
         let chosen = name.as_deref().unwrap_or("default");
         let profile = match profiles.get(chosen) {
             Some(profile) => profile,
-            None if has_token => return by_token(),
+            None if has_token_file => return web_identity(),
             // The default profile may be missing even if it is named.
             None if chosen == "default" => Profile::empty(chosen),
             None => return Err(profiles.not_found("profile", chosen)),
@@ -165,8 +165,8 @@ impl Resolver<'_> {
         if requires_base_credentials(&profile) {
             return self.assumed_role(&profiles, profile, &mut vec![chosen.to_owned()]);
         }
-        if has_token {
-            return by_token();
+        if has_token_file {
+            return web_identity();
         }
         if let Some(source) = self.profile_credentials(profile)? {
             return Ok(source);
@@ -181,17 +181,17 @@ impl Resolver<'_> {
     fn profile_credentials(&self, profile: Profile<'_>) -> Result<Option<Source>, Error> {
         let name = profile.name;
         if let Some(file) = profile.get("web_identity_token_file") {
-            let what = format!("web_identity_token_file of profile {name:?}");
+            let origin = format!("web_identity_token_file of profile {name:?}");
             let arn = profile.get("role_arn").map(str::to_owned);
             let session = profile.get("role_session_name");
-            return self.web_identity(file.into(), &what, arn, session).map(Some);
+            return self.web_identity(file.into(), &origin, arn, session).map(Some);
         }
         if let Some(keys) = keys_in(name, |key| profile.in_credentials(key))? {
             return Ok(Some(Source::Keys(keys)));
         }
-        // Falling through to the machine's role would use another account.
-        let signs_in = ["sso_session", "sso_start_url", "login_session"];
-        if signs_in.iter().any(|key| profile.get(key).is_some()) {
+        // Falling through to the container or instance role would use another account.
+        let sso_keys = ["sso_session", "sso_start_url", "login_session"];
+        if sso_keys.iter().any(|key| profile.get(key).is_some()) {
             return Err(Error::Credentials(format!(
                 "profile {name:?} requires a browser sign-in, which is not supported; create another profile with \
                  credential_process = aws configure export-credentials --profile {name}"
@@ -212,35 +212,38 @@ impl Resolver<'_> {
         visited: &mut Vec<String>,
     ) -> Result<Source, Error> {
         let name = profile.name;
-        let wrong = |why: String| Error::Credentials(format!("profile {name:?} {why}"));
+        let profile_error =
+            |reason: String| Error::Credentials(format!("profile {name:?} {reason}"));
         if profile.get("mfa_serial").is_some() {
-            return Err(wrong(
+            return Err(profile_error(
                 "requires an MFA code (mfa_serial), which is not supported".to_owned(),
             ));
         }
-        let with = match (profile.get("source_profile"), profile.get("credential_source")) {
+        let base = match (profile.get("source_profile"), profile.get("credential_source")) {
             (Some(_), Some(_)) => {
-                return Err(wrong("sets both source_profile and credential_source".to_owned()));
+                return Err(profile_error(
+                    "sets both source_profile and credential_source".to_owned(),
+                ));
             }
             (None, None) => {
-                return Err(wrong(
+                return Err(profile_error(
                     "sets role_arn, but neither source_profile nor credential_source".to_owned(),
                 ));
             }
             (None, Some(source)) => self
                 .credential_source(source)
-                .map_err(|why| why.context(format!("credential_source of profile {name:?}")))?,
+                .map_err(|error| error.context(format!("credential_source of profile {name:?}")))?,
             (Some(source), None) => {
                 let found = profiles.get(source).ok_or_else(|| {
-                    let what = format!("source_profile of profile {name:?}:");
-                    profiles.not_found(&what, source)
+                    let origin = format!("source_profile of profile {name:?}:");
+                    profiles.not_found(&origin, source)
                 })?;
                 let has_keys = ["aws_access_key_id", "aws_secret_access_key"]
                     .iter()
                     .any(|key| found.get(key).is_some());
                 // A profile may name itself as `source_profile` to assume a role with its own keys.
                 if visited.iter().any(|known| known == source) && !(source == name && has_keys) {
-                    return Err(wrong(format!(
+                    return Err(profile_error(format!(
                         "has no credentials: its source_profile leads back to {source:?}"
                     )));
                 }
@@ -249,7 +252,9 @@ impl Resolver<'_> {
                     self.assumed_role(profiles, found, visited)?
                 } else {
                     self.profile_credentials(found)?.ok_or_else(|| {
-                        wrong(format!("requires credentials in its source_profile {source:?}"))
+                        profile_error(format!(
+                            "requires credentials in its source_profile {source:?}"
+                        ))
                     })?
                 }
             }
@@ -261,21 +266,21 @@ impl Resolver<'_> {
         role.external_id = profile.get("external_id").map(str::to_owned);
         let duration = profile.get("duration_seconds");
         role.duration = duration.and_then(|text| text.parse().ok()).unwrap_or(SESSION_SECONDS);
-        Ok(Source::AssumedRole { role, base: Box::new(with) })
+        Ok(Source::AssumedRole { role, base: Box::new(base) })
     }
 
     fn credential_source(&self, name: &str) -> Result<Source, Error> {
-        let none = |why: &str| Error::Credentials(why.to_owned());
+        let missing = |reason: &str| Error::Credentials(reason.to_owned());
         match &name.to_ascii_lowercase()[..] {
             "environment" => {
                 let keys = self.keys()?;
-                keys.map(Source::Keys).ok_or_else(|| none("no keys in the environment"))
+                keys.map(Source::Keys).ok_or_else(|| missing("no keys in the environment"))
             }
             "ecscontainer" => {
                 let container = self.container()?;
                 container
                     .map(Source::Container)
-                    .ok_or_else(|| none("no container credentials in the environment"))
+                    .ok_or_else(|| missing("no container credentials in the environment"))
             }
             "ec2instancemetadata" => self.instance(),
             _ => Err(Error::Credentials(format!(
@@ -287,14 +292,14 @@ impl Resolver<'_> {
     fn web_identity(
         &self,
         file: PathBuf,
-        what: &str,
+        origin: &str,
         arn: Option<String>,
         session: Option<&str>,
     ) -> Result<Source, Error> {
         let arn =
             arn.or_else(|| self.settings.role_arn.clone()).or_else(|| self.var("AWS_ROLE_ARN"));
         let arn = arn.ok_or_else(|| {
-            Error::Credentials(format!("{what} requires a role; set its ARN as well"))
+            Error::Credentials(format!("{origin} requires a role; set its ARN as well"))
         })?;
         Ok(Source::WebIdentity { role: self.role(arn, session), file })
     }

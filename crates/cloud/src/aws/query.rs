@@ -1,4 +1,4 @@
-//! Requests in the AWS query protocol, which EC2 and STS use: a signed POST request with a form.
+//! Requests in the AWS query protocol, which EC2 and STS use: a signed POST request with a form-encoded body.
 
 use http::Method;
 
@@ -19,7 +19,7 @@ pub struct Signer<'a> {
     pub service: &'a str,
 }
 
-/// Creates a request with these fields to the service at `endpoint`; errors call the service `name`.
+/// Creates a request with these fields to the service at `endpoint`; `name` identifies the service in error messages.
 ///
 /// # Errors
 /// If `endpoint` is not a valid URL.
@@ -34,7 +34,7 @@ pub fn query_request(
     let body = urlencode(fields);
     let mut request = http.request(name, Method::POST, url.as_str())?.header("content-type", FORM);
     if let Some(signer) = signer {
-        let signed = Request {
+        let to_sign = Request {
             method: "POST",
             path: url.path(),
             query: "",
@@ -42,7 +42,7 @@ pub fn query_request(
             body: body.as_bytes(),
         };
         let Signer { credentials, region, service } = signer;
-        for (name, value) in sign(signed, credentials, region, service, &signing_time()) {
+        for (name, value) in sign(to_sign, credentials, region, service, &signing_time()) {
             request = request.header(name, value);
         }
     }
@@ -55,23 +55,23 @@ fn parse_endpoint(service: &'static str, text: &str) -> Result<(reqwest::Url, St
         true => text.to_owned(),
         false => format!("https://{text}"),
     };
-    let wrong = || Error::Unreachable {
+    let invalid_endpoint = || Error::Unreachable {
         service,
         reason: format!("invalid endpoint {text:?}: expected https://host or http://host:port"),
     };
-    let url = reqwest::Url::parse(&full).map_err(|_| wrong())?;
+    let url = reqwest::Url::parse(&full).map_err(|_| invalid_endpoint())?;
     let host = match (url.host_str(), url.port()) {
         (Some(host), Some(port)) => format!("{host}:{port}"),
         (Some(host), None) => host.to_owned(),
-        (None, _) => return Err(wrong()),
+        (None, _) => return Err(invalid_endpoint()),
     };
     match url.scheme() {
         "http" | "https" => Ok((url, host)),
-        _ => Err(wrong()),
+        _ => Err(invalid_endpoint()),
     }
 }
 
-/// Returns the current time in the format of signatures.
+/// Returns the current time in the `X-Amz-Date` format of Signature Version 4.
 pub(crate) fn signing_time() -> String {
     jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string()
 }

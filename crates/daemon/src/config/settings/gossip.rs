@@ -19,7 +19,7 @@ use crate::config::reload::Changes;
 pub struct GossipConfig {
     /// The LAN pool.
     pub lan: Pool,
-    /// The WAN pool. Its keys are validated, but WAN gossip is not implemented.
+    /// The WAN pool. Its settings are validated, but WAN gossip is not implemented.
     pub wan: Pool,
     /// Cloud discovery of agents to join. It runs with each attempt of `lan.retry_join`.
     pub discovery: Option<discover::Config>,
@@ -113,7 +113,7 @@ pub(super) fn compare(old: &GossipConfig, new: &GossipConfig, changes: &mut Chan
     );
 }
 
-/// The names of one pool's keys.
+/// The configuration keys of one pool.
 struct PoolKeys {
     bind: &'static str,
     advertise: &'static str,
@@ -207,20 +207,20 @@ fn pool(
     })
 }
 
-/// Parses a join address. The `provider=` syntax of later releases may contain secrets, so the error omits the rest.
+/// Parses a join address. The `provider=` syntax of Consul after 0.7.1 may contain secrets, so the error omits the rest.
 fn join_address(path: &'static str, text: &str, port: u16) -> Result<JoinAddress, Problem> {
     let mut words = text.split_whitespace();
-    let why = match words.find_map(|word| word.strip_prefix("provider=")) {
+    let reason = match words.find_map(|word| word.strip_prefix("provider=")) {
         Some(provider) => format!(
             "{path}: provider={provider} is not supported; use retry_join_ec2 or \
              retry_join_gce"
         ),
         None => match JoinAddress::parse(text, port) {
             Ok(address) => return Ok(address),
-            Err(why) => format!("{path}: {why}"),
+            Err(reason) => format!("{path}: {reason}"),
         },
     };
-    Err(Problem::from(why).in_element(path, &Value::from(text)))
+    Err(Problem::from(reason).in_element(path, &Value::from(text)))
 }
 
 /// Reads the cloud discovery settings, if any.
@@ -228,20 +228,20 @@ fn discovery(values: Values<'_>) -> Result<Option<discover::Config>, Problem> {
     let mut chosen = None;
     for provider in discover::PROVIDERS {
         let group = format!("retry_join_{}.", provider.name);
-        let mut first = None;
+        let mut first_key = None;
         let options = provider
             .options
             .iter()
             .filter_map(|option| {
                 let key = keys::find(&format!("{group}{option}"))?.path;
                 let text = values.text(key)?;
-                first.get_or_insert(key);
+                first_key.get_or_insert(key);
                 Some((*option, text))
             })
             .collect();
-        let invalid = |why: String| match first {
-            Some(key) => Problem::of(key, why),
-            None => Problem::from(why),
+        let invalid = |reason: String| match first_key {
+            Some(key) => Problem::of(key, reason),
+            None => Problem::from(reason),
         };
         let Some(config) = (provider.read)(&options).map_err(invalid)? else {
             continue;
