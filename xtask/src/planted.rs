@@ -238,7 +238,7 @@ mod tests {
             check.args(["apply", "--check"]).arg(&planted.patch);
             check.current_dir(root());
             // Checked here because `cargo xtask planted` takes an hour.
-            output(&mut check).unwrap_or_else(|why| panic!("{}: {why:#}", planted.name));
+            output(&mut check).unwrap_or_else(|error| panic!("{}: {error:#}", planted.name));
         }
     }
 }

@@ -144,7 +144,7 @@ mod tests {
             protocol: versions,
             delegate: versions,
         };
-        let seen = seen(member);
+        let seen = to_member(member);
         assert_eq!(seen.tags.into_keys().collect::<Vec<_>>(), ["role"]);
         assert_eq!((seen.port, seen.status), (8301, MemberStatus::Failed));
     }

@@ -36,7 +36,7 @@ pub fn decode(input: impl Read, output: impl Write + Send) -> Result<(), DecodeE
     let contents = contents.map(drop).map_err(SnapshotError::from);
     match decoded {
         // After a write error the rest of the archive wasn't decoded, so its result is meaningless.
-        Err(DecodeError::Write(why)) => Err(DecodeError::Write(why)),
+        Err(DecodeError::Write(reason)) => Err(DecodeError::Write(reason)),
         decoded => {
             contents?;
             decoded
@@ -45,12 +45,12 @@ pub fn decode(input: impl Read, output: impl Write + Send) -> Result<(), DecodeE
 }
 
 fn decode_records(state: &mut PipeReader, mut output: impl Write) -> Result<(), DecodeError> {
-    let refused = |why: &dyn ToString| SnapshotError::State(why.to_string());
-    let mut reader = RecordReader::open(state).map_err(|why| refused(&why))?;
-    while let Some(record) = reader.next_record().map_err(|why| refused(&why))? {
+    let refused = |reason: &dyn ToString| SnapshotError::State(reason.to_string());
+    let mut reader = RecordReader::open(state).map_err(|reason| refused(&reason))?;
+    while let Some(record) = reader.next_record().map_err(|reason| refused(&reason))? {
         let is_key = record.kind == RecordKind::Kvs.byte();
         let data = value(&mut Decoder::new(record.bytes), is_key, DEPTH_MAX)
-            .map_err(|why| refused(&why))?;
+            .map_err(|reason| refused(&reason))?;
         let line = json!({"Data": data, "Type": TypeName(record.kind).to_string()});
         serde_json::to_writer(&mut output, &line).map_err(io::Error::from)?;
         output.write_all(b"\n")?;
@@ -61,7 +61,7 @@ fn decode_records(state: &mut PipeReader, mut output: impl Write) -> Result<(), 
 
 /// Decodes the next value. The value of a key is binary; old snapshots don't distinguish binary from text.
 fn value(input: &mut Decoder<'_>, is_key: bool, depth: usize) -> Result<Value, String> {
-    let wrong = |why: wire::msgpack::DecodeError| why.to_string();
+    let wrong = |reason: wire::msgpack::DecodeError| reason.to_string();
     let Some(first) = input.peek() else {
         return Err(DecodeErrorKind::Eof.to_string());
     };

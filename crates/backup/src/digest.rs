@@ -56,7 +56,7 @@ pub fn digest(input: impl Read) -> Result<SnapshotDigest, SnapshotError> {
 pub fn verify_restore(input: impl Read) -> Result<SnapshotDigest, SnapshotError> {
     let (contents, loaded) = unpack(input, load);
     let Contents { meta, state_size } = contents?;
-    meta.check_restorable(state_size).map_err(|why| SnapshotError::State(why.to_string()))?;
+    meta.check_restorable(state_size).map_err(|error| SnapshotError::State(error.to_string()))?;
     let Loaded { received, digest } = loaded.map_err(SnapshotError::State)?;
     if received != digest {
         return Err(SnapshotError::DigestMismatch { received, digest });
@@ -71,18 +71,18 @@ struct Loaded {
 }
 
 fn load(state: &mut PipeReader) -> Result<Loaded, String> {
-    let mut reader = RecordReader::open(state).map_err(|why| why.to_string())?;
+    let mut reader = RecordReader::open(state).map_err(|error| error.to_string())?;
     // The digest doesn't depend on the index that the catalog gets.
     let mut loader = Loader::new(1);
     let mut visitor = ItemVisitor::default();
     let mut received = Fingerprints::default();
-    while let Some(record) = reader.next_record().map_err(|why| why.to_string())? {
+    while let Some(record) = reader.next_record().map_err(|error| error.to_string())? {
         if is_known(record.kind) {
             loader
                 .add_with(record.kind, record.bytes, |record| {
                     visitor.visit_record(record, &mut |item| received.add(item));
                 })
-                .map_err(|why| why.to_string())?;
+                .map_err(|error| error.to_string())?;
         }
     }
     let received = received.digest();

@@ -104,7 +104,7 @@ fn sorted(tallies: impl IntoIterator<Item = Usage>) -> Vec<Usage> {
 fn verify_state(mut state: PipeReader) -> Option<String> {
     let verdict = store::archive::verify(&mut state, UnknownRecords::Skip);
     state.drain();
-    verdict.err().map(|why| why.to_string())
+    verdict.err().map(|error| error.to_string())
 }
 
 #[derive(Debug)]
@@ -352,7 +352,8 @@ mod tests {
         let mut seen = 0;
         for (name, observation) in observed {
             let bytes = fixture(&format!("edge/{name}.snap"));
-            let judged = inspect(&bytes[..], &Options::default()).map_err(|why| why.to_string());
+            let judged =
+                inspect(&bytes[..], &Options::default()).map_err(|reason| reason.to_string());
             let line = observation["inspect_stdout_first_line"].as_str().unwrap();
             let refusal = line.strip_prefix("Error verifying snapshot: ");
             let name = name.as_str();
@@ -361,13 +362,13 @@ mod tests {
             } else if quirks.contains(&name) {
                 judged.unwrap();
             } else if let Some(refusal) = refusal {
-                let why = judged.unwrap_err();
+                let reason = judged.unwrap_err();
                 if !own_text.contains(&name) {
                     // The recorded lines are truncated.
-                    assert!(why.starts_with(refusal), "{name}: {why:?} is not {refusal:?}");
+                    assert!(reason.starts_with(refusal), "{name}: {reason:?} is not {refusal:?}");
                 }
             } else {
-                judged.unwrap_or_else(|why| panic!("{name}: {why}"));
+                judged.unwrap_or_else(|reason| panic!("{name}: {reason}"));
             }
             seen += 1;
         }

@@ -45,9 +45,9 @@ pub(crate) fn for_each_item(
 }
 
 fn read_records(state: &mut PipeReader, each: &mut impl FnMut(Item<'_>)) -> Result<(), String> {
-    let mut reader = RecordReader::open(state).map_err(|why| why.to_string())?;
+    let mut reader = RecordReader::open(state).map_err(|error| error.to_string())?;
     let mut items = ItemReader::default();
-    while let Some(record) = reader.next_record().map_err(|why| why.to_string())? {
+    while let Some(record) = reader.next_record().map_err(|error| error.to_string())? {
         if !is_known(record.kind) {
             continue;
         }

@@ -145,7 +145,7 @@ pub fn parse_stored_snapshot(
         Some(at) => (&text[..at], &text[at + 1..]),
         None => (".", text),
     };
-    let name = name.parse().map_err(|why| InvalidLocation(format!("{name:?} is {why}")))?;
+    let name = name.parse().map_err(|error| InvalidLocation(format!("{name:?} is {error}")))?;
     Ok((parse_store(folder, environment)?, name))
 }
 
@@ -401,11 +401,11 @@ mod tests {
             ("gs://bucket/a/", "gs://bucket/a/ has no object name"),
             ("az://a.example.org/", "az://a.example.org/ has no bucket name"),
         ] {
-            let why = Location::parse(text, &environment).unwrap_err().to_string();
-            assert!(why.starts_with(expected), "{text}: {why}");
+            let reason = Location::parse(text, &environment).unwrap_err().to_string();
+            assert!(reason.starts_with(expected), "{text}: {reason}");
         }
-        let why = Location::parse("az://c/k", &nothing).unwrap_err().to_string();
-        assert!(why.contains("set AZURE_STORAGE_ACCOUNT_NAME"), "{why}");
+        let reason = Location::parse("az://c/k", &nothing).unwrap_err().to_string();
+        assert!(reason.contains("set AZURE_STORAGE_ACCOUNT_NAME"), "{reason}");
     }
 
     #[test]
@@ -424,8 +424,8 @@ mod tests {
             let (destination, _) = parse_stored_snapshot(text, &nothing).unwrap();
             assert_eq!(destination, StoreSettings::Local(PathBuf::from(folder)));
         }
-        let why = parse_stored_snapshot("a/b.snap", &nothing).unwrap_err();
-        assert!(why.to_string().starts_with("\"b.snap\" is not a snapshot name"));
+        let reason = parse_stored_snapshot("a/b.snap", &nothing).unwrap_err();
+        assert!(reason.to_string().starts_with("\"b.snap\" is not a snapshot name"));
     }
 
     #[test]

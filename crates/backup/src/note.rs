@@ -164,7 +164,7 @@ impl Note {
     /// If it is invalid.
     pub fn decode(text: &[u8]) -> Result<Self, ParseNoteError> {
         let read: NoteJson =
-            serde_json::from_slice(text).map_err(|why| ParseNoteError(why.to_string()))?;
+            serde_json::from_slice(text).map_err(|error| ParseNoteError(error.to_string()))?;
         let no_number = |_| ParseNoteError(format!("invalid id {:?}", read.id));
         let no_time = |_| ParseNoteError(format!("invalid time {:?}", read.checked_at));
         Ok(Self {

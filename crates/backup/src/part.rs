@@ -24,14 +24,14 @@ pub fn diff_part(
 ) -> Result<Difference, SnapshotError> {
     let before = load_archive(current, None)?.into_view();
     let after = load_archive(snapshot, Some(part))?.restore_onto(&before, part);
-    let after = after.map_err(|why| SnapshotError::RestoreRejected(why.to_string()))?;
+    let after = after.map_err(|error| SnapshotError::RestoreRejected(error.to_string()))?;
     Ok(diff_views(&before, &after))
 }
 
 fn load_archive(input: impl Read, part: Option<&RestorePart>) -> Result<Loader, SnapshotError> {
     let (contents, loaded) = unpack(input, |state| load(state, UnknownRecords::Skip, part));
     contents?;
-    loaded.map_err(|why| SnapshotError::State(why.to_string()))
+    loaded.map_err(|error| SnapshotError::State(error.to_string()))
 }
 
 #[cfg(test)]
@@ -76,11 +76,11 @@ mod tests {
                     };
                     let found = match diff_part(&present[..], &wanted[..], &only) {
                         Ok(found) => found,
-                        Err(SnapshotError::RestoreRejected(why)) => {
-                            assert_eq!(section, Section::Sessions, "{name} {other}: {why}");
+                        Err(SnapshotError::RestoreRejected(error)) => {
+                            assert_eq!(section, Section::Sessions, "{name} {other}: {error}");
                             continue;
                         }
-                        Err(why) => panic!("{name} {other} {section}: {why}"),
+                        Err(error) => panic!("{name} {other} {section}: {error}"),
                     };
                     for subject in subjects {
                         let (ours, theirs) =
@@ -169,9 +169,9 @@ mod tests {
         });
         let (present, wanted) = (archive_of(&[]), archive_of(&[session]));
         let only = part(&[Section::Sessions], RestoreMode::Merge);
-        let why = diff_part(&present[..], &wanted[..], &only).unwrap_err();
+        let reason = diff_part(&present[..], &wanted[..], &only).unwrap_err();
         assert_eq!(
-            why.to_string(),
+            reason.to_string(),
             "the restore would be rejected: session 00000000-0000-0000-0000-000000000001 on node \"nowhere\" can't be \
              restored: Missing node registration; nothing was changed"
         );

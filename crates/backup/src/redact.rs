@@ -78,7 +78,7 @@ struct Rewritten {
 }
 
 fn rewrite(state: &mut PipeReader, mut out: impl Write) -> Result<Rewritten, RedactError> {
-    let cut = |why: RecordError| SnapshotError::State(why.to_string());
+    let cut = |reason: RecordError| SnapshotError::State(reason.to_string());
     let mut reader = RecordReader::open(state).map_err(cut)?;
     let mut rules = RecordValidator::default();
     let mut redactor = Redactor::new();

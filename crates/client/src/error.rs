@@ -102,13 +102,13 @@ fn tls_reason(error: &io::Error) -> Option<String> {
     if let Some(next) = inner.downcast_ref::<io::Error>() {
         return tls_reason(next);
     }
-    let why = inner.downcast_ref::<Error>()?;
-    Some(match why {
+    let reason = inner.downcast_ref::<Error>()?;
+    Some(match reason {
         Error::InvalidMessage(_) => "TLS: the server doesn't speak TLS on this port".to_owned(),
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
             "TLS: the agent demands a client certificate".to_owned()
         }
         Error::AlertReceived(alert) => format!("TLS: the agent refused: {alert:?}"),
-        _ => format!("TLS: {}", x509::reason(why)),
+        _ => format!("TLS: {}", x509::reason(reason)),
     })
 }

@@ -150,8 +150,8 @@ impl Client {
             KeyChange::Use => Method::PUT,
             KeyChange::Remove => Method::DELETE,
         };
-        let body =
-            serde_json::to_vec(&KeyBody { key }).map_err(|why| Error::Decode(why.to_string()))?;
+        let body = serde_json::to_vec(&KeyBody { key })
+            .map_err(|error| Error::Decode(error.to_string()))?;
         let request = ApiRequest::new(method, "/v1/operator/keyring").body(body);
         self.send_ok(request).await.map(drop)
     }

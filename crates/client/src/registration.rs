@@ -140,7 +140,7 @@ impl Client {
     }
 
     async fn put_json(&self, path: String, body: &impl Serialize) -> Result<(), Error> {
-        let body = serde_json::to_vec(body).map_err(|why| Error::Decode(why.to_string()))?;
+        let body = serde_json::to_vec(body).map_err(|error| Error::Decode(error.to_string()))?;
         let request = ApiRequest::new(Method::PUT, path).body(body);
         self.send_ok(request).await.map(drop)
     }

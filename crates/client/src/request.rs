@@ -257,7 +257,7 @@ impl Client {
     /// Decodes the body of a response from JSON.
     pub(crate) async fn json<T: DeserializeOwned>(&self, response: Response) -> Result<T, Error> {
         let body = self.bytes(response).await?;
-        serde_json::from_slice(&body).map_err(|why| Error::Decode(why.to_string()))
+        serde_json::from_slice(&body).map_err(|error| Error::Decode(error.to_string()))
     }
 
     /// Sends a read whose response is JSON; `null` becomes the default value.
@@ -302,7 +302,7 @@ impl Client {
 /// Returns the next chunk of a response's body, without a timeout.
 pub(crate) async fn next_chunk(response: &mut Response) -> Result<Option<Bytes>, Error> {
     let piece = response.body_mut().try_next().await;
-    piece.map_err(|why| Error::Body(why.to_string()))
+    piece.map_err(|error| Error::Body(error.to_string()))
 }
 
 /// Returns the method as the original's error messages write it.

@@ -281,7 +281,8 @@ impl Semaphore {
 
     /// Writes the list of holders; returns false if it has changed since it was read.
     async fn write(&self, slots: &Slots, modified: u64) -> Result<bool, LockError> {
-        let json = serde_json::to_vec(slots).map_err(|why| LockError::Value(why.to_string()))?;
+        let json =
+            serde_json::to_vec(slots).map_err(|error| LockError::Value(error.to_string()))?;
         let put = self.put(COORDINATION, json.into(), PutCondition::Unchanged(modified));
         call_with_timeout("update semaphore", put).await
     }
@@ -321,7 +322,7 @@ impl Semaphore {
         }
         if !pair.value.is_empty() {
             let read = serde_json::from_slice(&pair.value);
-            slots = read.map_err(|why| LockError::Value(why.to_string()))?;
+            slots = read.map_err(|error| LockError::Value(error.to_string()))?;
         }
         let alive: BTreeSet<&str> = pairs.iter().map(|pair| pair.session.as_str()).collect();
         slots.holders.retain(|session, _| !session.is_empty() && alive.contains(session.as_str()));

@@ -124,7 +124,7 @@ impl Client {
             behavior: session.behavior,
             ttl: session.ttl.map(go_duration),
         };
-        let body = serde_json::to_vec(&body).map_err(|why| Error::Decode(why.to_string()))?;
+        let body = serde_json::to_vec(&body).map_err(|error| Error::Decode(error.to_string()))?;
         let request = ApiRequest::new(Method::PUT, "/v1/session/create")
             .parameters(options.parameters())
             .token(&options.token)

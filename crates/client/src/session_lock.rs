@@ -121,10 +121,10 @@ pub(crate) async fn acquire_lock_unless<R: SessionLock>(
             lock_session.end().await?;
             Ok(None)
         }
-        Err(why) => {
+        Err(error) => {
             // Best effort: a call whose response was lost may have acquired it.
             let _ = release_lock(lock, lock_session).await;
-            Err(why)
+            Err(error)
         }
     }
 }
@@ -380,7 +380,7 @@ where
                 index = 0;
                 sleep(retries.pause).await;
             }
-            Err(why) => return Loss::Unseen(why.to_string()),
+            Err(error) => return Loss::Unseen(error.to_string()),
         }
     }
 }

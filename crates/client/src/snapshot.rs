@@ -126,7 +126,7 @@ impl Client {
             return Ok(Vec::new());
         }
         let answer: Restored =
-            serde_json::from_slice(&body).map_err(|why| Error::Decode(why.to_string()))?;
+            serde_json::from_slice(&body).map_err(|error| Error::Decode(error.to_string()))?;
         Ok(answer.skipped)
     }
 }

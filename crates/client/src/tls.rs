@@ -38,7 +38,7 @@ impl Tls {
     pub(crate) fn client_config(&self, address: &Address) -> Result<ClientConfig, Error> {
         let builder = ClientConfig::builder_with_provider(x509::provider())
             .with_safe_default_protocol_versions()
-            .map_err(|why| Error::Tls(why.to_string()))?;
+            .map_err(|reason| Error::Tls(reason.to_string()))?;
         if !matches!(address, Address::Https(_)) {
             // Never used for a handshake.
             return Ok(builder
@@ -51,21 +51,21 @@ impl Tls {
             (Some(cert), Some(key)) => {
                 let chain = certificates(CERTIFICATE, cert)?;
                 let client_certificate = chain.first().cloned();
-                let private =
-                    pem::private_key(&read(KEY, key)?).map_err(|why| file_error(KEY, key, why))?;
-                builder.with_client_auth_cert(chain, private).map_err(|why| match why {
+                let private = pem::private_key(&read(KEY, key)?)
+                    .map_err(|reason| file_error(KEY, key, reason))?;
+                builder.with_client_auth_cert(chain, private).map_err(|reason| match reason {
                     rustls::Error::InconsistentKeys(_) => {
                         let of = format!("doesn't match the certificate in {}", cert.display());
                         file_error(KEY, key, of)
                     }
                     rustls::Error::InvalidCertificate(_) => {
-                        let why = match &client_certificate {
-                            Some(client_certificate) => x509::explain(client_certificate, why),
-                            None => why,
+                        let reason = match &client_certificate {
+                            Some(client_certificate) => x509::explain(client_certificate, reason),
+                            None => reason,
                         };
-                        file_error(CERTIFICATE, cert, x509::reason(&why))
+                        file_error(CERTIFICATE, cert, x509::reason(&reason))
                     }
-                    _ => file_error(KEY, key, why),
+                    _ => file_error(KEY, key, reason),
                 })?
             }
             (Some(_), None) => {
@@ -112,7 +112,9 @@ impl Tls {
         }
         for file in files {
             for authority in certificates(AUTHORITIES, &file)? {
-                authorities.add(authority).map_err(|why| file_error(AUTHORITIES, &file, why))?;
+                authorities
+                    .add(authority)
+                    .map_err(|error| file_error(AUTHORITIES, &file, error))?;
             }
         }
         Ok(Some(authorities))
@@ -124,7 +126,7 @@ const FILES_MAX: usize = 1000;
 
 /// Returns the files of a folder of authorities, at least one. Hidden files are ignored.
 fn files_of(folder: &Path) -> Result<Vec<PathBuf>, Error> {
-    let failed = |why: io::Error| file_error(AUTHORITIES, folder, why);
+    let failed = |reason: io::Error| file_error(AUTHORITIES, folder, reason);
     let mut files = Vec::new();
     for entry in std::fs::read_dir(folder).map_err(failed)? {
         let entry = entry.map_err(failed)?;
@@ -152,7 +154,7 @@ fn file_error(what: &'static str, file: &Path, why: impl std::fmt::Display) -> E
 }
 
 fn certificates(what: &'static str, file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    pem::certificates(&read(what, file)?).map_err(|why| file_error(what, file, why))
+    pem::certificates(&read(what, file)?).map_err(|error| file_error(what, file, error))
 }
 
 fn read(what: &'static str, file: &Path) -> Result<Vec<u8>, Error> {
@@ -162,9 +164,9 @@ fn read(what: &'static str, file: &Path) -> Result<Vec<u8>, Error> {
     match size {
         Ok(size) if size as u64 <= FILE_BYTES_MAX => Ok(bytes),
         Ok(_) => Err(file_error(what, file, format!("larger than {FILE_BYTES_MAX} bytes"))),
-        Err(why) if why.kind() == io::ErrorKind::NotFound => {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
             Err(file_error(what, file, "no such file or directory"))
         }
-        Err(why) => Err(file_error(what, file, why)),
+        Err(error) => Err(file_error(what, file, error)),
     }
 }

@@ -100,13 +100,13 @@ impl HttpTransport {
 
 impl Transport for HttpTransport {
     fn send(&self, request: Request) -> BoxFuture<'_, io::Result<Response>> {
-        let failed = |why| io::Error::other(error::reason(&why, &self.dialled));
+        let failed = |error| io::Error::other(error::reason(&error, &self.dialled));
         async move {
             let request = reqwest::Request::try_from(request).map_err(failed)?;
             let mut response = self.http.execute(request).await.map_err(failed)?;
             let (status, headers) = (response.status(), std::mem::take(response.headers_mut()));
             let dialled = self.dialled.clone();
-            let broken = move |why| io::Error::other(error::reason(&why, &dialled));
+            let broken = move |error| io::Error::other(error::reason(&error, &dialled));
             let body = Pieces::new(response.bytes_stream().map_err(broken));
             let mut response = Response::new(body);
             *response.status_mut() = status;
@@ -191,7 +191,7 @@ mod tests {
                 "PUT http://127.0.0.1:8500/v1/kv/a%20b?dc=d+c&cas=7 Some(Sensitive) Some(Sensitive) Whole(4 bytes)"
             ]
         );
-        let why = client.kv_put(&put("gone"), &WriteOptions::default()).await.unwrap_err();
-        assert_eq!(why.to_string(), "Put http://127.0.0.1:8500/v1/kv/gone?cas=7: unreachable");
+        let reason = client.kv_put(&put("gone"), &WriteOptions::default()).await.unwrap_err();
+        assert_eq!(reason.to_string(), "Put http://127.0.0.1:8500/v1/kv/gone?cas=7: unreachable");
     }
 }

@@ -241,9 +241,9 @@ impl Watched {
     fn serialize_with(&self, formatter: impl Formatter) -> Result<String, Error> {
         let mut bytes = Vec::new();
         let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, formatter);
-        let error = |why: &dyn fmt::Display| Error::Decode(why.to_string());
-        self.serialize(&mut serializer).map_err(|why| error(&why))?;
-        let text = String::from_utf8(bytes).map_err(|why| error(&why))?;
+        let error = |reason: &dyn fmt::Display| Error::Decode(reason.to_string());
+        self.serialize(&mut serializer).map_err(|reason| error(&reason))?;
+        let text = String::from_utf8(bytes).map_err(|reason| error(&reason))?;
         Ok(escaped(&text))
     }
 }

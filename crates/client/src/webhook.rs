@@ -38,7 +38,7 @@ impl WebhookConfig {
         skip_verification: bool,
     ) -> Result<Self, String> {
         // The URL isn't shown, because it may contain a password.
-        let url = Url::parse(url).map_err(|why| format!("invalid URL: {why}"))?;
+        let url = Url::parse(url).map_err(|error| format!("invalid URL: {error}"))?;
         if !matches!(url.scheme(), "http" | "https") {
             return Err(format!("unsupported URL scheme {:?}: use http or https", url.scheme()));
         }
@@ -267,9 +267,9 @@ mod tests {
         let address = listener.local_addr().unwrap();
         drop(listener);
         let webhook = Webhook::new(config(&format!("http://{address}/x")).unwrap()).unwrap();
-        let why = webhook.send(1, String::new()).await.unwrap_err();
+        let reason = webhook.send(1, String::new()).await.unwrap_err();
         assert_eq!(
-            why.to_string(),
+            reason.to_string(),
             format!("Post http://{address}/x: dial tcp {address}: connect: connection refused")
         );
     }

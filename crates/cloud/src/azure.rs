@@ -55,11 +55,11 @@ impl ManagedIdentity {
             tried += 1;
             match send(SERVICE, request, RESPONSE_SIZE_MAX, error_details).await {
                 Ok(answer) => return parse_token(&answer),
-                Err(why) if tried <= retries(&why) => {
+                Err(error) if tried <= retries(&error) => {
                     tokio::time::sleep(backoff(tried)).await;
                 }
-                Err(why) => {
-                    return Err(why.context(
+                Err(error) => {
+                    return Err(error.context(
                         "no credentials are configured, and this machine provides none; set them in the settings \
                          or the environment",
                     ));
@@ -73,8 +73,8 @@ impl ManagedIdentity {
 ///
 /// The service returns 404 and 410 during an update, 410 for up to 70 seconds. 429 and 5xx are to be retried five times
 /// ("Error handling" and "Retry guidance" in the first of the two documents).
-fn retries(why: &Error) -> u32 {
-    match why.status() {
+fn retries(reason: &Error) -> u32 {
+    match reason.status() {
         Some(410) => 8,
         Some(404 | 429 | 500..=599) => 5,
         // If the service is unreachable, this isn't an Azure machine.
@@ -155,8 +155,8 @@ mod tests {
             Response::Status(400, refusal.to_owned())
         })
         .await;
-        let why = at(&service).token("r").await.unwrap_err().to_string();
-        assert!(why.ends_with("status 400: invalid_request: Identity not found"), "{why}");
+        let reason = at(&service).token("r").await.unwrap_err().to_string();
+        assert!(reason.ends_with("status 400: invalid_request: Identity not found"), "{reason}");
         assert_eq!(service.requests().len(), 1);
     }
 

@@ -77,13 +77,13 @@ pub async fn run(
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .map_err(|why| format!("{program}: {why}"))?;
+        .map_err(|error| format!("{program}: {error}"))?;
     let (output, errors) = (child.stdout.take(), child.stderr.take());
     let work = async { tokio::join!(read_output(output), read_output(errors), child.wait()) };
     let (output, errors, status) = tokio::time::timeout(timeout, work)
         .await
         .map_err(|_| format!("{program} timed out after {} seconds", timeout.as_secs()))?;
-    let status = status.map_err(|why| format!("{program}: {why}"))?;
+    let status = status.map_err(|error| format!("{program}: {error}"))?;
     // Checked before the status, since the program may have failed on a closed pipe.
     if output.len() as u64 > OUTPUT_MAX {
         return Err(format!("{program} printed more than {OUTPUT_MAX} bytes"));

@@ -77,13 +77,13 @@ impl<T> CredentialCache<T> {
                 });
                 Ok(value)
             }
-            Err(why) => {
+            Err(error) => {
                 let now = Instant::now();
                 let last =
                     kept.as_mut().filter(|kept| kept.expires_at.is_none_or(|ends| now < ends));
-                let Some(last) = last else { return Err(why) };
+                let Some(last) = last else { return Err(error) };
                 tracing::warn!(
-                    "cannot refresh credentials, using the current ones until they expire: {why}"
+                    "cannot refresh credentials, using the current ones until they expire: {error}"
                 );
                 last.refresh_at = now + REFRESH_AFTER_MIN;
                 Ok(Arc::clone(&last.value))

@@ -63,7 +63,7 @@ impl Error {
     pub fn code(&self) -> &str {
         match self {
             Self::Status { code, .. } => code,
-            Self::Context { cause: why, .. } => why.code(),
+            Self::Context { cause: reason, .. } => reason.code(),
             Self::Unreachable { .. }
             | Self::Malformed { .. }
             | Self::TooLarge { .. }
@@ -75,7 +75,7 @@ impl Error {
     pub fn status(&self) -> Option<u16> {
         match self {
             Self::Status { status, .. } => Some(*status),
-            Self::Context { cause: why, .. } => why.status(),
+            Self::Context { cause: reason, .. } => reason.status(),
             Self::Unreachable { .. }
             | Self::Malformed { .. }
             | Self::TooLarge { .. }
@@ -93,7 +93,7 @@ impl Error {
             Self::Status { status, code, .. } => {
                 matches!(status, 429 | 500 | 502 | 503 | 504 | 509) || is_transient_code(code)
             }
-            Self::Context { cause: why, .. } => why.is_transient(),
+            Self::Context { cause: reason, .. } => reason.is_transient(),
             Self::Malformed { .. } | Self::TooLarge { .. } | Self::Credentials(_) => false,
         }
     }

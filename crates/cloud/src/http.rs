@@ -84,7 +84,7 @@ impl HttpClient {
         } else {
             client(&self.plain, false, false)
         };
-        let client = client.map_err(|why| Error::Unreachable { service, reason: why })?;
+        let client = client.map_err(|error| Error::Unreachable { service, reason: error })?;
         Ok(client.request(method, url))
     }
 }
@@ -97,14 +97,14 @@ fn client(
     if let Some(client) = cell.get() {
         return Ok(client);
     }
-    let tls = tls_config(encrypted).map_err(|why| why.to_string())?;
+    let tls = tls_config(encrypted).map_err(|error| error.to_string())?;
     let builder = reqwest::Client::builder()
         // A signature is valid for one host, and credentials must not be sent to another one.
         .redirect(reqwest::redirect::Policy::none())
         .connect_timeout(CONNECT_TIMEOUT)
         .tls_backend_preconfigured(tls);
     let builder = if use_proxy { builder } else { builder.no_proxy() };
-    let made = builder.build().map_err(|why| root_cause(&why))?;
+    let made = builder.build().map_err(|error| root_cause(&error))?;
     Ok(cell.get_or_init(|| made))
 }
 
@@ -158,8 +158,10 @@ pub async fn send_with_retries(
             reason: "the request can't be repeated".to_owned(),
         })?;
         match send(service, copy, size_max, parse_error).await {
-            Err(why)
-                if why.is_transient() && tried < ATTEMPTS_MAX && begun.elapsed() < retry_period =>
+            Err(cause)
+                if cause.is_transient()
+                    && tried < ATTEMPTS_MAX
+                    && begun.elapsed() < retry_period =>
             {
                 tokio::time::sleep(Duration::from_millis(100 << tried)).await;
             }
@@ -175,7 +177,7 @@ async fn read_response(
     parse_error: fn(&[u8]) -> ErrorDetails,
 ) -> Result<Vec<u8>, Error> {
     let unreachable =
-        |why: reqwest::Error| Error::Unreachable { service, reason: root_cause(&why) };
+        |cause: reqwest::Error| Error::Unreachable { service, reason: root_cause(&cause) };
     let mut response = request.send().await.map_err(unreachable)?;
     let status = response.status();
     // The details are in the first bytes of an error response.
@@ -193,16 +195,16 @@ async fn read_response(
     let (code, message) = parse_error(&body);
     let code = sanitize(&code, 64, |c| c.is_ascii_alphanumeric() || "._-".contains(c));
     let message = sanitize(&message, 300, |c| !c.is_control());
-    let mut why = match (&code[..], &message[..]) {
+    let mut cause = match (&code[..], &message[..]) {
         ("", "") => String::new(),
         (text, "") | ("", text) => format!(": {text}"),
         (code, message) => format!(": {code}: {message}"),
     };
     let date = response.headers().get(http::header::DATE);
     if let Some(off) = date.and_then(|date| clock_skew(date.to_str().ok()?, Timestamp::now())) {
-        why.push_str(&off);
+        cause.push_str(&off);
     }
-    Err(Error::Status { service, status: status.as_u16(), code, reason: why })
+    Err(Error::Status { service, status: status.as_u16(), code, reason: cause })
 }
 
 /// Describes by how much this machine's clock differs from the service's, if that is too much.
@@ -230,8 +232,8 @@ fn sanitize(text: &str, length_max: usize, is_allowed: fn(char) -> bool) -> Stri
 /// Returns the innermost cause of an error, which is the specific one.
 ///
 /// It leaves out the URL, which may contain credentials.
-fn root_cause(why: &reqwest::Error) -> String {
-    let Some(mut cause) = std::error::Error::source(why) else {
+fn root_cause(reason: &reqwest::Error) -> String {
+    let Some(mut cause) = std::error::Error::source(reason) else {
         return "the request can't be sent".to_owned();
     };
     while let Some(deeper) = cause.source() {

@@ -64,7 +64,8 @@ pub fn read_file(path: &Path) -> std::io::Result<String> {
     if file.take(SIZE_MAX + 1).read_to_end(&mut bytes)? as u64 > SIZE_MAX {
         return Err(Error::new(ErrorKind::InvalidData, "larger than 1 MiB"));
     }
-    let text = wire::text::decode(&bytes).map_err(|why| Error::new(ErrorKind::InvalidData, why))?;
+    let text =
+        wire::text::decode(&bytes).map_err(|error| Error::new(ErrorKind::InvalidData, error))?;
     Ok(text.into_owned())
 }
 

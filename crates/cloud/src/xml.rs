@@ -13,7 +13,7 @@ pub fn for_each_element(xml: &[u8], mut leaf: impl FnMut(&[String], &str)) -> Re
     let (mut path, mut text) = (Vec::new(), String::new());
     let mut seen_root = false;
     loop {
-        match reader.read_event().map_err(|why| why.to_string())? {
+        match reader.read_event().map_err(|error| error.to_string())? {
             Event::Start(start) => {
                 if path.len() == DEPTH_MAX {
                     return Err(format!("elements are nested more than {DEPTH_MAX} levels deep"));
@@ -32,7 +32,7 @@ pub fn for_each_element(xml: &[u8], mut leaf: impl FnMut(&[String], &str)) -> Re
                     "gt" => Some('>'),
                     "quot" => Some('"'),
                     "apos" => Some('\''),
-                    _ => reference.resolve_char_ref().map_err(|why| why.to_string())?,
+                    _ => reference.resolve_char_ref().map_err(|error| error.to_string())?,
                 };
                 text.push(character.ok_or("custom entities are not supported")?);
             }

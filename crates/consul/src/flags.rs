@@ -84,16 +84,16 @@ impl Flag {
                     self.name
                 )
             }),
-            Value::Int(_) => parse_int(text).map(drop).map_err(|why| self.invalid(text, &why)),
-            Value::Uint(_) => parse_uint(text).map(drop).map_err(|why| self.invalid(text, &why)),
+            Value::Int(_) => parse_int(text).map(drop).map_err(|error| self.invalid(text, &error)),
+            Value::Uint(_) => parse_uint(text).map(drop).map_err(|error| self.invalid(text, &error)),
             Value::Duration(_) => GoDuration::parse(text)
                 .map(drop)
-                .map_err(|why| self.invalid(text, &why.to_string())),
+                .map_err(|error| self.invalid(text, &error.to_string())),
         }
     }
 
-    fn invalid(&self, text: &str, why: &str) -> String {
-        format!("invalid value {text:?} for flag -{}: {why}", self.name)
+    fn invalid(&self, text: &str, reason: &str) -> String {
+        format!("invalid value {text:?} for flag -{}: {reason}", self.name)
     }
 }
 

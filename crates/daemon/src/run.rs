@@ -124,7 +124,7 @@ async fn run(
     let watches = watches::Prepared::new(&settings.watches, &settings, &settings.tls)?;
     // Bind before gossip starts, so that other members never see an agent whose port is in use.
     let listeners = Listeners::bind(&settings.network, &tls)?;
-    let Some(components) = Components::start(&settings, &tls, process).await? else {
+    let Some(components) = Box::pin(Components::start(&settings, &tls, process)).await? else {
         return Ok(EXIT_STOPPED);
     };
 

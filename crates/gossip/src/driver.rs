@@ -402,8 +402,8 @@ impl Driver {
             return;
         }
         if self.pool.is_leaving() {
-            let why = || String::from("this member is leaving its pool");
-            let failures = addresses.iter().map(|address| (*address, why()));
+            let reason = || String::from("this member is leaving its pool");
+            let failures = addresses.iter().map(|address| (*address, reason()));
             let _ = reply.send(JoinReport { reached: 0, failures: failures.collect() });
             return;
         }

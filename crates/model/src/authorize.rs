@@ -232,8 +232,8 @@ fn authorize_keyring(
     refusal: &str,
 ) -> Result<(), Error> {
     match permissions.require(Resource::Keyring, b"", access) {
-        Err(Error::PermissionDeniedBecause(why)) => {
-            Err(Error::invalid(format!("{refusal}: {why}")))
+        Err(Error::PermissionDeniedBecause(reason)) => {
+            Err(Error::invalid(format!("{refusal}: {reason}")))
         }
         result => result,
     }

@@ -66,7 +66,7 @@ impl FeatureLevel {
         let Some((name, level)) = servers.find(|(_, level)| *level < Some(self)) else {
             return Ok(());
         };
-        let (release, why) = (
+        let (release, reason) = (
             self.release(),
             match level {
                 Some(_) => "is older",
@@ -74,7 +74,7 @@ impl FeatureLevel {
             },
         );
         Err(Error::Unavailable(format!(
-            "this needs all servers on release {release}; {name} {why}"
+            "this needs all servers on release {release}; {name} {reason}"
         )))
     }
 }
@@ -193,7 +193,8 @@ mod tests {
         };
         assert_eq!(require(FeatureLevel::One, &[("s1", old), ("s2", None)]), Ok(()));
         assert_eq!(require(FeatureLevel::Two, &[("s1", new), ("s2", new)]), Ok(()));
-        let refused = |why: &str| Err(format!("this needs all servers on release 0.1.0; {why}"));
+        let refused =
+            |reason: &str| Err(format!("this needs all servers on release 0.1.0; {reason}"));
         assert_eq!(require(FeatureLevel::Two, &[("s1", new), ("s2", old)]), refused("s2 is older"));
         assert_eq!(
             require(FeatureLevel::Two, &[("s1", new), ("s3", None)]),

@@ -107,12 +107,12 @@ where
         last_written: now,
         tick: Box::pin(tokio::time::sleep(TICK)),
     };
-    let why = turn::run(|cx| connection.poll_turn(cx)).await;
+    let reason = turn::run(|cx| connection.poll_turn(cx)).await;
     if !connection.finished.is_empty() {
         // The result of a transaction may hold a whole tree.
         scheduler::drop_in_background(connection.finished);
     }
-    why
+    reason
 }
 
 struct InboundConnection<T> {
@@ -242,7 +242,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
     fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<TurnEnd> {
         (self.reading, self.responding, self.writing) = Default::default();
         match self.poll(cx) {
-            Poll::Ready(why) => Poll::Ready(TurnEnd::Closed(why)),
+            Poll::Ready(reason) => Poll::Ready(TurnEnd::Closed(reason)),
             Poll::Pending if self.must_yield() => Poll::Ready(TurnEnd::Yield),
             Poll::Pending => Poll::Pending,
         }
@@ -257,9 +257,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
         loop {
             // Reads first and writes last, so that the responses of one round leave in one write.
             if self.may_read()
-                && let Poll::Ready(why) = self.poll_read(cx)
+                && let Poll::Ready(reason) = self.poll_read(cx)
             {
-                return Poll::Ready(why);
+                return Poll::Ready(reason);
             }
             let has_progress = self.poll_running(cx);
             match self.poll_write(cx) {
@@ -270,8 +270,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
             }
         }
         while self.tick.as_mut().poll(cx).is_ready() {
-            if let Some(why) = self.check_deadlines() {
-                return Poll::Ready(why);
+            if let Some(reason) = self.check_deadlines() {
+                return Poll::Ready(reason);
             }
         }
         Poll::Pending

@@ -216,10 +216,10 @@ impl ConnectionHandler {
         permit: ConnectionPermit,
     ) {
         match self.admit(stream, &permit).await {
-            Ok(why) => tracing::debug!("connection from {peer} closed: {why}"),
-            Err(Rejected(why)) => {
+            Ok(reason) => tracing::debug!("connection from {peer} closed: {reason}"),
+            Err(Rejected(reason)) => {
                 metrics::counter!("consul.rpc.request_error").increment(1);
-                tracing::warn!("rejected a connection from {peer}: {why}");
+                tracing::warn!("rejected a connection from {peer}: {reason}");
             }
         }
     }

@@ -163,21 +163,21 @@ impl Connection {
     }
 
     /// Closes the connection and fails all pending calls.
-    fn close(&self, why: &str, written: u64) {
+    fn close(&self, cause: &str, written: u64) {
         let mut state = self.lock();
         let calls = std::mem::take(&mut state.calls);
         state.queue = SendQueue::default();
         state.closed = Some(Closed {
             at: Instant::now(),
-            reason: why.to_owned(),
+            reason: cause.to_owned(),
             was_connected: state.is_connected,
         });
         drop(state);
         for call in calls.into_values() {
             let error = if call.end_offset <= written {
-                CallError::OutcomeUnknown(why.to_owned())
+                CallError::OutcomeUnknown(cause.to_owned())
             } else {
-                CallError::NotSent(why.to_owned())
+                CallError::NotSent(cause.to_owned())
             };
             let _ = call.reply.send(Err(error));
         }
@@ -258,8 +258,8 @@ where
     };
     let io = match connected {
         Ok(io) => io,
-        Err(why) => {
-            guard.reason = why;
+        Err(cause) => {
+            guard.reason = cause;
             return;
         }
     };
@@ -277,14 +277,14 @@ where
         guard,
         connection,
     };
-    let why = turn::run(|cx| {
+    let cause = turn::run(|cx| {
         let polled = driver.poll_turn(cx);
         // Updated here in case the task is dropped before it ends.
         driver.guard.written = driver.io.written();
         polled
     })
     .await;
-    driver.guard.reason = why;
+    driver.guard.reason = cause;
 }
 
 /// The state of a connection's task.
@@ -309,7 +309,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
     fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<TurnEnd> {
         (self.reading, self.writing) = Default::default();
         match self.poll(cx) {
-            Poll::Ready(why) => Poll::Ready(TurnEnd::Closed(why)),
+            Poll::Ready(reason) => Poll::Ready(TurnEnd::Closed(reason)),
             Poll::Pending if self.reading.is_spent() || self.writing.is_spent() => {
                 Poll::Ready(TurnEnd::Yield)
             }
@@ -320,19 +320,19 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
     /// Reads, writes and checks deadlines as far as the quotas allow. Ready with the reason when the connection ends.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
         self.connection.task.register(cx.waker());
-        if let Poll::Ready(why) = self.poll_read(cx) {
-            return Poll::Ready(why);
+        if let Poll::Ready(reason) = self.poll_read(cx) {
+            return Poll::Ready(reason);
         }
-        if let Poll::Ready(why) = self.poll_write(cx) {
-            return Poll::Ready(why);
+        if let Poll::Ready(reason) = self.poll_write(cx) {
+            return Poll::Ready(reason);
         }
         while self.tick.as_mut().poll(cx).is_ready() {
-            if let Some(why) = self.check_deadlines() {
-                return Poll::Ready(why);
+            if let Some(reason) = self.check_deadlines() {
+                return Poll::Ready(reason);
             }
             // It may have queued a ping.
-            if let Poll::Ready(why) = self.poll_write(cx) {
-                return Poll::Ready(why);
+            if let Poll::Ready(reason) = self.poll_write(cx) {
+                return Poll::Ready(reason);
             }
         }
         Poll::Pending

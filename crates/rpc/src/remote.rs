@@ -201,12 +201,14 @@ fn caller_error(error: CallError, is_idempotent: bool) -> Error {
     match error {
         CallError::Server(ServerError::Failed(error)) => error.into_remote(),
         CallError::Server(ServerError::NotLeader) => Error::NoLeader.into_remote(),
-        CallError::NotSent(why) => Error::Unavailable(why).into_remote(),
-        CallError::OutcomeUnknown(why) if is_idempotent => Error::Unavailable(why).into_remote(),
+        CallError::NotSent(reason) => Error::Unavailable(reason).into_remote(),
+        CallError::OutcomeUnknown(reason) if is_idempotent => {
+            Error::Unavailable(reason).into_remote()
+        }
         // The connection to the server broke; the error text says that the write may have been applied.
-        CallError::OutcomeUnknown(why) => {
+        CallError::OutcomeUnknown(reason) => {
             tracing::warn!(
-                "lost the connection to the server during a write, whose outcome is unknown: {why}"
+                "lost the connection to the server during a write, whose outcome is unknown: {reason}"
             );
             Error::OutcomeUnknown.into_remote()
         }
@@ -292,8 +294,8 @@ impl Backend for RemoteBackend {
                     backend.servers().mark_failed(&server);
                 }
                 match error {
-                    CallError::OutcomeUnknown(why) => Error::Unavailable(format!(
-                        "lost the connection to the server during the restore ({why}): it was applied completely or not at all; it is safe to retry"
+                    CallError::OutcomeUnknown(reason) => Error::Unavailable(format!(
+                        "lost the connection to the server during the restore ({reason}): it was applied completely or not at all; it is safe to retry"
                     ))
                     .into_remote(),
                     CallError::NotSent(_) | CallError::Server(_) => caller_error(error, false),

@@ -128,10 +128,10 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
                         self.send(Kind::Chunk, piece).await?;
                     }
                 }
-                Ok(Some(Err(StreamError(why)))) => {
-                    let why = why.as_bytes();
-                    let why = why.get(..PAYLOAD_MAX).unwrap_or(why);
-                    return self.send(Kind::Abort, why).await;
+                Ok(Some(Err(StreamError(reason)))) => {
+                    let reason = reason.as_bytes();
+                    let reason = reason.get(..PAYLOAD_MAX).unwrap_or(reason);
+                    return self.send(Kind::Abort, reason).await;
                 }
                 Ok(None) => return self.send(Kind::End, &[]).await,
             }
@@ -156,11 +156,13 @@ async fn receive<R: AsyncRead + Unpin>(incoming: &mut FrameReader<R>, sender: &C
         let chunk = match incoming.next(READ_TIMEOUT).await {
             Ok((Kind::Chunk, piece)) => Ok(piece),
             Ok((Kind::End, _)) => return,
-            Ok((Kind::Abort, why)) => Err(StreamError(String::from_utf8_lossy(&why).into_owned())),
+            Ok((Kind::Abort, error)) => {
+                Err(StreamError(String::from_utf8_lossy(&error).into_owned()))
+            }
             Ok((kind, _)) => {
                 Err(StreamError(format!("unexpected frame of kind {kind:?} in a snapshot")))
             }
-            Err(why) => Err(StreamError(format!("{why} before the end of the snapshot"))),
+            Err(error) => Err(StreamError(format!("{error} before the end of the snapshot"))),
         };
         let is_last = chunk.is_err();
         if !sender.send(chunk).await || is_last {
@@ -252,9 +254,9 @@ pub(crate) async fn restore(
     };
     let answer: Result<RestoreSummary, ServerError> = match response.and_then(decode) {
         Ok(answer) => answer,
-        Err(why) if is_sent => return Err(CallError::OutcomeUnknown(why)),
-        Err(why) => {
-            let text = format!("{why} before all of the snapshot was sent; nothing was changed");
+        Err(error) if is_sent => return Err(CallError::OutcomeUnknown(error)),
+        Err(error) => {
+            let text = format!("{error} before all of the snapshot was sent; nothing was changed");
             return Err(CallError::OutcomeUnknown(text));
         }
     };
@@ -317,7 +319,7 @@ where
             let _ = timeout(CLOSE_TIMEOUT, graceful_close).await;
             "completed".to_owned()
         }
-        Err(why) => why,
+        Err(cause) => cause,
     }
 }
 

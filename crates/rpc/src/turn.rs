@@ -39,7 +39,7 @@ pub(crate) async fn run(mut turn: impl FnMut(&mut Context<'_>) -> Poll<TurnEnd>)
         match std::future::poll_fn(&mut turn).await {
             // Unlike a task that wakes itself, this lets the runtime poll sockets and timers first.
             TurnEnd::Yield => tokio::task::yield_now().await,
-            TurnEnd::Closed(why) => return why,
+            TurnEnd::Closed(reason) => return reason,
         }
     }
 }

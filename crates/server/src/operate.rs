@@ -186,12 +186,12 @@ async fn fire_event(core: &Core, event: &NewEvent) -> Result<Uuid, Error> {
     // The calling agent validated the event too, but it may run a different version.
     event.validate()?;
     let id = core.generate_id();
-    let (name, envelope) =
-        rpc::event::encode(&event.with_id(id)).map_err(|why| Error::invalid(why.to_string()))?;
+    let (name, envelope) = rpc::event::encode(&event.with_id(id))
+        .map_err(|error| Error::invalid(error.to_string()))?;
     let sent = gossip.user_event(&name, envelope.into(), false).await;
-    sent.map_err(|why| match why {
-        EventError::TooLarge | EventError::Name => Error::invalid(why.to_string()),
-        EventError::Closed => Error::Unavailable(why.to_string()),
+    sent.map_err(|error| match error {
+        EventError::TooLarge | EventError::Name => Error::invalid(error.to_string()),
+        EventError::Closed => Error::Unavailable(error.to_string()),
     })?;
     Ok(id)
 }
@@ -250,8 +250,8 @@ async fn transfer_leader(core: &Core, address: Option<&str>) -> Result<(), Error
 
 fn transfer_error(error: MembershipError) -> Error {
     match error {
-        MembershipError::Refused(why) => {
-            Error::Unavailable(format!("cannot transfer leadership: {why}"))
+        MembershipError::Refused(reason) => {
+            Error::Unavailable(format!("cannot transfer leadership: {reason}"))
         }
         error => membership_error(error),
     }

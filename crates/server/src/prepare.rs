@@ -205,12 +205,12 @@ fn check_query(query: &PreparedQuery, enforce_version_8: bool) -> Result<(), Err
     if service.nearest_n < 0 {
         return invalid(format!("Bad NearestN '{}', must be >= 0", service.nearest_n));
     }
-    if let Err(why) = model::node_meta::validate_count(service.node_meta.len()) {
-        return invalid(why);
+    if let Err(cause) = model::node_meta::validate_count(service.node_meta.len()) {
+        return invalid(cause);
     }
     for (name, value) in &service.node_meta {
-        if let Err(why) = model::node_meta::validate_pair(name, value) {
-            return invalid(format!("Couldn't load metadata pair ('{name}', '{value}'): {why}"));
+        if let Err(cause) = model::node_meta::validate_pair(name, value) {
+            return invalid(format!("Couldn't load metadata pair ('{name}', '{value}'): {cause}"));
         }
     }
     if !dns_ttl.is_empty() {
@@ -244,8 +244,11 @@ mod tests {
         let mut store = Store::new();
         let check = |store: &Store, rules| check_new_rules(rules, &store.reader().view());
         assert_eq!(check(&store, &known), Ok(()));
-        let why = check(&store, &unknown).unwrap_err().to_string();
-        assert!(why.starts_with("ACL rule compilation failed: At 1:1: key_prefix rules"), "{why}");
+        let reason = check(&store, &unknown).unwrap_err().to_string();
+        assert!(
+            reason.starts_with("ACL rule compilation failed: At 1:1: key_prefix rules"),
+            "{reason}"
+        );
         // A token written by an older release can still be renamed and cloned.
         let token = AclToken {
             id: Text::from("t"),

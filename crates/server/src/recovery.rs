@@ -323,9 +323,9 @@ mod tests {
             (br#"["host:8300"]"#, "invalid address"),
             (br#"["10.0.0.1:8300", "10.0.0.1:8300"]"#, "twice"),
         ];
-        for (text, why) in bad {
+        for (text, reason) in bad {
             let error = parse(text).unwrap_err();
-            assert!(error.contains(why), "{error}");
+            assert!(error.contains(reason), "{error}");
         }
     }
 

@@ -43,12 +43,12 @@ pub(crate) async fn restore(
         Target::Remote(leader) => {
             let restored = core.rpc.restore(&leader.server, Hop::Forwarded, options, archive).await;
             restored.map_err(|error| match error {
-                CallError::OutcomeUnknown(why) => {
-                    tracing::warn!("lost the connection to the leader during a restore: {why}");
+                CallError::OutcomeUnknown(reason) => {
+                    tracing::warn!("lost the connection to the leader during a restore: {reason}");
                     ServerError::Failed(unknown_outcome())
                 }
-                CallError::NotSent(why) => ServerError::Failed(
-                    Error::Unavailable(format!("{why}; nothing was changed")).into_remote(),
+                CallError::NotSent(reason) => ServerError::Failed(
+                    Error::Unavailable(format!("{reason}; nothing was changed")).into_remote(),
                 ),
                 CallError::Server(_) => route::snapshot_error(error),
             })

@@ -22,8 +22,8 @@ impl Transport for PoolTransport {
         let address: SocketAddr = match peer.address.parse() {
             Ok(address) => address,
             Err(error) => {
-                let why = format!("{}: {error}", peer.address);
-                return Box::pin(std::future::ready(Err(TransportError::Unreachable(why))));
+                let reason = format!("{}: {error}", peer.address);
+                return Box::pin(std::future::ready(Err(TransportError::Unreachable(reason))));
             }
         };
         let response = self.0.send_raft_message(address, &peer.name, message);
@@ -34,8 +34,8 @@ impl Transport for PoolTransport {
 /// Converts an RPC error. Only a message that provably was not sent counts as `Unreachable`.
 fn error(error: CallError) -> TransportError {
     match error {
-        CallError::NotSent(why) => TransportError::Unreachable(why),
-        CallError::OutcomeUnknown(why) => TransportError::Broken(why),
+        CallError::NotSent(reason) => TransportError::Unreachable(reason),
+        CallError::OutcomeUnknown(reason) => TransportError::Broken(reason),
         CallError::Server(error) => TransportError::Broken(error.to_string()),
     }
 }

@@ -174,6 +174,6 @@ impl Client {
     }
 }
 
-fn invalid_data(why: impl ToString) -> Error {
-    Error::new(ErrorKind::InvalidData, why.to_string())
+fn invalid_data(reason: impl ToString) -> Error {
+    Error::new(ErrorKind::InvalidData, reason.to_string())
 }

@@ -54,7 +54,7 @@ pub fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
     if contains(b"BEGIN ENCRYPTED PRIVATE KEY") || contains(b"Proc-Type: 4,ENCRYPTED") {
         return Err(PemError::Encrypted);
     }
-    PrivateKeyDer::from_pem_slice(&bytes).map_err(|why| match why {
+    PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| match error {
         Error::NoItemsFound => PemError::NoKey,
         _ => PemError::Damaged,
     })
@@ -137,8 +137,8 @@ mod tests {
             (&one[..40], PemError::Damaged),
             ("-----BEGIN CERTIFICATE-----\n!!\n-----END CERTIFICATE-----\n", PemError::Damaged),
         ];
-        for (text, why) in certificates_of {
-            assert_eq!(certificates(text.as_bytes()), Err(why), "{text:?}");
+        for (text, reason) in certificates_of {
+            assert_eq!(certificates(text.as_bytes()), Err(reason), "{text:?}");
         }
         let keys_of = [
             ("", PemError::NoKey),
@@ -153,8 +153,8 @@ mod tests {
                 PemError::Encrypted,
             ),
         ];
-        for (text, why) in keys_of {
-            assert_eq!(private_key(text.as_bytes()).unwrap_err(), why, "{text:?}");
+        for (text, reason) in keys_of {
+            assert_eq!(private_key(text.as_bytes()).unwrap_err(), reason, "{text:?}");
         }
     }
 

@@ -43,8 +43,8 @@ pub enum TextError {
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     match Encoding::of(bytes)? {
         Encoding::Utf8 { start } => {
-            std::str::from_utf8(&bytes[start..]).map(Cow::Borrowed).map_err(|why| {
-                let offset = start + why.valid_up_to();
+            std::str::from_utf8(&bytes[start..]).map(Cow::Borrowed).map_err(|error| {
+                let offset = start + error.valid_up_to();
                 TextError::NotUtf8 {
                     offset,
                     line: 1 + bytes[..offset].iter().filter(|it| **it == b'\n').count(),
@@ -165,8 +165,8 @@ mod tests {
             (b"\xff\xfe\0\0a\0\0\0", "the text is in UTF-32; save the file as UTF-8"),
             (b"\0\0\xfe\xff\0\0\0a", "the text is in UTF-32; save the file as UTF-8"),
         ];
-        for (bytes, why) in refused {
-            assert_eq!(decode(bytes).unwrap_err().to_string(), why);
+        for (bytes, reason) in refused {
+            assert_eq!(decode(bytes).unwrap_err().to_string(), reason);
         }
         // Comments in PEM files may be in a legacy code page.
         assert_eq!(decode_ascii(b"Z\xfcrich").as_deref(), Ok(&b"Z\xfcrich"[..]));

@@ -37,8 +37,8 @@ impl Authorities {
         let mut authorities = Self::new("the system's certificate authorities");
         for certificate in found.certs {
             // An unusable certificate doesn't prevent the use of the others.
-            if let Err(why) = authorities.add(certificate) {
-                tracing::debug!("ignoring one of the system's certificate authorities: {why}");
+            if let Err(cause) = authorities.add(certificate) {
+                tracing::debug!("ignoring one of the system's certificate authorities: {cause}");
             }
         }
         if authorities.roots.is_empty() {
@@ -83,7 +83,7 @@ impl Authorities {
                 algorithms.all,
             )
         });
-        verified.or_else(|why| {
+        verified.or_else(|error| {
             let refused = RejectedCertificate {
                 certificate,
                 intermediates,
@@ -91,16 +91,16 @@ impl Authorities {
                 source: &self.source,
                 now,
             };
-            self.accept_if_trusted(&refused, why)
+            self.accept_if_trusted(&refused, error)
         })
     }
 
     /// Accepts a certificate whose chain was rejected if it is itself trusted, within its validity period and for its purpose.
-    /// Otherwise returns `why` with a readable text.
+    /// Otherwise returns `reason` with a readable text.
     pub(crate) fn accept_if_trusted(
         &self,
         refused: &RejectedCertificate<'_>,
-        why: Error,
+        reason: Error,
     ) -> Result<(), Error> {
         let der = refused.certificate;
         let is_trusted = self.fingerprints.binary_search(&fingerprint(der)).is_ok();
@@ -114,7 +114,7 @@ impl Authorities {
         {
             Ok(())
         } else {
-            Err(refused.explain(why))
+            Err(refused.explain(reason))
         }
     }
 }

@@ -46,19 +46,19 @@ pub(crate) fn invalid_certificate(text: String) -> Error {
 
 impl RejectedCertificate<'_> {
     /// Adds a message for users to an error about the certificate. Returns other errors unchanged.
-    pub(crate) fn explain(&self, why: Error) -> Error {
-        match why {
-            Error::InvalidCertificate(why) => invalid_certificate(self.text(&why)),
+    pub(crate) fn explain(&self, reason: Error) -> Error {
+        match reason {
+            Error::InvalidCertificate(reason) => invalid_certificate(self.text(&reason)),
             other => other,
         }
     }
 
-    fn text(&self, why: &CertificateError) -> String {
+    fn text(&self, reason: &CertificateError) -> String {
         let Some(read) = Certificate::read(self.certificate) else {
-            return format!("the certificate is malformed ({why}): create a new one");
+            return format!("the certificate is malformed ({reason}): create a new one");
         };
         let (subject, source, now) = (quoted_subject(&read), self.source, self.now.as_secs());
-        match why {
+        match reason {
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
                 let expired = self.find_in_chain(read, |read| read.not_after < now);
                 format!(
@@ -122,7 +122,7 @@ impl RejectedCertificate<'_> {
 }
 
 /// Adds a message for users to an error about a certificate without a chain.
-pub fn explain(certificate: &CertificateDer<'_>, why: Error) -> Error {
+pub fn explain(certificate: &CertificateDer<'_>, reason: Error) -> Error {
     let refused = RejectedCertificate {
         certificate,
         intermediates: &[],
@@ -130,7 +130,7 @@ pub fn explain(certificate: &CertificateDer<'_>, why: Error) -> Error {
         source: "the trusted authorities",
         now: UnixTime::now(),
     };
-    refused.explain(why)
+    refused.explain(reason)
 }
 
 /// Returns the error for a certificate that isn't valid for the expected name.

@@ -91,13 +91,13 @@ fn verify(trusted: &[&CertificateDer<'_>], chain: &[&CertificateDer<'_>], name: 
     let now = UnixTime::since_unix_epoch(Duration::from_secs(NOW));
     match verifier.verify_server_cert(chain[0], &between, &name, &[], now) {
         Ok(_) => "believed".to_owned(),
-        Err(why) => refusal(&why),
+        Err(error) => refusal(&error),
     }
 }
 
 /// Returns the message without its common prefix.
-fn refusal(why: &rustls::Error) -> String {
-    let text = reason(why);
+fn refusal(cause: &rustls::Error) -> String {
+    let text = reason(cause);
     let refusal = text.strip_prefix("invalid peer certificate: ");
     refusal.unwrap_or_else(|| panic!("{text}")).to_owned()
 }
@@ -207,7 +207,7 @@ fn clients_are_judged_by_the_same_rules() {
     let now = UnixTime::since_unix_epoch(Duration::from_secs(NOW));
     let verdict = |der: &CertificateDer<'_>| match verifier.verify_client_cert(der, &[], now) {
         Ok(_) => "believed".to_owned(),
-        Err(why) => refusal(&why),
+        Err(error) => refusal(&error),
     };
     assert_eq!(verdict(&plain), "believed");
     assert_eq!(verdict(&WEB.issue(Some(&root)).der), "believed");

@@ -122,7 +122,7 @@ impl ServerCertVerifier for InsecureServerVerifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         verify_tls12_signature(message, certificate, signed, &self.0)
-            .map_err(|why| explain(certificate, why))
+            .map_err(|error| explain(certificate, error))
     }
 
     fn verify_tls13_signature(
@@ -132,7 +132,7 @@ impl ServerCertVerifier for InsecureServerVerifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         verify_tls13_signature(message, certificate, signed, &self.0)
-            .map_err(|why| explain(certificate, why))
+            .map_err(|error| explain(certificate, error))
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -180,7 +180,7 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.chains.verify_client_cert(end_entity, intermediates, now);
-        verified.or_else(|why| {
+        verified.or_else(|error| {
             let refused = RejectedCertificate {
                 certificate: end_entity,
                 intermediates,
@@ -188,7 +188,7 @@ impl ClientCertVerifier for ClientVerifier {
                 source: &self.authorities.source,
                 now,
             };
-            self.authorities.accept_if_trusted(&refused, why)?;
+            self.authorities.accept_if_trusted(&refused, error)?;
             Ok(ClientCertVerified::assertion())
         })
     }

@@ -387,7 +387,7 @@ impl Client {
             let row = after.response.map(|entry| row_of(&self.world, &entry));
             let waiting = Waiting {
                 server: slot,
-                life: handle.incarnation,
+                incarnation: handle.incarnation,
                 key,
                 index,
                 existed: before.response.is_some(),
@@ -596,7 +596,7 @@ pub(crate) async fn sample(world: &World, handle: &ServerHandle) -> Option<Vec<u
             format!("server {} shows the marks {marks:?} at index {index}", handle.slot),
         ));
     }
-    world.record("glimpse", || {
+    world.record("sample", || {
         format!("server {} at index {index}, restore {}", handle.slot, sample.generation)
     });
     world.with(|state| state.history.samples.push(sample));

@@ -483,7 +483,7 @@ impl Cluster {
                 && !status.tail_lost
                 && status.applied_index >= leader_status.commit_index;
             if host.is_degraded && has_caught_up && !host.has_crash_scheduled {
-                self.world.record("whole", || format!("server {} holds all again", host.number));
+                self.world.record("recovered", || format!("server {} has caught up", host.number));
                 host.is_degraded = false;
             }
         }

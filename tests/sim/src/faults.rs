@@ -51,7 +51,7 @@ pub(crate) enum Fault {
     /// Leadership is transferred.
     Transfer,
     /// The only server that two quorums share loses power: see [`Nemesis::crash_quorum_overlap`].
-    Ambush,
+    QuorumOverlapCrash,
 }
 
 pub(crate) const FAULTS: &[Fault] = &[
@@ -73,7 +73,7 @@ pub(crate) const FAULTS: &[Fault] = &[
     Fault::Membership,
     Fault::Checkpoint,
     Fault::Transfer,
-    Fault::Ambush,
+    Fault::QuorumOverlapCrash,
 ];
 
 /// Maximum length of a pause, in milliseconds.
@@ -89,9 +89,9 @@ enum Undo {
     /// Resets the server's sync latency.
     QuickSync(usize),
     /// Heals all partitions.
-    Mend,
+    Heal,
     /// Resets message loss, duplication and delay.
-    Calm,
+    ResetQuality,
 }
 
 /// The fault injector, with the time at which each active fault ends.
@@ -131,8 +131,8 @@ impl Nemesis {
                 Undo::QuickSync(slot) => {
                     cluster.slots[slot].storage.set_sync_delay_max(Duration::from_millis(3))
                 }
-                Undo::Mend => cluster.network.heal(),
-                Undo::Calm => cluster.network.reset_quality(),
+                Undo::Heal => cluster.network.heal(),
+                Undo::ResetQuality => cluster.network.reset_quality(),
             }
         }
         // A server stops itself when its disk fails. Restart it, as a supervisor would.
@@ -221,7 +221,7 @@ impl Nemesis {
                 let duplication = cluster.rng.random_range(0.0..0.1);
                 let delay = cluster.rng.random_range(1..400);
                 cluster.network.set_quality(loss, duplication, delay);
-                self.schedule(cluster, 2_000, 15_000, Undo::Calm);
+                self.schedule(cluster, 2_000, 15_000, Undo::ResetQuality);
             }
             Fault::Pause if is_up => {
                 let length = cluster.rng.random_range(200..PAUSE_MAX_MS);
@@ -250,10 +250,10 @@ impl Nemesis {
                     let _ = leader.server.consensus().transfer_leadership(id).await;
                 }
             }
-            Fault::Ambush if cluster.is_complete() && self.pending.is_empty() => {
+            Fault::QuorumOverlapCrash if cluster.is_complete() && self.pending.is_empty() => {
                 self.crash_quorum_overlap(cluster).await;
             }
-            Fault::Ambush
+            Fault::QuorumOverlapCrash
             | Fault::PowerLoss
             | Fault::Kill
             | Fault::PowerLossInside
@@ -325,7 +325,7 @@ impl Nemesis {
         });
         pause(cluster, 1, 200).await;
         cluster.start(common).await;
-        self.schedule(cluster, 2_000, 6_000, Undo::Mend);
+        self.schedule(cluster, 2_000, 6_000, Undo::Heal);
     }
 
     fn cut(&mut self, cluster: &mut Cluster, kind: Fault, slot: usize) {
@@ -349,7 +349,7 @@ impl Nemesis {
             }
         }
         cluster.counts.cuts += 1;
-        self.schedule(cluster, 500, 14_000, Undo::Mend);
+        self.schedule(cluster, 500, 14_000, Undo::Heal);
     }
 }
 

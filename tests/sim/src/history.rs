@@ -184,7 +184,7 @@ pub struct Waiting {
     pub server: usize,
     /// The server's incarnation, which increases with each start.
     // The field name is part of the trace hash, through `Debug`.
-    pub life: u64,
+    pub incarnation: u64,
     /// The key's number.
     pub key: u32,
     /// The index that the query waited to be exceeded.

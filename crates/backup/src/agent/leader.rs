@@ -158,14 +158,14 @@ impl<'a> Leader<'a> {
         let mut fresh = match self.saver.take(lock, stop.clone()).await {
             Ok(fresh) => fresh,
             Err(TakeError::Stopped) => return Err(LeadershipEnd::Stopped),
-            Err(TakeError::LockLost(why)) => return Err(LeadershipEnd::Lost(why)),
-            Err(TakeError::Failed(why)) => {
-                self.record_total_failure(&why);
+            Err(TakeError::LockLost(reason)) => return Err(LeadershipEnd::Lost(reason)),
+            Err(TakeError::Failed(reason)) => {
+                self.record_total_failure(&reason);
                 run_while_leading(lock, stop, self.write_status(None)).await?;
                 return Ok(SaveResult::Failed);
             }
-            Err(TakeError::MaybePublished(why)) => {
-                self.record_total_failure(&why);
+            Err(TakeError::MaybePublished(reason)) => {
+                self.record_total_failure(&reason);
                 run_while_leading(lock, stop, self.write_status(None)).await?;
                 if run_while_leading(lock, stop, self.saver.was_published()).await? {
                     tracing::warn!(
@@ -182,8 +182,8 @@ impl<'a> Leader<'a> {
                 let text = format!("saved snapshot {id}, {} bytes", fresh.saved.size);
                 self.reports.set(CheckKind::Saving, CheckStatus::Passing, &text);
             }
-            Some(why) => {
-                let text = format!("snapshot {id} is missing at some destinations: {why}");
+            Some(reason) => {
+                let text = format!("snapshot {id} is missing at some destinations: {reason}");
                 self.reports.set(CheckKind::Saving, CheckStatus::Critical, &text);
             }
         }
@@ -193,7 +193,7 @@ impl<'a> Leader<'a> {
             None => {
                 (CheckStatus::Passing, format!("snapshot {id} was read back, loaded and verified"))
             }
-            Some(why) => (CheckStatus::Critical, why),
+            Some(reason) => (CheckStatus::Critical, reason),
         };
         self.reports.set(CheckKind::Verified, status, &text);
         metrics::set_flag(&metrics::VERIFIED, fresh.saved.is_verified());
@@ -203,8 +203,8 @@ impl<'a> Leader<'a> {
                 metrics::SAVED.increment(1);
                 SaveResult::Complete
             }
-            Some(why) => {
-                self.record_failure(&why);
+            Some(reason) => {
+                self.record_failure(&reason);
                 SaveResult::Partial
             }
         };
@@ -214,16 +214,16 @@ impl<'a> Leader<'a> {
         Ok(save_result)
     }
 
-    fn record_total_failure(&mut self, why: &str) {
-        tracing::error!("Snapshot failed: {why}");
-        self.record_failure(why);
+    fn record_total_failure(&mut self, reason: &str) {
+        tracing::error!("Snapshot failed: {reason}");
+        self.record_failure(reason);
     }
 
-    fn record_failure(&mut self, why: &str) {
+    fn record_failure(&mut self, reason: &str) {
         self.failures = self.failures.saturating_add(1);
         metrics::FAILED.increment(1);
-        self.reports.set(CheckKind::Saving, CheckStatus::Critical, why);
-        self.status.record_failure(why, &self.saver);
+        self.reports.set(CheckKind::Saving, CheckStatus::Critical, reason);
+        self.status.record_failure(reason, &self.saver);
     }
 
     async fn write_status(&mut self, next: Option<Instant>) {
@@ -277,8 +277,8 @@ impl<'a> StatusEntry<'a> {
         let reading = self.client.kv_get(&self.key, &options);
         let before = match timeout(STATUS_TIMEOUT, reading).await {
             Ok(Ok(answer)) => answer.value,
-            Ok(Err(why)) => {
-                tracing::debug!("{} can't be read: {why}", self.key);
+            Ok(Err(reason)) => {
+                tracing::debug!("{} can't be read: {reason}", self.key);
                 None
             }
             Err(_) => None,
@@ -298,9 +298,9 @@ impl<'a> StatusEntry<'a> {
         self.status.record_saved(saved, &saver.now().to_string());
     }
 
-    pub(super) fn record_failure(&mut self, why: &str, saver: &Saver<'_>) {
+    pub(super) fn record_failure(&mut self, reason: &str, saver: &Saver<'_>) {
         self.status.last_failure =
-            Some(Failure { at: saver.now().to_string(), text: truncate(why) });
+            Some(Failure { at: saver.now().to_string(), text: truncate(reason) });
     }
 
     /// Writes the entry, with the time of the next snapshot if it is known.
@@ -328,12 +328,12 @@ impl<'a> StatusEntry<'a> {
             datacenter: self.settings.datacenter.clone(),
             ..WriteOptions::default()
         };
-        let why = match timeout(STATUS_TIMEOUT, self.client.kv_put(&put, &options)).await {
+        let reason = match timeout(STATUS_TIMEOUT, self.client.kv_put(&put, &options)).await {
             Ok(Ok(_)) => return,
-            Ok(Err(why)) => why.to_string(),
+            Ok(Err(reason)) => reason.to_string(),
             Err(_) => "i/o timeout".to_owned(),
         };
-        tracing::warn!("Cannot write the snapshot status to the key {}: {why}", self.key);
+        tracing::warn!("Cannot write the snapshot status to the key {}: {reason}", self.key);
     }
 }
 

@@ -53,12 +53,12 @@ impl LeaderLock<'_> {
         };
         let options =
             QueryOptions { consistency: Consistency::Consistent, ..QueryOptions::default() };
-        let mut why = String::new();
+        let mut reason = String::new();
         for attempt in 0..READ_ATTEMPTS {
             if attempt > 0 {
                 sleep(READ_RETRY_DELAY).await;
             }
-            why = match timeout(READ_TIMEOUT, client.kv_get(key, &options)).await {
+            reason = match timeout(READ_TIMEOUT, client.kv_get(key, &options)).await {
                 Ok(Ok(seen)) => {
                     let is_ours = (seen.value).is_some_and(|pair| pair.session == held.session());
                     // The session may have expired during the request.
@@ -68,10 +68,10 @@ impl LeaderLock<'_> {
                         Err(NotConfirmed::Lost("the lock was lost".to_owned()))
                     };
                 }
-                Ok(Err(why)) => why.to_string(),
+                Ok(Err(reason)) => reason.to_string(),
                 Err(_) => "i/o timeout".to_owned(),
             };
         }
-        Err(NotConfirmed::Unknown(why))
+        Err(NotConfirmed::Unknown(reason))
     }
 }

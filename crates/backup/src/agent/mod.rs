@@ -160,7 +160,7 @@ impl Saved {
     pub fn failure(&self) -> Option<String> {
         self.join_reasons(|outcome| match outcome {
             Outcome::Verified | Outcome::Unverified(_) => None,
-            Outcome::Invalid(why) | Outcome::Failed(why) => Some(why),
+            Outcome::Invalid(reason) | Outcome::Failed(reason) => Some(reason),
         })
     }
 
@@ -168,7 +168,9 @@ impl Saved {
     pub fn unverified_reason(&self) -> Option<String> {
         self.join_reasons(|outcome| match outcome {
             Outcome::Verified => None,
-            Outcome::Unverified(why) | Outcome::Invalid(why) | Outcome::Failed(why) => Some(why),
+            Outcome::Unverified(reason) | Outcome::Invalid(reason) | Outcome::Failed(reason) => {
+                Some(reason)
+            }
         })
     }
 
@@ -236,10 +238,14 @@ pub async fn once(
     let mut fresh = match saver.take(&LeaderLock::NotRequired, stop.clone()).await {
         Ok(fresh) => fresh,
         Err(TakeError::Stopped) => return Err(AgentError::Stopped),
-        Err(TakeError::Failed(why) | TakeError::MaybePublished(why) | TakeError::LockLost(why)) => {
-            status.record_failure(&why, &saver);
+        Err(
+            TakeError::Failed(error)
+            | TakeError::MaybePublished(error)
+            | TakeError::LockLost(error),
+        ) => {
+            status.record_failure(&error, &saver);
             unless_stopped(&stop, status.write(1, None, &saver)).await;
-            return Err(AgentError::Save(format!("snapshot failed: {why}")));
+            return Err(AgentError::Save(format!("snapshot failed: {error}")));
         }
     };
     let id = fresh.saved.name.id;
@@ -247,7 +253,7 @@ pub async fn once(
         saver.verify(&mut fresh).await;
         status.record_saved(&fresh.saved, &saver);
         let failure = fresh.saved.failure();
-        failure.iter().for_each(|why| status.record_failure(why, &saver));
+        failure.iter().for_each(|error| status.record_failure(error, &saver));
         let failures = u32::from(failure.is_some());
         status.write(failures, None, &saver).await;
         saver.rotate(&fresh, &LeaderLock::NotRequired).await;
@@ -255,7 +261,7 @@ pub async fn once(
     };
     match unless_stopped(&stop, finish).await {
         Some(None) => Ok(fresh.saved),
-        Some(Some(why)) => Err(AgentError::Save(why)),
+        Some(Some(error)) => Err(AgentError::Save(error)),
         None => Err(AgentError::Save(format!(
             "snapshot {id} was saved, but verification was interrupted"
         ))),
@@ -319,8 +325,8 @@ async fn contend(
                 release(held, &end).await;
                 match end {
                     LeadershipEnd::Stopped => return Ok(()),
-                    LeadershipEnd::Lost(why) => {
-                        tracing::warn!("Lost leadership: {why}");
+                    LeadershipEnd::Lost(error) => {
+                        tracing::warn!("Lost leadership: {error}");
                         LOST_DELAY
                     }
                     LeadershipEnd::GaveUp => {
@@ -332,14 +338,14 @@ async fn contend(
                     }
                 }
             }
-            Err(why) => {
-                let text = why.to_string();
+            Err(error) => {
+                let text = error.to_string();
                 // Logs an error only once while the servers are down.
                 if text != last_warning {
                     tracing::warn!(
                         "Cannot acquire the lock {}, retrying: {text}{}",
                         settings.lock_key,
-                        hint(&why)
+                        hint(&error)
                     );
                     last_warning = text;
                 }
@@ -367,16 +373,16 @@ fn hint(why: &LockError) -> &'static str {
 
 /// Releases the lock.
 async fn release(held: HeldLock, end: &LeadershipEnd) {
-    let why = match timeout(RELEASE_TIMEOUT, held.release()).await {
+    let reason = match timeout(RELEASE_TIMEOUT, held.release()).await {
         Ok(Ok(_)) => return,
-        Ok(Err(why)) => why.to_string(),
+        Ok(Err(reason)) => reason.to_string(),
         Err(_) => "i/o timeout".to_owned(),
     };
     match end {
         // The lock is already lost.
-        LeadershipEnd::Lost(_) => tracing::debug!("cannot release the lock: {why}"),
+        LeadershipEnd::Lost(_) => tracing::debug!("cannot release the lock: {reason}"),
         LeadershipEnd::Stopped | LeadershipEnd::GaveUp => tracing::warn!(
-            "Cannot release the lock, so another instance can acquire it only after half a minute: {why}"
+            "Cannot release the lock, so another instance can acquire it only after half a minute: {reason}"
         ),
     }
 }
@@ -393,9 +399,11 @@ async fn check_datacenter(leader: &Leader<'_>) -> Result<(), AgentError> {
                     "cannot save datacenter {wanted:?} at intervals from an agent in datacenter {own:?}: use an interval of 0, or an agent in that datacenter"
                 )));
             }
-            Err(why) => {
+            Err(error) => {
                 if failures == 0 {
-                    tracing::warn!("Cannot get the datacenter of the local agent, retrying: {why}");
+                    tracing::warn!(
+                        "Cannot get the datacenter of the local agent, retrying: {error}"
+                    );
                 }
                 failures = failures.saturating_add(1);
                 sleep(leader.rng.jitter(rng::backoff(failures))).await;

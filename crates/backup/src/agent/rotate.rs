@@ -42,7 +42,7 @@ pub(super) async fn rotate(
         // A snapshot under a legal hold doesn't prevent the removal of others.
         match with_timeout(STORE_TIMEOUT, store, store.remove(name)).await {
             Ok(()) => tracing::debug!("Removed snapshot {}", name.id),
-            Err(why) => failures.push(why),
+            Err(error) => failures.push(error),
         }
         if begun.elapsed() > ROTATION_TIMEOUT {
             break;
@@ -50,9 +50,9 @@ pub(super) async fn rotate(
     }
     match failures.as_slice() {
         [] => Ok(()),
-        [why] => Err(why.clone()),
-        [why, others @ ..] => {
-            Err(format!("{why}; {} more old snapshots could not be removed", others.len()))
+        [error] => Err(error.clone()),
+        [error, others @ ..] => {
+            Err(format!("{error}; {} more old snapshots could not be removed", others.len()))
         }
     }
 }

@@ -125,9 +125,12 @@ impl<'a> Saver<'a> {
                 destination: destination.store.describe(),
                 outcome: match outcome {
                     Ok(()) => Outcome::Unverified("not verified yet".to_owned()),
-                    Err(why) => {
-                        tracing::error!("Snapshot {} is missing at a destination: {why}", name.id);
-                        Outcome::Failed(why)
+                    Err(error) => {
+                        tracing::error!(
+                            "Snapshot {} is missing at a destination: {error}",
+                            name.id
+                        );
+                        Outcome::Failed(error)
                     }
                 },
             };
@@ -160,13 +163,13 @@ impl<'a> Saver<'a> {
             metrics::record_since(&metrics::VERIFY, began);
             let failure = match &at.outcome {
                 Outcome::Verified | Outcome::Failed(_) => None,
-                Outcome::Unverified(why) => {
-                    tracing::warn!("Cannot read back snapshot {} to verify it: {why}", name.id);
-                    Some(why.clone())
+                Outcome::Unverified(error) => {
+                    tracing::warn!("Cannot read back snapshot {} to verify it: {error}", name.id);
+                    Some(error.clone())
                 }
-                Outcome::Invalid(why) => {
-                    tracing::error!("Snapshot {} is invalid: {why}", name.id);
-                    Some(why.clone())
+                Outcome::Invalid(error) => {
+                    tracing::error!("Snapshot {} is invalid: {error}", name.id);
+                    Some(error.clone())
                 }
             };
             let note = Note {
@@ -174,15 +177,15 @@ impl<'a> Saver<'a> {
                 summary: Summary::from_digest(received),
                 size: *size,
                 checked_at: self.now(),
-                failure: failure.map(|why| super::status::truncate(&why)),
+                failure: failure.map(|error| super::status::truncate(&error)),
                 rules: Some(Rules {
                     retention: destination.retention,
                     interval: self.settings.interval,
                 }),
             };
             let written = destination.store.write_note(*name, Bytes::from(note.encode()));
-            if let Err(why) = with_timeout(STORE_TIMEOUT, &destination.store, written).await {
-                tracing::warn!("Cannot write the note of snapshot {}: {why}", name.id);
+            if let Err(error) = with_timeout(STORE_TIMEOUT, &destination.store, written).await {
+                tracing::warn!("Cannot write the note of snapshot {}: {error}", name.id);
             }
         }
     }
@@ -199,8 +202,8 @@ impl<'a> Saver<'a> {
             if !may_rotate {
                 continue;
             }
-            if let Err(why) = rotate(destination, *name, lock, &mut self.newest).await {
-                tracing::warn!("Cannot remove old snapshots: {why}");
+            if let Err(error) = rotate(destination, *name, lock, &mut self.newest).await {
+                tracing::warn!("Cannot remove old snapshots: {error}");
             }
         }
     }
@@ -235,12 +238,12 @@ impl<'a> Saver<'a> {
 async fn newest_at(destination: &Destination) -> Option<u64> {
     match with_timeout(STORE_TIMEOUT, &destination.store, destination.store.list()).await {
         Ok(stored) => stored.iter().map(|stored| stored.name.id).max(),
-        Err(why) => {
+        Err(error) => {
             // Without retention rules, the credentials needn't permit listing.
             if destination.retention.keeps_all() {
-                tracing::debug!("cannot list the snapshots: {why}");
+                tracing::debug!("cannot list the snapshots: {error}");
             } else {
-                tracing::warn!("Cannot list the snapshots: {why}");
+                tracing::warn!("Cannot list the snapshots: {error}");
             }
             None
         }

@@ -163,9 +163,9 @@ impl<'a> ServiceRegistration<'a> {
                     // Waits for the next change or the next update of "Alive".
                     let _ = timeout(ALIVE_INTERVAL, self.reports.changed.notified()).await;
                 }
-                Err(why) => {
-                    let text = why.to_string();
-                    let hint = match why {
+                Err(error) => {
+                    let text = error.to_string();
+                    let hint = match error {
                         Error::Unexpected { code: 403, .. } => {
                             "; the token must permit writing this service, and new tokens take a moment to reach all servers"
                         }
@@ -254,14 +254,14 @@ impl<'a> ServiceRegistration<'a> {
     /// Deregisters the service. If that fails, the local agent does so after `deregister_after`.
     pub(super) async fn deregister(self) {
         let left = timeout(DEREGISTER_TIMEOUT, self.client.agent_service_deregister(self.id)).await;
-        let why = match left {
+        let reason = match left {
             Ok(Ok(())) => return,
             // The service wasn't registered.
             Ok(Err(_)) if !self.is_registered => return,
-            Ok(Err(why)) => why.to_string(),
+            Ok(Err(reason)) => reason.to_string(),
             Err(_) => "i/o timeout".to_owned(),
         };
-        tracing::warn!("Cannot deregister the service {:?}: {why}", self.name);
+        tracing::warn!("Cannot deregister the service {:?}: {reason}", self.name);
     }
 }
 

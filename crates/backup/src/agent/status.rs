@@ -110,9 +110,9 @@ impl Status {
         let place = |at: &super::DestinationOutcome| {
             let (state, text) = match &at.outcome {
                 Outcome::Verified => ("verified", ""),
-                Outcome::Unverified(why) => ("unverified", why.as_str()),
-                Outcome::Invalid(why) => ("wrong", why.as_str()),
-                Outcome::Failed(why) => ("failed", why.as_str()),
+                Outcome::Unverified(reason) => ("unverified", reason.as_str()),
+                Outcome::Invalid(reason) => ("wrong", reason.as_str()),
+                Outcome::Failed(reason) => ("failed", reason.as_str()),
             };
             DestinationStatus {
                 place: at.destination.clone(),

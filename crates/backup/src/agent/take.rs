@@ -85,9 +85,9 @@ impl SnapshotRequest<'_> {
         };
         let (size, received) = match filled {
             Ok(filled) => filled,
-            Err(why) => {
+            Err(error) => {
                 abort_all(uploads).await;
-                return Err(why);
+                return Err(error);
             }
         };
         let places = tokio::select! {
@@ -123,14 +123,14 @@ impl SnapshotRequest<'_> {
         let received = verifier.finish().await;
         // A transfer error also makes the archive invalid, so it is reported first.
         let size = sent.map_err(TakeError::Failed)?;
-        let received = received.map_err(|why| {
-            TakeError::Failed(format!("the servers sent an invalid snapshot: {why}"))
+        let received = received.map_err(|error| {
+            TakeError::Failed(format!("the servers sent an invalid snapshot: {error}"))
         })?;
         match lock.confirm().await {
             Ok(()) => Ok((size, received)),
-            Err(NotConfirmed::Lost(why)) => Err(TakeError::LockLost(why)),
-            Err(NotConfirmed::Unknown(why)) => Err(TakeError::Failed(format!(
-                "the snapshot was not published, since the lock can't be confirmed: {why}"
+            Err(NotConfirmed::Lost(error)) => Err(TakeError::LockLost(error)),
+            Err(NotConfirmed::Unknown(error)) => Err(TakeError::Failed(format!(
+                "the snapshot was not published, since the lock can't be confirmed: {error}"
             ))),
         }
     }
@@ -144,14 +144,14 @@ impl SnapshotRequest<'_> {
             ..QueryOptions::default()
         };
         let download = self.client.snapshot_save(&options).await;
-        download.map_err(|why| {
-            let hint = match why {
+        download.map_err(|error| {
+            let hint = match error {
                 client::Error::Unexpected { code: 403, .. } => {
                     "; saving a snapshot requires a management token"
                 }
                 _ => "",
             };
-            format!("cannot get a snapshot from the servers: {why}{hint}")
+            format!("cannot get a snapshot from the servers: {error}{hint}")
         })
     }
 }
@@ -162,7 +162,7 @@ fn download_stream(download: SnapshotDownload) -> Content {
         match download.chunk().await {
             Ok(Some(piece)) => Ok(Some((piece, download))),
             Ok(None) => Ok(None),
-            Err(why) => Err(io::Error::other(why.to_string())),
+            Err(error) => Err(io::Error::other(error.to_string())),
         }
     });
     pieces.boxed()
@@ -187,8 +187,8 @@ async fn upload_all(
         let piece = match content.next().await {
             None => return Ok(size),
             Some(Ok(piece)) => piece,
-            Some(Err(why)) => {
-                return Err(format!("the download of the snapshot was interrupted: {why}"));
+            Some(Err(reason)) => {
+                return Err(format!("the download of the snapshot was interrupted: {reason}"));
             }
         };
         size += piece.len() as u64;
@@ -207,8 +207,8 @@ impl DestinationUpload {
             return;
         };
         let written = with_timeout(STORE_TIMEOUT, &self.store, upload.write(piece)).await;
-        if let Err(why) = written
-            && let Ok(upload) = std::mem::replace(&mut self.upload, Err(why))
+        if let Err(error) = written
+            && let Ok(upload) = std::mem::replace(&mut self.upload, Err(error))
         {
             // The incomplete upload is useless.
             let _ = timeout(STOP_TIMEOUT, upload.abort()).await;
@@ -238,7 +238,7 @@ pub(super) async fn with_timeout<T>(
 ) -> Result<T, String> {
     match timeout(time, work).await {
         Ok(Ok(done)) => Ok(done),
-        Ok(Err(why)) => Err(format!("{}: {why}", store.describe())),
+        Ok(Err(reason)) => Err(format!("{}: {reason}", store.describe())),
         Err(_) => Err(format!(
             "{}: no response within {time:?}; check whether the store is reachable",
             store.describe()

@@ -623,8 +623,8 @@ async fn an_invalid_download_is_rejected() {
         (Sent::Stuck(sound.clone()), "the download of the snapshot was interrupted: i/o timeout"),
     ] {
         cluster.sends(sent);
-        let why = fixture.once(settings(&[&store])).await.unwrap_err().to_string();
-        assert!(why.starts_with(&format!("snapshot failed: {text}")), "{why}");
+        let reason = fixture.once(settings(&[&store])).await.unwrap_err().to_string();
+        assert!(reason.starts_with(&format!("snapshot failed: {text}")), "{reason}");
         assert_eq!((store.unfinished(), store.published().len()), (0, 0));
     }
     cluster.sends(Sent::Whole(sound));
@@ -675,8 +675,8 @@ async fn encrypted_snapshots_are_verified() {
     assert_eq!(digest(opened).unwrap(), saved.received);
     assert!(digest(&content[..]).is_err());
     store.fail(Fault::Corrupt);
-    let why = fixture.once(encrypted).await.unwrap_err().to_string();
-    assert!(why.contains(".snap.age can't be restored: "), "{why}");
+    let reason = fixture.once(encrypted).await.unwrap_err().to_string();
+    assert!(reason.contains(".snap.age can't be restored: "), "{reason}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -703,8 +703,8 @@ async fn another_datacenter_requires_one_shot_mode() {
     let of =
         |datacenter: &str| Settings { datacenter: datacenter.to_owned(), ..settings(&[&store]) };
     let agent = fixture.start(cluster.client("a"), 1, of("dc2"));
-    let why = agent.task.await.unwrap().unwrap_err().to_string();
-    assert!(why.starts_with("cannot save datacenter \"dc2\" at intervals"), "{why}");
+    let reason = agent.task.await.unwrap().unwrap_err().to_string();
+    assert!(reason.starts_with("cannot save datacenter \"dc2\" at intervals"), "{reason}");
     assert_eq!(store.published().len(), 0);
     let agent = fixture.start(cluster.client("a"), 1, of("DC1"));
     sleep(TAKES).await;

@@ -43,10 +43,10 @@ pub(super) async fn verify(
 ) -> Outcome {
     match check_stored(store, expected, checking).await {
         Ok(()) => Outcome::Verified,
-        Err(VerifyError::Unreadable(why)) => Outcome::Unverified(why),
-        Err(VerifyError::Mismatch(why)) => {
+        Err(VerifyError::Unreadable(reason)) => Outcome::Unverified(reason),
+        Err(VerifyError::Mismatch(reason)) => {
             let place = store.describe();
-            Outcome::Invalid(format!("{place}: {} {why}", expected.name))
+            Outcome::Invalid(format!("{place}: {} {reason}", expected.name))
         }
     }
 }
@@ -67,7 +67,7 @@ async fn check_stored(
     // If the download was interrupted, the snapshot may still be valid.
     let size = arrived.map_err(VerifyError::Unreadable)?;
     let loaded =
-        verdict.map_err(|why| VerifyError::Mismatch(format!("can't be restored: {why}")))?;
+        verdict.map_err(|error| VerifyError::Mismatch(format!("can't be restored: {error}")))?;
     if let Some(text) = difference(expected.received, &loaded) {
         return Err(VerifyError::Mismatch(text));
     }
@@ -86,7 +86,7 @@ async fn drain(
 ) -> Result<u64, String> {
     let mut size = 0;
     loop {
-        let broken = |why: io::Error| format!("{}: {why}", store.describe());
+        let broken = |reason: io::Error| format!("{}: {reason}", store.describe());
         let piece: Option<io::Result<Bytes>> = (timeout(STORE_TIMEOUT, content.next()).await)
             .map_err(|_| broken(io::Error::other("the download of the snapshot stalled")))?;
         match piece.transpose().map_err(broken)? {
@@ -104,7 +104,7 @@ fn load(
         None => verify_restore(input),
         Some(_) => {
             let opened = SnapshotReader::new(input, identities);
-            verify_restore(opened.map_err(|why| SnapshotError::State(why.to_string()))?)
+            verify_restore(opened.map_err(|error| SnapshotError::State(error.to_string()))?)
         }
     }
 }

@@ -53,20 +53,20 @@ pub enum DecryptionError {
 }
 
 impl From<io::Error> for DecryptionError {
-    fn from(why: io::Error) -> Self {
-        match why.kind() {
+    fn from(reason: io::Error) -> Self {
+        match reason.kind() {
             io::ErrorKind::UnexpectedEof => Self::Truncated,
             io::ErrorKind::InvalidData => Self::Corrupt,
-            _ => Self::Read(why),
+            _ => Self::Read(reason),
         }
     }
 }
 
 impl From<DecryptionError> for io::Error {
-    fn from(why: DecryptionError) -> Self {
-        match why {
-            DecryptionError::Read(why) => why,
-            _ => Self::new(io::ErrorKind::InvalidData, why),
+    fn from(reason: DecryptionError) -> Self {
+        match reason {
+            DecryptionError::Read(reason) => reason,
+            _ => Self::new(io::ErrorKind::InvalidData, reason),
         }
     }
 }
@@ -123,9 +123,9 @@ impl<R: Read> Read for SnapshotReader<R> {
         if self.has_failed {
             return Err(DecryptionError::Corrupt.into());
         }
-        sealed.read(into).map_err(|why| {
+        sealed.read(into).map_err(|error| {
             self.has_failed = true;
-            DecryptionError::from(why).into()
+            DecryptionError::from(error).into()
         })
     }
 }
@@ -172,11 +172,11 @@ fn open_encrypted<R: Read>(
         .map_err(decryption_error)
 }
 
-fn decryption_error(why: DecryptError) -> DecryptionError {
-    match why {
+fn decryption_error(reason: DecryptError) -> DecryptionError {
+    match reason {
         DecryptError::NoMatchingKeys => DecryptionError::WrongIdentity,
         DecryptError::UnknownFormat => DecryptionError::Version,
-        DecryptError::Io(why) => why.into(),
+        DecryptError::Io(reason) => reason.into(),
         _ => DecryptionError::Header,
     }
 }

@@ -26,21 +26,23 @@ pub fn encrypt(content: Content, recipients: &[Recipient]) -> Content {
         .map(|writer| Encryption { content, writer, written, pending: Bytes::new() });
     stream::unfold(Some(state), async |state| match state? {
         Ok(sealing) => sealing.next().await,
-        Err(why) => Some((Err(why), None)),
+        Err(error) => Some((Err(error), None)),
     })
     .boxed()
 }
 
 fn encryptor(recipients: &[Recipient]) -> io::Result<Encryptor> {
-    Encryptor::with_recipients(recipients.iter().map(|it| &it.0 as _)).map_err(|why| match why {
-        EncryptError::MissingRecipients => io::Error::new(
-            io::ErrorKind::InvalidInput,
-            "there are no recipients to encrypt the snapshot to",
-        ),
-        EncryptError::Io(why) => why,
-        // X25519 recipients are always compatible with each other and have no labels.
-        _ => io::Error::other("the snapshot can't be encrypted to these recipients"),
-    })
+    Encryptor::with_recipients(recipients.iter().map(|it| &it.0 as _)).map_err(
+        |error| match error {
+            EncryptError::MissingRecipients => io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "there are no recipients to encrypt the snapshot to",
+            ),
+            EncryptError::Io(error) => error,
+            // X25519 recipients are always compatible with each other and have no labels.
+            _ => io::Error::other("the snapshot can't be encrypted to these recipients"),
+        },
+    )
 }
 
 /// The state of an encryption in progress.
@@ -60,8 +62,8 @@ impl Encryption {
         loop {
             while !self.pending.is_empty() {
                 let piece = self.pending.split_to(self.pending.len().min(CHUNK_SIZE));
-                if let Err(why) = self.writer.write_all(&piece) {
-                    return Some((Err(why), None));
+                if let Err(error) = self.writer.write_all(&piece) {
+                    return Some((Err(error), None));
                 }
                 if let Some(bytes) = self.written.take() {
                     return Some((Ok(bytes), Some(Ok(self))));
@@ -69,7 +71,7 @@ impl Encryption {
             }
             match self.content.next().await {
                 Some(Ok(bytes)) => self.pending = bytes,
-                Some(Err(why)) => return Some((Err(why), None)),
+                Some(Err(error)) => return Some((Err(error), None)),
                 None => {
                     let finished = self.writer.finish();
                     return finished

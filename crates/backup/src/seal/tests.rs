@@ -102,10 +102,10 @@ fn the_right_identity_is_asked_for() {
     let one = Identities::generate();
     let sealed = seal(b"a snapshot", &one.recipients());
     for sealed in [armored(&sealed), sealed] {
-        let why = |identities| open(&sealed, identities).unwrap_err().to_string();
-        assert_eq!(why(None), "the snapshot is encrypted; specify the key with -identity FILE");
+        let reason = |identities| open(&sealed, identities).unwrap_err().to_string();
+        assert_eq!(reason(None), "the snapshot is encrypted; specify the key with -identity FILE");
         assert_eq!(
-            why(Some(&other())),
+            reason(Some(&other())),
             "no identity matches: the snapshot is encrypted to other recipients"
         );
     }
@@ -177,8 +177,8 @@ fn every_cut_is_refused() {
     let bytes = fixtures::snapshot("three-servers.snap");
     let sealed = seal(&bytes, &one.recipients());
     for end in 4..sealed.len() {
-        let why = open(&sealed[..end], Some(&one)).unwrap_err().to_string();
-        assert!(why.starts_with("the encrypted snapshot is "), "{end}: {why}");
+        let reason = open(&sealed[..end], Some(&one)).unwrap_err().to_string();
+        assert!(reason.starts_with("the encrypted snapshot is "), "{end}: {reason}");
     }
     let text = armored(&sealed);
     // The trailing line break is optional.
@@ -287,16 +287,16 @@ fn a_source_error_ends_the_encrypted_stream() {
     let pieces =
         vec![Ok(Bytes::from(vec![1; 200_000])), Err(io::Error::other("the server is gone"))];
     let mut sealed = encrypt(stream::iter(pieces).boxed(), &one.recipients());
-    let (bytes, why) = block_on(async {
+    let (bytes, error) = block_on(async {
         let mut bytes = Vec::new();
         loop {
             match sealed.next().await.unwrap() {
                 Ok(piece) => bytes.extend(piece),
-                Err(why) => break (bytes, why),
+                Err(error) => break (bytes, error),
             }
         }
     });
-    assert_eq!(why.to_string(), "the server is gone");
+    assert_eq!(error.to_string(), "the server is gone");
     assert!(block_on(sealed.next()).is_none());
     assert_eq!(
         open(&bytes, Some(&one)).unwrap_err().to_string(),

@@ -160,10 +160,10 @@ impl Azure {
                 builder = builder.with_credentials(Arc::new(identity));
             }
         }
-        let store = builder.build().map_err(|why| {
+        let store = builder.build().map_err(|error| {
             StoreError::Settings(format!(
                 "invalid settings for Azure: {}",
-                super::errors::error_chain(&why)
+                super::errors::error_chain(&error)
             ))
         })?;
         let described = format!(
@@ -206,7 +206,7 @@ impl CredentialProvider for ManagedIdentityTokens {
         Box::pin(async {
             let lease = self.identity.token("https://storage.azure.com");
             let token = self.token.get(lease).await;
-            let token = token.map_err(|why| credentials_error("Azure", &why))?;
+            let token = token.map_err(|error| credentials_error("Azure", &error))?;
             let token = token.reveal().to_owned();
             Ok(Arc::new(AzureCredential::BearerToken(token)))
         })

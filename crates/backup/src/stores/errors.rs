@@ -37,9 +37,9 @@ pub(super) fn store_error(what: String, why: object_store::Error) -> StoreError 
 pub(super) struct UserMessage(pub(super) String);
 
 /// Wraps a credentials error for the library; [`store_error`] extracts its message again.
-pub(super) fn credentials_error(store: &'static str, why: &cloud::Error) -> object_store::Error {
-    let mut text = why.to_string();
-    if let Some(advice) = hint(why.code(), &text) {
+pub(super) fn credentials_error(store: &'static str, reason: &cloud::Error) -> object_store::Error {
+    let mut text = reason.to_string();
+    if let Some(advice) = hint(reason.code(), &text) {
         text = format!("{text}; {advice}");
     }
     object_store::Error::Generic { store, source: UserMessage(text).into() }
@@ -139,9 +139,9 @@ pub(super) fn xml_element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// Formats an error with its causes in one line.
-pub(super) fn error_chain(why: &dyn Error) -> String {
-    let mut text = why.to_string();
-    let mut source = why.source();
+pub(super) fn error_chain(reason: &dyn Error) -> String {
+    let mut text = reason.to_string();
+    let mut source = reason.source();
     while let Some(inner) = source {
         let about_tls = inner.downcast_ref().and_then(x509::io_reason);
         let more = about_tls.unwrap_or_else(|| inner.to_string());

@@ -55,9 +55,9 @@ impl Gcs {
             let identity = google::TokenSource::new(Environment::from_env(environment), None);
             let is_ours = match identity.file() {
                 None => true,
-                Some(file) => google::requires_token_exchange(file).map_err(|why| {
+                Some(file) => google::requires_token_exchange(file).map_err(|error| {
                     StoreError::Settings(format!(
-                        "cannot read the credentials in {}: {why}",
+                        "cannot read the credentials in {}: {error}",
                         file.display()
                     ))
                 })?,
@@ -109,7 +109,7 @@ impl CredentialProvider for Identity {
                 self.identity.token(&http, scope).await
             };
             let token = self.token.get(lease).await;
-            let token = token.map_err(|why| credentials_error("GCS", &why))?;
+            let token = token.map_err(|error| credentials_error("GCS", &error))?;
             let bearer = token.reveal().to_owned();
             Ok(Arc::new(GcpCredential { bearer }))
         })

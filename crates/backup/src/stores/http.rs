@@ -52,7 +52,7 @@ pub(super) fn options(endpoint: &str) -> ClientOptions {
 
 impl Connector {
     pub(super) fn client(&self, https_only: bool) -> object_store::Result<HttpClient> {
-        let failed = |why| object_store::Error::Generic { store: "HTTP", source: why };
+        let failed = |error| object_store::Error::Generic { store: "HTTP", source: error };
         Ok(HttpClient::new(IdleTimeoutClient {
             client: client(https_only, self.timeouts).map_err(failed)?,
             timeouts: self.timeouts,
@@ -103,7 +103,7 @@ impl IdleTimeoutClient {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (parts, body) = request.into_parts();
         let url: reqwest::Url = (parts.uri.to_string().parse())
-            .map_err(|why| HttpError::new(HttpErrorKind::Unknown, ErrorChain(why)))?;
+            .map_err(|error| HttpError::new(HttpErrorKind::Unknown, ErrorChain(error)))?;
         let is_object = parts.method == Method::GET && parts.uri.query().is_none();
         // Completing a multipart upload takes minutes, and not every store sends data in the meantime.
         let joins_parts = parts.method == Method::POST
@@ -196,7 +196,7 @@ fn response_chunks(
             Ok(None) => None,
             // Trailers are ignored.
             Ok(Some(Ok(frame))) => Some((Ok(frame.into_data().unwrap_or_default()), Some(body))),
-            Ok(Some(Err(why))) => Some((Err(http_error(why)), None)),
+            Ok(Some(Err(reason))) => Some((Err(http_error(reason)), None)),
             Err(_) => {
                 let silent = HttpError::new(HttpErrorKind::Timeout, IdleTimeout(silence));
                 Some((Err(silent), None))
@@ -227,7 +227,7 @@ impl Body for ResponseBody {
         let pieces = self.pieces.get_mut().unwrap_or_else(PoisonError::into_inner);
         let piece = match pieces.poll_next_unpin(context) {
             Poll::Ready(Some(Ok(piece))) => piece,
-            Poll::Ready(Some(Err(why))) => return Poll::Ready(Some(Err(why))),
+            Poll::Ready(Some(Err(reason))) => return Poll::Ready(Some(Err(reason))),
             Poll::Ready(None) => return Poll::Ready(None),
             Poll::Pending => return Poll::Pending,
         };
@@ -235,8 +235,8 @@ impl Body for ResponseBody {
             match left.checked_sub(piece.len()) {
                 Some(rest) => *left = rest,
                 None => {
-                    let why = HttpError::new(HttpErrorKind::Decode, ResponseTooLarge);
-                    return Poll::Ready(Some(Err(why)));
+                    let reason = HttpError::new(HttpErrorKind::Decode, ResponseTooLarge);
+                    return Poll::Ready(Some(Err(reason)));
                 }
             }
         }
@@ -245,16 +245,16 @@ impl Body for ResponseBody {
 }
 
 /// Converts an error, whose kind decides whether the request is retried.
-fn http_error(why: reqwest::Error) -> HttpError {
-    let kind = if why.is_timeout() {
+fn http_error(reason: reqwest::Error) -> HttpError {
+    let kind = if reason.is_timeout() {
         HttpErrorKind::Timeout
-    } else if why.is_connect() {
+    } else if reason.is_connect() {
         HttpErrorKind::Connect
     } else {
         // The library retries idempotent requests after this.
         HttpErrorKind::Interrupted
     };
-    HttpError::new(kind, ErrorChain(why.without_url()))
+    HttpError::new(kind, ErrorChain(reason.without_url()))
 }
 
 /// An error that is displayed with its causes in one line.

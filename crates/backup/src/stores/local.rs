@@ -32,9 +32,9 @@ impl Local {
         Self { folder: folder.to_owned() }
     }
 
-    fn failed(&self, what: &str, why: &io::Error) -> StoreError {
+    fn failed(&self, what: &str, reason: &io::Error) -> StoreError {
         let folder = self.folder.display();
-        let hint = match why.kind() {
+        let hint = match reason.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
                 "; free some space or keep fewer snapshots"
             }
@@ -42,15 +42,15 @@ impl Local {
             io::ErrorKind::ReadOnlyFilesystem => "; choose a writable directory",
             _ => "",
         };
-        StoreError::failed(format_args!("cannot {what} {folder}"), format_args!("{why}{hint}"))
+        StoreError::failed(format_args!("cannot {what} {folder}"), format_args!("{reason}{hint}"))
     }
 
     fn list_now(&self) -> Result<Vec<StoredSnapshot>, StoreError> {
-        let failed = |why| self.failed("list the snapshots in", &why);
+        let failed = |error| self.failed("list the snapshots in", &error);
         let entries = match fs::read_dir(&self.folder) {
             Ok(entries) => entries,
-            Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(why) => return Err(failed(why)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            Err(error) => return Err(failed(error)),
         };
         let mut found = Vec::new();
         let mut notes = BTreeSet::new();
@@ -68,8 +68,8 @@ impl Local {
                 Ok(metadata) if metadata.is_file() => metadata,
                 Ok(_) => continue,
                 // It was removed in the meantime.
-                Err(why) if why.kind() == io::ErrorKind::NotFound => continue,
-                Err(why) => return Err(failed(why)),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(error) => return Err(failed(error)),
             };
             found.push(StoredSnapshot {
                 name,
@@ -86,7 +86,7 @@ impl Local {
     }
 
     fn begin_now(&self, name: Name) -> Result<Unfinished, StoreError> {
-        let failed = |why| self.failed("write a snapshot to", &why);
+        let failed = |error| self.failed("write a snapshot to", &error);
         Ok(Unfinished {
             store: self.clone(),
             path: self.folder.join(name.to_string()),
@@ -100,8 +100,8 @@ impl Local {
         // The file is created with mode 0600, since a snapshot contains all secrets of the cluster.
         let file = tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(&self.folder)?;
         // The lock marks the file as in use for the lifetime of this process. Some file systems don't support locks.
-        if let Err(why) = file.as_file().try_lock() {
-            tracing::debug!("cannot lock {}: {why}", file.path().display());
+        if let Err(error) = file.as_file().try_lock() {
+            tracing::debug!("cannot lock {}: {error}", file.path().display());
         }
         Ok(file)
     }
@@ -119,7 +119,9 @@ impl Local {
                     Ok(()) => {
                         tracing::info!("removed the incomplete file {}", entry.path().display())
                     }
-                    Err(why) => tracing::debug!("cannot remove {}: {why}", entry.path().display()),
+                    Err(error) => {
+                        tracing::debug!("cannot remove {}: {error}", entry.path().display())
+                    }
                 }
             }
         }
@@ -140,7 +142,7 @@ impl Local {
             file.persist(self.folder.join(name.note_name()))?;
             self.sync_folder()
         };
-        write().map_err(|why| self.failed("write a note to", &why))
+        write().map_err(|error| self.failed("write a note to", &error))
     }
 
     fn read_note_now(&self, name: Name) -> Result<Option<Bytes>, StoreError> {
@@ -151,16 +153,16 @@ impl Local {
             .and_then(|file| file.take(NOTE_SIZE_MAX as u64 + 1).read_to_end(&mut note));
         match read {
             Ok(_) => check_note_size(what, note.len() as u64).map(|()| Some(note.into())),
-            Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(why) => Err(StoreError::failed(what(), why)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(StoreError::failed(what(), error)),
         }
     }
 
     fn get_now(&self, name: Name) -> Result<Content, StoreError> {
         let path = self.folder.join(name.to_string());
-        let file = File::open(&path).map_err(|why| match why.kind() {
+        let file = File::open(&path).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => StoreError::NotFound(path.display().to_string()),
-            _ => StoreError::failed(format_args!("cannot open {}", path.display()), why),
+            _ => StoreError::failed(format_args!("cannot open {}", path.display()), error),
         })?;
         let pieces = stream::unfold(Some(file), |file| async {
             let mut file = file?;
@@ -171,10 +173,10 @@ impl Local {
                     piece.truncate(read);
                     Some((Ok(Bytes::from(piece)), Some(file)))
                 }
-                Err(why) if why.kind() == io::ErrorKind::Interrupted => {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {
                     Some((Ok(Bytes::new()), Some(file)))
                 }
-                Err(why) => Some((Err(why), None)),
+                Err(error) => Some((Err(error), None)),
             }
         });
         Ok(pieces.fuse().boxed())
@@ -186,15 +188,15 @@ impl Local {
         let note = self.read_note_now(name).ok().flatten();
         for file in [name.note_name(), name.to_string()] {
             match fs::remove_file(self.folder.join(file)) {
-                Err(why) if why.kind() != io::ErrorKind::NotFound => {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     if let Some(note) = note
-                        && let Err(why) = self.write_note_now(name, &note)
+                        && let Err(error) = self.write_note_now(name, &note)
                     {
                         tracing::warn!(
-                            "Cannot restore the note of a snapshot that could not be removed: {why}"
+                            "Cannot restore the note of a snapshot that could not be removed: {error}"
                         );
                     }
-                    return Err(self.failed("remove an old snapshot from", &why));
+                    return Err(self.failed("remove an old snapshot from", &error));
                 }
                 _ => {}
             }
@@ -262,10 +264,10 @@ struct Unfinished {
 impl Unfinished {
     fn publish_now(self) -> Result<(), StoreError> {
         let Self { store, path, file } = self;
-        let failed = |why| store.failed("write a snapshot to", &why);
+        let failed = |error| store.failed("write a snapshot to", &error);
         file.as_file().sync_all().map_err(failed)?;
         // Fails if the name exists, so that no snapshot is overwritten.
-        file.persist_noclobber(&path).map_err(|why| failed(why.error))?;
+        file.persist_noclobber(&path).map_err(|error| failed(error.error))?;
         store.sync_folder().map_err(failed)
     }
 }
@@ -274,7 +276,7 @@ impl Upload for Unfinished {
     fn write(&mut self, bytes: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             let written = self.file.write_all(&bytes);
-            written.map_err(|why| self.store.failed("write a snapshot to", &why))
+            written.map_err(|error| self.store.failed("write a snapshot to", &error))
         })
     }
 

@@ -81,8 +81,8 @@ impl StoreError {
         Self::Failed { what: what.to_string(), why: why.to_string() }
     }
 
-    fn settings(why: impl fmt::Display) -> Self {
-        Self::Settings(why.to_string())
+    fn settings(reason: impl fmt::Display) -> Self {
+        Self::Settings(reason.to_string())
     }
 }
 

@@ -105,7 +105,7 @@ impl Bucket {
             let mut failures = 0;
             loop {
                 let mut pages = self.store.list_with_offset(Some(&self.prefix), &after);
-                let why = loop {
+                let reason = loop {
                     let longest = self.timeouts.request;
                     match timeout(longest, pages.try_next()).await {
                         Ok(Ok(None)) => return Ok(()),
@@ -116,16 +116,16 @@ impl Bucket {
                                 failures = 0;
                             }
                         }
-                        Ok(Err(why)) => break why,
+                        Ok(Err(reason)) => break reason,
                         Err(_) => return Err(StoreError::failed(&what, TimedOut(longest))),
                     }
                 };
                 // Continues after the last object that was listed.
                 failures += 1;
                 if failures > PAGE_RETRIES_MAX
-                    || !(is_interrupted(&why) || is_unauthenticated(&why))
+                    || !(is_interrupted(&reason) || is_unauthenticated(&reason))
                 {
-                    return Err(store_error(what.clone(), why));
+                    return Err(store_error(what.clone(), reason));
                 }
             }
         };
@@ -154,11 +154,11 @@ impl Bucket {
                     }
                     Ok(None) if read == size => None,
                     Ok(None) => {
-                        let why =
+                        let reason =
                             format!("{what}: the store announced {size} bytes and sent {read}");
-                        Some((Err(io::Error::other(why)), None))
+                        Some((Err(io::Error::other(reason)), None))
                     }
-                    Err(why) => Some((Err(io::Error::other(why)), None)),
+                    Err(reason) => Some((Err(io::Error::other(reason)), None)),
                 }
             }
         })
@@ -182,7 +182,7 @@ impl Bucket {
         {
             Ok(got) => got,
             Err(StoreError::NotFound(_)) => return Ok(None),
-            Err(why) => return Err(why),
+            Err(error) => return Err(error),
         };
         check_note_size(what, got.meta.size)?;
         // The announced size may be wrong, so the limit is checked while reading.
@@ -219,15 +219,15 @@ impl Bucket {
             let what = self.action(&format!("remove {key}"));
             match self.delete_one(&key, &what).await {
                 Ok(()) | Err(StoreError::NotFound(_)) => {}
-                Err(why) => {
+                Err(error) => {
                     if let Some(note) = note
-                        && let Err(why) = self.put_note(name, note).await
+                        && let Err(error) = self.put_note(name, note).await
                     {
                         tracing::warn!(
-                            "Cannot restore the note of a snapshot that could not be removed: {why}"
+                            "Cannot restore the note of a snapshot that could not be removed: {error}"
                         );
                     }
-                    return Err(why);
+                    return Err(error);
                 }
             }
         }
@@ -236,7 +236,8 @@ impl Bucket {
 }
 
 fn path(text: &str) -> Result<Path, StoreError> {
-    Path::parse(text).map_err(|why| StoreError::Settings(format!("invalid key {text:?}: {why}")))
+    Path::parse(text)
+        .map_err(|error| StoreError::Settings(format!("invalid key {text:?}: {error}")))
 }
 
 /// The results of a listing so far. A store may list an object twice.
@@ -251,10 +252,10 @@ impl Listing {
     fn add(&mut self, object: &ObjectMeta, prefix: &Path, what: &str) -> Result<(), StoreError> {
         self.count += 1;
         if self.count > OBJECTS_MAX {
-            let why = format!(
+            let reason = format!(
                 "there are more than {OBJECTS_MAX} objects; use a separate prefix for snapshots"
             );
-            return Err(StoreError::Settings(format!("{what}: {why}")));
+            return Err(StoreError::Settings(format!("{what}: {reason}")));
         }
         let is_direct = object.location.prefix_matches(prefix)
             && object.location.parts_count() == prefix.parts_count() + 1;
@@ -329,7 +330,7 @@ pub(super) async fn with_time_limit<T>(
 ) -> Result<T, StoreError> {
     match timeout(time_limit, request).await {
         Ok(Ok(done)) => Ok(done),
-        Ok(Err(why)) => Err(store_error(what.to_owned(), why)),
+        Ok(Err(reason)) => Err(store_error(what.to_owned(), reason)),
         Err(_) => Err(StoreError::failed(what, TimedOut(time_limit))),
     }
 }
@@ -348,7 +349,7 @@ where
     let tries = async {
         for pause in REAUTH_DELAYS {
             match request().await {
-                Err(why) if is_unauthenticated(&why) => sleep(pause).await,
+                Err(reason) if is_unauthenticated(&reason) => sleep(pause).await,
                 done => return done,
             }
         }
@@ -368,11 +369,11 @@ fn is_unauthenticated(why: &object_store::Error) -> bool {
 }
 
 /// Returns whether the response was cut off, which the library doesn't retry.
-fn is_interrupted(why: &object_store::Error) -> bool {
-    let mut below: Option<&(dyn Error + 'static)> = Some(why);
+fn is_interrupted(reason: &object_store::Error) -> bool {
+    let mut below: Option<&(dyn Error + 'static)> = Some(reason);
     while let Some(inner) = below {
-        if let Some(why) = inner.downcast_ref::<HttpError>() {
-            return why.kind() == HttpErrorKind::Interrupted;
+        if let Some(reason) = inner.downcast_ref::<HttpError>() {
+            return reason.kind() == HttpErrorKind::Interrupted;
         }
         below = inner.source();
     }

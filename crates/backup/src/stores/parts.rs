@@ -62,7 +62,7 @@ impl Target {
     async fn remove(&self, longest: Duration) -> String {
         match request_with_reauth(&self.action, longest, || self.store.delete(&self.key)).await {
             Ok(()) => String::new(),
-            Err(why) => format!("; the incomplete object can't be removed: {why}"),
+            Err(error) => format!("; the incomplete object can't be removed: {error}"),
         }
     }
 }
@@ -119,8 +119,9 @@ impl MultipartUploader {
     fn next_size(&self) -> Result<usize, StoreError> {
         part_size(self.parts_sent).ok_or_else(|| {
             let longest = self.bytes_sent >> 30;
-            let why = format!("it exceeds {longest} GiB, the maximum size of a multipart upload");
-            StoreError::failed(&self.to.action, why)
+            let reason =
+                format!("it exceeds {longest} GiB, the maximum size of a multipart upload");
+            StoreError::failed(&self.to.action, reason)
         })
     }
 
@@ -179,11 +180,11 @@ impl MultipartUploader {
     async fn abort_upload(&mut self) {
         self.in_flight.clear();
         if let Some(mut upload) = self.upload.take()
-            && let Err(why) =
+            && let Err(error) =
                 with_time_limit(&self.to.action, self.timeouts.request, upload.abort()).await
         {
             // An incomplete upload never becomes visible. A lifecycle rule of the bucket can remove its parts.
-            tracing::warn!("cannot abort an incomplete multipart upload: {why}");
+            tracing::warn!("cannot abort an incomplete multipart upload: {error}");
         }
     }
 
@@ -210,8 +211,8 @@ impl MultipartUploader {
                     false => String::new(),
                 };
                 let (sent, has) = (self.bytes_sent, shown.size);
-                let why = format!("{sent} bytes were sent, but the store has {has}{left}");
-                Err(StoreError::failed(&self.to.action, why))
+                let reason = format!("{sent} bytes were sent, but the store has {has}{left}");
+                Err(StoreError::failed(&self.to.action, reason))
             }
             // The credentials may permit writing but not reading.
             (Ok(()), _) => Ok(()),
@@ -221,7 +222,7 @@ impl MultipartUploader {
             {
                 Ok(())
             }
-            (Err(why), _) => Err(why),
+            (Err(reason), _) => Err(reason),
         }
     }
 }

@@ -94,10 +94,10 @@ async fn assumes_a_role_with_keys() {
 
     let wrong = S3 { secret_access_key: "wrong".into(), ..settings };
     let store = open_with(&StoreSettings::S3(wrong), &|_| None, timeouts()).unwrap();
-    let why = store.list().await.unwrap_err().to_string();
+    let reason = store.list().await.unwrap_err().to_string();
     assert!(
-        why.contains("the secret access key doesn't match the access key id; check both"),
-        "{why}"
+        reason.contains("the secret access key doesn't match the access key id; check both"),
+        "{reason}"
     );
 }
 
@@ -118,13 +118,14 @@ async fn assumes_a_role_with_a_web_identity_token() {
         })
     };
     let store = open_with(&StoreSettings::S3(settings), &environment, timeouts()).unwrap();
-    let why = store.list().await.unwrap_err().to_string();
-    assert!(why.contains("cannot read the token in "), "{why}");
+    let reason = store.list().await.unwrap_err().to_string();
+    assert!(reason.contains("cannot read the token in "), "{reason}");
     std::fs::write(&file, "wrong").unwrap();
-    let why = store.list().await.unwrap_err().to_string();
+    let reason = store.list().await.unwrap_err().to_string();
     assert!(
-        why.contains("cannot assume role arn:r: STS returned status 403: AccessDenied: no proof"),
-        "{why}"
+        reason
+            .contains("cannot assume role arn:r: STS returned status 403: AccessDenied: no proof"),
+        "{reason}"
     );
     // The token file is read each time, so a corrected token is used.
     std::fs::write(&file, "to/ken\n").unwrap();
@@ -186,8 +187,8 @@ async fn uses_container_credentials() {
     uses_temporary_keys(&*store, &server).await;
     assert_eq!(metadata.seen().len(), 1);
     let store = open_with(&destination, &environment("please"), timeouts()).unwrap();
-    let why = store.list().await.unwrap_err().to_string();
-    assert!(why.contains("the container's credentials service returned status 403"), "{why}");
+    let reason = store.list().await.unwrap_err().to_string();
+    assert!(reason.contains("the container's credentials service returned status 403"), "{reason}");
 }
 
 #[tokio::test]
@@ -225,6 +226,9 @@ async fn missing_credentials_error_lists_the_sources() {
     .await;
     let settings = S3 { iam_endpoint: no_credentials.url.clone(), ..without_keys(&server) };
     let store = open_with(&StoreSettings::S3(settings), &|_| None, timeouts()).unwrap();
-    let why = store.list().await.unwrap_err().to_string();
-    assert!(why.contains("no credentials are configured, and this machine provides none"), "{why}");
+    let reason = store.list().await.unwrap_err().to_string();
+    assert!(
+        reason.contains("no credentials are configured, and this machine provides none"),
+        "{reason}"
+    );
 }

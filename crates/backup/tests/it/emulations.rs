@@ -245,8 +245,8 @@ async fn azure_errors_are_explained() {
             write(&*store, named(1), &content(9 << 20)).await.unwrap_err(),
             store.list().await.unwrap_err(),
         ];
-        for why in errors {
-            assert!(why.to_string().ends_with(expected), "{why}");
+        for reason in errors {
+            assert!(reason.to_string().ends_with(expected), "{reason}");
         }
     }
 }
@@ -265,8 +265,11 @@ async fn an_unexpected_response_does_not_panic() {
     }))
     .await;
     let store = open(&StoreSettings::Azure(azure_at(&server))).unwrap();
-    let why = store.remove(named(1)).await.unwrap_err().to_string();
-    assert!(why.ends_with("the response is about other objects than the requested one"), "{why}");
+    let reason = store.remove(named(1)).await.unwrap_err().to_string();
+    assert!(
+        reason.ends_with("the response is about other objects than the requested one"),
+        "{reason}"
+    );
 }
 
 #[tokio::test]
@@ -366,10 +369,10 @@ async fn an_expired_azure_token_is_not_reported_as_a_wrong_key() {
     };
     let settings = Azure { account_key: String::new(), ..azure_at(&server) };
     let store = open_with(&StoreSettings::Azure(settings), &environment, timeouts()).unwrap();
-    let why = store.list().await.unwrap_err().to_string();
+    let reason = store.list().await.unwrap_err().to_string();
     assert!(
-        why.contains("the SAS token has expired or isn't valid yet; create a new one"),
-        "{why}"
+        reason.contains("the SAS token has expired or isn't valid yet; create a new one"),
+        "{reason}"
     );
 }
 

@@ -45,8 +45,8 @@ async fn part_7_of_9_fails_and_nothing_is_left() {
     let server = S3Server::start().await;
     let store = open(&server, timeouts());
     server.server.fault(first(usize::MAX, refusal(500, "InternalError", "Ask later."), part(7)));
-    let why = write(&*store, named(1), &content(8 * PART + 5)).await.unwrap_err();
-    let text = why.to_string();
+    let reason = write(&*store, named(1), &content(8 * PART + 5)).await.unwrap_err();
+    let text = reason.to_string();
     assert!(text.starts_with("cannot write dc1/consul/consul-1.snap ("), "{text}");
     assert!(text.contains("InternalError: Ask later."), "{text}");
     // The part is retried, then the upload is aborted, and nothing remains.
@@ -88,15 +88,15 @@ async fn a_hanging_store_times_out() {
     errors.push(store.get(named(1)).await.map(|_| ()).unwrap_err());
     hang(|seen| seen.is("DELETE", ""));
     errors.push(store.remove(named(1)).await.unwrap_err());
-    for why in errors {
-        let text = why.to_string();
+    for reason in errors {
+        let text = reason.to_string();
         assert!(text.contains("the store sent no data for 500ms"), "{text}");
     }
     // The same in the middle of a response.
     server.server.fault(first(usize::MAX, Fault::Stall(2), |seen| seen.is("GET", "")));
     let content = store.get(named(1)).await.unwrap();
-    let why = content.try_collect::<Vec<_>>().await.unwrap_err();
-    assert!(why.to_string().contains("sent no data"), "{why}");
+    let reason = content.try_collect::<Vec<_>>().await.unwrap_err();
+    assert!(reason.to_string().contains("sent no data"), "{reason}");
     server.server.fault(|_| None);
     assert_eq!(ids(&*store).await, [1]);
 }
@@ -161,8 +161,11 @@ async fn declared_lengths_are_not_trusted() {
         server.server.fault(first(1, Fault::WrongHeader("content-length", "7".into()), |seen| {
             seen.is("HEAD", "")
         }));
-        let why = write(&*store, named(2), &content(size)).await.unwrap_err().to_string();
-        assert!(why.ends_with(&format!("{size} bytes were sent, but the store has 7")), "{why}");
+        let reason = write(&*store, named(2), &content(size)).await.unwrap_err().to_string();
+        assert!(
+            reason.ends_with(&format!("{size} bytes were sent, but the store has 7")),
+            "{reason}"
+        );
         assert_eq!(ids(&*store).await, [1]);
     }
     // The credentials may permit writing but not reading.
@@ -173,14 +176,14 @@ async fn declared_lengths_are_not_trusted() {
     // A response that is too large is not read to its end.
     let endless = Fault::Answer(StatusCode::OK, "x".repeat(9 << 20));
     server.server.fault(first(usize::MAX, endless, |seen| seen.is("GET", "list-type")));
-    let why = store.list().await.unwrap_err().to_string();
-    assert!(why.contains("the store's response is too large"), "{why}");
+    let reason = store.list().await.unwrap_err().to_string();
+    assert!(reason.contains("the store's response is too large"), "{reason}");
     // A note that exceeds the maximum size.
     store.write_note(named(1), "{}".into()).await.unwrap();
     std::fs::write(server.objects().join("consul-1.snap.json"), vec![b' '; 70_000]).unwrap();
     server.server.fault(|_| None);
-    let why = store.read_note(named(1)).await.unwrap_err().to_string();
-    assert!(why.contains("it has 70000 bytes, and the maximum is 65536"), "{why}");
+    let reason = store.read_note(named(1)).await.unwrap_err().to_string();
+    assert!(reason.contains("it has 70000 bytes, and the maximum is 65536"), "{reason}");
 }
 
 #[tokio::test]
@@ -261,8 +264,8 @@ async fn store_errors_include_a_remedy() {
     ] {
         server.server.fault(first(usize::MAX, fault, |seen| seen.method != "DELETE"));
         for size in [1, 2 * PART] {
-            let why = write(&*store, named(1), &content(size)).await.unwrap_err();
-            assert!(why.to_string().ends_with(expected), "{why}");
+            let reason = write(&*store, named(1), &content(size)).await.unwrap_err();
+            assert!(reason.to_string().ends_with(expected), "{reason}");
         }
     }
     server.server.fault(|_| None);
@@ -274,8 +277,8 @@ async fn store_errors_include_a_remedy() {
     settings.endpoint = format!("http://{}", listener.local_addr().unwrap());
     drop(listener);
     let store = open_with(&StoreSettings::S3(settings), &|_| None, short_timeouts()).unwrap();
-    let why = store.list().await.unwrap_err().to_string();
-    assert!(why.contains("onnection refused"), "{why}");
+    let reason = store.list().await.unwrap_err().to_string();
+    assert!(reason.contains("onnection refused"), "{reason}");
 }
 
 #[tokio::test]

@@ -261,8 +261,8 @@ impl S3Server {
             }
             Box::pin(async move {
                 let answered = service.call(request).await;
-                answered.unwrap_or_else(|why| {
-                    answer(StatusCode::INTERNAL_SERVER_ERROR, format!("{why:?}"))
+                answered.unwrap_or_else(|error| {
+                    answer(StatusCode::INTERNAL_SERVER_ERROR, format!("{error:?}"))
                 })
             })
         }))

@@ -82,9 +82,9 @@ pub(crate) fn content(size: usize) -> Bytes {
 pub(crate) async fn write(store: &dyn Store, name: Name, content: &[u8]) -> Result<(), StoreError> {
     let mut upload = store.begin_upload(name).await?;
     for piece in content.chunks(1_000_003) {
-        if let Err(why) = upload.write(Bytes::copy_from_slice(piece)).await {
+        if let Err(error) = upload.write(Bytes::copy_from_slice(piece)).await {
             upload.abort().await;
-            return Err(why);
+            return Err(error);
         }
     }
     upload.publish().await

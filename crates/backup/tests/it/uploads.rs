@@ -77,9 +77,9 @@ async fn multipart_completion_may_fail_despite_status_200() {
     server.server.fault(once(failed("InternalError"), joins));
     write(&*store, named(1), &content(PART + 1)).await.unwrap();
     server.server.fault(once(failed("InvalidPart"), joins));
-    let why = write(&*store, named(2), &content(PART + 1)).await;
-    let why = why.unwrap_err().to_string();
-    assert!(why.ends_with("InvalidPart: We tried."), "{why}");
+    let reason = write(&*store, named(2), &content(PART + 1)).await;
+    let reason = reason.unwrap_err().to_string();
+    assert!(reason.ends_with("InvalidPart: We tried."), "{reason}");
     assert_eq!(ids(&*store).await, [1]);
 }
 
@@ -103,10 +103,10 @@ async fn a_long_list_of_parts_has_a_length() {
     server.server.fault(|seen| {
         let is_list = seen.is("POST", "uploadId");
         let is_chunked = seen.header("transfer-encoding").is_some();
-        let why = "A header you provided implies functionality that is not implemented";
+        let reason = "A header you provided implies functionality that is not implemented";
         match seen.method.as_str() {
             "PUT" => Some(Fault::WrongHeader("etag", format!("\"{}\"", "e".repeat(7_000)))),
-            "POST" if is_list && is_chunked => Some(refusal(501, "NotImplemented", why)),
+            "POST" if is_list && is_chunked => Some(refusal(501, "NotImplemented", reason)),
             "POST" if is_list => Some(Fault::Answer(
                 StatusCode::OK,
                 "<CompleteMultipartUploadResult><ETag>e</ETag></CompleteMultipartUploadResult>"

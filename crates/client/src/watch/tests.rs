@@ -92,8 +92,8 @@ fn invalid_parameters_are_refused() {
         ),
     ];
     for (parameters, problem) in cases {
-        let why = plan(parameters.clone()).unwrap_err();
-        assert_eq!(why.to_string(), problem, "{parameters}");
+        let reason = plan(parameters.clone()).unwrap_err();
+        assert_eq!(reason.to_string(), problem, "{parameters}");
     }
 }
 

@@ -225,8 +225,8 @@ async fn a_lost_response_leaves_no_lock_behind() {
     let servers = Servers::start();
     let contender = lock(&servers, |_| ());
     servers.fail("PUT /v1/kv/p/.lock?", 1, Fault::LostAnswer);
-    let why = acquire(&contender).await.unwrap_err().to_string();
-    assert!(why.starts_with("failed to acquire lock: Put http://"), "{why}");
+    let reason = acquire(&contender).await.unwrap_err().to_string();
+    assert!(reason.starts_with("failed to acquire lock: Put http://"), "{reason}");
     assert_eq!(lock_key(&servers).2, "");
     assert_eq!(servers.sessions(), [""; 0]);
 }

@@ -116,8 +116,8 @@ async fn a_lost_race_is_retried_and_a_failure_leaves_nothing_behind() {
         held.release().await.unwrap();
     }
     servers.fail("PUT /v1/kv/p/.lock?", 1, Fault::LostAnswer);
-    let why = acquire(&many).await.unwrap_err().to_string();
-    assert!(why.starts_with("failed to update semaphore: Put http://"), "{why}");
+    let reason = acquire(&many).await.unwrap_err().to_string();
+    assert!(reason.starts_with("failed to update semaphore: Put http://"), "{reason}");
     let json = r#"{"Limit":20,"Holders":{}}"#;
     assert_eq!(servers.key(KEY).unwrap().0, json);
     assert_eq!(servers.sessions(), [""; 0]);

@@ -129,10 +129,10 @@ impl Session<'_> {
         let token = self.token.get_or_try_init(|| self.token(TOKEN_TIMEOUT)).await?;
         match self.get_with_token(path, token.as_ref()).await {
             // The service requires a token after all, and only responded slowly.
-            Err(why) if why.status() == Some(401) && token.is_none() => {
+            Err(reason) if reason.status() == Some(401) && token.is_none() => {
                 match self.token(REQUEST_TIMEOUT).await? {
                     Some(token) => self.get_with_token(path, Some(&token)).await,
-                    None => Err(why.context(
+                    None => Err(reason.context(
                         "a session token is required, but the response with it doesn't arrive; for containers set the instance's \
                          HttpPutResponseHopLimit to 2",
                     )),
@@ -167,7 +167,7 @@ impl Session<'_> {
             .local_request(SERVICE, Method::PUT, &url)?
             .header("x-aws-ec2-metadata-token-ttl-seconds", "60");
         let sent = send(SERVICE, request, RESPONSE_SIZE_MAX, no_error_details);
-        let why = match tokio::time::timeout(timeout, sent).await {
+        let cause = match tokio::time::timeout(timeout, sent).await {
             Ok(Ok(answer)) => {
                 let token = into_text(SERVICE, answer)?;
                 if is_visible_ascii(&token) {
@@ -176,8 +176,8 @@ impl Session<'_> {
                 Error::Malformed { service: SERVICE, reason: "no token".to_owned() }
             }
             // The request was malformed, so it must not fall back to version 1.
-            Ok(Err(why)) if why.status() == Some(400) => return Err(why),
-            Ok(Err(why)) => why,
+            Ok(Err(cause)) if cause.status() == Some(400) => return Err(cause),
+            Ok(Err(cause)) => cause,
             Err(_) => Error::Unreachable {
                 service: SERVICE,
                 reason: format!("no token within {} s", timeout.as_secs()),
@@ -186,7 +186,7 @@ impl Session<'_> {
         if self.metadata.allows_v1 {
             Ok(None)
         } else {
-            Err(why
+            Err(cause
                 .context("AWS_EC2_METADATA_V1_DISABLED disables requests without a session token"))
         }
     }

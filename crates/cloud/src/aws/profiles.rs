@@ -146,9 +146,9 @@ fn unquote(text: &str) -> &str {
 fn sections(path: &Path) -> Result<Vec<(String, Values)>, Error> {
     let text = match read_file(path) {
         Ok(text) => text,
-        Err(why) if is_absent(path, why.kind()) => return Ok(Vec::new()),
-        Err(why) => {
-            return Err(Error::Credentials(format!("cannot read {}: {why}", path.display())));
+        Err(error) if is_absent(path, error.kind()) => return Ok(Vec::new()),
+        Err(error) => {
+            return Err(Error::Credentials(format!("cannot read {}: {error}", path.display())));
         }
     };
     parse(&text).map_err(|line| {
@@ -163,8 +163,8 @@ fn sections(path: &Path) -> Result<Vec<(String, Values)>, Error> {
 ///
 /// As for the AWS tools, that includes what isn't a regular file, such as `/dev/null`. It also includes files in a directory
 /// that this user can't access, since that is another user's home.
-fn is_absent(path: &Path, why: ErrorKind) -> bool {
-    match why {
+fn is_absent(path: &Path, reason: ErrorKind) -> bool {
+    match reason {
         ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::InvalidInput => true,
         ErrorKind::PermissionDenied => std::fs::metadata(path).is_err(),
         _ => false,
@@ -285,11 +285,14 @@ mod tests {
 
     #[test]
     fn a_broken_header_is_named() {
-        let why = read("", "[default]\naws_access_key_id = a\n\n[staging\naws_access_key_id = b\n");
-        let why = why.unwrap_err().to_string();
+        let reason =
+            read("", "[default]\naws_access_key_id = a\n\n[staging\naws_access_key_id = b\n");
+        let reason = reason.unwrap_err().to_string();
         assert!(
-            why.ends_with("/.aws/credentials, line 4: missing closing bracket in a section header"),
-            "{why}"
+            reason.ends_with(
+                "/.aws/credentials, line 4: missing closing bracket in a section header"
+            ),
+            "{reason}"
         );
     }
 
@@ -325,13 +328,13 @@ mod tests {
     #[test]
     fn a_missing_profile_error_lists_the_known_ones() {
         let profiles = read("[profile a]\n[backup]\n", "[b]\n[a]\n").unwrap();
-        let why = profiles.not_found("profile", "backup").to_string();
-        assert!(why.starts_with("profile \"backup\" not found in /"), "{why}");
+        let reason = profiles.not_found("profile", "backup").to_string();
+        assert!(reason.starts_with("profile \"backup\" not found in /"), "{reason}");
         assert!(
-            why.ends_with(
+            reason.ends_with(
                 "available profiles: a, b; in the config file its section must be [profile backup]"
             ),
-            "{why}"
+            "{reason}"
         );
     }
 }

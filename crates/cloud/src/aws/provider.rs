@@ -66,20 +66,20 @@ impl Provider {
                     self.sts.assume_role_with_web_identity(http, role, file).await
                 }
                 Source::Process { profile, line } => {
-                    let failed = |why: String| {
+                    let failed = |reason: String| {
                         Error::Credentials(format!(
-                            "credential_process of profile {profile:?}: {why}"
+                            "credential_process of profile {profile:?}: {reason}"
                         ))
                     };
                     let output = command::run(line, &[], PROCESS_TIMEOUT)
                         .await
                         .map_err(failed)?;
-                    parse_output(&output).map_err(|why| failed(why.to_string()))
+                    parse_output(&output).map_err(|reason| failed(reason.to_string()))
                 }
                 Source::Container(container) => fetch_from_container(http, container).await,
                 Source::Instance(metadata) => {
-                    metadata.session(http).credentials().await.map_err(|why| {
-                        why.context(
+                    metadata.session(http).credentials().await.map_err(|reason| {
+                        reason.context(
                             "no credentials are configured, and this machine provides none; set them in the \
                              settings or the environment",
                         )
@@ -100,9 +100,9 @@ async fn fetch_from_container(
         None => None,
         Some(Authorization::Value(value)) => Some(value.clone()),
         Some(Authorization::File(file)) => {
-            let text = read_file(file).map_err(|why| {
+            let text = read_file(file).map_err(|error| {
                 Error::Credentials(format!(
-                    "cannot read the container's authorization token in {}: {why}",
+                    "cannot read the container's authorization token in {}: {error}",
                     file.display()
                 ))
             })?;
@@ -165,7 +165,7 @@ fn parse_output(output: &[u8]) -> Result<Expiring<Credentials>, Error> {
         session_token: Option<String>,
         expiration: Option<String>,
     }
-    let wrong = |why: &str| Error::Credentials(why.to_owned());
+    let wrong = |reason: &str| Error::Credentials(reason.to_owned());
     let printed: Printed = serde_json::from_slice(output).map_err(|_| {
         wrong("its output is not JSON with Version, AccessKeyId and SecretAccessKey")
     })?;

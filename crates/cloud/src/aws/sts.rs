@@ -94,8 +94,8 @@ impl Sts {
         role: &Role,
         file: &Path,
     ) -> Result<Expiring<Credentials>, Error> {
-        let token = read_file(file).map_err(|why| {
-            Error::Credentials(format!("cannot read the token in {}: {why}", file.display()))
+        let token = read_file(file).map_err(|error| {
+            Error::Credentials(format!("cannot read the token in {}: {error}", file.display()))
         })?;
         let fields =
             vec![("Action", "AssumeRoleWithWebIdentity"), ("WebIdentityToken", token.trim())];
@@ -120,7 +120,7 @@ impl Sts {
         let signer =
             own.map(|credentials| Signer { credentials, region: &self.region, service: "sts" });
         let request = query_request(http, SERVICE, &self.endpoint, &fields, signer);
-        let request = request.map_err(|why| why.context(what()))?;
+        let request = request.map_err(|error| error.context(what()))?;
         let answer = send_with_retries(
             SERVICE,
             request,
@@ -129,12 +129,12 @@ impl Sts {
             RETRY_PERIOD,
         )
         .await;
-        answer.and_then(|answer| parse_credentials(&answer)).map_err(|why| why.context(what()))
+        answer.and_then(|answer| parse_credentials(&answer)).map_err(|error| error.context(what()))
     }
 }
 
 fn parse_credentials(answer: &[u8]) -> Result<Expiring<Credentials>, Error> {
-    let malformed = |why: String| Error::Malformed { service: SERVICE, reason: why };
+    let malformed = |cause: String| Error::Malformed { service: SERVICE, reason: cause };
     let (mut id, mut secret, mut token, mut expiration) = (None, None, None, None);
     xml::for_each_element(answer, |path, text| {
         let [.., parent, name] = path else { return };

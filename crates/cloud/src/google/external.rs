@@ -122,8 +122,8 @@ impl ExternalAccount {
             return self.executable_subject_token(executable, request).await;
         }
         let content = match (&source.file, &source.url) {
-            (Some(file), None) => read_file(file).map_err(|why| {
-                Error::Credentials(format!("cannot read the token in {}: {why}", file.display()))
+            (Some(file), None) => read_file(file).map_err(|error| {
+                Error::Credentials(format!("cannot read the token in {}: {error}", file.display()))
             })?,
             (None, Some(url)) => {
                 let mut request = request.http.request(SOURCE, Method::GET, url)?;
@@ -155,7 +155,7 @@ impl ExternalAccount {
     /// Creates the subject token for AWS: a signed `GetCallerIdentity` request, which Google sends to AWS.
     async fn aws_subject_token(&self, request: TokenRequest<'_>) -> Result<Secret, Error> {
         let source = &self.credential_source;
-        let wrong = |why: &str| Error::Credentials(format!("credential_source: {why}"));
+        let wrong = |reason: &str| Error::Credentials(format!("credential_source: {reason}"));
         if source.environment_id.as_deref() != Some("aws1") {
             return Err(wrong("environment_id must be aws1"));
         }
@@ -249,7 +249,7 @@ impl ExternalAccount {
 impl Format {
     /// Extracts the token from a file or response.
     fn token(&self, content: &str) -> Result<Secret, Error> {
-        let wrong = |why: &str| Error::Credentials(format!("credential_source: {why}"));
+        let wrong = |reason: &str| Error::Credentials(format!("credential_source: {reason}"));
         let token = match self.r#type.as_deref() {
             None | Some("text") => content.trim().to_owned(),
             Some("json") => {

@@ -37,7 +37,7 @@ fn rsa_key(pem: &str) -> Result<signature::RsaKeyPair, String> {
         "RSA PRIVATE KEY" => signature::RsaKeyPair::from_der(&der),
         _ => return Err(refused()),
     }
-    .map_err(|why| format!("invalid private key: {why}"))
+    .map_err(|error| format!("invalid private key: {error}"))
 }
 
 #[cfg(test)]
@@ -72,8 +72,8 @@ pub(super) mod tests {
             "-----BEGIN CERTIFICATE-----\nc2VjcmV0\n-----END CERTIFICATE-----",
             &PRIVATE_KEY[..400],
         ] {
-            let why = sign("{}", "{}", &Secret::new(broken)).unwrap_err();
-            assert!(!why.contains("c2VjcmV0"), "{why}");
+            let reason = sign("{}", "{}", &Secret::new(broken)).unwrap_err();
+            assert!(!reason.contains("c2VjcmV0"), "{reason}");
         }
     }
 }

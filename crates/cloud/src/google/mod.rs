@@ -94,7 +94,7 @@ impl Environment {
             )
             .await
             {
-                Err(why @ Error::Unreachable { .. }) => last = why,
+                Err(cause @ Error::Unreachable { .. }) => last = cause,
                 answer => return answer,
             }
         }
@@ -135,8 +135,8 @@ impl TokenSource {
             return token(METADATA_SERVICE, &answer);
         };
         let what = || format!("cannot use the credentials in {}", path.display());
-        let wrong = |why: String| Error::Credentials(why).context(what());
-        let text = read_file(path).map_err(|why| wrong(why.to_string()))?;
+        let wrong = |reason: String| Error::Credentials(reason).context(what());
+        let text = read_file(path).map_err(|reason| wrong(reason.to_string()))?;
         // serde's errors quote the input, which may contain the secret.
         let file: CredentialsFile = serde_json::from_str(&text).map_err(|_| {
             wrong(
@@ -146,9 +146,9 @@ impl TokenSource {
             )
         })?;
         let request = TokenRequest { http, environment: &self.environment, scope };
-        request.token(&file).await.map_err(|why| match why {
-            Error::Credentials(_) => why.context(what()),
-            why => why,
+        request.token(&file).await.map_err(|reason| match reason {
+            Error::Credentials(_) => reason.context(what()),
+            reason => reason,
         })
     }
 }

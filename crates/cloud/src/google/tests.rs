@@ -23,7 +23,7 @@ async fn token_of(test_environment: Environment, file: Option<PathBuf>) -> Strin
     let identity = TokenSource::new(test_environment, file);
     match identity.token(&HttpClient::default(), "the-scope").await {
         Ok(token) => token.value.reveal().to_owned(),
-        Err(why) => why.to_string(),
+        Err(error) => error.to_string(),
     }
 }
 
@@ -103,8 +103,8 @@ async fn files_take_precedence_over_the_metadata_service() {
     assert_eq!(token_of(test_environment.clone(), None).await, "of-the-user");
     // A file that is named explicitly must exist.
     test_environment.named_file = Some(room.path().join("none.json"));
-    let why = token_of(test_environment, None).await;
-    assert!(why.contains("none.json: No such file"), "{why}");
+    let reason = token_of(test_environment, None).await;
+    assert!(reason.contains("none.json: No such file"), "{reason}");
 }
 
 /// The second address is used if the first one is unreachable.
@@ -130,13 +130,13 @@ async fn damaged_files_are_not_quoted() {
         &"secret  ".repeat(200_000),
     ] {
         std::fs::write(&path, file).unwrap();
-        let why = token_of(around(&cloud), Some(path.clone())).await;
-        assert!(why.starts_with("cannot use the credentials in "), "{why}");
-        assert!(!why.contains("secret"), "{why}");
+        let reason = token_of(around(&cloud), Some(path.clone())).await;
+        assert!(reason.starts_with("cannot use the credentials in "), "{reason}");
+        assert!(!reason.contains("secret"), "{reason}");
     }
     let folder = Some(room.path().to_owned());
-    let why = token_of(around(&cloud), folder).await;
-    assert!(why.ends_with("not a regular file"), "{why}");
+    let reason = token_of(around(&cloud), folder).await;
+    assert!(reason.ends_with("not a regular file"), "{reason}");
     assert!(cloud.requests().is_empty());
 }
 

@@ -212,8 +212,8 @@ fn a_follower_handles_messages_in_any_order() {
     for seed in 0..count {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-        if let Err(why) = runtime.unwrap().block_on(run_seed(seed)) {
-            failures.push(format!("seed {seed}: {why}"));
+        if let Err(error) = runtime.unwrap().block_on(run_seed(seed)) {
+            failures.push(format!("seed {seed}: {error}"));
         }
     }
     assert!(failures.is_empty(), "{}: {:#?}", failures.len(), &failures[..failures.len().min(5)]);

@@ -277,7 +277,7 @@ pub(super) fn arguments(parsed: &Parsed) -> Result<Arguments, String> {
     let mut arguments = Arguments { dev: parsed.switch("dev"), ..Arguments::default() };
     let mut flags = Document::new();
     let mut set =
-        |key, text: &str| flags.set_text(key, text).map_err(|why| format!("Error: {why}"));
+        |key, text: &str| flags.set_text(key, text).map_err(|error| format!("Error: {error}"));
     for (name, text) in parsed.given_flags() {
         match FLAG_KEYS.iter().find(|(flag, _)| *flag == name) {
             Some((_, key)) => set(key, text)?,

@@ -35,7 +35,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     };
     match console.write(script.as_bytes()) {
         Ok(()) => OK,
-        Err(why) => http::fail(console, format_args!("Error writing the script: {why}")),
+        Err(error) => http::fail(console, format_args!("Error writing the script: {error}")),
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) fn test(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     }
     match config::check(&sources) {
         Ok(()) => OK,
-        Err(why) => http::fail(console, format_args!("Config validation failed: {why}")),
+        Err(error) => http::fail(console, format_args!("Config validation failed: {error}")),
     }
 }
 
@@ -60,7 +60,7 @@ pub(super) fn validate(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             }
             OK
         }
-        Err(why) => http::fail(console, format_args!("Config validation failed: {why}")),
+        Err(error) => http::fail(console, format_args!("Config validation failed: {error}")),
     }
 }
 
@@ -72,8 +72,8 @@ fn validate_settings(parsed: &Parsed) -> Result<Vec<String>, String> {
     if arguments.sources.is_empty() {
         return Err("Must specify at least one config file or directory".to_owned());
     }
-    let settings = config::load(arguments, &Host::detect()).map_err(|why| why.to_string())?;
-    run::check(&settings).map_err(|why| format!("{why:#}"))?;
+    let settings = config::load(arguments, &Host::detect()).map_err(|error| error.to_string())?;
+    run::check(&settings).map_err(|error| format!("{error:#}"))?;
     let mut warnings = settings.diagnostics.warnings;
     for (keys, effect) in [
         (settings.diagnostics.no_effect, "has no effect in this version"),
@@ -141,8 +141,8 @@ mod tests {
             let as_validate = consul(&["validate", &file], b"", &[]);
             for (printed, expected) in [(as_test, tested), (as_validate, judged)] {
                 let (status, beginning) = match expected.strip_prefix('!') {
-                    Some(why) => {
-                        (1, format!("Config validation failed: {why}").replace('$', &file))
+                    Some(reason) => {
+                        (1, format!("Config validation failed: {reason}").replace('$', &file))
                     }
                     None => (0, expected.to_owned()),
                 };
@@ -167,7 +167,7 @@ mod tests {
         let flag = format!("-config-dir={folder}");
         let printed = consul(&["configtest", &flag], b"", &[]);
         assert_eq!((printed.status, printed.stdout.as_str()), (0, ""));
-        for (line, why) in [
+        for (line, reason) in [
             (&["configtest"][..], "Must specify config using -config-file or -config-dir\n"),
             (
                 &["validate", "-quiet"],
@@ -179,7 +179,7 @@ mod tests {
             ),
         ] {
             let printed = consul(line, b"", &[]);
-            assert_eq!((printed.status, printed.stdout.as_str()), (1, why));
+            assert_eq!((printed.status, printed.stdout.as_str()), (1, reason));
         }
     }
 }

@@ -56,34 +56,34 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         [payload] => Bytes::from(payload.clone()),
         _ => return usage_error(console, &SYNTAX, "Too many command line arguments."),
     };
-    if let Err(why) = check_filters(parsed) {
-        return usage_error(console, &SYNTAX, why);
+    if let Err(error) = check_filters(parsed) {
+        return usage_error(console, &SYNTAX, error);
     }
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::fail(console, http::connect_error(&why)),
+        Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let event = NewEvent { name: name.to_owned(), payload, ..filters(parsed) };
     let options = http::write_options(parsed);
     let fired = http::block_on(async {
         locate_agent(&client).await?;
         let fired = client.event_fire(&event, &options).await;
-        fired.map_err(|why| format!("Error firing event: {why}"))
+        fired.map_err(|error| format!("Error firing event: {error}"))
     });
     match fired {
         Ok(id) => {
             console.println(format_args!("Event ID: {id}"));
             OK
         }
-        Err(why) => http::fail(console, why),
+        Err(error) => http::fail(console, error),
     }
 }
 
 /// Validates the filter flags.
 pub(super) fn check_filters(parsed: &Parsed) -> Result<(), String> {
     for name in ["node", "service", "tag"] {
-        if let Err(why) = re2::compile(parsed.text(name).as_bytes()) {
-            return Err(format!("Failed to compile {name} filter regexp: {why}"));
+        if let Err(error) = re2::compile(parsed.text(name).as_bytes()) {
+            return Err(format!("Failed to compile {name} filter regexp: {error}"));
         }
     }
     if !parsed.text("tag").is_empty() && parsed.text("service").is_empty() {
@@ -105,7 +105,7 @@ pub(super) fn filters(parsed: &Parsed) -> NewEvent {
 /// Returns the agent's node name and datacenter, or an error if there is no agent.
 pub(super) async fn locate_agent(client: &Client) -> Result<(String, String), String> {
     let place = client.agent_node_and_datacenter().await;
-    place.map_err(|why| format!("Error querying Consul agent: {why}"))
+    place.map_err(|error| format!("Error querying Consul agent: {error}"))
 }
 
 #[cfg(test)]

@@ -114,19 +114,19 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     if command == "-" {
         command.clear();
         let mut input = (&mut *console.stdin).take(SCRIPT_MAX);
-        if let Err(why) = input.read_to_end(&mut script) {
-            return http::fail(console, format_args!("Failed to read stdin: {why}"));
+        if let Err(error) = input.read_to_end(&mut script) {
+            return http::fail(console, format_args!("Failed to read stdin: {error}"));
         }
     }
     if command.is_empty() && script.is_empty() {
         return usage_error(console, &SYNTAX, "Must specify a command to execute");
     }
-    if let Err(why) = check_filters(parsed) {
-        return usage_error(console, &SYNTAX, why);
+    if let Err(error) = check_filters(parsed) {
+        return usage_error(console, &SYNTAX, error);
     }
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::fail(console, http::connect_error(&why)),
+        Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let wait = parsed.duration("wait").unwrap_or_default();
     let spec = JobSpec {
@@ -136,7 +136,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     };
     let body = match serde_json::to_vec(&spec) {
         Ok(body) => body,
-        Err(why) => return http::fail(console, format!("Failed to create job spec: {why}")),
+        Err(error) => return http::fail(console, format!("Failed to create job spec: {error}")),
     };
     // Normalized as agents do it, so that both use the same keys.
     let prefix: Vec<&str> = parsed.text("prefix").split('/').collect();
@@ -153,7 +153,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     };
     match http::block_on(job.run(console)) {
         Ok(status) => status,
-        Err(why) => http::fail(console, why),
+        Err(error) => http::fail(console, error),
     }
 }
 
@@ -161,7 +161,7 @@ impl Job {
     async fn run(&self, console: &mut Console<'_>) -> Result<u8, String> {
         let (node, datacenter) = locate_agent(&self.client).await?;
         let session = self.session(&node, &datacenter, console).await;
-        let session = session.map_err(|why| format!("Failed to create session: {why}"))?;
+        let session = session.map_err(|error| format!("Failed to create session: {error}"))?;
         self.log_verbose(console, format_args!("Created remote execution session: {session}"));
         // The session and the keys are removed below, however this ends.
         let mut stopped = pin!(http::until_signal(pending::<Result<(), String>>()));
@@ -195,7 +195,7 @@ impl Job {
             let options = self.query_options();
             let servers = self.client.health_service("consul", "", true, &options);
             let not_found = "Failed to find Consul server in remote datacenter";
-            let servers = servers.await.map_err(|why| format!("{not_found}: {why}"))?;
+            let servers = servers.await.map_err(|error| format!("{not_found}: {error}"))?;
             let server = servers.value.into_iter().next().ok_or(not_found)?;
             let there = server.node.node;
             self.log_verbose(
@@ -208,7 +208,7 @@ impl Job {
         }
         let options = self.write_options();
         let created = self.client.session_create(&session, &options).await;
-        created.map_err(|why| why.to_string())
+        created.map_err(|error| error.to_string())
     }
 
     /// Renews the session at intervals. Returns when the session has expired.
@@ -233,24 +233,24 @@ impl Job {
             condition: PutCondition::Acquire(session.to_owned()),
         };
         let written = self.client.kv_put(&put, &self.write_options()).await;
-        let why = match written {
+        let reason = match written {
             Ok(true) => None,
             Ok(false) => Some(format!("failed to acquire key {}", put.key)),
-            Err(why) => Some(why.to_string()),
+            Err(reason) => Some(reason.to_string()),
         };
-        if let Some(why) = why {
-            return Err(format!("Failed to create job file: {why}"));
+        if let Some(reason) = reason {
+            return Err(format!("Failed to create job file: {reason}"));
         }
         self.log_verbose(console, "Uploaded remote execution spec");
         sleep(self.replication_wait).await;
 
         let call = EventPayload { prefix: &self.prefix, session };
-        let failed = |why: String| format!("Failed to fire event: {why}");
-        let payload = serde_json::to_vec(&call).map_err(|why| failed(why.to_string()))?;
+        let failed = |reason: String| format!("Failed to fire event: {reason}");
+        let payload = serde_json::to_vec(&call).map_err(|reason| failed(reason.to_string()))?;
         let event =
             NewEvent { name: EVENT.to_owned(), payload: payload.into(), ..self.event.clone() };
         let fired = self.client.event_fire(&event, &self.write_options()).await;
-        let id = fired.map_err(|why| failed(why.to_string()))?;
+        let id = fired.map_err(|reason| failed(reason.to_string()))?;
         self.log_verbose(console, format_args!("Fired remote execution event: {id}"));
         self.collect_results(keys, console).await
     }
@@ -268,7 +268,7 @@ impl Job {
             };
             let (node, event) = match result {
                 Ok(result) => result,
-                Err(why) => return Err(format!("Failed to read results: {why}")),
+                Err(error) => return Err(format!("Failed to read results: {error}")),
             };
             // The name comes from a key, which anyone with write access can choose.
             let node = console.escape(&node).into_owned();
@@ -287,7 +287,7 @@ impl Job {
                     let text = format!("finished with exit code {code}");
                     console.println(prefix_lines("==>", &node, &text));
                 }
-                NodeEvent::Unexpected(why) => console.println(why),
+                NodeEvent::Unexpected(error) => console.println(error),
             }
         }
         console
@@ -308,12 +308,12 @@ impl Job {
     /// Destroys the session and deletes the remaining keys of the job.
     async fn clean_up(&self, session: &str, console: &mut Console<'_>) {
         let options = self.write_options();
-        if let Err(why) = self.client.session_destroy(session, &options).await {
-            console.eprintln(format_args!("Failed to destroy session: {why}"));
+        if let Err(error) = self.client.session_destroy(session, &options).await {
+            console.eprintln(format_args!("Failed to destroy session: {error}"));
         }
         let keys = self.keys(session);
-        if let Err(why) = self.client.kv_delete_tree(&keys, &options).await {
-            console.eprintln(format_args!("Failed to destroy job data: {why}"));
+        if let Err(error) = self.client.kv_delete_tree(&keys, &options).await {
+            console.eprintln(format_args!("Failed to destroy job data: {error}"));
         }
     }
 
@@ -414,7 +414,7 @@ impl<'a> Results<'a> {
         let event = match is_exit {
             Some(_) => match text.parse() {
                 Ok(code) => NodeEvent::Exit(code),
-                Err(why) => NodeEvent::Unexpected(format!("Failed to parse exit code: {why}")),
+                Err(error) => NodeEvent::Unexpected(format!("Failed to parse exit code: {error}")),
             },
             None if value.is_empty() => NodeEvent::Heartbeat,
             None => NodeEvent::Output(text.into_owned()),

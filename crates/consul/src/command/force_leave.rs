@@ -21,15 +21,15 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     };
     let client = match http::client_ignoring_rpc_addr(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::fail(console, http::connect_error(&why)),
+        Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let done = http::block_on(async {
         let done = client.agent_force_leave(node).await;
-        done.map_err(|why| format!("Error force leaving: {why}"))
+        done.map_err(|error| format!("Error force leaving: {error}"))
     });
     match done {
         Ok(()) => OK,
-        Err(why) => http::fail(console, why),
+        Err(error) => http::fail(console, error),
     }
 }
 

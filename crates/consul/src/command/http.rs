@@ -158,7 +158,7 @@ pub(super) fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Resu
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|why| format!("Error starting async runtime: {why}"))?;
+        .map_err(|error| format!("Error starting async runtime: {error}"))?;
     runtime.block_on(work)
 }
 
@@ -206,7 +206,7 @@ pub(super) fn stop_signal(
         .chain(others)
         .map(|kind| Ok((kind, signal(kind)?)))
         .collect::<std::io::Result<Vec<_>>>()
-        .map_err(|why| format!("Error installing signal handlers: {why}"))?;
+        .map_err(|error| format!("Error installing signal handlers: {error}"))?;
     Ok(std::future::poll_fn(move |context| {
         let came = signals
             .iter_mut()
@@ -223,14 +223,14 @@ fn ignored_signals() -> u64 {
 }
 
 /// Prints an error to standard output, as the original does, and returns the exit status.
-pub(super) fn fail(console: &mut Console<'_>, why: impl std::fmt::Display) -> u8 {
-    console.println(why);
+pub(super) fn fail(console: &mut Console<'_>, reason: impl std::fmt::Display) -> u8 {
+    console.println(reason);
     FAILED
 }
 
 /// Formats the error of [`client`].
-pub(super) fn connect_error(why: &client::Error) -> String {
-    format!("Error connecting to Consul agent: {why}")
+pub(super) fn connect_error(reason: &client::Error) -> String {
+    format!("Error connecting to Consul agent: {reason}")
 }
 
 #[cfg(test)]
@@ -362,7 +362,8 @@ mod tests {
                 };
                 let engine = Server::new(answer, api::http::Config::default());
                 let serving = engine.serve(vec![listener], async { drop(stopped.await) });
-                super::block_on(async { serving.await.map_err(|why| why.to_string()) }).unwrap();
+                super::block_on(async { serving.await.map_err(|error| error.to_string()) })
+                    .unwrap();
             });
             Self { address, authority, pair, stop: Some(stop), thread: Some(thread) }
         }

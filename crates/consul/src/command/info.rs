@@ -16,10 +16,10 @@ pub(super) const SYNTAX: Syntax = Syntax {
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let client = match http::client_ignoring_rpc_addr(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::fail(console, http::connect_error(&why)),
+        Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let stats = http::block_on(async {
-        client.agent_stats().await.map_err(|why| format!("Error querying agent: {why}"))
+        client.agent_stats().await.map_err(|error| format!("Error querying agent: {error}"))
     });
     match stats {
         Ok(sections) => {
@@ -34,7 +34,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             }
             OK
         }
-        Err(why) => http::fail(console, why),
+        Err(error) => http::fail(console, error),
     }
 }
 

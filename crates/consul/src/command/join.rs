@@ -25,26 +25,29 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     }
     let client = match http::client_ignoring_rpc_addr(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::fail(console, http::connect_error(&why)),
+        Err(cause) => return http::fail(console, http::connect_error(&cause)),
     };
     let wan = parsed.switch("wan");
     let outcome = http::block_on(async {
         let mut failures = Vec::new();
         for address in &parsed.arguments {
-            if let Err(why) = client.agent_join(address, wan).await {
-                failures.push(why);
+            if let Err(cause) = client.agent_join(address, wan).await {
+                failures.push(cause);
             }
         }
         Ok(failures)
     });
     let failures = match outcome {
         Ok(failures) => failures,
-        Err(why) => return http::fail(console, why),
+        Err(cause) => return http::fail(console, cause),
     };
     let reached = parsed.arguments.len() - failures.len();
     if reached == 0 {
-        let why: Vec<String> = failures.iter().map(reason).collect();
-        return http::fail(console, format_args!("Error joining the cluster: {}", why.join("\n")));
+        let cause: Vec<String> = failures.iter().map(reason).collect();
+        return http::fail(
+            console,
+            format_args!("Error joining the cluster: {}", cause.join("\n")),
+        );
     }
     for failure in &failures {
         console.eprintln(reason(failure));

@@ -76,7 +76,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     }
     let client = match http::client_ignoring_rpc_addr(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::fail(console, http::connect_error(&why)),
+        Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     match changes.first() {
         Some((change, key)) => {
@@ -89,8 +89,8 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
                 let done = client.change_key(*change, key).await;
                 done.map_err(error_text)
             });
-            if let Err(why) = done {
-                return http::fail(console, why);
+            if let Err(error) = done {
+                return http::fail(console, error);
             }
             console.println("==> Done!");
             OK
@@ -100,8 +100,8 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 }
 
 /// Returns the agent's error message, without the HTTP status.
-fn error_text(why: client::Error) -> String {
-    match why {
+fn error_text(reason: client::Error) -> String {
+    match reason {
         client::Error::Unexpected { code: 500, body } => format!("error: {body}"),
         other => format!("error: {other}"),
     }
@@ -115,7 +115,7 @@ fn list(client: &client::Client, console: &mut Console<'_>) -> u8 {
     });
     let mut pools = match pools {
         Ok(pools) => pools,
-        Err(why) => return http::fail(console, why),
+        Err(error) => return http::fail(console, error),
     };
     pools.sort_by(|a, b| (!a.wan, &a.datacenter).cmp(&(!b.wan, &b.datacenter)));
     let mut status = OK;

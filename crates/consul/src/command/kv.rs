@@ -157,7 +157,7 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     }
     with_client(parsed, console, async |client, console| {
         let options = http::query_options(parsed);
-        let failed = |why| format!("Error querying Consul agent: {why}");
+        let failed = |error| format!("Error querying Consul agent: {error}");
         let key = &resolve_key(client, parsed, listing).await?;
         if parsed.switch("keys") {
             let keys =
@@ -246,7 +246,7 @@ pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     });
     let value = match value {
         Ok(value) => Bytes::from(value),
-        Err(why) => return http::fail(console, why),
+        Err(error) => return http::fail(console, error),
     };
     let put = KvPut { key: key.to_owned(), value, flags: parsed.uint("flags"), condition };
     with_client(parsed, console, async |client, console| {
@@ -254,7 +254,7 @@ pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         let written = client
             .kv_put(&put, &http::write_options(parsed))
             .await
-            .map_err(|why| format!("Error! Failed writing data: {why}"))?;
+            .map_err(|error| format!("Error! Failed writing data: {error}"))?;
         let key = &put.key;
         let line = match (&put.condition, written) {
             (PutCondition::Always | PutCondition::Unchanged(_), true) => {
@@ -303,7 +303,7 @@ pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         let key = &resolve_key(client, parsed, recurse).await?;
         if recurse {
             let deleted = client.kv_delete_tree(key, &options).await;
-            deleted.map_err(|why| format!("Error! Did not delete prefix {key}: {why}"))?;
+            deleted.map_err(|error| format!("Error! Did not delete prefix {key}: {error}"))?;
             console.println(format_args!("Success! Deleted keys with prefix: {key}"));
             return Ok(());
         }
@@ -313,7 +313,7 @@ pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             DeleteCondition::Always
         };
         let deleted = client.kv_delete(key, condition, &options).await;
-        if !deleted.map_err(|why| format!("Error! Did not delete key {key}: {why}"))? {
+        if !deleted.map_err(|error| format!("Error! Did not delete key {key}: {error}"))? {
             return Err(format!("Error! Did not delete key {key}: CAS failed"));
         }
         console.println(format_args!("Success! Deleted key: {key}"));
@@ -338,11 +338,11 @@ pub(super) fn export(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         let pairs = client
             .kv_list(prefix, &http::query_options(parsed))
             .await
-            .map_err(|why| format!("Error querying Consul agent: {why}"))?
+            .map_err(|error| format!("Error querying Consul agent: {error}"))?
             .value;
         let mut first = true;
         let begun = if pairs.is_empty() { "[]\n" } else { "[" };
-        console.write(begun.as_bytes()).map_err(|why| output_error(&why))?;
+        console.write(begun.as_bytes()).map_err(|error| output_error(&error))?;
         print_chunked(console, pairs.iter(), |text, pair| {
             text.extend_from_slice(if std::mem::take(&mut first) { b"\n\t" } else { b",\n\t" });
             let exported = ExportedPair {
@@ -357,7 +357,7 @@ pub(super) fn export(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         if pairs.is_empty() {
             return Ok(());
         }
-        console.write(b"\n]\n").map_err(|why| output_error(&why))
+        console.write(b"\n]\n").map_err(|error| output_error(&error))
     })
 }
 
@@ -373,7 +373,7 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let puts = read_data(data, IMPORT_SIZE_MAX, console).and_then(|json| import::decode(&json));
     let puts = match puts {
         Ok(puts) => puts,
-        Err(why) => return http::fail(console, why),
+        Err(reason) => return http::fail(console, reason),
     };
     for (first, last) in import::conflicting_duplicates(&puts) {
         let key = &puts[last].key;
@@ -401,14 +401,14 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
                     } else {
                         client.kv_put_all(std::slice::from_ref(put), &options).await
                     };
-                    let why = match written {
+                    let reason = match written {
                         Ok(true) => None,
                         Ok(false) => Some("rejected by the server".to_owned()),
-                        Err(why) => Some(why.to_string()),
+                        Err(reason) => Some(reason.to_string()),
                     };
-                    if let Some(why) = why {
+                    if let Some(reason) = reason {
                         return Err(format!(
-                            "Error! Failed writing data for key {key}: {why}\n\
+                            "Error! Failed writing data for key {key}: {reason}\n\
                              {count} of {} keys were written before it",
                             puts.len()
                         ));
@@ -443,11 +443,11 @@ fn with_client<'a, 'c>(
 ) -> u8 {
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::fail(console, http::connect_error(&why)),
+        Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     match http::block_on(work(&client, console)) {
         Ok(()) => OK,
-        Err(why) => http::fail(console, why),
+        Err(error) => http::fail(console, error),
     }
 }
 
@@ -459,13 +459,15 @@ fn read_data(data: &str, size_max: u64, console: &mut Console<'_>) -> Result<Vec
     } else if let Some(path) = data.strip_prefix('@') {
         std::fs::File::open(path)
             .and_then(|file| file.take(size_max + 1).read_to_end(&mut bytes))
-            .map_err(|why| std::io::Error::other(format!("open {path}: {}", config::reason(&why))))
+            .map_err(|error| {
+                std::io::Error::other(format!("open {path}: {}", config::reason(&error)))
+            })
     } else {
         return Ok(data.as_bytes().to_vec());
     };
     match read {
-        Err(why) if data == "-" => Err(format!("Error! Failed to read stdin: {why}")),
-        Err(why) => Err(format!("Error! Failed to read file: {why}")),
+        Err(error) if data == "-" => Err(format!("Error! Failed to read stdin: {error}")),
+        Err(error) => Err(format!("Error! Failed to read file: {error}")),
         Ok(size) if size as u64 > size_max => {
             Err(format!("Error! Data exceeds the limit of {} MiB", size_max >> 20))
         }
@@ -491,7 +493,7 @@ async fn resolve_key(client: &Client, parsed: &Parsed, is_prefix: bool) -> Resul
     let stored = client
         .kv_keys(typed, "/", &http::query_options(parsed))
         .await
-        .map_err(|why| format!("Error querying Consul agent: {why}"))?;
+        .map_err(|error| format!("Error querying Consul agent: {error}"))?;
     let is_stored = stored
         .value
         .iter()
@@ -559,15 +561,15 @@ fn print_chunked<T>(
     for item in items {
         render(&mut piece, item);
         if piece.len() >= PIECE_SIZE {
-            console.write(&piece).map_err(|why| output_error(&why))?;
+            console.write(&piece).map_err(|error| output_error(&error))?;
             piece.clear();
         }
     }
-    console.write(&piece).map_err(|why| output_error(&why))
+    console.write(&piece).map_err(|error| output_error(&error))
 }
 
-fn output_error(why: &std::io::Error) -> String {
-    format!("Error writing the result: {}", config::reason(why))
+fn output_error(reason: &std::io::Error) -> String {
+    format!("Error writing the result: {}", config::reason(reason))
 }
 
 #[cfg(test)]

@@ -115,15 +115,15 @@ enum StopCause {
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let command = match LockCommand::read(parsed, console) {
         Ok(command) => command,
-        Err(why) => return usage_error(console, &SYNTAX, why),
+        Err(error) => return usage_error(console, &SYNTAX, error),
     };
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::fail(console, http::connect_error(&why)),
+        Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     match http::block_on(command.execute(&client, console)) {
         Ok(status) => status,
-        Err(why) => http::fail(console, why),
+        Err(error) => http::fail(console, error),
     }
 }
 
@@ -172,8 +172,8 @@ impl LockCommand {
         let stop = http::stop_signal(&[SignalKind::hangup(), SignalKind::quit()])?;
         let mut stop = pin!(stop);
         // A token without read access to the agent may still acquire locks, so only connection errors count.
-        if let Err(why @ (Error::Request { .. } | Error::Body(_))) = client.agent_node().await {
-            return Err(format!("Error querying Consul agent: {why}"));
+        if let Err(error @ (Error::Request { .. } | Error::Body(_))) = client.agent_node().await {
+            return Err(format!("Error querying Consul agent: {error}"));
         }
         let contest = self.create_lock(client, console);
         self.log_verbose(console, "Attempting lock acquisition");
@@ -190,18 +190,18 @@ impl LockCommand {
             Ok(None) => {
                 return Err("Shutdown triggered or timeout during lock acquisition".to_owned());
             }
-            Err(why) => return Err(format!("Lock acquisition failed: {why}")),
+            Err(error) => return Err(format!("Lock acquisition failed: {error}")),
         };
         let is_content = self.run_child(&held, stop, console).await;
-        if let Err(why) = held.release().await {
-            return Err(format!("Lock release failed: {why}"));
+        if let Err(error) = held.release().await {
+            return Err(format!("Lock release failed: {error}"));
         }
         match contest.clean_up().await {
             Ok(Cleanup::Removed | Cleanup::Absent) => {
                 self.log_verbose(console, "Cleanup succeeded")
             }
             Err(LockError::InUse(_)) => self.log_verbose(console, "Cleanup aborted, lock in use"),
-            Err(why) => return Err(format!("Lock cleanup failed: {why}")),
+            Err(error) => return Err(format!("Lock cleanup failed: {error}")),
         }
         Ok(if is_content || !self.report_child_status { OK } else { CHILD_FAILED })
     }
@@ -268,21 +268,21 @@ impl LockCommand {
         );
         let mut child = match started {
             Ok(child) => child,
-            Err(why) => return self.failed(console, &format!("Error starting handler: {why}")),
+            Err(error) => return self.failed(console, &format!("Error starting handler: {error}")),
         };
         let end = tokio::select! {
             biased;
             _ = stop.as_mut() => StopCause::Signal,
             () = held.lost() => StopCause::LockLost,
-            status = child.wait() => StopCause::ChildExited(status.map(child::exit_error).map_err(|why| why.to_string())),
+            status = child.wait() => StopCause::ChildExited(status.map(child::exit_error).map_err(|error| error.to_string())),
         };
         match end {
             StopCause::ChildExited(Ok(None)) => {
                 self.log_verbose(console, "Child terminated, releasing lock");
                 true
             }
-            StopCause::ChildExited(Ok(Some(why)) | Err(why)) => {
-                self.failed(console, &why);
+            StopCause::ChildExited(Ok(Some(error)) | Err(error)) => {
+                self.failed(console, &error);
                 self.log_verbose(console, "Child terminated, releasing lock");
                 false
             }
@@ -321,9 +321,9 @@ impl LockCommand {
     }
 
     /// Prints the child's exit error twice, as the original does.
-    fn failed(&self, console: &mut Console<'_>, why: &str) -> bool {
-        console.println(format_args!("Error running handler: {why}"));
-        console.println(why);
+    fn failed(&self, console: &mut Console<'_>, reason: &str) -> bool {
+        console.println(format_args!("Error running handler: {reason}"));
+        console.println(reason);
         false
     }
 
@@ -383,7 +383,7 @@ impl Held {
 
 fn try_time(text: &str) -> Result<Duration, String> {
     let time =
-        GoDuration::parse(text).map_err(|why| format!("Error parsing try timeout: {why}"))?;
+        GoDuration::parse(text).map_err(|error| format!("Error parsing try timeout: {error}"))?;
     match u64::try_from(time.0) {
         Ok(nanoseconds) if nanoseconds > 0 => Ok(Duration::from_nanos(nanoseconds)),
         _ => Err("Try timeout must be positive".to_owned()),
@@ -443,8 +443,8 @@ mod tests {
         let mock = MockAgent::tcp(|_| MockResponse::status(403, "Permission denied"));
         let address = format!("-http-addr={}", mock.address);
         let output = consul(&["lock", &address, "p", "c"], b"", &[]);
-        let why = "Lock acquisition failed: failed to create session: Unexpected response code: 403 (Permission denied)\n";
-        assert_eq!((output.status, output.stdout.as_str()), (1, why));
+        let reason = "Lock acquisition failed: failed to create session: Unexpected response code: 403 (Permission denied)\n";
+        assert_eq!((output.status, output.stdout.as_str()), (1, reason));
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     };
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::fail(console, http::connect_error(&why)),
+        Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let outcome = http::block_on(async {
         match change {
@@ -70,7 +70,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             }
             OK
         }
-        Err(why) => http::fail(console, why),
+        Err(error) => http::fail(console, error),
     }
 }
 
@@ -86,18 +86,18 @@ async fn set_maintenance(
     };
     if service.is_empty() {
         let changed = client.agent_maintenance(change).await;
-        changed.map_err(|why| format!("Error {doing} node maintenance: {why}"))?;
+        changed.map_err(|error| format!("Error {doing} node maintenance: {error}"))?;
         return Ok(vec![format!("Node maintenance is now {done}")]);
     }
     let changed = client.agent_service_maintenance(service, change).await;
-    changed.map_err(|why| format!("Error {doing} service maintenance: {why}"))?;
+    changed.map_err(|error| format!("Error {doing} service maintenance: {error}"))?;
     Ok(vec![format!("Service maintenance is now {done} for {service:?}")])
 }
 
 /// Lists the node and the services in maintenance mode.
 async fn list_maintenance(client: &Client, console: &Console<'_>) -> Result<Vec<String>, String> {
     let checks = client.agent_checks().await;
-    let checks = checks.map_err(|why| format!("Error getting checks: {why}"))?;
+    let checks = checks.map_err(|error| format!("Error getting checks: {error}"))?;
     let mut lines = Vec::new();
     let mut entry = |kind: &str, name: String, check: &HealthCheck| {
         let reason = format!("  Reason: {}", console.escape(&check.notes));

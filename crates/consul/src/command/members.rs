@@ -38,22 +38,22 @@ const NO_MEMBERS: u8 = 2;
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let wanted = match model::re2::compile(parsed.text("status").as_bytes()) {
         Ok(wanted) => wanted,
-        Err(why) => {
-            let message = format!("Failed to compile status regexp: {why}");
+        Err(error) => {
+            let message = format!("Failed to compile status regexp: {error}");
             return usage_error(console, &SYNTAX, message);
         }
     };
     let client = match http::client_ignoring_rpc_addr(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::fail(console, http::connect_error(&why)),
+        Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let members = http::block_on(async {
         let members = client.agent_members(parsed.switch("wan")).await;
-        members.map_err(|why| format!("Error retrieving members: {why}"))
+        members.map_err(|error| format!("Error retrieving members: {error}"))
     });
     let mut members = match members {
         Ok(members) => members,
-        Err(why) => return http::fail(console, why),
+        Err(error) => return http::fail(console, error),
     };
     members.retain(|member| wanted.is_match(status(member).as_bytes()));
     if members.is_empty() {

@@ -34,11 +34,11 @@ enum StreamEnd {
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let client = match http::client_ignoring_rpc_addr(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::fail(console, http::connect_error(&why)),
+        Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let level = parsed.text("log-level").to_uppercase();
     let ended = http::block_on(async {
-        let mut lines = client.agent_monitor(&level).await.map_err(|why| match why {
+        let mut lines = client.agent_monitor(&level).await.map_err(|error| match error {
             client::Error::Unexpected { code: 400, body } => {
                 format!("Error starting monitor: {body}")
             }
@@ -61,7 +61,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             FAILED
         }
         Ok(Some(StreamEnd::OutputClosed) | None) => OK,
-        Err(why) => http::fail(console, why),
+        Err(error) => http::fail(console, error),
     }
 }
 

@@ -72,18 +72,18 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     };
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::fail(console, http::connect_error(&why)),
+        Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     match action {
         Action::List => {
             let options = http::query_options(parsed);
             let listed = http::block_on(async {
                 let listed = client.raft_configuration(&options).await;
-                listed.map_err(|why| why.to_string())
+                listed.map_err(|error| error.to_string())
             });
             let configuration = match listed {
                 Ok(configuration) => configuration,
-                Err(why) => return fail(console, why),
+                Err(error) => return fail(console, error),
             };
             let mut table = Table::new(["Node", "ID", "Address", "State", "Voter"]);
             for server in &configuration.servers {
@@ -105,21 +105,21 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             let options = http::write_options(parsed);
             let removed = http::block_on(async {
                 let removed = client.raft_remove_peer(address, &options).await;
-                removed.map_err(|why| why.to_string())
+                removed.map_err(|error| error.to_string())
             });
             match removed {
                 Ok(()) => {
                     console.println(format_args!("Removed peer with address {address:?}"));
                     OK
                 }
-                Err(why) => fail(console, why),
+                Err(error) => fail(console, error),
             }
         }
     }
 }
 
-fn fail(console: &mut Console<'_>, why: impl std::fmt::Display) -> u8 {
-    console.println(format_args!("Operator \"raft\" subcommand failed: {why}"));
+fn fail(console: &mut Console<'_>, reason: impl std::fmt::Display) -> u8 {
+    console.println(format_args!("Operator \"raft\" subcommand failed: {reason}"));
     FAILED
 }
 

@@ -17,18 +17,18 @@ pub(super) const SYNTAX: Syntax = Syntax {
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let client = match http::client_ignoring_rpc_addr(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::fail(console, http::connect_error(&why)),
+        Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let done = http::block_on(async {
         let done = client.agent_reload().await;
-        done.map_err(|why| format!("Error reloading: {why}"))
+        done.map_err(|error| format!("Error reloading: {error}"))
     });
     match done {
         Ok(()) => {
             console.println("Configuration reload triggered");
             OK
         }
-        Err(why) => http::fail(console, why),
+        Err(error) => http::fail(console, error),
     }
 }
 

@@ -42,7 +42,7 @@ impl From<client::Error> for RttError {
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::fail(console, http::connect_error(&why)),
+        Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let outcome = http::block_on(async {
         Ok(if parsed.switch("wan") {
@@ -62,7 +62,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Ok(Err(RttError::Arguments)) => {
             usage_error(console, &SYNTAX, "One or two node names must be specified")
         }
-        Ok(Err(RttError::Message(why))) | Err(why) => http::fail(console, why),
+        Ok(Err(RttError::Message(error))) | Err(error) => http::fail(console, error),
     }
 }
 

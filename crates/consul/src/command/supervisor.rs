@@ -80,11 +80,11 @@ pub(super) fn run(mut arguments: impl Iterator<Item = OsString>) -> Option<ExitC
         return Some(ExitCode::from(CANNOT_EXECUTE));
     }
     let ended = ended.and_then(|()| role(&program, &arguments));
-    Some(ended.unwrap_or_else(|why| {
+    Some(ended.unwrap_or_else(|error| {
         // On standard error, as shells do.
         let _ = io::Write::write_fmt(
             &mut io::stderr(),
-            format_args!("consul: cannot run {}: {why}\n", program.display()),
+            format_args!("consul: cannot run {}: {error}\n", program.display()),
         );
         ExitCode::from(CANNOT_EXECUTE)
     }))

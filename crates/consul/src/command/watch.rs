@@ -65,11 +65,11 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     }
     let plan = match plan(parsed) {
         Ok(plan) => plan,
-        Err(why) => return usage_error(console, &SYNTAX, why),
+        Err(error) => return usage_error(console, &SYNTAX, error),
     };
     let client = match http::client(parsed, console) {
         Ok(client) => client,
-        Err(why) => return http::fail(console, http::connect_error(&why)),
+        Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let line = parsed.arguments.join(" ");
     let followed = http::block_on(async {
@@ -89,7 +89,8 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             match next {
                 Ok(change) if line.is_empty() => {
                     let json = change.value.json_indented();
-                    console.println(json.map_err(|why| format!("Error encoding output: {why}"))?);
+                    console
+                        .println(json.map_err(|error| format!("Error encoding output: {error}"))?);
                     return Ok(());
                 }
                 Ok(change) => {
@@ -106,7 +107,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     });
     match followed {
         Ok(()) => OK,
-        Err(why) => http::fail(console, why),
+        Err(error) => http::fail(console, error),
     }
 }
 
@@ -130,7 +131,7 @@ fn plan(parsed: &Parsed) -> Result<Plan, String> {
             parameters.insert(name.to_owned(), Json::from(on));
         }
     }
-    Plan::parse(parameters).map_err(|why| why.to_string())
+    Plan::parse(parameters).map_err(|error| error.to_string())
 }
 
 /// Returns an error if there is no agent; later connection errors are only logged and retried.
@@ -138,7 +139,7 @@ async fn check_agent(client: &Client) -> Result<(), String> {
     match client.agent_node().await {
         // The agent responds, even if the token may not read its configuration.
         Ok(_) | Err(Error::Unexpected { code: 403, .. }) => Ok(()),
-        Err(why) => Err(format!("Error querying Consul agent: {why}")),
+        Err(error) => Err(format!("Error querying Consul agent: {error}")),
     }
 }
 
@@ -149,13 +150,13 @@ async fn run_handler(
     console: &mut Console<'_>,
     mut stopped: std::pin::Pin<&mut impl Future>,
 ) -> Result<bool, String> {
-    let failed = |why: String| format!("Error executing handler: {why}");
-    let mut json = change.value.json().map_err(|why| failed(why.to_string()))?;
+    let failed = |reason: String| format!("Error executing handler: {reason}");
+    let mut json = change.value.json().map_err(|reason| failed(reason.to_string()))?;
     json.push('\n');
     let variables = [("CONSUL_INDEX", change.index.to_string())];
     let input = Stdin::Bytes(json.into_bytes());
     let mut child = Child::start(&child::shell(console), line, &variables, input)
-        .map_err(|why| failed(why.to_string()))?;
+        .map_err(|reason| failed(reason.to_string()))?;
     let status = tokio::select! {
         biased;
         _ = &mut stopped => None,
@@ -167,7 +168,7 @@ async fn run_handler(
         let _ = timeout(GRACE, child.wait()).await;
         return Ok(true);
     };
-    match child::exit_error(status.map_err(|why| failed(why.to_string()))?) {
+    match child::exit_error(status.map_err(|reason| failed(reason.to_string()))?) {
         None => Ok(false),
         Some(error) => Err(failed(error)),
     }

@@ -123,9 +123,9 @@ fn events_reach_the_selected_agents() {
     shows(&server, &["large"]);
     let all = shows(&client, &["deploy", "large"]);
     let refused = consul(&client, &["event", "-name=x", "-datacenter=nowhere"], b"");
-    let why =
+    let reason =
         "Error firing event: Unexpected response code: 500 (rpc error: No path to datacenter)\n";
-    assert_eq!((refused.status, refused.out.as_str()), (Some(1), why));
+    assert_eq!((refused.status, refused.out.as_str()), (Some(1), reason));
 
     // A restarted agent doesn't receive old events again.
     let file = two.path().join("data/serf/local.snapshot");

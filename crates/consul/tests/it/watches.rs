@@ -168,7 +168,7 @@ fn handlers_neither_overlap_nor_outlive_the_agent() {
             match output.read(&mut buffer) {
                 Ok(0) if started.is_none() => break,
                 Ok(size) => received.push_str(std::str::from_utf8(&buffer[..size]).unwrap()),
-                Err(why) => assert_eq!(why.kind(), ErrorKind::WouldBlock),
+                Err(error) => assert_eq!(error.kind(), ErrorKind::WouldBlock),
             }
             assert!(
                 Instant::now() < deadline,

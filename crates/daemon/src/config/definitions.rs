@@ -88,8 +88,9 @@ fn service(
         enable_tag_override: definition.boolean("enabletagoverride")?,
         ..Service::default()
     };
-    let failed =
-        |why: &str| Problem::from(format!("Failed to register service '{}': {why}", service.id));
+    let failed = |reason: &str| {
+        Problem::from(format!("Failed to register service '{}': {reason}", service.id))
+    };
     if service.name.is_empty() {
         return Err(failed("Service name missing"));
     }
@@ -142,10 +143,10 @@ fn check(
     let status = match definition.text("status")? {
         "" => None,
         status => Some(Status::from_name(status.as_bytes()).ok_or_else(|| {
-            let why = format!(
+            let reason = format!(
                 "Failed to register check '{name}': status must be 'passing', 'warning' or 'critical', not '{status}'"
             );
-            problem("status", why)
+            problem("status", reason)
         })?),
     };
     let fields = CheckFields {
@@ -249,7 +250,7 @@ impl<'a> Definition<'a> {
             None => Ok(GoDuration(0)),
             Some(Value::String(text)) if text.is_empty() => Ok(GoDuration(0)),
             Some(Value::String(text)) => GoDuration::parse(text)
-                .map_err(|why| problem(name, format!("invalid {name} in a definition: {why}"))),
+                .map_err(|error| problem(name, format!("invalid {name} in a definition: {error}"))),
             Some(value) => integer(value).map(GoDuration).ok_or_else(|| type_error(name, value)),
         }
     }
@@ -296,8 +297,8 @@ fn type_error(name: &str, value: &Value) -> Problem {
 }
 
 /// Creates an error for the field `name`.
-fn problem(name: &str, why: String) -> Problem {
-    Problem::from(why).below([Step::Member(name.to_owned())])
+fn problem(name: &str, reason: String) -> Problem {
+    Problem::from(reason).below([Step::Member(name.to_owned())])
 }
 
 #[cfg(test)]

@@ -64,11 +64,11 @@ fn format_lines(lines: &[usize]) -> String {
 /// # Errors
 /// If the file is invalid. Unknown keys and wrong types have the original's messages.
 pub fn decode(bytes: &[u8]) -> Result<Document, DecodeError> {
-    let text = wire::text::decode(bytes).map_err(|why| DecodeError::Syntax(why.to_string()))?;
+    let text = wire::text::decode(bytes).map_err(|error| DecodeError::Syntax(error.to_string()))?;
     let mut values = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
     let root = match values.next() {
         None => return Err(DecodeError::Empty),
-        Some(Err(why)) => return Err(DecodeError::Syntax(why.to_string())),
+        Some(Err(error)) => return Err(DecodeError::Syntax(error.to_string())),
         Some(Ok(root)) => root,
     };
     let Value::Object(root) = root else {
@@ -215,14 +215,14 @@ impl Decoder {
     }
 
     /// Records a type error for the current value.
-    fn push_type_error(&mut self, why: String) {
-        self.type_errors.push((why, self.location.clone()));
+    fn push_type_error(&mut self, reason: String) {
+        self.type_errors.push((reason, self.location.clone()));
     }
 
     /// Records a type error for a child of the current value.
-    fn push_type_error_at(&mut self, step: Step, why: String) {
+    fn push_type_error_at(&mut self, step: Step, reason: String) {
         let location = self.location.iter().cloned().chain([step]);
-        self.type_errors.push((why, location.collect()));
+        self.type_errors.push((reason, location.collect()));
     }
 
     fn value(&mut self, key: &'static Key, value: Value) {
@@ -237,8 +237,8 @@ impl Decoder {
                 None => return self.push_type_error(type_error(&shown, "int", "float64")),
             },
             (Shape::Duration, Value::String(text)) => {
-                if let Err(why) = check_duration(key.path, &text) {
-                    return self.duration_errors.push((why, self.location.clone()));
+                if let Err(reason) = check_duration(key.path, &text) {
+                    return self.duration_errors.push((reason, self.location.clone()));
                 }
                 Value::String(text)
             }
@@ -246,8 +246,8 @@ impl Decoder {
                 for (position, item) in items.iter().enumerate() {
                     if !item.is_string() {
                         let item_name = format!("{shown}[{position}]");
-                        let why = type_error(&item_name, "string", go_type(item));
-                        self.push_type_error_at(Step::Element(position), why);
+                        let reason = type_error(&item_name, "string", go_type(item));
+                        self.push_type_error_at(Step::Element(position), reason);
                     }
                 }
                 Value::Array(items)
@@ -257,16 +257,16 @@ impl Decoder {
                     let step = Step::Member(name.clone());
                     match member {
                         Value::String(text) if key.shape == Shape::DurationMap => {
-                            if let Err(why) = check_duration(key.path, text) {
+                            if let Err(reason) = check_duration(key.path, text) {
                                 let location = self.location.iter().cloned().chain([step]);
-                                self.duration_errors.push((why, location.collect()));
+                                self.duration_errors.push((reason, location.collect()));
                             }
                         }
                         Value::String(_) => {}
                         other => {
                             let member_name = format!("{shown}[{name}]");
-                            let why = type_error(&member_name, "string", go_type(other));
-                            self.push_type_error_at(step, why);
+                            let reason = type_error(&member_name, "string", go_type(other));
+                            self.push_type_error_at(step, reason);
                         }
                     }
                 }
@@ -276,16 +276,16 @@ impl Decoder {
                 for (position, item) in items.iter().enumerate() {
                     if !item.is_object() {
                         let found = go_type(item);
-                        let why = format!("'{shown}[{position}]' expected a map, got '{found}'");
-                        self.push_type_error_at(Step::Element(position), why);
+                        let reason = format!("'{shown}[{position}]' expected a map, got '{found}'");
+                        self.push_type_error_at(Step::Element(position), reason);
                     }
                 }
                 Value::Array(items)
             }
             (shape, value) => return self.push_type_error(shape_error(&shown, shape, &value)),
         };
-        if let Some(why) = unsupported::error_for(key.path, &value) {
-            self.unsupported.push((why, self.location.clone()));
+        if let Some(reason) = unsupported::error_for(key.path, &value) {
+            self.unsupported.push((reason, self.location.clone()));
         }
         match key.into {
             None => self.document.insert(key.path, value),
@@ -501,10 +501,10 @@ mod tests {
         for bytes in [marked.as_bytes(), &wide] {
             assert_eq!(decode(bytes), decode(text.as_bytes()));
         }
-        let why = decode(b"{\n\"node_name\": \"z\xfcrich\"}").unwrap_err();
+        let reason = decode(b"{\n\"node_name\": \"z\xfcrich\"}").unwrap_err();
         assert!(
-            why.to_string().starts_with("not UTF-8 text: byte 0xfc at offset 17, line 2"),
-            "{why}"
+            reason.to_string().starts_with("not UTF-8 text: byte 0xfc at offset 17, line 2"),
+            "{reason}"
         );
     }
 
@@ -526,7 +526,7 @@ mod tests {
                 ("start_join", json!(["a", "b"])),
             ]
         );
-        let why = document.set_text("retry_interval", "x").unwrap_err();
-        assert_eq!(why.to_string(), "RetryInterval invalid: time: invalid duration x");
+        let reason = document.set_text("retry_interval", "x").unwrap_err();
+        assert_eq!(reason.to_string(), "RetryInterval invalid: time: invalid duration x");
     }
 }

@@ -41,8 +41,8 @@ impl From<String> for Problem {
 
 impl Problem {
     /// Creates an error for the value of `key`.
-    pub(super) fn of(key: &'static str, why: impl Into<String>) -> Self {
-        Self { key: Some(key), ..Self::from(why.into()) }
+    pub(super) fn of(key: &'static str, reason: impl Into<String>) -> Self {
+        Self { key: Some(key), ..Self::from(reason.into()) }
     }
 
     /// Prepends `steps` to the path of the invalid value.

@@ -198,11 +198,11 @@ mod tests {
             {"name": "c", "ttl": "5s", "ServiceID": "db"}]}"#;
         fs::write(&file, text).unwrap();
         let settings = load(arguments(std::slice::from_ref(&file)), &host()).unwrap();
-        let why = format!(
+        let reason = format!(
             "ServiceID \"db\" does not exist (checks[2].service_id in {}, line 3)",
             file.display()
         );
-        assert_eq!(settings.diagnostics.undefined_services, [(Text::from("db"), why)]);
+        assert_eq!(settings.diagnostics.undefined_services, [(Text::from("db"), reason)]);
     }
 
     #[test]
@@ -237,17 +237,17 @@ mod tests {
         ];
         for (text, message) in cases {
             fs::write(&file, text).unwrap();
-            let why = load(arguments(std::slice::from_ref(&file)), &host()).unwrap_err();
-            assert_eq!(why.to_string(), message);
+            let reason = load(arguments(std::slice::from_ref(&file)), &host()).unwrap_err();
+            assert_eq!(reason.to_string(), message);
         }
         let named = dir.path().join("web.hcl");
         fs::write(&named, "service {}").unwrap();
-        let why = load(arguments(std::slice::from_ref(&named)), &host()).unwrap_err();
-        assert!(why.to_string().contains("must be JSON, not HCL"), "{why}");
+        let reason = load(arguments(std::slice::from_ref(&named)), &host()).unwrap_err();
+        assert!(reason.to_string().contains("must be JSON, not HCL"), "{reason}");
         let missing = dir.path().join("missing");
-        let why = load(arguments(std::slice::from_ref(&missing)), &host()).unwrap_err();
+        let reason = load(arguments(std::slice::from_ref(&missing)), &host()).unwrap_err();
         assert_eq!(
-            why.to_string(),
+            reason.to_string(),
             format!("Error reading '{}': no such file or directory", missing.display())
         );
     }

@@ -118,8 +118,8 @@ fn merge_file(path: &Path, bytes: &[u8], read: &mut Loaded) -> Result<(), Config
 }
 
 /// Describes an I/O error, without Rust's "(os error N)" suffix for the common kinds.
-pub fn reason(why: &io::Error) -> String {
-    match why.kind() {
+pub fn reason(cause: &io::Error) -> String {
+    match cause.kind() {
         io::ErrorKind::NotFound => "no such file or directory".to_owned(),
         io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
         io::ErrorKind::IsADirectory => "is a directory".to_owned(),
@@ -127,6 +127,6 @@ pub fn reason(why: &io::Error) -> String {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         io::ErrorKind::StorageFull => "no space left on device".to_owned(),
         io::ErrorKind::ReadOnlyFilesystem => "read-only file system".to_owned(),
-        _ => why.to_string(),
+        _ => cause.to_string(),
     }
 }

@@ -41,7 +41,7 @@ pub(super) fn watches(list: &[Value]) -> Result<Vec<WatchDefinition>, Problem> {
     let definitions = list.iter().filter_map(|value| Some((value, value.as_object()?)));
     definitions
         .map(|(value, fields)| {
-            watch(fields).map_err(|why| Problem::from(why).in_element("watches", value))
+            watch(fields).map_err(|error| Problem::from(error).in_element("watches", value))
         })
         .collect()
 }
@@ -56,10 +56,10 @@ fn watch(fields: &Map<String, Value>) -> Result<WatchDefinition, String> {
     };
     let redacted = || Value::Object(without_secrets(fields));
     let plan = Plan::parse(rest)
-        .map_err(|why| format!("Failed to parse watch ({}): {why}", redacted()))?;
+        .map_err(|error| format!("Failed to parse watch ({}): {error}", redacted()))?;
     let handler = handler_fields
         .handler()
-        .map_err(|why| format!("Failed to setup watch handler ({}): {why}", redacted()))?;
+        .map_err(|error| format!("Failed to setup watch handler ({}): {error}", redacted()))?;
     Ok(WatchDefinition { plan, handler })
 }
 
@@ -126,7 +126,7 @@ fn http_handler(config: &Value) -> Result<WebhookConfig, String> {
     let timeout = match timeout.as_str() {
         "" => DEFAULT_HTTP_TIMEOUT,
         text => GoDuration::parse(text)
-            .map_err(|why| format!("http_handler_config: invalid timeout: {why}"))?
+            .map_err(|error| format!("http_handler_config: invalid timeout: {error}"))?
             .to_std(),
     };
     if timeout.is_zero() {
@@ -148,7 +148,7 @@ fn http_handler(config: &Value) -> Result<WebhookConfig, String> {
         return Err(format!("http_handler_config: Invalid parameters: [{names}]"));
     }
     WebhookConfig::new(&path, method, &headers, timeout, skip_verification)
-        .map_err(|why| format!("http_handler_config: {why}"))
+        .map_err(|error| format!("http_handler_config: {error}"))
 }
 
 const INVALID_HEADER: &str = "http_handler_config: header must be an object of lists of strings";

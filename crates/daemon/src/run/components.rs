@@ -45,15 +45,15 @@ impl Components {
         let starting =
             Node::start(settings, &identity, &reported, tls, rpc_config(process.open_files));
         // An interrupted start leaves the same state as a crash, which the node must survive anyway.
-        let Some(node) = interruptible(process, starting).await.transpose()? else {
+        let Some(node) = interruptible(process, Box::pin(starting)).await.transpose()? else {
             return Ok(None);
         };
-        let (local, state_task) = LocalState::new(local::config(&settings, &identity));
+        let (local, state_task) = LocalState::new(local::config(settings, &identity));
         let mut local_tasks = match LocalTasks::start(settings, &node, &local, state_task).await {
             Ok(local_tasks) => local_tasks,
-            Err(why) => {
+            Err(error) => {
                 node.shutdown().await;
-                return Err(why);
+                return Err(error);
             }
         };
         let (control, requests) = mpsc::channel(CONTROL_REQUESTS_MAX);

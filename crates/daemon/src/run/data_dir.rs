@@ -42,9 +42,9 @@ fn lock(dir: &Path) -> anyhow::Result<fs::File> {
             anyhow::bail!("the data directory {} is in use by another agent", dir.display())
         }
         // Some file systems do not support locks.
-        Err(fs::TryLockError::Error(why)) => {
+        Err(fs::TryLockError::Error(reason)) => {
             tracing::warn!(
-                "cannot make sure that no other agent uses the data directory {}: {why}",
+                "cannot make sure that no other agent uses the data directory {}: {reason}",
                 dir.display()
             );
             Ok(opened)
@@ -60,8 +60,8 @@ mod tests {
     fn a_data_directory_belongs_to_one_agent() {
         let dir = tempfile::tempdir().unwrap();
         let held = lock(dir.path()).unwrap();
-        let why = lock(dir.path()).unwrap_err().to_string();
-        assert!(why.ends_with("is in use by another agent"), "{why}");
+        let reason = lock(dir.path()).unwrap_err().to_string();
+        assert!(reason.ends_with("is in use by another agent"), "{reason}");
         drop(held);
         lock(dir.path()).unwrap();
     }

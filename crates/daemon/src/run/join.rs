@@ -65,8 +65,8 @@ pub(super) async fn until_dropped(settings: &Settings, gossip: &Gossip) -> Infal
     };
     loop {
         let join = |addresses| agent::join_through(gossip, addresses);
-        if let Err(why) = join::join_once(&sources, join).await {
-            tracing::debug!("cannot join the cluster yet: {why}");
+        if let Err(error) = join::join_once(&sources, join).await {
+            tracing::debug!("cannot join the cluster yet: {error}");
         }
         tokio::time::sleep(STARTUP_JOIN_INTERVAL).await;
     }
@@ -86,8 +86,8 @@ async fn rejoin_while_alone(sources: &Sources<'_>, interval: Duration, gossip: &
         tokio::time::sleep(interval).await;
         if gossip.members_count() == 1 {
             let join = |addresses| agent::join_through(gossip, addresses);
-            if let Err(why) = join::join_once(sources, join).await {
-                tracing::debug!("cannot join the cluster yet: {why}");
+            if let Err(error) = join::join_once(sources, join).await {
+                tracing::debug!("cannot join the cluster yet: {error}");
             }
         }
     }

@@ -59,9 +59,9 @@ impl LocalTasks {
         };
         match has_started.await {
             Ok(Ok(())) => Ok(local_tasks),
-            Ok(Err(why)) => {
+            Ok(Err(reason)) => {
                 local_tasks.stop().await;
-                Err(anyhow::Error::msg(registration_error(settings, &why)))
+                Err(anyhow::Error::msg(registration_error(settings, &reason)))
             }
             Err(_) => {
                 local_tasks.stop().await;
@@ -97,8 +97,8 @@ impl LocalTasks {
 }
 
 /// Formats a registration error, with the file and line of the definition if they are known.
-pub(super) fn registration_error(settings: &Settings, why: &LocalError) -> String {
-    let text = why.to_string();
+pub(super) fn registration_error(settings: &Settings, reason: &LocalError) -> String {
+    let text = reason.to_string();
     let located = settings.diagnostics.undefined_services.iter().find_map(|(id, located)| {
         let before = text.strip_suffix(&format!("ServiceID \"{id}\" does not exist"))?;
         Some(format!("{before}{located}"))

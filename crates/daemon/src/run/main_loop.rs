@@ -96,7 +96,9 @@ impl Running<'_> {
             };
             match &reloaded {
                 Ok(()) => notifier.ready(&serving_as),
-                Err(why) => notifier.ready(&format!("{serving_as}; the last reload failed: {why}")),
+                Err(error) => {
+                    notifier.ready(&format!("{serving_as}; the last reload failed: {error}"))
+                }
             }
             if let Some(reply) = reply {
                 // The client may have disconnected; a failure has been printed anyway.

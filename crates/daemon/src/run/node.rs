@@ -218,7 +218,7 @@ fn keyring(settings: &Settings) -> anyhow::Result<Option<Keyring>> {
     let path = data_dir.join(KEYRING_FILE);
     // The error names the file, and what is wrong with it.
     let loaded = Keyring::load_or_create(&path, given)
-        .map_err(|why| anyhow::anyhow!("Failed to configure keyring: {why}"))?;
+        .map_err(|error| anyhow::anyhow!("Failed to configure keyring: {error}"))?;
     Ok(loaded.map(|loaded| {
         if loaded.ignored_key {
             say("==> WARNING: LAN keyring exists but -encrypt given, using keyring");
@@ -356,9 +356,9 @@ async fn start_server(settings: &Settings, gossip: &Gossip, pool: &Pool) -> anyh
     let started = Server::start(config, log, dependencies, start).await;
     started.map_err(|error| match (error, &settings.node.data_dir) {
         // An I/O error, such as a full disk, does not include the path.
-        (server::StartError::Log(consensus::StartError::Io(why)), Some(data_dir)) => {
+        (server::StartError::Log(consensus::StartError::Io(reason)), Some(data_dir)) => {
             let log_dir = data_dir.join(LOG_DIR);
-            anyhow::Error::from(why).context(format!("opening {}", log_dir.display()))
+            anyhow::Error::from(reason).context(format!("opening {}", log_dir.display()))
         }
         (error, _) => error.into(),
     })

@@ -57,8 +57,11 @@ mod tests {
         assert_eq!(resolve(data_dir, Some(id)).unwrap().as_deref(), Some(id));
         assert_eq!(resolve(data_dir, None).unwrap().as_deref(), Some(id));
         fs::write(dir.path().join(FILE), "x".repeat(1000)).unwrap();
-        let why = resolve(data_dir, None).unwrap_err().to_string();
-        assert!(why.ends_with("does not contain a valid UUID; correct or remove it"), "{why}");
+        let reason = resolve(data_dir, None).unwrap_err().to_string();
+        assert!(
+            reason.ends_with("does not contain a valid UUID; correct or remove it"),
+            "{reason}"
+        );
         assert_eq!(resolve(None, None).unwrap(), None);
     }
 }

@@ -29,8 +29,8 @@ impl Reload<'_> {
     pub(super) async fn run(&mut self) -> Result<(), String> {
         say("==> Reloading configuration...");
         let outcome = self.apply().await;
-        if let Err(why) = &outcome {
-            say(&format!("==> {why}"));
+        if let Err(error) = &outcome {
+            say(&format!("==> {error}"));
             say("==> Failed to reload configs");
         }
         outcome
@@ -58,14 +58,14 @@ impl Reload<'_> {
         let new = (self.reread)()?;
         let changes = differences(&self.current, &new);
         // The files may have changed even if their paths have not.
-        let files = self.tls.prepare(&new.tls).map_err(|why| why.to_string())?;
+        let files = self.tls.prepare(&new.tls).map_err(|error| error.to_string())?;
         let watches = Prepared::new(&new.watches, &self.current, &new.tls)
-            .map_err(|why| format!("{why:#}"))?;
+            .map_err(|error| format!("{error:#}"))?;
         // This runs even without a change, since configured definitions may have been deregistered over HTTP.
         // It is the last step that can fail.
         let reloaded =
             self.agent.local().reload(new.local.definitions.clone(), local::node_meta(&new));
-        reloaded.await.map_err(|why| local::registration_error(&new, &why))?;
+        reloaded.await.map_err(|error| local::registration_error(&new, &error))?;
         self.tls.apply(files);
         self.watches.start(watches);
         for change in &changes.live {

@@ -651,7 +651,7 @@ impl Pool {
         operation: &KeyOperation,
     ) -> Result<KeyResponse, KeyChange> {
         let refused =
-            |why: &str| KeyResponse { error: String::from(why), ..KeyResponse::default() };
+            |reason: &str| KeyResponse { error: String::from(reason), ..KeyResponse::default() };
         match (&self.envelope.keyring, operation) {
             (None, KeyOperation::List) => Ok(refused("Keyring is empty (encryption not enabled)")),
             (None, _) => Ok(refused("No keyring to modify (encryption not enabled)")),

@@ -98,14 +98,14 @@ fn a_member_without_the_key_cannot_join() {
         };
         pool.add(other).await;
         pool.add(config(4, 3)).await;
-        for (index, to, why) in [
+        for (index, to, reason) in [
             (2, 0, "its pool is encrypted with another key"),
             (3, 0, "its pool is encrypted, but this one is not"),
             (0, 2, "its pool is encrypted with another key"),
             (0, 3, "its pool is not encrypted, but this one is"),
         ] {
             let joined = pool.members[index].join(&[address(to)], false).await;
-            assert_eq!(joined.failures, [(address(to), String::from(why))]);
+            assert_eq!(joined.failures, [(address(to), String::from(reason))]);
         }
         sleep(Duration::from_secs(30)).await;
         assert_eq!(pool.members[0].members().len(), 2);

@@ -72,8 +72,8 @@ pub enum FileProblem {
 }
 
 impl TlsError {
-    pub(super) fn cryptography(why: impl std::fmt::Display) -> Self {
-        Self::Cryptography(why.to_string())
+    pub(super) fn cryptography(reason: impl std::fmt::Display) -> Self {
+        Self::Cryptography(reason.to_string())
     }
 }
 
@@ -101,7 +101,7 @@ impl Material {
             for (place, authority) in authorities.iter().enumerate() {
                 store
                     .add(authority.clone())
-                    .map_err(|why| bad_certificate("ca_file", file, place, &why))?;
+                    .map_err(|error| bad_certificate("ca_file", file, place, &error))?;
             }
             roots = Some(store);
         }
@@ -149,11 +149,11 @@ impl Material {
         if let (Some(roots), Some(ca)) = (&self.roots, &config.ca_file) {
             // Its validity period was checked above.
             let is_valid = Certificate::read(end).is_some_and(|it| it.is_valid_at(now.as_secs()));
-            if is_valid && let Err(why) = roots.verify_server(end, between, now) {
+            if is_valid && let Err(error) = roots.verify_server(end, between, now) {
                 warnings.push(format!(
                     "cert_file {file}: members that trust only {} will reject this certificate: {}",
                     ca.display(),
-                    x509::reason(&why)
+                    x509::reason(&error)
                 ));
             }
         }
@@ -176,17 +176,17 @@ impl Identity {
         let chain = certificates("cert_file", cert)?;
         for (place, certificate) in chain.iter().enumerate() {
             ParsedCertificate::try_from(certificate)
-                .map_err(|why| x509::explain(certificate, why))
-                .map_err(|why| bad_certificate("cert_file", cert, place, &why))?;
+                .map_err(|error| x509::explain(certificate, error))
+                .map_err(|error| bad_certificate("cert_file", cert, place, &error))?;
         }
         let bad_key =
             |problem| TlsError::File { setting: "key_file", file: key.to_owned(), problem };
         let der = pem::private_key(&read("key_file", key)?)
-            .map_err(|why| bad_key(FileProblem::Pem(why)))?;
+            .map_err(|error| bad_key(FileProblem::Pem(error)))?;
         let signer = provider
             .key_provider
             .load_private_key(der)
-            .map_err(|why| bad_key(FileProblem::Key(why.to_string())))?;
+            .map_err(|error| bad_key(FileProblem::Key(error.to_string())))?;
         let certified = CertifiedKey::new(chain.clone(), signer);
         match certified.keys_match() {
             // Some providers don't expose the public key.
@@ -206,10 +206,10 @@ fn certificates(
     setting: &'static str,
     file: &Path,
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    pem::certificates(&read(setting, file)?).map_err(|why| TlsError::File {
+    pem::certificates(&read(setting, file)?).map_err(|error| TlsError::File {
         setting,
         file: file.to_owned(),
-        problem: FileProblem::Pem(why),
+        problem: FileProblem::Pem(error),
     })
 }
 
@@ -224,7 +224,7 @@ fn bad_certificate(setting: &'static str, file: &Path, place: usize, why: &Error
 /// Reads a file of limited size.
 fn read(setting: &'static str, file: &Path) -> Result<Vec<u8>, TlsError> {
     let bad = |problem| TlsError::File { setting, file: file.to_owned(), problem };
-    let unreadable = |why| bad(FileProblem::Unreadable(why));
+    let unreadable = |error| bad(FileProblem::Unreadable(error));
     let mut bytes = Vec::new();
     File::open(file)
         .map_err(unreadable)?

@@ -56,7 +56,7 @@ async fn run_handshake(
         Ok::<_, HandshakeError>(peer)
     };
     let (calls, takes) = tokio::join!(calls, takes);
-    (calls.map_err(|why| why.to_string()), takes.map_err(|why| why.to_string()))
+    (calls.map_err(|error| error.to_string()), takes.map_err(|error| error.to_string()))
 }
 
 #[test]
@@ -279,10 +279,10 @@ fn errors_name_the_file_and_what_is_wrong_with_it() {
     for (config, text) in cases {
         assert_eq!(Tls::load(config).unwrap_err().to_string(), text);
     }
-    let why = Tls::load(Config { key_file: Some(bad_key.clone()), ..good });
-    let why = why.unwrap_err().to_string();
+    let reason = Tls::load(Config { key_file: Some(bad_key.clone()), ..good });
+    let reason = reason.unwrap_err().to_string();
     let start = format!("key_file {}: unsupported private key: ", bad_key.display());
-    assert!(why.starts_with(&start), "{why}");
+    assert!(reason.starts_with(&start), "{reason}");
 }
 
 /// The error for a certificate that was signed by another CA of the same name.
@@ -395,11 +395,11 @@ async fn expired_certificates_are_refused() {
     let old = authority.sign_with_validity("n2", SERVER, Validity::Expired);
     let old = Tls::load(server(&authority, &old)).unwrap();
     let (calls, _) = run_handshake(&good, &old).await;
-    let why = calls.unwrap_err();
-    assert!(why.contains("has expired on"), "{why}");
+    let reason = calls.unwrap_err();
+    assert!(reason.contains("has expired on"), "{reason}");
     let (_, takes) = run_handshake(&old, &good).await;
-    let why = takes.unwrap_err();
-    assert!(why.contains("has expired on"), "{why}");
+    let reason = takes.unwrap_err();
+    assert!(reason.contains("has expired on"), "{reason}");
 }
 
 #[tokio::test]
@@ -445,8 +445,8 @@ async fn names_are_checked_as_configured() {
     // A datacenter that can't be part of a name.
     let (near, _far) = duplex(1);
     let outgoing = caller(true, None).connector().unwrap();
-    let why = outgoing.connect(near, "a b").await.unwrap_err();
-    assert_eq!(why.to_string(), "\"server.a b.consul\" is not a valid server name");
+    let reason = outgoing.connect(near, "a b").await.unwrap_err();
+    assert_eq!(reason.to_string(), "\"server.a b.consul\" is not a valid server name");
 }
 
 #[tokio::test]
@@ -463,8 +463,8 @@ async fn reloaded_files_apply_to_new_connections() {
     authority.sign("n1", SERVER);
     let new_key = fs::read(&pair.key).unwrap();
     fs::write(&pair.key, key).unwrap();
-    let why = tls.reload().unwrap_err().to_string();
-    assert!(why.contains("the key doesn't match"), "{why}");
+    let reason = tls.reload().unwrap_err().to_string();
+    assert!(reason.contains("the key doesn't match"), "{reason}");
     assert!(run_handshake(&tls, &tls).await.0.is_err());
 
     fs::write(&pair.key, new_key).unwrap();

@@ -106,8 +106,8 @@ pub(crate) fn check_rules(text: &[u8]) -> Result<(), Error> {
 /// about them has already been logged.
 pub(crate) fn check_new_rules(text: &Text, view: &View) -> Result<(), Error> {
     match rules::without_effect(text) {
-        Some(why) if !view.tokens().any(|row| row.rules == *text) => {
-            Err(Error::Invalid(format!("ACL rule compilation failed: {why}")))
+        Some(reason) if !view.tokens().any(|row| row.rules == *text) => {
+            Err(Error::Invalid(format!("ACL rule compilation failed: {reason}")))
         }
         Some(_) | None => Ok(()),
     }

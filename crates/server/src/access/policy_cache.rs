@@ -88,8 +88,8 @@ fn compile(row: &AclToken, config: &Acl) -> Result<Permissions, Error> {
     match rules::compile(&row.rules, config.default_policy) {
         Ok(policy) => {
             // Such a token can't be written any more, but older releases and snapshots have some.
-            if let Some(why) = rules::without_effect(&row.rules) {
-                tracing::warn!("a rule of the token named {:?} has no effect: {why}", row.name);
+            if let Some(reason) = rules::without_effect(&row.rules) {
+                tracing::warn!("a rule of the token named {:?} has no effect: {reason}", row.name);
             }
             Ok(Permissions::limited(policy, config.enforce_version_8))
         }

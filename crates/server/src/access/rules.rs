@@ -45,7 +45,7 @@ impl From<Malformed> for RulesError {
 impl fmt::Display for RulesError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Malformed(why) => write!(f, "Failed to parse ACL rules: {why}"),
+            Self::Malformed(reason) => write!(f, "Failed to parse ACL rules: {reason}"),
             Self::Policy { kind, name, policy } => {
                 let (called, policy) = (kind.as_str(), go_quoted(policy));
                 write!(f, "Invalid {called} policy: ")?;
@@ -111,7 +111,7 @@ pub(super) fn without_effect(text: &[u8]) -> Option<String> {
     let items = hcl::read(text).ok()?;
     items.iter().find_map(|item| {
         let written = item.names.first()?;
-        let why = match KINDS.iter().find(|kind| is_named(item, kind.as_str())) {
+        let reason = match KINDS.iter().find(|kind| is_named(item, kind.as_str())) {
             // Sentinel's code decides which writes are allowed.
             Some(_) if has(&item.value, b"sentinel") => {
                 "sentinel is a part of later releases' rules and isn't supported".to_owned()
@@ -119,7 +119,7 @@ pub(super) fn without_effect(text: &[u8]) -> Option<String> {
             Some(_) => return None,
             None => unknown(written, item.names.get(1)),
         };
-        Some(hcl::malformed(text, item.offset, why).to_string())
+        Some(hcl::malformed(text, item.offset, reason).to_string())
     })
 }
 

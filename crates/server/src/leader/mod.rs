@@ -37,7 +37,7 @@ pub(crate) async fn run(core: &Core) {
         loop {
             let seen = leadership.borrow_and_update().clone();
             if seen.is_leader {
-                lead(core, seen.term).await;
+                Box::pin(lead(core, seen.term)).await;
                 core.set_ready(0);
             } else if leadership.changed().await.is_err() {
                 // Raft has stopped.

@@ -117,8 +117,8 @@ impl PeerReconciler {
         let mut is_settled = true;
         let mut warnings = BTreeSet::new();
         for step in steps {
-            if let Err(why) = execute(core, &members, &step).await {
-                let warning = format!("{step}: {why}");
+            if let Err(error) = execute(core, &members, &step).await {
+                let warning = format!("{step}: {error}");
                 if !self.warnings.contains(&warning) {
                     tracing::warn!("{warning}");
                 }
@@ -253,7 +253,7 @@ fn plan(members: &Members<'_>, servers: &[ServerInfo], reaped: &BTreeSet<NodeId>
         if replacements.contains(&peer.id) {
             continue;
         }
-        let refuse = |why: String| Step::Refuse(server.name.clone(), why);
+        let refuse = |reason: String| Step::Refuse(server.name.clone(), reason);
         if duplicates.contains(&peer.id) {
             steps.push(refuse(
                 "another server has the same id; is its data directory a copy?".to_owned(),
@@ -367,7 +367,7 @@ async fn execute(core: &Core, members: &Members<'_>, step: &Step) -> Result<(), 
             );
             consensus.remove(peer.id).await.map_err(describe)
         }
-        Step::Refuse(_, why) => Err(why.clone()),
+        Step::Refuse(_, reason) => Err(reason.clone()),
     }
 }
 

@@ -772,7 +772,7 @@ async fn rules_cannot_grant_management() {
 #[tokio::test(start_paused = true)]
 async fn rules_that_cannot_be_compiled_are_refused() {
     let acl_server = AclServer::start(false, &[]).await;
-    for (rules, why) in [
+    for (rules, reason) in [
         (
             r#"key "x" { policy = "nope" }"#,
             r#"Invalid key policy: acl.KeyPolicy{Prefix:"x", Policy:"nope"}"#,
@@ -784,7 +784,7 @@ async fn rules_that_cannot_be_compiled_are_refused() {
             token.kind = text(kind);
             let error =
                 acl_server.write("root", Command::AclSet(Box::new(token))).await.unwrap_err();
-            assert_eq!(error.to_string(), format!("ACL rule compilation failed: {why}"));
+            assert_eq!(error.to_string(), format!("ACL rule compilation failed: {reason}"));
         }
     }
     let mut other = token("t", "");

@@ -62,7 +62,7 @@ async fn invalid_events_are_rejected() {
         filters: EventFilters { node: "(".into(), ..EventFilters::default() },
         ..deploy(b"")
     };
-    for (event, why) in [
+    for (event, reason) in [
         (deploy(&[b'x'; 450]), "user event exceeds limit of 512 bytes"),
         (named(b""), "User event missing name"),
         (named(b"\xff"), "user event name is not valid UTF-8"),
@@ -70,7 +70,7 @@ async fn invalid_events_are_rejected() {
         (filtered, "Invalid node filter: error parsing regexp: missing closing ): `(`"),
     ] {
         let refused = fire(&env, 1, &event).await;
-        assert_eq!(refused, Err(Error::invalid(why)), "{event:?}");
+        assert_eq!(refused, Err(Error::invalid(reason)), "{event:?}");
     }
 
     let elsewhere = OperateOptions { datacenter: "dc9".into(), ..OperateOptions::default() };

@@ -496,8 +496,8 @@ async fn keyring_queries_reach_all_members() {
     };
     assert_eq!((pool.wan, pool.members), (false, 3));
     assert_eq!(pool.error, "3/3 nodes reported failure");
-    let why = "Keyring is empty (encryption not enabled)";
-    assert!(pool.messages.values().all(|text| text == why), "{pool:?}");
+    let reason = "Keyring is empty (encryption not enabled)";
+    assert!(pool.messages.values().all(|text| text == reason), "{pool:?}");
 }
 
 #[tokio::test(start_paused = true)]

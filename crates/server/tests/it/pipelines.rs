@@ -289,7 +289,8 @@ async fn an_oversized_registration_fails() {
         Node { name: Text::from("n"), address: Text::from("a".repeat(5 << 20)), ..Node::default() };
     let registration = Registration { node, ..Registration::default() };
     let reply = server.write(Command::Register(Box::new(registration))).await;
-    let is_reported = matches!(&reply, Err(Error::Invalid(why)) if why.contains("is too large"));
+    let is_reported =
+        matches!(&reply, Err(Error::Invalid(reason)) if reason.contains("is too large"));
     assert!(is_reported, "{reply:?}");
 }
 

@@ -227,8 +227,10 @@ impl Applier<'_> {
         }
         for query in changed {
             let id = query.id;
-            self.check_query(&query).map_err(|why| {
-                Error::Invalid(format!("query {id} can't be restored: {why}; nothing was changed"))
+            self.check_query(&query).map_err(|error| {
+                Error::Invalid(format!(
+                    "query {id} can't be restored: {error}; nothing was changed"
+                ))
             })?;
             self.put_query(query);
         }

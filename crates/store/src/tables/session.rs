@@ -178,9 +178,9 @@ impl Applier<'_> {
                 self.destroy_session(id);
             }
             let created = self.create_session((**session).clone());
-            created.map_err(|why| {
+            created.map_err(|error| {
                 Error::Invalid(format!(
-                    "session {id} on node {} can't be restored: {why}; nothing was changed",
+                    "session {id} on node {} can't be restored: {error}; nothing was changed",
                     go_quoted(&session.node)
                 ))
             })?;

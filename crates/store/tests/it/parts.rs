@@ -231,8 +231,8 @@ fn check_section_restore(
     let after = written(&store.freeze());
     let (had, requested, has) =
         (held(present, section), held(wanted, section), held(&after, section));
-    if let Err(why) = result {
-        assert_eq!(section, Section::Sessions, "{why}");
+    if let Err(error) = result {
+        assert_eq!(section, Section::Sessions, "{error}");
         assert_eq!(after, present);
         return false;
     }

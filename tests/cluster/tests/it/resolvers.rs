@@ -157,7 +157,7 @@ fn register(agent: &Agent, row: &serde_json::Value) {
 }
 
 /// Asserts the lookups that every resolver must support over UDP, EDNS and TCP.
-fn assert_lookups(dig: &Dig, logs: &dyn Fn() -> String) {
+fn assert_lookups(dig: &Dig, minimises_names: bool, logs: &dyn Fn() -> String) {
     let check = |question: &str, status: &str, data: &[&str]| -> Reply {
         let reply = dig.query(question);
         assert_eq!(reply.status, status, "{question}: {reply}{}", logs());
@@ -197,7 +197,9 @@ fn assert_lookups(dig: &Dig, logs: &dyn Fn() -> String) {
                 reply.authority.iter().any(|record| record.starts_with("consul. 0 IN SOA"));
             assert!(has_soa, "{question}: {reply}{}", logs());
         }
-        check("db.service.nowhere.consul", "SERVFAIL", &[]);
+        // A resolver that minimises stops at `nowhere.consul`, which doesn't exist (RFC 8020).
+        let unknown_datacenter = if minimises_names { "NXDOMAIN" } else { "SERVFAIL" };
+        check("db.service.nowhere.consul", unknown_datacenter, &[]);
         // All records arrive, if necessary after a retry over TCP.
         for (kind, count) in [("A", MANY), ("SRV", MANY)] {
             let question = format!("{transport} many.service.consul {kind}");
@@ -236,7 +238,7 @@ fn dnsmasq_forwards_to_an_agent() {
     let cluster = start_server(&json!({}));
     let mut resolver = dnsmasq(&program, cluster.agents[0].spec.dns());
     let dig = resolver.wait(&dig);
-    assert_lookups(&dig, &|| format!("{}{}", resolver.tool.log(), cluster.logs()));
+    assert_lookups(&dig, false, &|| format!("{}{}", resolver.tool.log(), cluster.logs()));
     assert_no_caching(&cluster, &dig);
 }
 
@@ -250,7 +252,11 @@ fn unbound_forwards_to_an_agent() {
         println!("{}", zone_keys[0]);
         let mut resolver = unbound(&program, cluster.agents[0].spec.dns(), zone_keys);
         let dig = resolver.wait(&dig);
-        assert_lookups(&dig, &|| format!("{}{}", resolver.tool.log(), cluster.logs()));
+        // unbound sends whole names to a forwarder.
+        let minimises_names = zone_keys[0] == "stub-zone";
+        assert_lookups(&dig, minimises_names, &|| {
+            format!("{}{}", resolver.tool.log(), cluster.logs())
+        });
         assert_no_caching(&cluster, &dig);
     }
 }

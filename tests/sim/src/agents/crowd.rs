@@ -360,7 +360,7 @@ async fn measure_catch_up(
         ..ServiceDefinition::default()
     };
     let refused =
-        |why: LocalError| Violation::new("an agent accepts valid changes", why.to_string());
+        |reason: LocalError| Violation::new("an agent accepts valid changes", reason.to_string());
     let registered = agent.local.register_service(temporary).await;
     registered.map_err(refused)?;
     let what = format!("a new service of {name}");

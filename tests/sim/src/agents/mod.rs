@@ -85,7 +85,7 @@ impl Machine {
         meta: TextMap,
         rng: &mut ChaCha8Rng,
     ) -> Result<Agent, Violation> {
-        let violation = |why: String| Violation::new("an agent can start", why);
+        let violation = |reason: String| Violation::new("an agent can start", reason);
         let mut tasks = JoinSet::new();
         let servers =
             RemoteBackend::new(self.network.calls(self.slot), ServerList::new(rng.random()));
@@ -118,7 +118,7 @@ impl Machine {
             self.spawn_local_state(task, &servers, gossip.clone(), definitions, &mut tasks);
         match started.await {
             Ok(Ok(())) => Ok(Agent { local, cluster: Cluster::new(servers), gossip, tasks }),
-            Ok(Err(why)) => Err(violation(why.to_string())),
+            Ok(Err(reason)) => Err(violation(reason.to_string())),
             Err(_) => Err(violation("its local state task ended".to_owned())),
         }
     }

@@ -323,9 +323,9 @@ impl Script {
         let time_limit = Duration::from_millis(self.rng.random_range(1..4_000));
         match timeout(time_limit, done).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(why)) => Err(Violation::new(
+            Ok(Err(cause)) => Err(Violation::new(
                 "an agent accepts valid changes",
-                format!("{} {what}: {why}", self.machine.name()),
+                format!("{} {what}: {cause}", self.machine.name()),
             )),
             Err(_) => {
                 self.shared.state().counts.unanswered += 1;

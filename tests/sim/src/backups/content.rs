@@ -12,8 +12,8 @@ pub(super) fn inspect(store: Store, name: Name, content: &[u8]) -> SnapshotConte
     let options = Options { keys: Some(keys) };
     let report = backup::inspect(content, &options);
     let fault = match (&verified, &report) {
-        (Err(why), _) => Some(why.to_string()),
-        (_, Err(why)) => Some(why.to_string()),
+        (Err(reason), _) => Some(reason.to_string()),
+        (_, Err(reason)) => Some(reason.to_string()),
         (Ok(_), Ok(_)) => None,
     };
     let keys = report.map(|report| report.keys).unwrap_or_default();

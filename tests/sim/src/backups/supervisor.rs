@@ -90,14 +90,14 @@ impl Supervisor {
 
     fn start(&mut self) -> Result<Running, Violation> {
         let process = self.recorder.new_process(self.host.machine.slot);
-        let violation = |why: String| Violation::new("a snapshot agent can start", why);
+        let violation = |reason: String| Violation::new("a snapshot agent can start", reason);
         let loopback = Loopback {
             host: Arc::clone(&self.host),
             process: process.clone(),
             recorder: Some(self.recorder.clone()),
         };
         let client = Client::with_transport(loopback, Config::default());
-        let client = client.map_err(|why| violation(why.to_string()))?;
+        let client = client.map_err(|reason| violation(reason.to_string()))?;
         let stores = self.stores.iter().zip(&self.settings.retentions);
         let settings = Settings {
             interval: self.settings.interval,
@@ -210,8 +210,10 @@ impl Supervisor {
         let number = process.number;
         let ended = match timeout(SHUTDOWN_MAX, task).await {
             Ok(Ok(Ok(()))) => Ok(()),
-            Ok(Ok(Err(why))) => Err(Violation::new(property, format!("process {number}: {why}"))),
-            Ok(Err(why)) => Err(Violation::new(property, format!("process {number}: {why}"))),
+            Ok(Ok(Err(reason))) => {
+                Err(Violation::new(property, format!("process {number}: {reason}")))
+            }
+            Ok(Err(reason)) => Err(Violation::new(property, format!("process {number}: {reason}"))),
             Err(_) => Err(Violation::new(
                 property,
                 format!(

@@ -599,7 +599,7 @@ mod tests {
         }
 
         fn violation(&self) -> Option<&'static str> {
-            check_backups(&self.0).err().map(|why| why.property)
+            check_backups(&self.0).err().map(|error| error.property)
         }
     }
 

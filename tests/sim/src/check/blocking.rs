@@ -12,7 +12,7 @@ const DELAY_MAX: Moment = 6_000_000_000;
 pub(super) fn waiters_are_woken(history: &History, _: Restored) -> Result<(), Violation> {
     for wait in &history.waits {
         let seen = history.samples.iter().find(|sample| {
-            (sample.server, sample.incarnation) == (wait.server, wait.life)
+            (sample.server, sample.incarnation) == (wait.server, wait.incarnation)
                 && (wait.called..wait.returned).contains(&sample.at)
                 && unpaused_time(history, wait.server, sample.at, wait.returned) > DELAY_MAX
                 && shows_change(sample, wait)
@@ -67,7 +67,7 @@ mod tests {
         let history = History {
             waits: vec![Waiting {
                 server: 0,
-                life: 1,
+                incarnation: 1,
                 key: 3,
                 index: 10,
                 existed: true,

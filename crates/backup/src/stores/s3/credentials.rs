@@ -67,7 +67,7 @@ impl CredentialProvider for CredentialsAdapter {
     {
         Box::pin(async {
             let current = self.0.credentials().await;
-            let current = current.map_err(|why: Error| credentials_error("S3", &why))?;
+            let current = current.map_err(|reason: Error| credentials_error("S3", &reason))?;
             let token = current.session_token.as_ref();
             Ok(Arc::new(AwsCredential {
                 key_id: current.access_key_id.clone(),

@@ -23,7 +23,7 @@ impl Home {
         };
         match Source::resolve(settings, &environment) {
             Ok(source) => shown(&source),
-            Err(why) => format!("error: {why}").replace(home, "~"),
+            Err(error) => format!("error: {error}").replace(home, "~"),
         }
     }
 

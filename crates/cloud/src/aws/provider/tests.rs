@@ -14,7 +14,7 @@ async fn of(source: Source, service: &MockServer) -> String {
     let provider = Provider::new(source, sts(service));
     match provider.credentials().await {
         Ok(credentials) => credentials.access_key_id.clone(),
-        Err(why) => why.to_string(),
+        Err(error) => error.to_string(),
     }
 }
 
@@ -94,11 +94,11 @@ async fn an_instance_without_a_role_is_reported() {
         ),
     ] {
         let service = MockServer::start(move |_| answer.clone()).await;
-        let why = of(instance(&service, true), &service).await;
-        assert!(why.ends_with(expected), "{why}");
+        let reason = of(instance(&service, true), &service).await;
+        assert!(reason.ends_with(expected), "{reason}");
         assert!(
-            why.starts_with("no credentials are configured, and this machine provides none"),
-            "{why}"
+            reason.starts_with("no credentials are configured, and this machine provides none"),
+            "{reason}"
         );
     }
 }
@@ -137,10 +137,10 @@ async fn damaged_credentials_are_not_quoted() {
         "",
     ] {
         let service = MockServer::start(move |_| Response::Status(200, answer.to_owned())).await;
-        let why = of(container(&service, None), &service).await;
-        assert!(why.contains("the container's credentials service"), "{why}");
-        assert!(!why.contains("secret\""), "{why}");
-        assert!(!why.contains("17"), "{why}");
+        let reason = of(container(&service, None), &service).await;
+        assert!(reason.contains("the container's credentials service"), "{reason}");
+        assert!(!reason.contains("secret\""), "{reason}");
+        assert!(!reason.contains("17"), "{reason}");
     }
 }
 
@@ -154,13 +154,13 @@ async fn a_program_prints_credentials() {
     let print = async |json: &str| of(process(&format!("echo '{json}'")), &service).await;
     let keys = r#""AccessKeyId": "PRINTED", "SecretAccessKey": "s""#;
     assert_eq!(print(&format!(r#"{{"Version": 1, {keys}}}"#)).await, "PRINTED");
-    let of_work = |why: &str| format!("credential_process of profile \"work\": {why}");
-    for (rest, why) in [
+    let of_work = |reason: &str| format!("credential_process of profile \"work\": {reason}");
+    for (rest, reason) in [
         (r#""Version": 2"#, "its output has an unsupported Version: expected 1"),
         (r#""Version": 1, "Expiration": "2001-01-01T00:00:00Z""#, "its credentials have expired"),
         (r#""Vers": 1"#, "its output is not JSON with Version, AccessKeyId and SecretAccessKey"),
     ] {
-        assert_eq!(print(&format!("{{{rest}, {keys}}}")).await, of_work(why));
+        assert_eq!(print(&format!("{{{rest}, {keys}}}")).await, of_work(reason));
     }
     assert_eq!(
         of(process("sh -c 'echo no session >&2; exit 1'"), &service).await,

@@ -21,16 +21,16 @@ const KEY_MAX: usize = 60 << 10;
 /// # Errors
 /// The first invalid entry, with its number.
 pub(super) fn decode(bytes: &[u8]) -> Result<Vec<KvPut>, String> {
-    let text = wire::text::decode(bytes).map_err(|why| format!("{DECODE_ERROR}: {why}"))?;
+    let text = wire::text::decode(bytes).map_err(|error| format!("{DECODE_ERROR}: {error}"))?;
     if text.trim().is_empty() {
         return Err("Error! Empty DATA argument".to_owned());
     }
     let mut json = serde_json::Deserializer::from_str(&text);
     let list = json.deserialize_any(EntriesVisitor);
     let list = list.and_then(|list| json.end().map(|()| list));
-    list.map_err(|why| {
-        let hint = if why.is_eof() { "; the data is truncated" } else { "" };
-        format!("{DECODE_ERROR}: {why}{hint}")
+    list.map_err(|error| {
+        let hint = if error.is_eof() { "; the data is truncated" } else { "" };
+        format!("{DECODE_ERROR}: {error}{hint}")
     })?
 }
 
@@ -66,9 +66,9 @@ impl<'de> Visitor<'de> for EntriesVisitor {
         while let Some(json) = list.next_element::<Value>()? {
             match entry(json, puts.len() + 1) {
                 Ok(put) => puts.push(put),
-                Err(why) => {
+                Err(error) => {
                     while list.next_element::<IgnoredAny>()?.is_some() {}
-                    return Ok(Err(why));
+                    return Ok(Err(error));
                 }
             }
         }
@@ -78,7 +78,7 @@ impl<'de> Visitor<'de> for EntriesVisitor {
 
 /// Decodes entry `number`, counted from 1.
 fn entry(json: Value, number: usize) -> Result<KvPut, String> {
-    let wrong = |why: String| format!("{DECODE_ERROR}: entry {number}: {why}");
+    let wrong = |reason: String| format!("{DECODE_ERROR}: entry {number}: {reason}");
     let Value::Object(mut fields) = json else {
         return Err(wrong(format!(
             r#"expected an object with "key", "flags" and "value", found {}; the data may be from another tool"#,
@@ -86,7 +86,7 @@ fn entry(json: Value, number: usize) -> Result<KvPut, String> {
         )));
     };
     let key = key(&mut fields).map_err(wrong)?;
-    let wrong = |why: String| format!("{DECODE_ERROR}: entry {number} (key {key:?}): {why}");
+    let wrong = |reason: String| format!("{DECODE_ERROR}: entry {number} (key {key:?}): {reason}");
     let (flags, text) = content(&mut fields).map_err(wrong)?;
     let value = base64_simd::STANDARD.decode_to_vec(text).map_err(|_| {
         format!(
@@ -266,11 +266,11 @@ mod tests {
             ("\u{feff}", "Error! Empty DATA argument"),
         ];
         for (text, part) in cases {
-            let why = decode(text.as_bytes()).unwrap_err();
-            assert!(why.contains(part), "{why}\n{part}");
+            let reason = decode(text.as_bytes()).unwrap_err();
+            assert!(reason.contains(part), "{reason}\n{part}");
         }
-        let why = decode(b"[{\"key\":\"Z\xfcrich\",\"value\":\"\"}]").unwrap_err();
-        assert!(why.contains("byte 0xfc at offset 10"), "{why}");
+        let reason = decode(b"[{\"key\":\"Z\xfcrich\",\"value\":\"\"}]").unwrap_err();
+        assert!(reason.contains("byte 0xfc at offset 10"), "{reason}");
     }
 
     #[test]

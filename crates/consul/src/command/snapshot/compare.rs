@@ -152,7 +152,8 @@ pub(super) fn dry_run(
         let identities = source::identities(parsed)?;
         let identities = identities.as_ref();
         let wanted = SnapshotCopy::fetch(&source::location(file, console)?, console)?;
-        let would_fail = |why: SnapshotError| format!("This snapshot can't be restored: {why}");
+        let would_fail =
+            |reason: SnapshotError| format!("This snapshot can't be restored: {reason}");
         // A snapshot that can't be restored would change nothing.
         (wanted.open(identities)).and_then(backup::verify_restore).map_err(would_fail)?;
         // Compare with the leader's state, which the restore would replace.
@@ -182,7 +183,7 @@ fn print_difference(
 ) -> u8 {
     let (difference, as_json) = match outcome {
         Ok(found) => found,
-        Err(why) => return http::fail(console, why),
+        Err(error) => return http::fail(console, error),
     };
     let names = usize::try_from(parsed.uint("names")).unwrap_or(usize::MAX);
     console.println(if as_json {
@@ -199,7 +200,7 @@ fn live_snapshot(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<SnapshotCopy, String> {
-    let client = http::client(parsed, console).map_err(|why| http::connect_error(&why))?;
+    let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
     let progress = Progress::new("Saving", None, console);
     let saved = http::block_on(download(&client, options, progress))?;
     Ok(SnapshotCopy::from_file(saved))
@@ -213,11 +214,11 @@ async fn download(
     let download = client
         .snapshot_save(options)
         .await
-        .map_err(|why| format!("Error saving snapshot: {why}"))?;
-    let writing = |why| format!("Error saving snapshot: {}", reason(&why));
+        .map_err(|error| format!("Error saving snapshot: {error}"))?;
+    let writing = |error| format!("Error saving snapshot: {}", reason(&error));
     let mut scratch = tempfile::tempfile().map_err(writing)?;
     let mut pieces = save::verified_content(download, progress);
-    while let Some(piece) = pieces.try_next().await.map_err(|why| why.to_string())? {
+    while let Some(piece) = pieces.try_next().await.map_err(|error| error.to_string())? {
         scratch.write_all(&piece).map_err(writing)?;
     }
     Ok(scratch)
@@ -229,7 +230,7 @@ fn compare(
     identities: Option<&Identities>,
 ) -> Result<Difference, String> {
     backup::diff(|| first.open(identities), || second.open(identities))
-        .map_err(|why| format!("Error comparing snapshots: {why}"))
+        .map_err(|error| format!("Error comparing snapshots: {error}"))
 }
 
 fn proof_text(proof: &SnapshotDigest) -> String {

@@ -95,8 +95,8 @@ fn as_text(report: &Report, options: &Options) -> String {
         );
         text.push_str(&table("Type", &report.skipped));
     }
-    if let Err(why) = meta.check_restorable(report.state_size) {
-        text.push_str(&format!("\nThis snapshot can't be restored: {why}\n"));
+    if let Err(error) = meta.check_restorable(report.state_size) {
+        text.push_str(&format!("\nThis snapshot can't be restored: {error}\n"));
     }
     text.truncate(text.trim_end().len());
     text

@@ -146,7 +146,7 @@ pub(in crate::command) fn show(parsed: &Parsed, console: &mut Console<'_>) -> u8
 fn print_outcome(outcome: Result<String, String>, console: &mut Console<'_>) -> u8 {
     match outcome {
         Ok(text) => console.println(text),
-        Err(why) => return http::fail(console, why),
+        Err(error) => return http::fail(console, error),
     }
     OK
 }
@@ -179,14 +179,14 @@ async fn read_store(
     console: &Console<'_>,
     wanted: impl Fn(&StoredSnapshot) -> bool,
 ) -> Result<Vec<(StoredSnapshot, NoteState)>, String> {
-    let failed = |why: StoreError| format!("Error: {why}");
+    let failed = |reason: StoreError| format!("Error: {reason}");
     let store = stores::open_with(destination, &console.env_lookup(), Timeouts::default());
     let store = store.map_err(failed)?;
     if let StoreSettings::Local(folder) = destination {
         // The store treats a missing directory as empty, but here it is probably a typo.
-        std::fs::read_dir(folder).map_err(|why| {
-            let why = daemon::config::reason(&why);
-            format!("Error: cannot list the snapshots in {}: {why}", folder.display())
+        std::fs::read_dir(folder).map_err(|reason| {
+            let reason = daemon::config::reason(&reason);
+            format!("Error: cannot list the snapshots in {}: {reason}", folder.display())
         })?;
     }
     let all = store.list().await.map_err(failed)?;
@@ -207,11 +207,11 @@ async fn read_note(store: &dyn Store, stored: &StoredSnapshot) -> NoteState {
     match store.read_note(stored.name).await {
         Ok(Some(text)) => match Note::decode(&text) {
             Ok(note) => NoteState::Present(Box::new(note)),
-            Err(why) => NoteState::Unreadable(why.to_string()),
+            Err(error) => NoteState::Unreadable(error.to_string()),
         },
         // Deleted by the agent in the meantime.
         Ok(None) => NoteState::Missing,
-        Err(why) => NoteState::Unreadable(why.to_string()),
+        Err(error) => NoteState::Unreadable(error.to_string()),
     }
 }
 
@@ -342,9 +342,9 @@ fn verified(note: &NoteState) -> String {
         NoteState::Missing => "no".to_owned(),
         NoteState::Present(note) => match &note.failure {
             None => minute(note.checked_at),
-            Some(why) => format!("FAILED {}: {}", minute(note.checked_at), printable(why)),
+            Some(reason) => format!("FAILED {}: {}", minute(note.checked_at), printable(reason)),
         },
-        NoteState::Unreadable(why) => format!("unknown: {}", printable(why)),
+        NoteState::Unreadable(reason) => format!("unknown: {}", printable(reason)),
     }
 }
 
@@ -404,8 +404,8 @@ fn row_json(row: &Row, now: Timestamp, in_full: bool) -> Json {
         NoteState::Present(note) => {
             value["Verified"] = json!(note.failure.is_none());
             value["CheckedAt"] = json!(note.checked_at.to_string());
-            if let Some(why) = &note.failure {
-                value["Failure"] = json!(why);
+            if let Some(reason) = &note.failure {
+                value["Failure"] = json!(reason);
             }
             value["Digest"] = json!(note.summary.digest);
             if in_full {
@@ -415,7 +415,7 @@ fn row_json(row: &Row, now: Timestamp, in_full: bool) -> Json {
                 value["Counts"] = json!(note.summary.counts);
             }
         }
-        NoteState::Unreadable(why) => value["NoteUnreadable"] = json!(why),
+        NoteState::Unreadable(reason) => value["NoteUnreadable"] = json!(reason),
     }
     match kept {
         None => {}

@@ -61,10 +61,10 @@ fn write_redacted(
     let from = source::location(from, console)?;
     let to = source::location(to, console)?;
     let Source { reader, .. } = Source::open(&from, identities.as_ref(), console)?;
-    let writing = |why: io::Error| format!("Error writing snapshot file: {}", reason(&why));
+    let writing = |error: io::Error| format!("Error writing snapshot file: {}", reason(&error));
     let mut scratch = tempfile::tempfile().map_err(writing)?;
     let redacted = backup::redact(reader, BufWriter::new(&mut scratch))
-        .map_err(|why| format!("Error redacting snapshot: {why}"))?;
+        .map_err(|error| format!("Error redacting snapshot: {error}"))?;
     scratch.rewind().map_err(writing)?;
     http::block_on(save::store(read_chunks(scratch), &recipients, &to, console))?;
     Ok(redacted)
@@ -75,8 +75,8 @@ fn read_chunks(file: File) -> Content {
     const PIECE_SIZE: usize = 256 << 10;
     let pieces = stream::try_unfold(file, async |mut file| {
         let mut piece = vec![0; PIECE_SIZE];
-        let read = file.read(&mut piece).map_err(|why| {
-            io::Error::other(format!("Error writing snapshot file: {}", reason(&why)))
+        let read = file.read(&mut piece).map_err(|error| {
+            io::Error::other(format!("Error writing snapshot file: {}", reason(&error)))
         })?;
         piece.truncate(read);
         Ok((read > 0).then(|| (Bytes::from(piece), file)))

@@ -63,7 +63,7 @@ fn part(parsed: &Parsed) -> Result<Option<RestorePart>, String> {
         into_prefix: given("into-prefix"),
         mode: parsed.switch("merge").then_some(b"merge"),
     };
-    RestorePart::parse(params).map(Some).map_err(|why| match why {
+    RestorePart::parse(params).map(Some).map_err(|error| match error {
         PartError::NotSpecified => {
             "No part selected: specify -only, -skip or -kv-prefix".to_owned()
         }
@@ -170,7 +170,7 @@ fn restore_from(
         let reading = scope.spawn(move || send(source, &sender, progress));
         let restored = http::block_on(async {
             let restored = client.snapshot_restore(body, options).await;
-            restored.map_err(|why| format!("Error restoring snapshot: {why}"))
+            restored.map_err(|error| format!("Error restoring snapshot: {error}"))
         });
         let read = reading.join();
         let read = read.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
@@ -178,7 +178,7 @@ fn restore_from(
     });
     match (read, restored) {
         // The read error is the cause; the server only sees a truncated request.
-        (Err(why), Err(_)) => Err(format!("Error reading snapshot file: {}", reason(&why))),
+        (Err(error), Err(_)) => Err(format!("Error reading snapshot file: {}", reason(&error))),
         (_, restored) => restored,
     }
 }
@@ -201,12 +201,12 @@ fn send(
                     return Ok(());
                 }
             }
-            Err(why) if why.kind() == io::ErrorKind::Interrupted => {}
-            Err(why) => {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => {
                 // Abort the request, so that the server doesn't take it for complete.
-                let broken = io::Error::new(why.kind(), why.to_string());
+                let broken = io::Error::new(error.kind(), error.to_string());
                 let _ = sender.blocking_send(Err(broken));
-                return Err(why);
+                return Err(error);
             }
         }
     }

@@ -115,7 +115,7 @@ impl SaveRequest {
 pub(super) fn recipients(parsed: &Parsed) -> Result<Vec<Recipient>, String> {
     let given = parsed.given_flags().filter(|(name, _)| *name == "encrypt-to");
     given
-        .map(|(_, text)| (text.parse()).map_err(|why| format!("Error in -encrypt-to: {why}")))
+        .map(|(_, text)| (text.parse()).map_err(|error| format!("Error in -encrypt-to: {error}")))
         .collect()
 }
 
@@ -204,7 +204,7 @@ async fn save_to(
     console: &mut Console<'_>,
 ) -> Result<String, String> {
     let SaveRequest { mut location, recipients, name_parts } = request;
-    let saving = |why| format!("Error saving snapshot: {why}");
+    let saving = |error| format!("Error saving snapshot: {error}");
     let has_parts = !name_parts.is_empty();
     if has_parts {
         let agent = AgentInfo::fetch(client).await.map_err(saving)?;
@@ -220,15 +220,15 @@ async fn save_to(
     Ok(if has_parts { format!("{saved} in {location}") } else { saved })
 }
 
-fn create_error(file: &Path, why: &io::Error) -> String {
+fn create_error(file: &Path, cause: &io::Error) -> String {
     let file = file.display();
-    format!("Error creating snapshot file: open {file}: {}", reason(why))
+    format!("Error creating snapshot file: open {file}: {}", reason(cause))
 }
 
 /// Formats a write error. `file` is the target, or the directory of an unnamed temporary file.
-fn write_error(file: &Path, why: &io::Error) -> String {
+fn write_error(file: &Path, cause: &io::Error) -> String {
     let file = file.display();
-    format!("Error writing snapshot file: write {file}: {}", reason(why))
+    format!("Error writing snapshot file: write {file}: {}", reason(cause))
 }
 
 /// Writes a snapshot to its location, encrypted if there are recipients.
@@ -248,24 +248,24 @@ pub(super) async fn store(
         return match sink.publish().await? {
             Some(snapshot) => snapshot
                 .copy_to(console)
-                .map_err(|why| format!("Error writing snapshot file: {}", reason(&why))),
+                .map_err(|error| format!("Error writing snapshot file: {}", reason(&error))),
             None => Ok(()),
         };
     }
-    if let Err(why) = http::interruptible(write_content(&mut sink, content)).await {
+    if let Err(error) = http::interruptible(write_content(&mut sink, content)).await {
         // Delete the uploaded parts of an object, which would be invisible but billed. A second signal skips that.
         let abandoning = async {
             sink.abandon().await;
             Ok(())
         };
         let _ = http::interruptible(abandoning).await;
-        return Err(why);
+        return Err(error);
     }
     http::interruptible(sink.publish()).await.map(drop)
 }
 
 async fn write_content(sink: &mut Sink, mut content: Content) -> Result<(), String> {
-    while let Some(piece) = content.try_next().await.map_err(|why| why.to_string())? {
+    while let Some(piece) = content.try_next().await.map_err(|error| error.to_string())? {
         sink.write(piece).await?;
     }
     Ok(())
@@ -284,7 +284,7 @@ pub(super) fn verified_content(download: SnapshotDownload, progress: Progress) -
         let piece = download
             .chunk()
             .await
-            .map_err(|why| io::Error::other(format!("Error writing snapshot file: {why}")))?;
+            .map_err(|error| io::Error::other(format!("Error writing snapshot file: {error}")))?;
         if let Some(piece) = &piece
             && check.feed(piece.clone()).await
         {
@@ -328,7 +328,7 @@ impl Verifier {
         self.sender = None;
         let fault = match self.result.await {
             Ok(Ok(report)) => report.fault,
-            Ok(Err(why)) => Some(why.to_string()),
+            Ok(Err(reason)) => Some(reason.to_string()),
             Err(ended) => match ended.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
                 Err(ended) => Some(ended.to_string()),
@@ -336,7 +336,9 @@ impl Verifier {
         };
         match fault {
             None => Ok(()),
-            Some(why) => Err(io::Error::other(format!("Error verifying snapshot file: {why}"))),
+            Some(reason) => {
+                Err(io::Error::other(format!("Error verifying snapshot file: {reason}")))
+            }
         }
     }
 }
@@ -366,18 +368,18 @@ impl Sink {
                 .begin_upload(&console.env_lookup())
                 .await
                 .map(Self::Object)
-                .map_err(|why| format!("Error writing snapshot: {why}")),
+                .map_err(|error| format!("Error writing snapshot: {error}")),
         }
     }
 
     fn scratch(to: Option<File>) -> Result<Self, String> {
         let scratch =
-            tempfile::tempfile().map_err(|why| create_error(&std::env::temp_dir(), &why))?;
+            tempfile::tempfile().map_err(|error| create_error(&std::env::temp_dir(), &error))?;
         Ok(Self::Scratch { scratch, to })
     }
 
     fn file(file: &Path) -> Result<Self, String> {
-        let failed = |why: io::Error| create_error(file, &why);
+        let failed = |reason: io::Error| create_error(file, &reason);
         // Follow links, so that the target is replaced and not the link.
         let path = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
         if let Ok(metadata) = fs::metadata(&path) {
@@ -402,14 +404,15 @@ impl Sink {
     async fn write(&mut self, piece: Bytes) -> Result<(), String> {
         match self {
             Self::File { scratch, path } => {
-                scratch.write_all(&piece).map_err(|why| write_error(path, &why))
+                scratch.write_all(&piece).map_err(|error| write_error(path, &error))
             }
-            Self::Scratch { scratch, .. } => {
-                scratch.write_all(&piece).map_err(|why| write_error(&std::env::temp_dir(), &why))
-            }
-            Self::Object(upload) => {
-                upload.write(piece).await.map_err(|why| format!("Error writing snapshot: {why}"))
-            }
+            Self::Scratch { scratch, .. } => scratch
+                .write_all(&piece)
+                .map_err(|error| write_error(&std::env::temp_dir(), &error)),
+            Self::Object(upload) => upload
+                .write(piece)
+                .await
+                .map_err(|error| format!("Error writing snapshot: {error}")),
         }
     }
 
@@ -417,16 +420,16 @@ impl Sink {
     async fn publish(self) -> Result<Option<VerifiedSnapshot>, String> {
         match self {
             Self::File { scratch, path } => {
-                publish(scratch, &path).map_err(|why| write_error(&path, &why))?;
+                publish(scratch, &path).map_err(|error| write_error(&path, &error))?;
                 Ok(None)
             }
             Self::Scratch { mut scratch, to } => {
-                scratch.rewind().map_err(|why| write_error(&std::env::temp_dir(), &why))?;
+                scratch.rewind().map_err(|error| write_error(&std::env::temp_dir(), &error))?;
                 Ok(Some(VerifiedSnapshot { scratch, to }))
             }
             Self::Object(upload) => {
                 let published = upload.publish().await;
-                published.map_err(|why| format!("Error writing snapshot: {why}"))?;
+                published.map_err(|error| format!("Error writing snapshot: {error}"))?;
                 Ok(None)
             }
         }
@@ -456,7 +459,7 @@ impl VerifiedSnapshot {
 /// Renames a complete file atomically: after a power failure, `path` is either the old file or the new one.
 fn publish(scratch: NamedTempFile, path: &Path) -> io::Result<()> {
     scratch.as_file().sync_all()?;
-    scratch.persist(path).map_err(|why| why.error)?;
+    scratch.persist(path).map_err(|error| error.error)?;
     File::open(parent_directory(path))?.sync_all()
 }
 

@@ -24,7 +24,7 @@ pub(super) const IDENTITY: &[Flag] = &[Flag::new(
 
 /// Parses a FILE argument.
 pub(super) fn location(word: &str, console: &Console<'_>) -> Result<Location, String> {
-    Location::parse(word, &console.env_lookup()).map_err(|why| format!("Error: {why}"))
+    Location::parse(word, &console.env_lookup()).map_err(|error| format!("Error: {error}"))
 }
 
 /// Reads the identity file of `-identity`, if it is given.
@@ -35,7 +35,7 @@ pub(super) fn identities(parsed: &Parsed) -> Result<Option<Identities>, String> 
     }
     Identities::from_file(Path::new(file))
         .map(Some)
-        .map_err(|why| format!("Error reading identity file {file}: {why}"))
+        .map_err(|error| format!("Error reading identity file {file}: {error}"))
 }
 
 /// A snapshot that is read once, as a stream.
@@ -53,8 +53,8 @@ impl<'a> Source<'a> {
         console: &'a mut Console<'_>,
     ) -> Result<Self, String> {
         let (reader, size) = open_raw(location, console)?;
-        let reader =
-            SnapshotReader::new(reader, identities).map_err(|why| open_error(location, &why))?;
+        let reader = SnapshotReader::new(reader, identities)
+            .map_err(|error| open_error(location, &error))?;
         Ok(Self { reader, size })
     }
 }
@@ -74,14 +74,14 @@ fn open_raw<'a>(
         }
         Location::Object(object) => {
             let reader = object.reader(&console.env_lookup());
-            let reader = reader.map_err(|why| open_error(location, &why))?;
+            let reader = reader.map_err(|error| open_error(location, &error))?;
             (Box::new(reader), None)
         }
     })
 }
 
-fn open_error(location: &Location, why: &dyn std::fmt::Display) -> String {
-    format!("Error opening snapshot file: {location}: {why}")
+fn open_error(location: &Location, reason: &dyn std::fmt::Display) -> String {
+    format!("Error opening snapshot file: {location}: {reason}")
 }
 
 fn open_file(path: &Path) -> Result<(File, fs::Metadata), String> {
@@ -94,9 +94,9 @@ fn open_file(path: &Path) -> Result<(File, fs::Metadata), String> {
             }
             Ok((opened, metadata))
         })
-        .map_err(|why| {
+        .map_err(|error| {
             let path = path.display();
-            format!("Error opening snapshot file: open {path}: {}", reason(&why))
+            format!("Error opening snapshot file: open {path}: {}", reason(&error))
         })
 }
 
@@ -117,8 +117,9 @@ impl SnapshotCopy {
         }
         let mut progress = Progress::new("Reading", None, console);
         let (mut reader, _) = open_raw(location, console)?;
-        let failed =
-            |why: io::Error| format!("Error reading snapshot file: {location}: {}", reason(&why));
+        let failed = |cause: io::Error| {
+            format!("Error reading snapshot file: {location}: {}", reason(&cause))
+        };
         let mut scratch = tempfile::tempfile().map_err(failed)?;
         let mut counted = ProgressReader { inner: &mut reader, progress: &mut progress };
         io::copy(&mut counted, &mut scratch).map_err(failed)?;
@@ -137,7 +138,7 @@ impl SnapshotCopy {
     ) -> Result<SnapshotReader<impl Read + Send + use<>>, SnapshotError> {
         let whole = FileReader { file: Arc::clone(&self.file), offset: 0 };
         SnapshotReader::new(whole, identities)
-            .map_err(|why| SnapshotError::Archive(ArchiveError::Source(why.into())))
+            .map_err(|error| SnapshotError::Archive(ArchiveError::Source(error.into())))
     }
 }
 

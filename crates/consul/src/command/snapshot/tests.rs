@@ -219,9 +219,9 @@ fn restores_a_part() {
     assert_eq!(status, 2);
     assert!(moved.contains("  + moved/") && !moved.contains("tomb/"), "{moved}");
     assert_eq!(dry_run(&["-kv-prefix=no such prefix"]), (0, "No difference\n".to_owned()));
-    let (status, why) = dry_run(&["-only=sessions"]);
+    let (status, reason) = dry_run(&["-only=sessions"]);
     assert_eq!(status, 1);
-    assert!(why.starts_with("This snapshot can't be restored: "), "{why}");
+    assert!(reason.starts_with("This snapshot can't be restored: "), "{reason}");
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn connections_max(values: Values<'_>) -> Result<Option<usize>, Problem> {
 fn response_headers(values: Values<'_>) -> Result<BTreeMap<String, String>, Problem> {
     const KEY: &str = "http_api_response_headers";
     let refused =
-        |name: &str, why| Err(Problem::of(KEY, why).below([Step::Member(name.to_owned())]));
+        |name: &str, reason| Err(Problem::of(KEY, reason).below([Step::Member(name.to_owned())]));
     values
         .map(KEY)
         .map(|(name, value)| {
@@ -49,8 +49,8 @@ fn response_headers(values: Values<'_>) -> Result<BTreeMap<String, String>, Prob
                 return refused(name, format!("{KEY}: {name:?} is not a valid header name"));
             }
             if !value.bytes().all(|b| b == b'\t' || (b >= 0x20 && b != 0x7f)) {
-                let why = format!("{KEY}: the value of {name} is not a valid header value");
-                return refused(name, why);
+                let reason = format!("{KEY}: the value of {name} is not a valid header value");
+                return refused(name, reason);
             }
             Ok((name.to_owned(), value.to_owned()))
         })

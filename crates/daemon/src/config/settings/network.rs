@@ -109,11 +109,12 @@ pub(super) fn read(
     let mut ports = ports(values)?;
     let (bind_addr, advertise_addr, advertise_addr_wan) = addresses(values, dev, host)?;
     let client_addr = ClientAddr::parse(values.text("client_addr").unwrap_or("127.0.0.1"))
-        .map_err(|why| Problem::of("client_addr", format!("Invalid client address: {why}")))?;
+        .map_err(|error| Problem::of("client_addr", format!("Invalid client address: {error}")))?;
     let listeners = |path, name, port: Option<u16>| -> Result<Vec<Listener>, Problem> {
         let address = match values.text(path) {
-            Some(text) => ClientAddr::parse(text)
-                .map_err(|why| Problem::of(path, format!("Invalid {name} bind address: {why}")))?,
+            Some(text) => ClientAddr::parse(text).map_err(|error| {
+                Problem::of(path, format!("Invalid {name} bind address: {error}"))
+            })?,
             None => client_addr.clone(),
         };
         Ok(port.map(|port| address.at(port)).into_iter().collect())
@@ -220,8 +221,8 @@ fn ports(values: Values<'_>) -> Result<Ports, Problem> {
     let port = |path: &'static str, default: i64| {
         let number = values.int(path).unwrap_or(default);
         if number > i64::from(u16::MAX) {
-            let why = format!("{}: {number} is not a valid port number", keys::shown(path));
-            return Err(Problem::of(path, why));
+            let reason = format!("{}: {number} is not a valid port number", keys::shown(path));
+            return Err(Problem::of(path, reason));
         }
         // A negative number disables the listener.
         Ok(u16::try_from(number).ok().filter(|port| *port != 0))
@@ -258,12 +259,12 @@ fn addresses(
             .ok_or_else(|| format!("Failed to parse advertise address: {text}"))
             .in_key("advertise_addr")?,
         None if !bind.is_unspecified() => bind,
-        None if bind.is_ipv4() => {
-            host.private_ipv4().map_err(|why| format!("Failed to get advertise address: {why}"))?
-        }
-        None => {
-            host.public_ipv6().map_err(|why| format!("Failed to get advertise address: {why}"))?
-        }
+        None if bind.is_ipv4() => host
+            .private_ipv4()
+            .map_err(|error| format!("Failed to get advertise address: {error}"))?,
+        None => host
+            .public_ipv6()
+            .map_err(|error| format!("Failed to get advertise address: {error}"))?,
     };
     if advertise.is_unspecified() {
         return Err(Problem::of(
@@ -314,10 +315,10 @@ fn endpoints_unique(values: Values<'_>, ports: Ports) -> Result<(), Problem> {
                 && (is_socket || other_port == port)
         });
         if let Some((other, ..)) = clash {
-            let why = format!(
+            let reason = format!(
                 "All listening endpoints must be unique: {name} address already configured for {other}"
             );
-            return Err(Problem::of(key, why));
+            return Err(Problem::of(key, reason));
         }
     }
     Ok(())
@@ -332,7 +333,7 @@ fn dns_listener(
         (_, None) => None,
         (Some(text), Some(port)) => {
             let address = ClientAddr::parse(text)
-                .map_err(|why| format!("Invalid DNS bind address: {why}"))
+                .map_err(|error| format!("Invalid DNS bind address: {error}"))
                 .in_key("addresses.dns")?;
             Some(dns_address(address, port).in_key("addresses.dns")?)
         }

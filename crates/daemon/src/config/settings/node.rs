@@ -104,12 +104,13 @@ fn parse_id(text: &str) -> Result<String, String> {
 }
 
 fn meta(values: Values<'_>) -> Result<BTreeMap<String, String>, Problem> {
-    let problem = |why| Problem::of("node_meta", format!("Failed to parse node metadata: {why}"));
+    let problem =
+        |error| Problem::of("node_meta", format!("Failed to parse node metadata: {error}"));
     node_meta::validate_count(values.map("node_meta").count()).map_err(problem)?;
     let mut meta = BTreeMap::new();
     for (name, value) in values.map("node_meta") {
-        node_meta::validate_pair(name.as_bytes(), value.as_bytes()).map_err(|why| {
-            problem(format!("{name:?}: {why}")).below([Step::Member(name.to_owned())])
+        node_meta::validate_pair(name.as_bytes(), value.as_bytes()).map_err(|error| {
+            problem(format!("{name:?}: {error}")).below([Step::Member(name.to_owned())])
         })?;
         meta.insert(name.to_owned(), value.to_owned());
     }

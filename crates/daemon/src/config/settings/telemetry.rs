@@ -9,7 +9,7 @@ use crate::metrics::{self, Telemetry};
 pub(super) fn read(values: Values<'_>, host: &Host) -> Result<Telemetry, Problem> {
     let address = |path| {
         let text = values.text(path);
-        text.map(|text| metrics::Address::parse(text).map_err(|why| format!("{path}: {why}")))
+        text.map(|text| metrics::Address::parse(text).map_err(|error| format!("{path}: {error}")))
             .transpose()
             .in_key(path)
     };

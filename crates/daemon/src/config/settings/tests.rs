@@ -307,8 +307,8 @@ fn dns_settings() {
     );
     let off = server(r#"{"ports": {"dns": -1}, "client_addr": "unix:///c"}"#).unwrap();
     assert_eq!((off.network.dns, off.network.ports.dns), (None, None));
-    let why = server(r#"{"client_addr": "unix:///c"}"#).unwrap_err();
-    assert!(why.starts_with("Invalid DNS bind address: "), "{why}");
+    let reason = server(r#"{"client_addr": "unix:///c"}"#).unwrap_err();
+    assert!(reason.starts_with("Invalid DNS bind address: "), "{reason}");
 }
 
 #[test]
@@ -371,11 +371,11 @@ fn telemetry_and_syslog() {
     assert!(settings.telemetry.hostname.is_some());
     assert_eq!(settings.process.syslog, Facility::parse("LOCAL3").ok());
     assert_eq!(server("{}").unwrap().process.syslog, None);
-    for (invalid, why) in [
+    for (invalid, reason) in [
         (r#"{"statsd_addr": "a"}"#, "telemetry.statsd_address: a is not a valid host:port"),
         (r#"{"syslog_facility": "x"}"#, "invalid syslog facility: x"),
     ] {
-        assert_eq!(server(invalid).unwrap_err(), why);
+        assert_eq!(server(invalid).unwrap_err(), reason);
     }
 }
 

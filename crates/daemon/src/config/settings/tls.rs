@@ -28,7 +28,7 @@ pub(super) fn read(
         min_version: match values.text("tls_min_version") {
             Some(version) => version
                 .parse()
-                .map_err(|why: tls::UnknownVersion| why.to_string())
+                .map_err(|reason: tls::UnknownVersion| reason.to_string())
                 .in_key("tls_min_version")?,
             None => tls::MinVersion::default(),
         },

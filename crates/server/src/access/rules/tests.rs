@@ -110,7 +110,7 @@ EOT
 
 #[test]
 fn rejects_invalid_rules() {
-    for (text, why) in [
+    for (text, reason) in [
         (
             r#"key "x" { policy = "nope" }"#,
             r#"Invalid key policy: acl.KeyPolicy{Prefix:"x", Policy:"nope"}"#,
@@ -193,7 +193,7 @@ fn rejects_invalid_rules() {
         (r#"{"key": nil}"#, "Failed to parse ACL rules: At 1:12: invalid literal"),
         (r#"{"a": "\q"}"#, "Failed to parse ACL rules: At 1:9: invalid escape sequence"),
     ] {
-        assert_eq!(read(text.as_bytes()).unwrap_err().to_string(), why, "{text}");
+        assert_eq!(read(text.as_bytes()).unwrap_err().to_string(), reason, "{text}");
     }
 }
 
@@ -241,7 +241,7 @@ fn the_default_applies_when_no_rule_matches() {
 /// Covers the rule kinds of later Consul releases, which would be ignored.
 #[test]
 fn rules_without_effect_are_named_with_what_to_write() {
-    for (text, why) in [
+    for (text, reason) in [
         ("", None),
         (
             r#"key "a" { policy = "read" } OPERATOR = "read" service "web" { policy = "read" intentions = "deny" }"#,
@@ -269,9 +269,9 @@ fn rules_without_effect_are_named_with_what_to_write() {
         ),
     ] {
         let message = without_effect(text.as_bytes());
-        match (&message, why) {
-            (Some(message), Some(why)) => assert!(message.contains(why), "{message}"),
-            _ => assert_eq!(message.as_deref(), why, "{text}"),
+        match (&message, reason) {
+            (Some(message), Some(reason)) => assert!(message.contains(reason), "{message}"),
+            _ => assert_eq!(message.as_deref(), reason, "{text}"),
         }
         // The rules still parse, so existing tokens keep working.
         read(text.as_bytes()).unwrap();

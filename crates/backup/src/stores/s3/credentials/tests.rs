@@ -10,7 +10,7 @@ fn found(s3: &S3, variables: Variables<'_>) -> String {
     };
     match credential_source(s3, &environment) {
         Ok(source) => shown(&source),
-        Err(why) => format!("error: {why}"),
+        Err(error) => format!("error: {error}"),
     }
 }
 

@@ -97,8 +97,8 @@ pub(super) fn from_flags(parsed: &Parsed) -> Result<Values, String> {
         let Some(setting) = keys::find_by_flag(name) else {
             continue;
         };
-        let value =
-            Value::from_text(setting.value_type(), text).map_err(|why| format!("-{name}: {why}"));
+        let value = Value::from_text(setting.value_type(), text)
+            .map_err(|error| format!("-{name}: {error}"));
         if let Some(value) = value? {
             merge_value(&mut values, setting.key, value);
         }
@@ -203,7 +203,7 @@ fn time(text: &str) -> Result<Duration, String> {
     match GoDuration::parse(text) {
         Ok(span @ GoDuration(0..)) => Ok(span.to_std()),
         Ok(_) => Err(format!("time: negative duration {text}")),
-        Err(why) => Err(why.to_string()),
+        Err(error) => Err(error.to_string()),
     }
 }
 
@@ -240,7 +240,7 @@ fn files(source: &Source<'_>) -> Result<Vec<PathBuf>, String> {
         Source::File(path) => Ok(vec![path.to_path_buf()]),
         Source::Directory(path) => {
             let failed =
-                |why| format!("Error reading '{}': {}", path.display(), config::reason(&why));
+                |error| format!("Error reading '{}': {}", path.display(), config::reason(&error));
             let mut found = Vec::new();
             for entry in fs::read_dir(path).map_err(failed)? {
                 let file = entry.map_err(failed)?.path();
@@ -267,13 +267,13 @@ fn is_json_file(name: &OsStr) -> bool {
 
 /// Reads the snapshot agent's settings from a file; `None` if it has none.
 fn read_file(path: &Path) -> Result<Option<Document>, String> {
-    let bytes = config::read_file(path).map_err(|why| why.to_string())?;
-    decode(&bytes).map_err(|why| format!("Error decoding '{}': {why}", path.display()))
+    let bytes = config::read_file(path).map_err(|error| error.to_string())?;
+    decode(&bytes).map_err(|error| format!("Error decoding '{}': {error}", path.display()))
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Option<Document>, String> {
-    let text = wire::text::decode(bytes).map_err(|why| why.to_string())?;
-    let json: Json = serde_json::from_str(&text).map_err(|why| why.to_string())?;
+    let text = wire::text::decode(bytes).map_err(|error| error.to_string())?;
+    let json: Json = serde_json::from_str(&text).map_err(|error| error.to_string())?;
     let Json::Object(mut root) = json else {
         return Err(format!("expected an object, found {}", json_type(&json)));
     };
@@ -348,8 +348,8 @@ fn read_members(
             return Err(format!("{shown}: duplicate key"));
         }
         seen.push(setting.key);
-        let value =
-            Value::from_json(setting.value_type(), json).map_err(|why| format!("{shown}: {why}"));
+        let value = Value::from_json(setting.value_type(), json)
+            .map_err(|error| format!("{shown}: {error}"));
         if let Some(value) = value? {
             values.insert(setting.key, value);
         }
@@ -534,8 +534,8 @@ mod tests {
             ),
         ];
         for (text, message) in cases {
-            let why = decode(text.as_bytes()).err();
-            assert_eq!(why.as_deref(), Some(message), "{text}");
+            let reason = decode(text.as_bytes()).err();
+            assert_eq!(reason.as_deref(), Some(message), "{text}");
         }
         let many = vec!["\"age1a\""; LIST_MAX + 1].join(",");
         let many = format!(r#"{{"snapshot_agent": {{"snapshot": {{"encrypt_to": [{many}]}}}}}}"#);

@@ -43,13 +43,13 @@ enum Exit {
 impl PreparedAgent {
     /// Creates the client and opens the stores, without any network connection.
     pub(super) fn new(settings: &Settings) -> Result<Self, String> {
-        let client = Client::new(settings.client.clone()).map_err(|why| why.to_string())?;
+        let client = Client::new(settings.client.clone()).map_err(|error| error.to_string())?;
         let mut destinations = Vec::new();
         for storage in &settings.destinations {
             if let StoreSettings::Local(dir) = &storage.destination {
                 ensure_writable("local_storage.path", dir)?;
             }
-            let store = stores::open(&storage.destination).map_err(|why| why.to_string())?;
+            let store = stores::open(&storage.destination).map_err(|error| error.to_string())?;
             destinations
                 .push(Destination { store: Arc::from(store), retention: storage.retention });
         }
@@ -134,8 +134,8 @@ impl Runner<'_, '_> {
             match self.run_daemon(&raw, &settings, prepared).await {
                 Exit::Stopped => return Ok(OK),
                 Exit::Finished(Ok(())) => return Ok(FAILED),
-                Exit::Finished(Err(why)) => {
-                    tracing::error!("{why}");
+                Exit::Finished(Err(reason)) => {
+                    tracing::error!("{reason}");
                     return Ok(FAILED);
                 }
                 Exit::Reloaded(next) => {
@@ -167,8 +167,8 @@ impl Runner<'_, '_> {
         };
         match saved {
             Ok(_) => OK,
-            Err(why) => {
-                tracing::error!("{why}");
+            Err(error) => {
+                tracing::error!("{error}");
                 FAILED
             }
         }
@@ -204,7 +204,7 @@ impl Runner<'_, '_> {
             biased;
             ended = timeout(STOP_MAX, &mut running) => match ended {
                 Ok(Ok(())) => end,
-                Ok(Err(why)) => Exit::Finished(Err(why)),
+                Ok(Err(reason)) => Exit::Finished(Err(reason)),
                 Err(_) => {
                     tracing::warn!("timeout while releasing the lock and deregistering the service; both will expire");
                     end
@@ -234,8 +234,8 @@ impl Runner<'_, '_> {
                 return None;
             }
             Ok(next) => next,
-            Err(why) => {
-                tracing::error!("failed to reload the configuration: {why}");
+            Err(error) => {
+                tracing::error!("failed to reload the configuration: {error}");
                 return None;
             }
         };

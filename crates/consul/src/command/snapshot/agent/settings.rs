@@ -124,11 +124,11 @@ impl RawSettings {
             .switch("log.enable_syslog")
             .then(|| Facility::parse(&layers.text("log.syslog_facility")))
             .transpose()
-            .map_err(|why| format!("log.syslog_facility: {why}"))?;
+            .map_err(|error| format!("log.syslog_facility: {error}"))?;
         let max_failures = layers.count("snapshot.max_failures");
         let settings = Settings {
             log_level: LogLevel::parse(&layers.text("log.level"))
-                .map_err(|why| format!("log.level: {why}"))?,
+                .map_err(|error| format!("log.level: {error}"))?,
             syslog,
             interval,
             stale: layers.switch("snapshot.stale"),
@@ -161,7 +161,7 @@ impl RawSettings {
             let storage = storage.and_then(|storage| {
                 storage.ok_or_else(|| format!("missing {}", required_key(block.kind)))
             });
-            all.push(storage.map_err(|why| format!("{}: {why}", block.path))?);
+            all.push(storage.map_err(|error| format!("{}: {error}", block.path))?);
         }
         if all.is_empty() {
             for kind in [StorageKind::Aws, StorageKind::Azure, StorageKind::Google] {
@@ -292,7 +292,8 @@ impl<'a> Layers<'a> {
         let texts = self.texts("snapshot.encrypt_to").into_iter();
         // The errors don't show the value: it could be a secret key in the wrong place.
         let recipients = texts.map(|text| {
-            text.parse().map_err(|why: InvalidRecipient| format!("snapshot.encrypt_to: {why}"))
+            text.parse()
+                .map_err(|reason: InvalidRecipient| format!("snapshot.encrypt_to: {reason}"))
         });
         recipients.collect()
     }
@@ -310,7 +311,9 @@ impl<'a> Layers<'a> {
     fn client(&self) -> Result<Config, String> {
         let address = match self.text("http_addr") {
             address if address.is_empty() => Address::default(),
-            address => address.parse().map_err(|why: client::Error| format!("http_addr: {why}"))?,
+            address => {
+                address.parse().map_err(|reason: client::Error| format!("http_addr: {reason}"))?
+            }
         };
         let server_name = self.text("tls_server_name");
         Ok(Config {
@@ -448,8 +451,8 @@ fn directory_prefix(prefix: &str) -> String {
 
 /// Creates the directory if needed and checks that it is writable, to report errors at startup.
 pub(super) fn ensure_writable(key: &str, dir: &Path) -> Result<(), String> {
-    fs::create_dir_all(dir).and_then(|()| tempfile::tempfile_in(dir)).map(drop).map_err(|why| {
-        format!("{key}: cannot write to {}: {}", dir.display(), config::reason(&why))
+    fs::create_dir_all(dir).and_then(|()| tempfile::tempfile_in(dir)).map(drop).map_err(|error| {
+        format!("{key}: cannot write to {}: {}", dir.display(), config::reason(&error))
     })
 }
 
