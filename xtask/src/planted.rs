@@ -18,16 +18,16 @@ use crate::steps::Steps;
 
 const FOLDER: &str = "tests/sim/planted";
 
-/// The number of seeds after which the results are checked.
-const BATCH: u64 = 20;
-
-/// Like [`BATCH`], for large clusters, which take longer.
-const CROWD_BATCH: u64 = 2;
+/// The least and the most seeds after which the results are checked. Batches grow, since most bugs show in the first seeds.
+const BATCH_MIN: u64 = 2;
+const BATCH_MAX: u64 = 20;
 
 /// A deliberate bug.
 struct Planted {
     name: String,
     patch: PathBuf,
+    /// The first file that the patch changes.
+    file: String,
     /// The kind of simulation that must catch it.
     kind: Kind,
     /// The number of seeds within which it must be caught.
@@ -53,7 +53,7 @@ pub(crate) fn planted(mut arguments: Arguments) -> Result<()> {
     steps.finish()
 }
 
-/// Reads all bugs, sorted by name.
+/// Reads all bugs, sorted by file, so that consecutive builds differ in few crates.
 fn list() -> Result<Vec<Planted>> {
     let folder = root().join(FOLDER);
     let mut all = Vec::new();
@@ -68,9 +68,11 @@ fn list() -> Result<Vec<Planted>> {
             .with_context(|| format!("reading {}", patch.display()))?;
         let name = patch.file_stem().unwrap_or_default().to_string_lossy();
         let (seeds, kind) = seeds_of(&text).with_context(|| format!("the heading of {name}"))?;
-        all.push(Planted { name: name.into_owned(), patch, kind, seeds });
+        let file =
+            text.lines().find_map(|line| line.strip_prefix("--- ")).unwrap_or_default().to_owned();
+        all.push(Planted { name: name.into_owned(), patch, file, kind, seeds });
     }
-    all.sort_by(|a, b| a.name.cmp(&b.name));
+    all.sort_by(|a, b| (&a.file, &a.name).cmp(&(&b.file, &b.name)));
     Ok(all)
 }
 
@@ -202,13 +204,9 @@ fn catch(tree: &Tree, planted: &Planted, seeds: u64) -> Result<()> {
 }
 
 fn first_failure(program: &Path, kind: Kind, seeds: u64) -> Result<Option<(u64, String)>> {
-    let batch = match kind {
-        Kind::Keys | Kind::Agents | Kind::Locks | Kind::Backups => BATCH,
-        Kind::Crowd => CROWD_BATCH,
-    };
     let mut from = 0;
     while from < seeds {
-        let to = seeds.min(from + batch);
+        let to = seeds.min(from + (from / 2).clamp(BATCH_MIN, BATCH_MAX));
         let text = sim::run_seeds(program, from, to, kind.seconds(), kind.flags())?;
         if let Some(first) = sim::read(&text)?.first {
             return Ok(Some(first));
