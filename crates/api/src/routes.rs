@@ -252,8 +252,9 @@ impl Service for Arc<Api> {
     fn is_blocking(&self, request: &Request) -> bool {
         // A query with index 0 returns at once.
         let is_positive = |index: &[u8]| index.iter().any(|digit| *digit != b'0');
-        QueryString::parse(request.query())
-            .is_some_and(|query| query.get("index").is_some_and(is_positive))
+        request.path() == b"/v1/agent/monitor"
+            || QueryString::parse(request.query())
+                .is_some_and(|query| query.get("index").is_some_and(is_positive))
     }
 
     fn call(&self, mut request: Request) -> ServiceResponse {

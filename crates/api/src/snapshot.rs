@@ -24,7 +24,8 @@ pub(crate) fn save(call: Call<'_>) -> Result<ResponseFuture, Response> {
         });
         let response = Response::new(StatusCode::OK)
             .with_header("Content-Type", "application/x-gzip")
-            .with_stream(chunks.boxed());
+            .with_stream(chunks.boxed())
+            .into_download();
         Ok(with_meta(response, &save.meta))
     }))
 }

@@ -28,7 +28,7 @@ use tokio::time::{Instant, Sleep};
 use wire::compact;
 
 use self::encoder::{Encoder, Reply};
-use self::long_responses::LongResponses;
+use self::long_responses::{Call, LongResponses};
 use crate::frame::{self, Assembler, ByteBudget, FrameError, Kind, PAYLOAD_MAX};
 use crate::frame_io::{BATCH_MAX, FrameIo, SendQueue};
 use crate::limits::Budgets;
@@ -48,8 +48,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// A client connects because it has a request. A connection without one occupies a permit for nothing.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The number of long responses at which blocking queries are suspended, because each response holds its rows until it is sent.
-/// Other reads are suspended at twice as many, so that they pass a burst of watchers.
+/// The number of long responses at which reads are suspended, because each response holds its rows until it is sent.
+/// Blocking queries and other reads count separately, so that neither kind starves the other.
 const LONG_RESPONSES_MAX: usize = 32;
 
 /// Twice the client's own limit.
@@ -406,18 +406,18 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
     }
 
     fn respond_with_error(&mut self, id: u32, error: Error) {
-        self.respond(id, Err(ServerError::Failed(error)));
+        self.respond(Call { id, is_blocking: false }, Err(ServerError::Failed(error)));
     }
 
     /// Encodes a response if it fits into a frame, and otherwise adds it to the long ones. Called only when there is output capacity.
-    fn respond(&mut self, id: u32, reply: Reply) {
+    fn respond(&mut self, call: Call, reply: Reply) {
         let before = self.queue.len();
         let encode = |out: &mut Vec<u8>| encoder::write_bounded(out, &reply, PAYLOAD_MAX);
-        if self.queue.push_encoded(Kind::Response, id, encode).is_ok() {
+        if self.queue.push_encoded(Kind::Response, call.id, encode).is_ok() {
             self.responding.charge(self.queue.len() - before);
         } else {
             self.responding.charge(PAYLOAD_MAX);
-            self.long.push(id, Encoder::new(reply, self.protocol.response_max()));
+            self.long.push(call, Encoder::new(reply, self.protocol.response_max()));
         }
     }
 
@@ -441,13 +441,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
     /// Returns a finished read, from `watches` and `reads` in turn.
     fn next_read(&mut self, cx: &mut Context<'_>) -> Option<FinishedRequest> {
         for is_watch in [self.is_watch_next, !self.is_watch_next] {
-            let (requests, long_max) = if is_watch {
-                (&mut self.watches, LONG_RESPONSES_MAX)
-            } else {
-                (&mut self.reads, 2 * LONG_RESPONSES_MAX)
-            };
+            let requests = if is_watch { &mut self.watches } else { &mut self.reads };
             if !requests.is_empty()
-                && self.long.len() < long_max
+                && self.long.count(is_watch) < LONG_RESPONSES_MAX
                 && let Poll::Ready(finished) = requests.poll_next_unpin(cx)
             {
                 self.is_watch_next = !is_watch;
@@ -460,9 +456,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
     /// Queues the response.
     fn finish(&mut self, finished: FinishedRequest) {
         let id = finished.id;
-        self.blocking_reads.remove(&id);
+        let is_blocking = self.blocking_reads.remove(&id).is_some();
         match finished.output {
-            Some(Output::Response(response)) => self.respond(id, response),
+            Some(Output::Response(response)) => self.respond(Call { id, is_blocking }, response),
             Some(Output::Raft(answer)) => {
                 self.queue.push_message(RESPONSE, id, answer);
             }

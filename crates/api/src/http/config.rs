@@ -24,6 +24,8 @@ pub struct Config {
     /// Time limit for a client to accept the next bytes of its response. After it the connection is
     /// closed, because a streamed response keeps an old version of the state in memory. Default: 30 s.
     pub write_timeout: Duration,
+    /// The same for a [download](super::Response::into_download). Default: 5 min.
+    pub download_timeout: Duration,
     /// Time after which a connection without a request is closed. Default: 10 min.
     pub idle_timeout: Duration,
     /// Time for running requests to complete at shutdown. After it they are aborted. Default: 5 s.
@@ -44,6 +46,7 @@ impl Default for Config {
             head_bytes_max: 64 << 10,
             head_timeout: Duration::from_secs(10),
             body_timeout: Duration::from_secs(60),
+            download_timeout: Duration::from_secs(300),
             write_timeout: Duration::from_secs(30),
             idle_timeout: Duration::from_secs(600),
             shutdown_timeout: Duration::from_secs(5),

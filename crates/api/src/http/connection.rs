@@ -104,6 +104,7 @@ pub(super) fn run<S: Service, T: AsyncRead + AsyncWrite + Unpin>(
         scanned: 0,
         half_closed: false,
         probe_bytes: 0,
+        is_download: false,
     };
     async move {
         let mut notified = pin!(notified);
@@ -174,6 +175,8 @@ struct Connection<S: Service, T> {
     half_closed: bool,
     /// The number of bytes of the next response that were sent as probes; see [`PROBE_DELAYS`].
     probe_bytes: u8,
+    /// Whether the current response is a [download](Response::into_download).
+    is_download: bool,
     deadline: Deadline,
 }
 
@@ -583,6 +586,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     }
 
     async fn send(&mut self, response: Response, options: ResponseOptions) -> io::Result<()> {
+        self.is_download = response.is_download;
         let (head, body) = response.into_parts();
         let bodiless = options.head_only || head.is_bodiless();
         let (bytes, chunks) = match body {
@@ -695,6 +699,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         let mut slices = &mut slices[..];
         // Removes empty parts: writing them returns 0, which means an error below.
         IoSlice::advance_slices(&mut slices, 0);
+        let config = &self.server.config;
+        let timeout = if self.is_download { config.download_timeout } else { config.write_timeout };
         let mut awaited = false;
         let outcome = poll_fn(|cx| {
             loop {
@@ -716,7 +722,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
                     Poll::Pending => {
                         if !awaited {
                             awaited = true;
-                            self.deadline.set(self.server.config.write_timeout);
+                            self.deadline.set(timeout);
                         }
                         if self.deadline.poll(cx) {
                             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));

@@ -20,6 +20,7 @@ pub struct Response {
     /// The status code.
     pub status: StatusCode,
     headers: Vec<(Cow<'static, str>, HeaderValue)>,
+    pub(super) is_download: bool,
     /// The body.
     pub body: ResponseBody,
 }
@@ -49,7 +50,12 @@ pub type StreamError = Box<dyn std::error::Error + Send + Sync>;
 impl Response {
     /// Creates a response without a body.
     pub fn new(status: StatusCode) -> Self {
-        Self { status, headers: Vec::new(), body: ResponseBody::Full(Bytes::new()) }
+        Self {
+            status,
+            headers: Vec::new(),
+            is_download: false,
+            body: ResponseBody::Full(Bytes::new()),
+        }
     }
 
     /// Creates a response with a plain text.
@@ -75,6 +81,13 @@ impl Response {
     {
         self.body = ResponseBody::Stream(chunks.map(|chunk| chunk.map_err(Into::into)).boxed());
         self
+    }
+
+    /// Lets the client pause for [`Config::download_timeout`](super::Config::download_timeout), as it does when it copies
+    /// the body to a slow store. The service has to limit the number of such responses.
+    #[must_use]
+    pub fn into_download(self) -> Self {
+        Self { is_download: true, ..self }
     }
 
     /// Sets a body that is streamed from a channel. It is complete when all senders are dropped.
@@ -155,7 +168,7 @@ pub(super) struct ResponseHead {
 
 impl Response {
     pub(super) fn into_parts(self) -> (ResponseHead, ResponseBody) {
-        let Self { status, headers, body } = self;
+        let Self { status, headers, body, is_download: _ } = self;
         let length = match &body {
             ResponseBody::Full(bytes) => Some(bytes.len()),
             ResponseBody::Stream(_) => None,

@@ -134,6 +134,7 @@ impl Service for TestService {
                 });
                 Response::new(StatusCode::OK).with_channel(receiver).into()
             }
+            "/download" => Response::text(StatusCode::OK, vec![b'x'; size]).into_download().into(),
             "/empty" => Response::new(StatusCode::NO_CONTENT).into(),
             other => Response::text(StatusCode::NOT_FOUND, other.to_owned()).into(),
         }
@@ -819,14 +820,18 @@ async fn silent_clients_time_out() {
 async fn a_client_that_does_not_read_is_cut_off() {
     let config = Config::default();
     let world = test_server(config.clone());
-    for path in ["/size?100000", "/stream?100000"] {
+    for (path, timeout) in [
+        ("/size?100000", config.write_timeout),
+        ("/stream?100000", config.write_timeout),
+        ("/download?100000", config.download_timeout),
+    ] {
         let (mut client, server) = world.connect_with_buffer(1000);
         let start = Instant::now();
         client.send(get(path)).await;
-        tokio::time::sleep(config.write_timeout * 2 / 3).await;
+        tokio::time::sleep(timeout * 2 / 3).await;
         client.read_exact(500).await;
         server.await.unwrap();
-        assert_eq!(start.elapsed(), config.write_timeout * 5 / 3);
+        assert_eq!(start.elapsed(), timeout * 5 / 3);
         // The response is truncated.
         assert!(client.read_to_end().await.len() < 100_000);
     }

@@ -378,7 +378,15 @@ impl<'a> Results<'a> {
             let wait = Wait { index: self.index, time: self.job.wait };
             let options =
                 QueryOptions { wait: (self.index > 0).then_some(wait), ..self.job.query_options() };
-            let answer = self.job.client.kv_keys(&self.keys, "", &options).await?;
+            let answer = match self.job.client.kv_keys(&self.keys, "", &options).await {
+                // An agent at its connection limit refuses blocking queries. The job runs already, so poll instead.
+                Err(client::Error::Unexpected { code: 503, .. }) if self.index > 0 => {
+                    self.index = 0;
+                    sleep(POLL_INTERVAL).await;
+                    continue;
+                }
+                result => result?,
+            };
             if answer.meta.index == self.index {
                 sleep(POLL_INTERVAL).await;
                 continue;

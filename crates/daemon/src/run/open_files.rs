@@ -63,11 +63,9 @@ pub(super) fn http_config(
     connections_max: Option<usize>,
 ) -> http::Config {
     let ceiling = ceiling(open_files);
-    let for_rpc = if is_server {
-        (ceiling / 200).clamp(16, rpc_config(open_files).connections_max)
-    } else {
-        0
-    };
+    // The reserves of the HTTP server take the lowest free descriptors, so RPC needs more than all of them.
+    let least = (http::Config::RESERVES * http_reserve_size(open_files) + 16).min(ceiling / 4);
+    let for_rpc = if is_server { (ceiling / 200).max(least) } else { 0 };
     let descriptors_max = ceiling - for_rpc;
     http::Config {
         connections_max: connections_max.unwrap_or(descriptors_max),
@@ -95,7 +93,7 @@ mod tests {
     #[test]
     fn http_gets_all_but_the_reserves_by_default() {
         assert_eq!(http_config(20_000, false, None).connections_max, 19_648);
-        assert_eq!(http_config(20_000, true, None).connections_max, 19_550);
+        assert_eq!(http_config(20_000, true, None).connections_max, 19_536);
         assert_eq!(http_config(20_000, true, Some(100)).connections_max, 100);
     }
 

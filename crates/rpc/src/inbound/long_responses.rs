@@ -14,7 +14,14 @@ use crate::frame_io::SendQueue;
 
 /// The long responses of a connection. The first [`PARTIAL_MAX`] are sent in turn, and the others wait unencoded.
 #[derive(Default)]
-pub(super) struct LongResponses(VecDeque<(u32, Piece)>);
+pub(super) struct LongResponses(VecDeque<(Call, Piece)>);
+
+/// The call that a response belongs to.
+#[derive(Clone, Copy)]
+pub(super) struct Call {
+    pub(super) id: u32,
+    pub(super) is_blocking: bool,
+}
 
 /// The unsent rest of a response.
 struct Piece {
@@ -28,28 +35,33 @@ impl LongResponses {
         self.0.len()
     }
 
+    /// Returns the number of responses to blocking queries, or to other calls.
+    pub(super) fn count(&self, is_blocking: bool) -> usize {
+        self.0.iter().filter(|(call, _)| call.is_blocking == is_blocking).count()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn push(&mut self, id: u32, encoder: Encoder) {
+    pub(super) fn push(&mut self, call: Call, encoder: Encoder) {
         let next = Some(encode_piece(DropInBackground::new(encoder)));
-        self.0.push_back((id, Piece { bytes: Bytes::new(), next }));
+        self.0.push_back((call, Piece { bytes: Bytes::new(), next }));
     }
 
     /// Queues one frame if any is encoded. Otherwise the task is woken when one is.
     pub(super) fn queue_frame(&mut self, cx: &mut Context<'_>, queue: &mut SendQueue) {
         let mut started = self.0.iter_mut().take(PARTIAL_MAX);
         let position = started.position(|(_, piece)| piece.poll_fill(cx).is_ready());
-        let Some((id, mut piece)) = position.and_then(|position| self.0.remove(position)) else {
+        let Some((call, mut piece)) = position.and_then(|position| self.0.remove(position)) else {
             return;
         };
         let payload = piece.bytes.split_to(piece.bytes.len().min(PAYLOAD_MAX));
         if piece.bytes.is_empty() && piece.next.is_none() {
-            queue.push_frame(Kind::Response, id, &payload);
+            queue.push_frame(Kind::Response, call.id, &payload);
         } else {
-            queue.push_frame(Kind::ResponsePart, id, &payload);
-            self.0.insert((PARTIAL_MAX - 1).min(self.0.len()), (id, piece));
+            queue.push_frame(Kind::ResponsePart, call.id, &payload);
+            self.0.insert((PARTIAL_MAX - 1).min(self.0.len()), (call, piece));
         }
     }
 }

@@ -182,3 +182,19 @@ async fn blocking_reads_that_complete_at_once_are_served_in_portions() {
         assert_eq!(peer.receive().await.0, Kind::Response);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_read_passes_suspended_blocking_queries() {
+    let mut peer = Peer::connect(1100, async {});
+    for id in (2..).take(3 * LONG_RESPONSES_MAX) {
+        peer.request(id, 1).await;
+    }
+    assert_eq!(peer.receive().await.0, Kind::ResponsePart);
+    peer.request(1, 0).await;
+    let first_complete = loop {
+        if let (Kind::Response, id, _) = peer.receive().await {
+            break id;
+        }
+    };
+    assert_eq!(first_complete, 1);
+}
