@@ -57,7 +57,7 @@ const COMMANDS: &[Command] = &[
     Command {
         name: "planted",
         operands: "[NAME…] [--seeds N]",
-        about: "apply deliberate bugs one by one and check that the simulation catches each",
+        about: "apply deliberate bugs one by one and check that each is caught",
         run: planted::planted,
     },
     Command {

@@ -1,8 +1,9 @@
-//! The command `planted`: applies deliberate bugs and checks that the simulation catches each of them.
+//! The command `planted`: applies deliberate bugs and checks that the simulation or a test catches each of them.
 //!
 //! Each bug is a patch in [`FOLDER`] with a heading of two lines: what it breaks, and within how many seeds the simulation
 //! must catch it, as in `caught within 40 seeds`. If another kind of simulation than [`Kind::Keys`] catches it, the line
 //! ends with `of agents`, `of locks`, `of backups` or `of crowds`.
+//! If a unit test catches it instead, the line is `caught by test NAME of CRATE`.
 //! A patch is applied to a copy of the tree with its own build directory, so that the next one builds quickly.
 
 use std::io::Write as _;
@@ -12,7 +13,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::arguments::{Arguments, parse_number, unknown_name};
-use crate::cargo::{output, root};
+use crate::cargo::{cargo, output, root};
 use crate::sim::{self, Kind};
 use crate::steps::Steps;
 
@@ -28,10 +29,16 @@ struct Planted {
     patch: PathBuf,
     /// The first file that the patch changes.
     file: String,
-    /// The kind of simulation that must catch it.
-    kind: Kind,
-    /// The number of seeds within which it must be caught.
-    seeds: u64,
+    detector: Detector,
+}
+
+/// What must catch a bug.
+#[derive(Debug, PartialEq, Eq)]
+enum Detector {
+    /// A kind of simulation, within this number of seeds.
+    Simulation { kind: Kind, seeds: u64 },
+    /// A unit test of a package's library.
+    Test { name: String, package: String },
 }
 
 /// Applies the named bugs, or all, one after the other.
@@ -47,7 +54,14 @@ pub(crate) fn planted(mut arguments: Arguments) -> Result<()> {
     let mut steps = Steps::default();
     for planted in &all {
         if named.is_empty() || named.contains(&planted.name) {
-            steps.run(&planted.name, || catch(&tree, planted, seeds.unwrap_or(planted.seeds)));
+            steps.run(&planted.name, || match &planted.detector {
+                Detector::Simulation { kind, seeds: within } => {
+                    catch_by_simulation(&tree, &planted.patch, *kind, seeds.unwrap_or(*within))
+                }
+                Detector::Test { name, package } => {
+                    catch_by_test(&tree, &planted.patch, name, package)
+                }
+            });
         }
     }
     steps.finish()
@@ -67,13 +81,24 @@ fn list() -> Result<Vec<Planted>> {
         let text = std::fs::read_to_string(&patch)
             .with_context(|| format!("reading {}", patch.display()))?;
         let name = patch.file_stem().unwrap_or_default().to_string_lossy();
-        let (seeds, kind) = seeds_of(&text).with_context(|| format!("the heading of {name}"))?;
+        let detector = detector_of(&text).with_context(|| format!("the heading of {name}"))?;
         let file =
             text.lines().find_map(|line| line.strip_prefix("--- ")).unwrap_or_default().to_owned();
-        all.push(Planted { name: name.into_owned(), patch, file, kind, seeds });
+        all.push(Planted { name: name.into_owned(), patch, file, detector });
     }
     all.sort_by(|a, b| (&a.file, &a.name).cmp(&(&b.file, &b.name)));
     Ok(all)
+}
+
+/// Parses the heading of a patch.
+fn detector_of(patch: &str) -> Result<Detector> {
+    let mut heading = patch.lines().take_while(|line| !line.starts_with("--- "));
+    let Some(test) = heading.find_map(|line| line.trim().strip_prefix("caught by test ")) else {
+        return seeds_of(patch).map(|(seeds, kind)| Detector::Simulation { kind, seeds });
+    };
+    let (name, package) =
+        test.split_once(" of ").context("expected `caught by test NAME of CRATE`")?;
+    Ok(Detector::Test { name: name.to_owned(), package: package.to_owned() })
 }
 
 /// Parses the line `caught within N seeds`, with an optional `of KIND`, in the heading of a patch.
@@ -189,11 +214,10 @@ fn remove_stale(
 }
 
 /// Applies a bug and runs seeds until one catches it.
-fn catch(tree: &Tree, planted: &Planted, seeds: u64) -> Result<()> {
-    tree.patch(&planted.patch, &[])?;
-    let caught =
-        sim::build(&tree.folder).and_then(|program| first_failure(&program, planted.kind, seeds));
-    tree.patch(&planted.patch, &["--reverse"])?;
+fn catch_by_simulation(tree: &Tree, patch: &Path, kind: Kind, seeds: u64) -> Result<()> {
+    tree.patch(patch, &[])?;
+    let caught = sim::build(&tree.folder).and_then(|program| first_failure(&program, kind, seeds));
+    tree.patch(patch, &["--reverse"])?;
     match caught? {
         Some((seed, property)) => {
             println!("caught by seed {seed}: {property}");
@@ -216,6 +240,41 @@ fn first_failure(program: &Path, kind: Kind, seeds: u64) -> Result<Option<(u64, 
     Ok(None)
 }
 
+/// Checks that a test passes without a bug and fails with it.
+fn catch_by_test(tree: &Tree, patch: &Path, name: &str, package: &str) -> Result<()> {
+    ensure!(test_passes(tree, name, package)?, "test {name} fails without the bug");
+    tree.patch(patch, &[])?;
+    let passes = test_passes(tree, name, package);
+    tree.patch(patch, &["--reverse"])?;
+    ensure!(!passes?, "not caught by test {name}");
+    println!("caught by test {name}");
+    Ok(())
+}
+
+/// Builds and runs one unit test in the copy.
+fn test_passes(tree: &Tree, name: &str, package: &str) -> Result<bool> {
+    let done = cargo(&["test", "--quiet", "-p", package, "--lib", "--", "--color=never", name])
+        .current_dir(&tree.folder)
+        .env("CARGO_TARGET_DIR", tree.folder.join("target"))
+        .stderr(Stdio::inherit())
+        .output()
+        .context("starting cargo test")?;
+    parse_test_result(&String::from_utf8_lossy(&done.stdout))
+        .with_context(|| format!("running test {name} of {package}"))
+}
+
+/// Returns whether the only test of a run passed.
+///
+/// The exit status is not enough: cargo also fails on a compile error, and succeeds if no test matches.
+fn parse_test_result(stdout: &str) -> Result<bool> {
+    match stdout.lines().rev().find_map(|line| line.strip_prefix("test result: ")) {
+        Some(summary) if summary.starts_with("ok. 1 passed; 0 failed;") => Ok(true),
+        Some(summary) if summary.starts_with("FAILED. 0 passed; 1 failed;") => Ok(false),
+        Some(summary) => bail!("the name must match exactly one test: {summary}"),
+        None => bail!("the test didn't compile, or ended without a result"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -227,6 +286,27 @@ mod tests {
         let patch = patch.replace("seeds", "seeds of agents");
         assert_eq!(seeds_of(&patch).unwrap(), (40, Kind::Agents));
         assert!(seeds_of("--- a/x\ncaught within 40 seeds\n").is_err());
+    }
+
+    #[test]
+    fn the_heading_may_name_a_test() {
+        let test = Detector::Test { name: "votes".to_owned(), package: "consensus".to_owned() };
+        assert_eq!(detector_of("A bug.\ncaught by test votes of consensus\n").unwrap(), test);
+        assert!(detector_of("A bug.\ncaught by test votes\n").is_err());
+    }
+
+    #[test]
+    fn only_a_run_of_one_test_has_a_result() {
+        for (stdout, passed) in [
+            (".\ntest result: ok. 1 passed; 0 failed; 0 ignored\n\n", Some(true)),
+            ("test result: FAILED. 0 passed; 1 failed; 0 ignored\n", Some(false)),
+            ("test result: ok. 0 passed; 0 failed; 0 ignored\n", None),
+            ("test result: FAILED. 1 passed; 1 failed; 0 ignored\n", None),
+            // A compile error.
+            ("", None),
+        ] {
+            assert_eq!(parse_test_result(stdout).ok(), passed, "{stdout}");
+        }
     }
 
     #[test]
