@@ -109,7 +109,7 @@ impl IdleTimeoutClient {
         let joins_parts = parts.method == Method::POST
             && (parts.uri.query()).is_some_and(|query| query.contains("uploadId="));
         let silence = match joins_parts {
-            true => self.timeouts.idle.max(self.timeouts.request),
+            true => self.timeouts.idle.max(self.timeouts.part),
             false => self.timeouts.idle,
         };
         let chunks_sent = Arc::new(AtomicU64::new(0));

@@ -18,6 +18,7 @@ use s3s::auth::{S3Auth, SecretKey};
 use s3s::service::S3ServiceBuilder;
 use s3s::{Body, S3Result, s3_error};
 use tempfile::TempDir;
+use tokio::sync::Notify;
 
 /// A received request.
 #[derive(Debug, Clone)]
@@ -45,6 +46,8 @@ pub(crate) enum Fault {
     Answer(StatusCode, String),
     /// Never responds.
     Hang,
+    /// Handles the request after a notification.
+    Hold(Arc<Notify>),
     /// Handles the request, and closes the connection instead of responding.
     Lose,
     /// Closes the connection after this many bytes of the response body.
@@ -139,6 +142,10 @@ impl Server {
                 return Ok(answer(status, body));
             }
             Some(Fault::Hang) => std::future::pending().await,
+            Some(Fault::Hold(release)) => {
+                release.notified().await;
+                return Ok(handler(seen, request).await);
+            }
             None => return Ok(handler(seen, request).await),
             Some(_) => handler(seen, request).await,
         };

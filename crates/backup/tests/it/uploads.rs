@@ -1,9 +1,11 @@
 //! Uploads to S3: Object Lock, transient errors, slow connections, long lists of parts.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use backup::stores::{S3, StoreSettings, Timeouts, open_with};
 use http::StatusCode;
+use tokio::sync::Notify;
 
 use crate::server::{Fault, S3Server, SeenRequest, open, refusal, timeouts};
 use crate::suite::{content, ids, named, read, write};
@@ -81,6 +83,29 @@ async fn multipart_completion_may_fail_despite_status_200() {
     let reason = reason.unwrap_err().to_string();
     assert!(reason.ends_with("InvalidPart: We tried."), "{reason}");
     assert_eq!(ids(&*store).await, [1]);
+}
+
+#[tokio::test]
+async fn multipart_completion_may_take_ten_minutes() {
+    let server = S3Server::start().await;
+    let store = server.open();
+    let (arrived, release) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let mut hold = once(Fault::Hold(Arc::clone(&release)), |seen| seen.is("POST", "uploadId"));
+    let notifier = Arc::clone(&arrived);
+    server.server.fault(move |seen| hold(seen).inspect(|_| notifier.notify_one()));
+    tokio::spawn(async move {
+        arrived.notified().await;
+        // A clock that stayed paused would skip to the next timeout during socket I/O.
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(600)).await;
+        tokio::time::resume();
+        release.notify_one();
+    });
+    let whole = content(PART + 1);
+    write(&*store, named(1), &whole).await.unwrap();
+    assert_eq!(server.server.count("POST", "uploadId"), 1);
+    assert_eq!(server.server.count("DELETE", "uploadId"), 0);
+    assert!(read(&*store, named(1)).await.unwrap() == whole);
 }
 
 #[tokio::test]
