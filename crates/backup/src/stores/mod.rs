@@ -28,6 +28,7 @@ pub use azure::{Azure, AzureCloud};
 pub use gcs::Gcs;
 pub use local::Local;
 pub use objects::Bucket;
+pub use parts::check_upload_size;
 pub use s3::S3;
 
 /// The bytes of a snapshot as a stream. It is complete if it ends without an error.

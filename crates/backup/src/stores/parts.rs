@@ -43,6 +43,23 @@ fn part_size(number: usize) -> Option<usize> {
     })
 }
 
+/// Checks the size of an upload to a bucket, for callers that know it in advance.
+///
+/// # Errors
+/// [`StoreError::Failed`] if it exceeds the maximum size of a multipart upload.
+pub fn check_upload_size(size: u64) -> Result<(), StoreError> {
+    let max: u64 = PART_SIZES.into_iter().map(|(count, each)| count as u64 * each as u64).sum();
+    if size > max {
+        return Err(too_large("cannot upload the snapshot", max));
+    }
+    Ok(())
+}
+
+fn too_large(action: &str, max: u64) -> StoreError {
+    let reason = format!("it exceeds {} GiB, the maximum size of a multipart upload", max >> 30);
+    StoreError::failed(action, reason)
+}
+
 /// The target of an upload.
 pub(super) struct Target {
     pub(super) store: Arc<dyn ObjectStore>,
@@ -117,12 +134,7 @@ impl MultipartUploader {
     }
 
     fn next_size(&self) -> Result<usize, StoreError> {
-        part_size(self.parts_sent).ok_or_else(|| {
-            let longest = self.bytes_sent >> 30;
-            let reason =
-                format!("it exceeds {longest} GiB, the maximum size of a multipart upload");
-            StoreError::failed(&self.to.action, reason)
-        })
+        part_size(self.parts_sent).ok_or_else(|| too_large(&self.to.action, self.bytes_sent))
     }
 
     async fn send(&mut self, part: Bytes) -> Result<(), StoreError> {
@@ -319,5 +331,8 @@ mod tests {
         assert!(sizes.is_sorted() && sizes[0] == 8 * MIB);
         let whole: u64 = sizes.iter().map(|size| *size as u64).sum();
         assert_eq!(whole >> 30, 429);
+        check_upload_size(whole).unwrap();
+        let error = check_upload_size(whole + 1).unwrap_err().to_string();
+        assert!(error.contains("it exceeds 429 GiB"), "{error}");
     }
 }

@@ -65,6 +65,11 @@ fn write_redacted(
     let mut scratch = tempfile::tempfile().map_err(writing)?;
     let redacted = backup::redact(reader, BufWriter::new(&mut scratch))
         .map_err(|error| format!("Error redacting snapshot: {error}"))?;
+    if matches!(to, backup::Location::Object(_)) {
+        let size = scratch.metadata().map_err(writing)?.len();
+        backup::stores::check_upload_size(size)
+            .map_err(|error| format!("Error writing snapshot file: {to}: {error}"))?;
+    }
     scratch.rewind().map_err(writing)?;
     http::block_on(save::store(read_chunks(scratch), &recipients, &to, console))?;
     Ok(redacted)
