@@ -1,4 +1,21 @@
 //! Azure Blob Storage, in all Azure clouds.
+//!
+//! The code assumes the following of the service. Statements without a link follow the source of `object_store` 0.14.2
+//! (its modules `azure` and `client::retry`).
+//!
+//! - **Version:** the service accepts version 2023-11-03 of the REST API.
+//! - **Limits:** a blob may have 50,000 blocks, each of 4,000 MiB since version 2019-12-12 ([targets]). An upload has at most
+//!   9,999 blocks of up to 128 MiB. It can't be aborted; uncommitted blocks expire after 7 days. Put Block List must respond
+//!   within [`Timeouts::idle`].
+//! - **Retries:** an overloaded service responds with 500 or 503, and expects exponential backoff ([targets]). The statuses 408,
+//!   429 and 5xx are retried. Put Blob, Put Block and Put Block List are idempotent.
+//! - **Errors:** 404 means a missing blob, unless the XML body has the code `ContainerNotFound`. A deletion is a Blob Batch
+//!   request with a status for each blob; that inner status is not retried.
+//! - **Paging:** names are in lexicographic order. Only an empty or missing `NextMarker` ends a listing; an empty page doesn't.
+//!   A service may ignore `startFrom`, as Azurite does, because [`Bucket`] removes duplicates.
+//! - **Blob versions:** requests name none, so rotation doesn't remove previous versions.
+//!
+//! [targets]: https://docs.azure.cn/storage/blobs/scalability-targets
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,20 @@
 //! Google Cloud Storage.
+//!
+//! The code assumes the following of the service. Statements without a link follow the source of `object_store` 0.14.2
+//! (its modules `gcp` and `client::retry`).
+//!
+//! - **Version:** requests use the XML API, and listings its `list-type=2`. An emulator of the JSON API alone doesn't work.
+//! - **Limits:** [multipart uploads] are compatible with those of S3, and need no total size in advance. An upload has at most
+//!   9,999 parts, each but the last of 8 to 128 MiB. The parts of an unfinished upload are billed until it is aborted or a
+//!   lifecycle rule removes them.
+//! - **Retries:** the statuses 408, 429 and 5xx are transient. Writing an object or a part and completing an upload are also
+//!   repeated after a timeout; starting an upload is not.
+//! - **Errors:** 404 means a missing object, unless the XML body has the code `NoSuchBucket` or `NoSuchUpload`.
+//! - **Paging:** names are in lexicographic order, and `start-after` is exclusive. Only an empty or missing
+//!   `NextContinuationToken` ends a listing; an empty page doesn't.
+//! - **Object versions:** requests name no generation, so rotation doesn't remove noncurrent versions.
+//!
+//! [multipart uploads]: https://cloud.google.com/storage/docs/multipart-uploads
 
 use std::sync::Arc;
 
