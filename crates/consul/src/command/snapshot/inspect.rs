@@ -2,8 +2,9 @@
 
 use std::fmt::Display;
 
-use backup::{KeyDetails, Options, Report, Usage};
+use backup::{ArchiveError, KeyDetails, Location, Options, Report, Usage};
 use serde_json::json;
+use wire::archive::GzipError;
 
 use super::source::{self, Source};
 use super::{FORMAT, describe_with_file, file_argument, human_size, printable, wants_json};
@@ -61,7 +62,8 @@ pub(in crate::command) fn inspect(parsed: &Parsed, console: &mut Console<'_>) ->
         let location = source::location(file, console)?;
         let Source { reader, .. } = Source::open(&location, identities.as_ref(), console)?;
         let refused = |why: &dyn Display| format!("Error verifying snapshot: {why}");
-        let report = backup::inspect(reader, &options).map_err(|why| refused(&why))?;
+        let report = backup::inspect(reader, &options)
+            .map_err(|error| refused(&explain(&error, &location)))?;
         // Print the counts even if the state can't be restored.
         console.println(render(&report, &options));
         report.fault.map_or(Ok(()), |why| Err(refused(&why)))
@@ -69,6 +71,23 @@ pub(in crate::command) fn inspect(parsed: &Parsed, console: &mut Console<'_>) ->
     match outcome {
         Ok(()) => OK,
         Err(why) => http::fail(console, why),
+    }
+}
+
+/// Returns the original's text of an error, followed by the file's name if the file has another format.
+fn explain(error: &ArchiveError, location: &Location) -> String {
+    let verdict = match error {
+        ArchiveError::Gzip(GzipError::Empty | GzipError::TruncatedHeader | GzipError::Header)
+        | ArchiveError::UnexpectedFile(_) => "is not a Consul snapshot",
+        // Other texts of this variant may come from a failed read.
+        ArchiveError::Tar(text) if text.ends_with("tar header") || text == "unexpected EOF" => {
+            "is not a Consul snapshot, or is damaged"
+        }
+        _ => return error.to_string(),
+    };
+    match location {
+        Location::Standard => format!("{error} (standard input {verdict})"),
+        Location::File(_) | Location::Object(_) => format!("{error} ({location} {verdict})"),
     }
 }
 

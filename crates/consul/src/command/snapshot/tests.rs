@@ -314,7 +314,10 @@ fn inspecting_an_invalid_file_fails() {
     let printed = consul(&["snapshot", "inspect", "-"], b"", &[]);
     assert_eq!(
         (printed.stdout.as_str(), printed.status),
-        ("Error verifying snapshot: failed to decompress snapshot: EOF\n", 1)
+        (
+            "Error verifying snapshot: failed to decompress snapshot: EOF (standard input is not a Consul snapshot)\n",
+            1
+        )
     );
     let edge = fs::read(fixture("edge/reject-meta-version-2.snap")).unwrap();
     let printed = consul(&["snapshot", "inspect", "-"], &edge, &[]);
@@ -330,6 +333,24 @@ fn inspecting_an_invalid_file_fails() {
         let printed = consul(&["snapshot", "inspect", path.to_str().unwrap()], b"", &[]);
         let refused = printed.stdout.contains("Error verifying snapshot: ");
         assert_eq!(printed.status == 1, refused, "{path:?}: {}", printed.stdout);
+    }
+}
+
+#[test]
+fn inspecting_names_a_file_that_is_not_a_snapshot() {
+    for (name, ending) in [
+        ("not-gzip", "gzip: invalid header (FILE is not a Consul snapshot)\n"),
+        ("gzip-of-garbage", "tar header (FILE is not a Consul snapshot, or is damaged)\n"),
+        ("extra-file", "\"README\" in snapshot (FILE is not a Consul snapshot)\n"),
+        ("hash-of-state", "hash check failed for \"state.bin\"\n"),
+    ] {
+        let path = fixture(&format!("edge/reject-{name}.snap"));
+        let path = path.to_str().unwrap();
+        let printed = consul(&["snapshot", "inspect", path], b"", &[]);
+        let text = printed.stdout.replace(path, "FILE");
+        assert!(text.starts_with("Error verifying snapshot: failed to "), "{text}");
+        assert!(text.ends_with(ending), "{text}");
+        assert_eq!(printed.status, 1);
     }
 }
 
