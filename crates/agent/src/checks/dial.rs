@@ -30,11 +30,16 @@ pub(super) type LookupFn = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
 /// Returns why HTTP checks must not connect to an address; see `metadata::block_reason`.
 pub(super) type AddressFilter = fn(IpAddr) -> Option<String>;
 
+/// Keeps the addresses that are on the same host as a peer; see [`LocalAddresses::on_same_host`].
+pub(super) type SameHostFilter = fn(IpAddr, Vec<SocketAddr>) -> Vec<SocketAddr>;
+
 /// Resolves names for all checks.
 #[derive(Debug)]
 pub(super) struct HostResolver {
     lookup: LookupFn,
     filter: AddressFilter,
+    /// Tests replace it, because all of their servers are on this machine.
+    pub(super) on_same_host: SameHostFilter,
     lookups: Arc<Semaphore>,
 }
 
@@ -52,7 +57,12 @@ impl Default for HostResolver {
 impl HostResolver {
     /// Creates a resolver from a lookup function and a filter for the addresses of HTTP checks.
     pub(super) fn new(resolver: LookupFn, guard: AddressFilter) -> Self {
-        Self { lookup: resolver, filter: guard, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)) }
+        Self {
+            lookup: resolver,
+            filter: guard,
+            on_same_host: |peer, addresses| LocalAddresses::now().on_same_host(peer, addresses),
+            lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
+        }
     }
 
     /// Resolves `host`, which may be an IP address, to at least one address.

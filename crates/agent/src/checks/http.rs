@@ -239,7 +239,7 @@ impl Http {
         let addresses = if is_same_name || self.follow_redirects {
             addresses
         } else {
-            dial::LocalAddresses::now().on_same_host(peer, addresses)
+            (self.shared.resolver.on_same_host)(peer, addresses)
         };
         if addresses.is_empty() {
             return Err(not("it leads to another host; set follow_redirects to allow it"));

@@ -307,6 +307,28 @@ async fn redirects_within_this_machine_are_followed() {
 }
 
 #[tokio::test]
+async fn redirects_to_another_host_need_follow_redirects() {
+    let mut config = config_with_resolver(|_, port| Ok(vec![([127, 0, 0, 1], port).into()]));
+    // Both servers are on loopback, but count as different hosts.
+    Arc::get_mut(&mut config.shared).unwrap().resolver.on_same_host = |_, _| Vec::new();
+    let other = TestServer::new(page).await;
+    let location = format!("http://other.example:{}/ok", other.address.port());
+    let reason = "it leads to another host; set follow_redirects to allow it";
+    let refused = format!("302 Moved Output: redirect to {location} is not followed: {reason}");
+    let target = TestServer::new(move |_| moved("302", &location)).await;
+    let url = format!("http://{}/", target.address);
+    let following = Config { follow_redirects: true, ..config.clone() };
+    for (config, status, output, requests) in [
+        (config, Status::Critical, refused.as_str(), 0),
+        (following, Status::Passing, "200 OK Output: hello", 1),
+    ] {
+        let result = run_check(&http(&url, Duration::ZERO), &config).await;
+        assert_eq!(String::from_utf8(result.output).unwrap(), format!("HTTP GET {url}: {output}"));
+        assert_eq!((result.status, other.requests().len()), (status, requests));
+    }
+}
+
+#[tokio::test]
 async fn dns_rebinding_to_a_forbidden_address_is_blocked() {
     static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
     fn rebinding(name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
