@@ -5,6 +5,7 @@
 //! | a cluster with prepared responses | [`FakeCluster`] |
 //! | the same behind the servers' RPC | [`FakeServer`] |
 //! | tests that every implementation of `Cluster` must pass | [`cluster_suite`] |
+//! | the log lines of a test | [`Log`] |
 //! | TLS certificates | [`Authority`] |
 //! | the stable encoding of messages | [`assert_recorded`] |
 //! | names that users depend on | [`released`] |
@@ -16,6 +17,7 @@ mod certificates;
 mod fake_cluster;
 mod fake_server;
 pub mod http;
+mod log;
 mod process;
 mod recorded;
 pub mod released;
@@ -24,6 +26,7 @@ mod suite;
 pub use certificates::{Authority, CertificateFiles, Validity};
 pub use fake_cluster::{FakeCluster, FakeResponse, ReceivedRequest};
 pub use fake_server::FakeServer;
+pub use log::Log;
 pub use process::Process;
 pub use recorded::{assert_recorded, name_variants};
 pub use suite::{TestCluster, cluster_suite};

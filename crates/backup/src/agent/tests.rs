@@ -1,7 +1,6 @@
 //! Runs of snapshot agents against a cluster and stores in memory, with paused time.
 
 mod cluster;
-mod log;
 mod memory;
 
 use std::sync::Arc;
@@ -9,12 +8,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use client::Client;
+use testkit::Log;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use self::cluster::{Cluster, Sent};
-use self::log::Log;
 use self::memory::{Fault, Memory};
 use super::*;
 use crate::fixtures::snapshot;
@@ -52,7 +51,7 @@ impl Fixture {
         Self {
             cluster: Cluster::new(snapshot("full-0.7.1.snap")),
             began: Instant::now(),
-            log: Log::begin(),
+            log: Log::begin("backup::agent"),
         }
     }
 

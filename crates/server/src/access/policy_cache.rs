@@ -140,6 +140,23 @@ mod tests {
     }
 
     #[test]
+    fn stored_rules_of_later_releases_keep_working_and_are_logged_once() {
+        let log = testkit::Log::begin("server::access");
+        let policies = PolicyCache::default();
+        let stored = token(r#"key "a" { policy = "read" } key_prefix "b" { policy = "read" }"#);
+        for _ in 0..3 {
+            let permissions = policies.get(&stored, &deny()).unwrap();
+            assert!(permissions.allows(Resource::Key, b"a/x", Access::Read));
+            assert!(!permissions.allows(Resource::Key, b"b/x", Access::Read));
+        }
+        let lines = log.lines();
+        assert_eq!(lines.len(), 1, "{lines:?}");
+        assert!(lines[0].starts_with("WARN a rule of the token named "), "{lines:?}");
+        assert!(lines[0].contains("key_prefix rules belong to later releases"), "{lines:?}");
+        assert!(!lines[0].contains("secret"), "{lines:?}");
+    }
+
+    #[test]
     fn invalid_rules_are_rejected() {
         let policies = PolicyCache::default();
         let broken = token(r#"key "a" { policy = "nope" }"#);

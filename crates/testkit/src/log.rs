@@ -8,50 +8,55 @@ use tracing::subscriber::{DefaultGuard, set_default};
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
 /// Captures log lines while it exists.
-pub(crate) struct Log {
+#[derive(Debug)]
+pub struct Log {
     lines: Arc<Mutex<Vec<String>>>,
     _guard: DefaultGuard,
 }
 
 impl Log {
-    pub(crate) fn begin() -> Self {
+    /// Starts to capture the lines of level `INFO` and above whose target has this prefix.
+    pub fn begin(target: &'static str) -> Self {
         let lines = Arc::<Mutex<Vec<String>>>::default();
-        let guard = set_default(Listener(Arc::clone(&lines)));
+        let guard = set_default(Listener { target, lines: Arc::clone(&lines) });
         Self { lines, _guard: guard }
     }
 
     /// Returns all lines, each with its level.
-    pub(crate) fn lines(&self) -> Vec<String> {
-        self.lines.lock().unwrap().clone()
+    pub fn lines(&self) -> Vec<String> {
+        self.lines.lock().expect("no thread panics with the lock").clone()
     }
 
     /// Returns the number of lines that contain this text.
-    pub(crate) fn count(&self, text: &str) -> usize {
+    pub fn count(&self, text: &str) -> usize {
         self.lines().iter().filter(|line| line.contains(text)).count()
     }
 }
 
-struct Listener(Arc<Mutex<Vec<String>>>);
+struct Listener {
+    target: &'static str,
+    lines: Arc<Mutex<Vec<String>>>,
+}
 
 struct Message(String);
 
 impl Visit for Message {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         if field.name() == "message" {
-            write!(self.0, " {value:?}").unwrap();
+            write!(self.0, " {value:?}").expect("writing to a string");
         }
     }
 }
 
 impl Subscriber for Listener {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() <= Level::INFO && metadata.target().starts_with("backup::agent")
+        *metadata.level() <= Level::INFO && metadata.target().starts_with(self.target)
     }
 
     fn event(&self, event: &Event<'_>) {
         let mut message = Message(event.metadata().level().to_string());
         event.record(&mut message);
-        self.0.lock().unwrap().push(message.0);
+        self.lines.lock().expect("no thread panics with the lock").push(message.0);
     }
 
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
