@@ -1,10 +1,10 @@
-//! Data directories with which a server must refuse to start, without changing anything in them.
+//! Data directories with which a server must refuse to start, without changing anything in them, and those that it can't write.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::process::Agent;
+use crate::process::{Agent, TIMEOUT};
 
 /// Unpacks the data directory of a single server of a release with format 1 (`fixtures/data`).
 fn released(dir: &Path) -> PathBuf {
@@ -110,4 +110,34 @@ fn refuses_to_start_without_the_latest_log_file() {
     refuses();
     let agent = Agent::start(dir.path());
     assert_eq!(agent.request_ok("GET", "/v1/kv/precious?raw", b""), b"yes");
+}
+
+/// Asserts that an agent has failed, and that its last line has the path and the cause.
+fn assert_write_failure(dir: &Path, (status, log): (Option<i32>, String)) {
+    assert_eq!(status, Some(1), "{log}");
+    let last = log.lines().next_back().unwrap_or_default();
+    assert!(last.contains(&dir.join("data/raft").display().to_string()), "{log}");
+    assert!(last.contains("File too large"), "{log}");
+}
+
+#[test]
+fn the_last_line_names_a_directory_that_is_full_at_the_start() {
+    let dir = tempfile::tempdir().unwrap();
+    // 8 KiB are enough for the agent's output, but not for a file of the Raft log.
+    assert_write_failure(dir.path(), Agent::start_failing_with_size_limit(dir.path(), 16));
+}
+
+#[test]
+fn the_last_line_names_a_directory_that_becomes_full() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start_with_size_limit(dir.path(), 2048);
+    let mut client = agent.client();
+    let value = vec![0_u8; 400_000];
+    let has_failed = (0..8).any(|number| {
+        let response = client.request("PUT", &format!("/v1/kv/{number}"), &value, TIMEOUT);
+        !response.is_ok_and(|response| response.status == 200)
+    });
+    assert!(has_failed, "{}", agent.log());
+    drop(client);
+    assert_write_failure(dir.path(), agent.wait_for_exit());
 }

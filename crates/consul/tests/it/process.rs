@@ -21,6 +21,15 @@ fn program() -> Command {
     Command::new(env!("CARGO_BIN_EXE_consul"))
 }
 
+/// Returns the program with a limit on the size of files, in blocks of 512 bytes.
+fn program_with_size_limit(blocks: u32) -> Command {
+    let mut shell = Command::new("sh");
+    // With SIGXFSZ ignored, writing more is an error.
+    let limit = format!("trap '' XFSZ; ulimit -f {blocks} && exec \"$0\" \"$@\"");
+    shell.args(["-c", &limit, env!("CARGO_BIN_EXE_consul")]);
+    shell
+}
+
 /// A running agent. Killed when dropped.
 #[derive(Debug)]
 pub(crate) struct Agent {
@@ -54,6 +63,15 @@ impl Agent {
 
     /// Starts a server that fails to start; returns its exit status and its output.
     pub(crate) fn start_failing(dir: &Path) -> (Option<i32>, String) {
+        Self::start_failing_program(program, dir)
+    }
+
+    /// Like [`Self::start_failing`], with a limit on the size of files.
+    pub(crate) fn start_failing_with_size_limit(dir: &Path, blocks: u32) -> (Option<i32>, String) {
+        Self::start_failing_program(|| program_with_size_limit(blocks), dir)
+    }
+
+    fn start_failing_program(program: impl Fn() -> Command, dir: &Path) -> (Option<i32>, String) {
         for _ in 0..STARTS_MAX {
             let (status, log) = Self::spawn(program(), dir, "one", SERVER, &[]).wait_for_exit();
             if !log.to_lowercase().contains("address already in use") {
@@ -72,6 +90,11 @@ impl Agent {
             shell
         };
         Self::start_program(program, dir, "one", SERVER, &[])
+    }
+
+    /// Starts a server with a limit on the size of files.
+    pub(crate) fn start_with_size_limit(dir: &Path, blocks: u32) -> Self {
+        Self::start_program(|| program_with_size_limit(blocks), dir, "one", SERVER, &[])
     }
 
     /// Starts a server with additional environment variables.

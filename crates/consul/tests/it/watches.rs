@@ -272,3 +272,20 @@ fn the_command_prints_the_value_or_runs_a_program() {
     let failed = "Error executing handler: exit status 4\n".to_owned();
     assert_eq!(printed(&failing.wait_with_output().unwrap()), (Some(1), failed, String::new()));
 }
+
+#[test]
+fn the_command_finds_keys_with_a_leading_slash() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    agent.request_ok("PUT", "/v1/kv/conf/a", b"5");
+    let result = |arguments: &[&str]| -> Value {
+        let (status, output, errors) =
+            printed(&watch(&agent, arguments).wait_with_output().unwrap());
+        assert_eq!(status, Some(0), "{output}{errors}");
+        serde_json::from_str(&output).unwrap()
+    };
+    let entry = result(&["-type=key", "-key", "/conf/a"]);
+    assert_eq!(entry["Key"], "conf/a");
+    assert_eq!(entry["Value"], "NQ==");
+    assert_eq!(result(&["-type=keyprefix", "-prefix", "/conf/"]), json!([entry]));
+}

@@ -259,6 +259,20 @@ fn reports_rejected_requests_and_cleans_up() {
 }
 
 #[test]
+fn keeps_polling_if_a_blocking_query_gets_503() {
+    const POLL: &str = "GET /v1/kv/_rexec/s/?keys=";
+    const BLOCKING: &str = "GET /v1/kv/_rexec/s/?keys=&index=10&wait=300ms";
+    const KEYS: KeyPolls = &[&[("a/ack", "")], &[("a/ack", ""), ("a/exit", "0")]];
+    let agent = agent(KEYS, Some((BLOCKING, 503, "too many connections")));
+    let (printed, received) = exec(&agent, &["true"]);
+    let expected = "==> a: finished with exit code 0\n1 / 1 node(s) completed / acknowledged\n";
+    assert_eq!((printed.status, printed.stdout.as_str()), (0, expected));
+    let lines = received.iter().map(|received| received.line.as_str());
+    let polls: Vec<&str> = lines.filter(|line| line.starts_with(POLL)).take(3).collect();
+    assert_eq!(polls, [POLL, BLOCKING, POLL]);
+}
+
+#[test]
 fn invalid_arguments_send_no_request() {
     for (arguments, begins) in [
         (&[][..], "Must specify a command to execute\n"),
