@@ -143,7 +143,12 @@ impl Checkpointer {
             Ok(file)
         };
         durable::simulate_delay(&*self.disk).await;
-        let file = tasks::blocking(&self.disk, write).await?;
+        let file = if self.disk.is_volatile() {
+            // A disk in memory has no threads, but encoding a large state takes as long.
+            scheduler::offload(scheduler::Priority::Low, write).await?
+        } else {
+            tasks::blocking(&self.disk, write).await?
+        };
         durable::simulate_delay(&*self.disk).await;
         let disk = Arc::clone(&self.disk);
         let target = name.clone();

@@ -16,7 +16,7 @@ use crate::peer::NodeId;
 use crate::raft::Vote;
 use crate::raft::machine::{CheckpointTracker, LoadError, Machine};
 use crate::recovery::RecoveredMembership;
-use crate::tasks::Tasks;
+use crate::tasks::{self, Tasks};
 use crate::{durable, identity, manifest};
 
 /// The state that a member loads from its data directory before Raft starts.
@@ -57,11 +57,12 @@ impl LocalState {
         let recovered_members = RecoveredMembership::read(&**disk)?;
         let mut is_tail_lost = recovered.lost_tail.is_some() || LostTail::is_marked(&**disk)?;
         let tracker = Arc::new(CheckpointTracker::new(CheckpointPolicy::new(config, &**disk)));
-        // Reading the log above and the checkpoint below blocks this thread. The server handles no requests before both
-        // are read, so it delays no other work.
         let mut machine = Machine::new(machine, Arc::clone(disk), Arc::clone(&tracker));
         let is_log_whole = recovered.dropped.is_none();
-        machine.load(is_log_whole).map_err(|error| load_error(&**disk, error))?;
+        // A large checkpoint takes seconds, in which the agent has to answer gossip and signals.
+        let load = move || Ok((machine.load(is_log_whole), machine));
+        let (loaded, mut machine) = tasks::blocking(disk, load).await?;
+        loaded.map_err(|error| load_error(&**disk, error))?;
 
         let tasks = Tasks::default();
         let log = Log::new(Arc::clone(disk), sizes, recovered);
@@ -110,7 +111,8 @@ pub(crate) async fn recover_log(
     disk: &Arc<dyn Disk>,
     sizes: Sizes,
 ) -> Result<recover::RecoveredLog, StartError> {
-    let read = recover::recover(&**disk, sizes);
+    let source = Arc::clone(disk);
+    let read = tasks::blocking(disk, move || Ok(recover::recover(&*source, sizes))).await?;
     let mut recovered = read.map_err(|error| match error {
         recover::RecoverError::Damaged(damage) => StartError::Damaged {
             directory: disk.location(),

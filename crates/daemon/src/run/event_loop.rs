@@ -14,6 +14,10 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+/// The most sockets that one poll of the kernel wakes. tokio polls after every 61 tasks, so with fewer events than that a
+/// burst of thousands of requests queues in the kernel, and not in front of timers and the Raft log's tasks.
+const IO_EVENTS_MAX: usize = 48;
+
 /// The period of the timer whose delay is measured.
 const PERIOD: Duration = Duration::from_millis(10);
 
@@ -35,6 +39,7 @@ pub(super) fn run<T>(main: impl Future<Output = T>) -> io::Result<T> {
     let notifier = Arc::clone(&unparked);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
+        .max_io_events_per_tick(IO_EVENTS_MAX)
         .on_thread_unpark(move || notifier.notify_one())
         .build()?;
     let main = std::pin::pin!(main);
