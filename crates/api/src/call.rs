@@ -46,8 +46,9 @@ impl ResponseFuture {
     pub(crate) fn new(
         future: impl Future<Output = Result<Response, Response>> + Send + 'static,
     ) -> Self {
-        let mut future: BoxFuture<'static, Response> =
-            Box::pin(async { future.await.unwrap_or_else(|error_response| error_response) });
+        // An `async` block would store the future twice, for as long as a blocking query waits.
+        let mut future =
+            future.map(|result| result.unwrap_or_else(|error_response| error_response)).boxed();
         // This poll registers no waker. That is fine, since the next poll has its own.
         match future.as_mut().now_or_never() {
             Some(response) => Self::Ready(response),

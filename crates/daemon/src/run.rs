@@ -87,7 +87,7 @@ pub fn agent(
         let signals = Signals::listen(metrics.clone())?;
         let notifier = Notifier::from_environment();
         let mut process = Process { log: &log, metrics: &metrics, signals, notifier, open_files };
-        run(settings, reread, &mut process).await
+        Box::pin(run(settings, reread, &mut process)).await
     })?;
     metrics.finish();
     log.release();

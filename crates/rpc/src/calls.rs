@@ -55,7 +55,7 @@ impl Request {
     /// The protocol level that a server must support to understand this request.
     pub fn level(&self) -> FeatureLevel {
         match self {
-            Self::Read(question, _) => question.level(),
+            Self::Read(request, _) => request.level(),
             Self::Write(command, _) => command.level(),
             Self::Operate(operation, _) => operation.level(),
             Self::Ping => FeatureLevel::One,

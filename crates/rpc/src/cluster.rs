@@ -148,7 +148,7 @@ pub trait Backend: Send + Sync + 'static {
     /// Reads state; blocks as the options say.
     fn read(
         &self,
-        question: ReadRequest,
+        request: ReadRequest,
         options: ReadOptions,
     ) -> BoxFuture<'static, Result<WithMeta<ReadResponse>, Error>>;
 
@@ -199,12 +199,12 @@ impl Cluster {
     /// The servers' errors; see [`Error`].
     pub async fn read<Q: TypedRead>(
         &self,
-        question: Q,
+        request: Q,
         options: ReadOptions,
     ) -> Result<WithMeta<Q::Response>, Error> {
-        let WithMeta { response: answer, meta } = self.0.read(question.into(), options).await?;
-        match Q::from_response(answer) {
-            Some(answer) => Ok(WithMeta { response: answer, meta }),
+        let WithMeta { response, meta } = self.0.read(request.into(), options).await?;
+        match Q::from_response(response) {
+            Some(response) => Ok(WithMeta { response, meta }),
             None => Err(Error::Internal("a server sent a response of the wrong type".to_owned())),
         }
     }

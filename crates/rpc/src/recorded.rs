@@ -435,7 +435,7 @@ fn envelopes() -> Messages {
     let responses = each_variant!(Response { Read, Write, Operate, Ping } of responses);
     let refusals = each_variant!(ServerError { NotLeader, Failed } of refusals);
     let answers = (responses.into_iter()).map(|(name, response)| (name, Ok(response)));
-    let refused = (refusals.into_iter()).map(|(name, refusal)| (name, Err(refusal)));
+    let refused = (refusals.into_iter()).map(|(name, rejection)| (name, Err(rejection)));
     let answers: Vec<(String, Result<Response, ServerError>)> = answers.chain(refused).collect();
     [encoded(asked.collect()), encoded(answers)].concat()
 }

@@ -329,13 +329,13 @@ async fn send_snapshot<W: AsyncWrite + Unpin>(
 ) -> Result<(), String> {
     match outgoing.ping_during(saving).await? {
         Ok(SnapshotStream { meta, mut archive }) => {
-            let answer: Result<Meta, ServerError> = Ok(meta);
-            outgoing.send_value(Kind::Response, &answer).await?;
+            let response: Result<Meta, ServerError> = Ok(meta);
+            outgoing.send_value(Kind::Response, &response).await?;
             outgoing.send_stream(&mut archive).await
         }
-        Err(refusal) => {
-            let answer: Result<Meta, ServerError> = Err(refusal);
-            outgoing.send_value(Kind::Response, &answer).await
+        Err(rejection) => {
+            let response: Result<Meta, ServerError> = Err(rejection);
+            outgoing.send_value(Kind::Response, &response).await
         }
     }
 }

@@ -54,7 +54,7 @@ async fn execute_remotely(
         };
         let options = ReadOptions { token: token.clone(), datacenter, ..options.clone() };
         // The read pipeline routes the request to that datacenter.
-        read::read(core, Hop::First, request.into(), options)
+        async move { read::read(core, Hop::First, &request.into(), &options).await }
     })
     .await;
 }

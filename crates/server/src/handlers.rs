@@ -27,7 +27,7 @@ impl Backend for LocalBackend {
     ) -> BoxFuture<'static, Result<WithMeta<ReadResponse>, Error>> {
         let core = Arc::clone(&self.0);
         Box::pin(async move {
-            let result = read::read(&core, Hop::First, request, options).await;
+            let result = read::read(&core, Hop::First, &request, &options).await;
             result.map_err(caller_error)
         })
     }
@@ -97,7 +97,7 @@ impl RpcHandler for MemberHandler {
         let core = Arc::clone(&self.0);
         match request {
             Request::Read(request, options) => Box::pin(async move {
-                let result = read::read(&core, hop, request, options).await;
+                let result = read::read(&core, hop, &request, &options).await;
                 result.map(Response::Read)
             }),
             Request::Write(command, options) => Box::pin(async move {

@@ -22,13 +22,13 @@ const HOLD_RESET_AFTER: Duration = Duration::from_secs(1);
 pub(crate) async fn read(
     core: &Core,
     hop: Hop,
-    request: ReadRequest,
-    options: ReadOptions,
+    request: &ReadRequest,
+    options: &ReadOptions,
 ) -> Result<WithMeta<ReadResponse>, ServerError> {
     core.route(&options.datacenter).map_err(ServerError::Failed)?;
     let deadline = (options.index > 0).then(|| Instant::now() + options.wait);
     if options.consistency == Consistency::Stale {
-        let result = read_local(core, &request, &options, deadline).await;
+        let result = read_local(core, request, options, deadline).await;
         return result.map_err(ServerError::Failed);
     }
     let mut routing = LeaderRequest::new(core, hop);
@@ -36,7 +36,7 @@ pub(crate) async fn read(
         let target = routing.target().await?;
         let started = Instant::now();
         match &target {
-            Target::Local => match read_local(core, &request, &options, deadline).await {
+            Target::Local => match read_local(core, request, options, deadline).await {
                 Err(Error::NoLeader) => {}
                 result => return result.map_err(ServerError::Failed),
             },
@@ -46,7 +46,8 @@ pub(crate) async fn read(
                     ..options.clone()
                 };
                 let forwarded = Request::Read(request.clone(), options);
-                match route::forward_read(core, leader, forwarded).await? {
+                // Boxed so that it doesn't enlarge the future of every local blocking query.
+                match Box::pin(route::forward_read(core, leader, forwarded)).await? {
                     ForwardOutcome::Response(Response::Read(result)) => return Ok(result),
                     ForwardOutcome::Response(_) => return Err(route::unexpected_response()),
                     ForwardOutcome::NotDone | ForwardOutcome::Unknown => {}

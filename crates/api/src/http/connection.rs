@@ -210,8 +210,8 @@ enum CloseReason {
 }
 
 impl From<RequestError> for CloseReason {
-    fn from(refusal: RequestError) -> Self {
-        Self::Rejected(refusal)
+    fn from(rejection: RequestError) -> Self {
+        Self::Rejected(rejection)
     }
 }
 
@@ -229,8 +229,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         match found {
             Ok(exchange) => Some(exchange),
             Err(CloseReason::NoResponse) => None,
-            Err(CloseReason::Rejected(refusal)) => {
-                Box::pin(self.reject(refusal)).await;
+            Err(CloseReason::Rejected(rejection)) => {
+                Box::pin(self.reject(rejection)).await;
                 None
             }
         }
@@ -537,9 +537,9 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         }
     }
 
-    async fn reject(&mut self, refusal: RequestError) {
+    async fn reject(&mut self, rejection: RequestError) {
         let options = ResponseOptions { is_http11: true, head_only: false, keep_alive: false };
-        let response = Response::text(refusal.status(), refusal.text());
+        let response = Response::text(rejection.status(), rejection.text());
         if self.send(response, options).await.is_ok() {
             self.linger().await;
         }

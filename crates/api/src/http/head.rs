@@ -369,7 +369,7 @@ mod tests {
             ("/?%zz", "/", Some("%zz")),
         ] {
             let text = format!("GET {target} HTTP/1.1\r\nHost: x\r\n\r\n");
-            let head = read(&text).unwrap_or_else(|refusal| panic!("{target}: {refusal:?}"));
+            let head = read(&text).unwrap_or_else(|rejection| panic!("{target}: {rejection:?}"));
             assert_eq!(&text[head.path], path, "{target}");
             assert_eq!(head.query.map(|range| &text[range]), query, "{target}");
         }
@@ -394,7 +394,7 @@ mod tests {
     #[test]
     fn rejects_ambiguous_and_invalid_requests() {
         let host = "Host: x\r\n";
-        for (text, refusal) in [
+        for (text, rejection) in [
             (
                 format!(
                     "GET / HTTP/1.1\r\n{host}Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -497,7 +497,7 @@ mod tests {
                 RequestError::TooLarge,
             ),
         ] {
-            assert_eq!(read(&text).unwrap_err(), refusal, "{text:?}");
+            assert_eq!(read(&text).unwrap_err(), rejection, "{text:?}");
         }
     }
 
@@ -520,7 +520,7 @@ mod tests {
             ),
             ("GET / HTTP/1.1\r\nHost: x\r\nExpect: \r\n\r\n", Framing::Empty, true),
         ] {
-            let head = read(text).unwrap_or_else(|refusal| panic!("{text:?}: {refusal:?}"));
+            let head = read(text).unwrap_or_else(|rejection| panic!("{text:?}: {rejection:?}"));
             assert_eq!((head.framing, head.keep_alive), (framing, is_persistent), "{text:?}");
             assert!(!head.expects_continue, "{text:?}");
         }

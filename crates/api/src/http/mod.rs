@@ -77,13 +77,13 @@ pub enum ServiceResponse {
 
 impl ServiceResponse {
     /// Creates a [`Deferred`](Self::Deferred) response.
-    pub fn deferred(answer: impl Future<Output = Response> + Send + 'static) -> Self {
-        Self::Deferred(Box::pin(answer))
+    pub fn deferred(response: impl Future<Output = Response> + Send + 'static) -> Self {
+        Self::Deferred(Box::pin(response))
     }
 
     /// Creates a [`LongPoll`](Self::LongPoll) response.
-    pub fn long_poll(answer: impl Future<Output = Response> + Send + 'static) -> Self {
-        Self::LongPoll(Box::pin(answer))
+    pub fn long_poll(response: impl Future<Output = Response> + Send + 'static) -> Self {
+        Self::LongPoll(Box::pin(response))
     }
 }
 

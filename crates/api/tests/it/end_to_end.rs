@@ -39,47 +39,47 @@ async fn a_value_arrives_in_chunks_and_has_the_same_limit() {
     fake.push_response(FakeResponse::Write(CommandResponse::Applied(true)));
     let head: &[u8] =
         b"PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n";
-    let answer = exchange(&fake, &[head, b"3\r\nblu\r\n", b"1\r\ne\r\n", b"0\r\n\r\n"]).await;
-    assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
-    assert!(answer.ends_with("\r\n\r\ntrue"), "{answer}");
+    let response = exchange(&fake, &[head, b"3\r\nblu\r\n", b"1\r\ne\r\n", b"0\r\n\r\n"]).await;
+    assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
+    assert!(response.ends_with("\r\n\r\ntrue"), "{response}");
     match fake.take_requests().as_slice() {
         [ReceivedRequest::Write(Command::Kv(op), _)] => assert_eq!(op.value, "blue"),
         other => panic!("{other:?}"),
     }
 
     let chunk = [&b"40000\r\n"[..], &vec![b'x'; 0x40000], b"\r\n"].concat();
-    let answer = exchange(&fake, &[head, &chunk, &chunk, &chunk, b"0\r\n\r\n"]).await;
-    assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
-    assert!(answer.ends_with("\r\n\r\nValue exceeds 524288 byte limit"), "{answer}");
+    let response = exchange(&fake, &[head, &chunk, &chunk, &chunk, b"0\r\n\r\n"]).await;
+    assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
+    assert!(response.ends_with("\r\n\r\nValue exceeds 524288 byte limit"), "{response}");
     assert_eq!(fake.take_requests(), []);
 }
 
 #[tokio::test(start_paused = true)]
 async fn every_response_has_nosniff() {
     let fake = FakeCluster::new();
-    let answer = exchange(
+    let response = exchange(
         &fake,
         &[b"GET /v1/kv/?x=%3Cb%3E HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"],
     )
     .await;
-    assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
-    assert!(answer.contains("\r\nX-Content-Type-Options: nosniff\r\n"), "{answer}");
-    assert!(answer.contains("\r\nContent-Type: text/plain; charset=utf-8\r\n"), "{answer}");
+    assert!(response.starts_with("HTTP/1.1 400 "), "{response}");
+    assert!(response.contains("\r\nX-Content-Type-Options: nosniff\r\n"), "{response}");
+    assert!(response.contains("\r\nContent-Type: text/plain; charset=utf-8\r\n"), "{response}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn head_response_has_no_body() {
     let fake = FakeCluster::new();
     fake.push_response(FakeResponse::Read(ReadResponse::CatalogNodes(Vec::new()), Meta::default()));
-    let answer = exchange(
+    let response = exchange(
         &fake,
         &[b"HEAD /v1/catalog/nodes HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"],
     )
     .await;
-    assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
-    assert!(answer.contains("\r\nX-Consul-Index: 0\r\n"), "{answer}");
-    assert!(answer.contains("\r\nContent-Length: 2\r\n"), "{answer}");
-    assert!(answer.ends_with("\r\n\r\n"), "{answer}");
+    assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
+    assert!(response.contains("\r\nX-Consul-Index: 0\r\n"), "{response}");
+    assert!(response.contains("\r\nContent-Length: 2\r\n"), "{response}");
+    assert!(response.ends_with("\r\n\r\n"), "{response}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -91,8 +91,8 @@ async fn a_snapshot_streams_in_and_out() {
         "PUT /v1/snapshot HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
         archive.len()
     );
-    let answer = exchange(&fake, &[head.as_bytes(), &archive]).await;
-    assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+    let response = exchange(&fake, &[head.as_bytes(), &archive]).await;
+    assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
     match fake.take_requests().as_slice() {
         [ReceivedRequest::Restore(_, Ok(read))] => assert_eq!(read.len(), archive.len()),
         other => panic!("{other:?}"),
@@ -100,8 +100,8 @@ async fn a_snapshot_streams_in_and_out() {
 
     // The client also receives an error that is sent before the archive is read.
     fake.push_response(FakeResponse::Error(Error::PermissionDenied));
-    let answer = exchange(&fake, &[head.as_bytes(), &archive]).await;
-    assert!(answer.starts_with("HTTP/1.1 403 "), "{answer}");
+    let response = exchange(&fake, &[head.as_bytes(), &archive]).await;
+    assert!(response.starts_with("HTTP/1.1 403 "), "{response}");
     assert_eq!(fake.take_requests().len(), 1);
 
     // The client disconnects: the cluster must not treat the truncated archive as complete.
@@ -120,12 +120,12 @@ async fn a_snapshot_streams_in_and_out() {
     }
 
     fake.push_response(FakeResponse::Save(Meta::default(), vec![Ok(Bytes::from(archive.clone()))]));
-    let answer =
+    let response =
         exchange(&fake, &[b"GET /v1/snapshot HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"])
             .await;
-    assert!(answer.contains("\r\nContent-Type: application/x-gzip\r\n"), "{answer}");
-    assert!(answer.contains("\r\nTransfer-Encoding: chunked\r\n"), "{answer}");
-    let (_, body) = answer.split_once("\r\n\r\n").unwrap();
+    assert!(response.contains("\r\nContent-Type: application/x-gzip\r\n"), "{response}");
+    assert!(response.contains("\r\nTransfer-Encoding: chunked\r\n"), "{response}");
+    let (_, body) = response.split_once("\r\n\r\n").unwrap();
     assert_eq!(body.bytes().filter(|byte| *byte == b'x').count(), archive.len());
 }
 
@@ -156,14 +156,14 @@ async fn large_bodies_wait_until_there_is_room_for_them() {
     second.write_all(head).await.unwrap();
     tokio::time::sleep(moment).await;
     second.write_all(&body).await.unwrap();
-    let mut answer = [0; 12];
+    let mut response = [0; 12];
     let early =
-        tokio::time::timeout(std::time::Duration::from_secs(5), second.read_exact(&mut answer))
+        tokio::time::timeout(std::time::Duration::from_secs(5), second.read_exact(&mut response))
             .await;
     assert!(early.is_err(), "the second was read although there was no room");
     first.write_all(&body).await.unwrap();
-    first.read_exact(&mut answer).await.unwrap();
-    assert_eq!(&answer, b"HTTP/1.1 200");
-    second.read_exact(&mut answer).await.unwrap();
-    assert_eq!(&answer, b"HTTP/1.1 200");
+    first.read_exact(&mut response).await.unwrap();
+    assert_eq!(&response, b"HTTP/1.1 200");
+    second.read_exact(&mut response).await.unwrap();
+    assert_eq!(&response, b"HTTP/1.1 200");
 }

@@ -498,13 +498,13 @@ pub(crate) fn agent_with_local_state(
     // This task runs on the runtime of the test, so the response is pending at first. It ends with the agent.
     tokio::spawn(async move {
         while let Some(request) = requests.recv().await {
-            let (answer, outcome) = match request {
-                ControlRequest::Leave(answer) => (answer, Ok(())),
-                ControlRequest::Reload(answer) => {
-                    (answer, Err("Config has invalid keys: x".to_owned()))
+            let (response, outcome) = match request {
+                ControlRequest::Leave(response) => (response, Ok(())),
+                ControlRequest::Reload(response) => {
+                    (response, Err("Config has invalid keys: x".to_owned()))
                 }
             };
-            let _ = answer.send(outcome);
+            let _ = response.send(outcome);
         }
     });
     let parts = Parts {

@@ -551,8 +551,8 @@ async fn a_slow_reader_gets_every_byte() {
             client.send(get(path)).await;
             yield_until_idle().await;
             let (_, size) = path.split_once('?').unwrap();
-            let answer = client.response().await;
-            assert_eq!(answer.len(), "200 OK: ".len() + size.parse::<usize>().unwrap());
+            let response = client.response().await;
+            assert_eq!(response.len(), "200 OK: ".len() + size.parse::<usize>().unwrap());
             client.assert_open().await;
         }
     }
@@ -741,12 +741,13 @@ async fn a_head_has_a_limit() {
     };
     let (mut client, _server) = world.connect();
     assert_eq!(client.request(&padded(1000)).await, "200 OK: 1");
-    let refusal = "431 Request Header Fields Too Large close: 431 Request Header Fields Too Large";
-    assert_eq!(client.request(&padded(1001)).await, refusal);
+    let rejection =
+        "431 Request Header Fields Too Large close: 431 Request Header Fields Too Large";
+    assert_eq!(client.request(&padded(1001)).await, rejection);
     client.assert_closed().await;
     // A head without an end.
     let (mut client, _server) = world.connect();
-    assert_eq!(client.request(&padded(5000)[..1001]).await, refusal);
+    assert_eq!(client.request(&padded(5000)[..1001]).await, rejection);
     client.assert_closed().await;
     let (mut client, _server) = world.connect();
     client.send(get("/park")).await;

@@ -65,9 +65,9 @@ fn transcript(script: &str, into: &mut BTreeSet<String>) {
         let (method, target) = request.split_once(' ').unwrap();
         let body: Vec<&str> = lines.filter_map(|line| line.strip_prefix("< | ")).collect();
         if let Some(endpoint) = endpoint(method, target)
-            && let Ok(answer) = serde_json::from_str(&body.join("\n"))
+            && let Ok(response) = serde_json::from_str(&body.join("\n"))
         {
-            add_fields(&answer, &format!("{endpoint} "), into);
+            add_fields(&response, &format!("{endpoint} "), into);
         }
     }
 }

@@ -378,7 +378,7 @@ impl<'a> Results<'a> {
             let wait = Wait { index: self.index, time: self.job.wait };
             let options =
                 QueryOptions { wait: (self.index > 0).then_some(wait), ..self.job.query_options() };
-            let answer = match self.job.client.kv_keys(&self.keys, "", &options).await {
+            let response = match self.job.client.kv_keys(&self.keys, "", &options).await {
                 // An agent at its connection limit refuses blocking queries. The job runs already, so poll instead.
                 Err(client::Error::Unexpected { code: 503, .. }) if self.index > 0 => {
                     self.index = 0;
@@ -387,12 +387,12 @@ impl<'a> Results<'a> {
                 }
                 result => result?,
             };
-            if answer.meta.index == self.index {
+            if response.meta.index == self.index {
                 sleep(POLL_INTERVAL).await;
                 continue;
             }
-            self.index = answer.meta.index;
-            for key in answer.value {
+            self.index = response.meta.index;
+            for key in response.value {
                 if self.seen.insert(key.clone()) {
                     self.queue.push_back(key);
                 }
@@ -416,8 +416,8 @@ impl<'a> Results<'a> {
             return Some((String::new(), NodeEvent::Unexpected(line)));
         };
         let options = self.job.query_options();
-        let answer = self.job.client.kv_get(key, &options).await;
-        let value = answer.ok()?.value?.value;
+        let response = self.job.client.kv_get(key, &options).await;
+        let value = response.ok()?.value?.value;
         let text = String::from_utf8_lossy(&value);
         let event = match is_exit {
             Some(_) => match text.parse() {

@@ -356,11 +356,11 @@ mod tests {
             let address = listener.local_addr().unwrap().to_string();
             let (stop, stopped) = oneshot::channel();
             let thread = std::thread::spawn(move || {
-                let answer = |_: Request| {
+                let response = |_: Request| {
                     let body = r#"[{"Key":"k","Value":"NQ=="}]"#;
                     ServiceResponse::Ready(Response::text(StatusCode::OK, body))
                 };
-                let engine = Server::new(answer, api::http::Config::default());
+                let engine = Server::new(response, api::http::Config::default());
                 let serving = engine.serve(vec![listener], async { drop(stopped.await) });
                 super::block_on(async { serving.await.map_err(|error| error.to_string()) })
                     .unwrap();
@@ -553,8 +553,8 @@ mod tests {
             })
             .map_err(|why| why.to_string())?;
             super::block_on(async {
-                let answer = client.kv_get("k", &QueryOptions::default()).await;
-                answer.map(drop).map_err(|why| why.to_string())
+                let response = client.kv_get("k", &QueryOptions::default()).await;
+                response.map(drop).map_err(|why| why.to_string())
             })
         };
         let dir = tempfile::tempdir().unwrap();

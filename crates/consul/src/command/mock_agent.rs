@@ -51,7 +51,7 @@ pub(crate) struct MockAgent {
 
 impl MockAgent {
     pub(crate) fn tcp(
-        answer: impl Fn(&ReceivedRequest) -> MockResponse + Send + Sync + 'static,
+        response: impl Fn(&ReceivedRequest) -> MockResponse + Send + Sync + 'static,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -63,12 +63,12 @@ impl MockAgent {
             )
         };
         let wake = move || drop(std::net::TcpStream::connect(address));
-        Self::start(address.to_string(), accept, wake, answer)
+        Self::start(address.to_string(), accept, wake, response)
     }
 
     pub(crate) fn unix(
         path: &Path,
-        answer: impl Fn(&ReceivedRequest) -> MockResponse + Send + Sync + 'static,
+        response: impl Fn(&ReceivedRequest) -> MockResponse + Send + Sync + 'static,
     ) -> Self {
         let listener = UnixListener::bind(path).unwrap();
         let accept = move || {
@@ -84,7 +84,7 @@ impl MockAgent {
             address,
             accept,
             move || drop(std::os::unix::net::UnixStream::connect(&path)),
-            answer,
+            response,
         )
     }
 
@@ -92,11 +92,12 @@ impl MockAgent {
         address: String,
         accept: impl Fn() -> (Box<dyn Read + Send>, Box<dyn Write + Send>) + Send + 'static,
         wake: impl Fn() + 'static,
-        answer: impl Fn(&ReceivedRequest) -> MockResponse + Send + Sync + 'static,
+        response: impl Fn(&ReceivedRequest) -> MockResponse + Send + Sync + 'static,
     ) -> Self {
         let received = Arc::new(Mutex::new(Vec::new()));
         let stopping = Arc::new(AtomicBool::new(false));
-        let (log, stop, answer) = (Arc::clone(&received), Arc::clone(&stopping), Arc::new(answer));
+        let (log, stop, response) =
+            (Arc::clone(&received), Arc::clone(&stopping), Arc::new(response));
         let acceptor = std::thread::spawn(move || {
             let mut connections = Vec::new();
             loop {
@@ -104,8 +105,9 @@ impl MockAgent {
                 if stop.load(Ordering::SeqCst) {
                     break;
                 }
-                let (log, answer) = (Arc::clone(&log), Arc::clone(&answer));
-                connections.push(std::thread::spawn(move || serve(input, output, &log, &*answer)));
+                let (log, response) = (Arc::clone(&log), Arc::clone(&response));
+                connections
+                    .push(std::thread::spawn(move || serve(input, output, &log, &*response)));
             }
             // Each thread ends when the client closes its connection.
             for connection in connections {

@@ -130,8 +130,8 @@ impl Writer {
         };
         history.in_flight = Some(value);
         match client.request(method, &path, body.as_bytes(), TIMEOUT) {
-            Ok(answer) => {
-                assert_eq!(answer.status, 200, "{method} {path}: {}", answer.text());
+            Ok(response) => {
+                assert_eq!(response.status, 200, "{method} {path}: {}", response.text());
                 history.acknowledged = history.in_flight.take().unwrap();
                 true
             }
@@ -169,12 +169,12 @@ fn transaction(writer: usize, value: &str) -> String {
 
 /// Compares the server's keys with the expected values, and returns the server's index.
 fn check_survived(agent: &Agent, writers: &mut [Writer], index: u64, round: u64) -> u64 {
-    let answer = agent.request("GET", "/v1/kv/crash/?recurse", b"");
-    let now: u64 = answer.header("x-consul-index").unwrap_or("0").parse().unwrap();
-    let kept = match answer.status {
+    let response = agent.request("GET", "/v1/kv/crash/?recurse", b"");
+    let now: u64 = response.header("x-consul-index").unwrap_or("0").parse().unwrap();
+    let kept = match response.status {
         404 => Value::Array(Vec::new()),
-        200 => serde_json::from_slice(&answer.body).unwrap(),
-        status => panic!("round {round}: {status} {}", answer.text()),
+        200 => serde_json::from_slice(&response.body).unwrap(),
+        status => panic!("round {round}: {status} {}", response.text()),
     };
     let value = |key: &str| {
         let row = kept.as_array().unwrap().iter().find(|row| row["Key"] == key)?;
@@ -332,17 +332,17 @@ fn an_interrupted_restore_leaves_the_old_or_the_new_state() {
         let mut client = agent.client();
         let acknowledged = std::thread::scope(|scope| {
             let restore = scope.spawn(move || {
-                let answer = client.request("PUT", path, archive(wanted), TIMEOUT);
+                let response = client.request("PUT", path, archive(wanted), TIMEOUT);
                 let _ = done.send(());
-                answer
+                response
             });
             // Slightly longer than a restore, so that some rounds kill the server after the response.
             let span = u64::try_from(usual.as_micros()).unwrap() * 5 / 4;
             let _ = answered.recv_timeout(Duration::from_micros(rng.below(span.max(1))));
             agent.kill();
             match restore.join().unwrap() {
-                Ok(answer) => {
-                    assert_eq!(answer.status, 200, "round {round}: {}", answer.text());
+                Ok(response) => {
+                    assert_eq!(response.status, 200, "round {round}: {}", response.text());
                     true
                 }
                 Err(_) => false,

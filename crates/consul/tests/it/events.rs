@@ -80,8 +80,8 @@ fn names(list: &Value) -> Vec<String> {
 /// Waits until the agent lists these events.
 fn shows(agent: &Agent, expected: &[&str]) -> Value {
     agent
-        .wait_for_response("/v1/event/list", &format!("shows {expected:?}"), |answer| {
-            answer.status == 200 && names(&answer.json()) == expected
+        .wait_for_response("/v1/event/list", &format!("shows {expected:?}"), |response| {
+            response.status == 200 && names(&response.json()) == expected
         })
         .json()
 }
@@ -204,9 +204,12 @@ fn interrupted_remote_exec_cleans_up() {
     assert_eq!(child.wait().unwrap().code(), Some(1));
     out.read_to_string(&mut read).unwrap();
     assert!(!read.contains("completed / acknowledged"), "{read}");
-    server
-        .wait_for_response("/v1/session/list", "shows no session", |answer| answer.text() == "[]");
-    server.wait_for_response("/v1/kv/_rexec?keys", "shows no keys", |answer| answer.status == 404);
+    server.wait_for_response("/v1/session/list", "shows no session", |response| {
+        response.text() == "[]"
+    });
+    server.wait_for_response("/v1/kv/_rexec?keys", "shows no keys", |response| {
+        response.status == 404
+    });
 
     // The remote command keeps running until its agent stops.
     let deadline = Instant::now() + TIMEOUT;

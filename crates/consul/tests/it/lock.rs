@@ -96,9 +96,10 @@ fn sessions(agent: &Agent) -> Vec<Value> {
 /// Waits until a key is locked and returns its session.
 fn wait_for_holder(agent: &Agent, path: &str) -> String {
     let path = format!("/v1/kv/{path}");
-    let answer = agent
-        .wait_for_response(&path, "is locked", |answer| answer.json()[0]["Session"].is_string());
-    answer.json()[0]["Session"].as_str().unwrap().to_owned()
+    let response = agent.wait_for_response(&path, "is locked", |response| {
+        response.json()[0]["Session"].is_string()
+    });
+    response.json()[0]["Session"].as_str().unwrap().to_owned()
 }
 
 #[test]

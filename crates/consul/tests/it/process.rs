@@ -169,7 +169,7 @@ impl Agent {
                 );
                 return false;
             }
-            if ready.as_ref().is_ok_and(|answer| answer.status == 200) {
+            if ready.as_ref().is_ok_and(|response| response.status == 200) {
                 return true;
             }
             assert!(
@@ -197,16 +197,16 @@ impl Agent {
     /// Sends a request and returns the response.
     pub(crate) fn request(&self, method: &str, path: &str, body: &[u8]) -> Response {
         match self.client().request(method, path, body, TIMEOUT) {
-            Ok(answer) => answer,
+            Ok(response) => response,
             Err(error) => panic!("{method} {path}: {error}\n{}", self.log()),
         }
     }
 
     /// Sends a request that must succeed, and returns the body.
     pub(crate) fn request_ok(&self, method: &str, path: &str, body: &[u8]) -> Vec<u8> {
-        let answer = self.request(method, path, body);
-        assert_eq!(answer.status, 200, "{method} {path}: {}\n{}", answer.text(), self.log());
-        answer.body
+        let response = self.request(method, path, body);
+        assert_eq!(response.status, 200, "{method} {path}: {}\n{}", response.text(), self.log());
+        response.body
     }
 
     /// Sends a signal to the agent.
@@ -226,8 +226,8 @@ impl Agent {
 
     /// Waits until the response to a `GET` contains this text.
     pub(crate) fn wait_for_body(&self, path: &str, text: &str) {
-        self.wait_for_response(path, &format!("contains {text:?}"), |answer| {
-            answer.text().contains(text)
+        self.wait_for_response(path, &format!("contains {text:?}"), |response| {
+            response.text().contains(text)
         });
     }
 
@@ -240,14 +240,14 @@ impl Agent {
     ) -> Response {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let answer = self.request("GET", path, b"");
-            if is_so(&answer) {
-                return answer;
+            let response = self.request("GET", path, b"");
+            if is_so(&response) {
+                return response;
             }
             assert!(
                 Instant::now() < deadline,
                 "no response to {path} that {what}; the last one: {}\n{}",
-                answer.text(),
+                response.text(),
                 self.log()
             );
             std::thread::park_timeout(Duration::from_millis(2));

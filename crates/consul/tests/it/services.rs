@@ -111,9 +111,9 @@ fn a_reload_applies_only_the_differences() {
     // An invalid file changes nothing.
     let broken = json!({"services": [service("comes")], "check": {"name": "c", "service_id": "nobody", "ttl": "1h"}});
     configure(dir.path(), &broken);
-    let answer = agent.request("PUT", "/v1/agent/reload", b"");
-    assert_ne!(answer.status, 200, "{}", answer.text());
-    assert!(answer.text().contains("ServiceID \"nobody\" does not exist"), "{}", answer.text());
+    let response = agent.request("PUT", "/v1/agent/reload", b"");
+    assert_ne!(response.status, 200, "{}", response.text());
+    assert!(response.text().contains("ServiceID \"nobody\" does not exist"), "{}", response.text());
     agent.wait_for_log("==> Failed to reload configs\n");
     assert_eq!(status(&agent, "service:goes"), "passing");
     assert_eq!(status(&agent, "service:comes"), Value::Null);
@@ -126,7 +126,9 @@ fn a_reload_applies_only_the_differences() {
     assert_eq!(status(&agent, "service:comes"), "critical");
     assert_eq!(status(&agent, "service:goes"), Value::Null);
     agent.wait_for_body("/v1/catalog/service/comes", r#""ServiceID":"comes""#);
-    agent.wait_for_response("/v1/catalog/service/goes", "is empty", |answer| answer.text() == "[]");
+    agent.wait_for_response("/v1/catalog/service/goes", "is empty", |response| {
+        response.text() == "[]"
+    });
     agent.wait_for_body("/v1/catalog/node/one", r#""rack":"7""#);
     // The unchanged checks weren't written to the catalog again.
     assert_eq!((health("stays"), health("own")), (stays, own));
@@ -138,8 +140,8 @@ fn script_checks_over_http_require_a_loopback_address() {
     let definition = br#"{"Name": "disk", "Script": "echo plenty", "Interval": "1s"}"#;
     let register = |agent: &Agent| agent.request("PUT", "/v1/agent/check/register", definition);
     let agent = start(dir.path(), &json!({}), &[]);
-    let answer = register(&agent);
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    let response = register(&agent);
+    assert_eq!(response.status, 200, "{}", response.text());
     agent.wait_for_body("/v1/agent/checks", "plenty");
     agent.kill();
 
@@ -147,16 +149,16 @@ fn script_checks_over_http_require_a_loopback_address() {
     let agent = start(dir.path(), &json!({}), &["-client=0.0.0.0"]);
     assert_eq!(status(&agent, "disk"), "critical");
     agent.wait_for_body("/v1/agent/checks", "enable_script_checks");
-    let answer = register(&agent);
-    assert_ne!(answer.status, 200);
-    assert!(answer.text().contains("enable_script_checks"), "{}", answer.text());
+    let response = register(&agent);
+    assert_ne!(response.status, 200);
+    assert!(response.text().contains("enable_script_checks"), "{}", response.text());
     agent.kill();
 
     let configuration = json!({"enable_script_checks": true});
     let agent = start(dir.path(), &configuration, &["-client=0.0.0.0"]);
     agent.wait_for_body("/v1/agent/checks", "plenty");
-    let answer = register(&agent);
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    let response = register(&agent);
+    assert_eq!(response.status, 200, "{}", response.text());
 }
 
 #[test]
@@ -178,10 +180,12 @@ fn a_client_agent_registers_and_deregisters_itself() {
     client.request_ok("PUT", "/v1/agent/leave", b"");
     let (status, log) = client.wait_for_exit();
     assert_eq!(status, Some(0), "{log}");
-    server.wait_for_response("/v1/catalog/nodes", "lacks the node", |answer| {
-        !answer.text().contains(r#""two""#)
+    server.wait_for_response("/v1/catalog/nodes", "lacks the node", |response| {
+        !response.text().contains(r#""two""#)
     });
-    server.wait_for_response("/v1/catalog/service/web", "is empty", |answer| answer.text() == "[]");
+    server.wait_for_response("/v1/catalog/service/web", "is empty", |response| {
+        response.text() == "[]"
+    });
 }
 
 #[test]

@@ -36,21 +36,21 @@ fn compare(agent: &Agent, expected: &Path) {
     let mut differences = Vec::new();
     for case in read_json(&expected.join("index.json")).as_array().unwrap() {
         let path = case["path"].as_str().unwrap();
-        let answer = agent.request("GET", path, b"");
-        let status = u64::from(answer.status);
+        let response = agent.request("GET", path, b"");
+        let status = u64::from(response.status);
         if status != case["status"] {
             differences.push(format!("{path}: status {status} instead of {}", case["status"]));
             continue;
         }
         let want = read_json(&expected.join(case["file"].as_str().unwrap()));
-        let got = match serde_json::from_slice::<Value>(&answer.body) {
+        let got = match serde_json::from_slice::<Value>(&response.body) {
             Ok(body) => body,
-            Err(_) => Value::from(answer.text()),
+            Err(_) => Value::from(response.text()),
         };
         if normal(got.clone()) != normal(want.clone()) {
             differences.push(format!("{path}:\n  ours     {got}\n  original {want}"));
         }
-        let index = answer.header("x-consul-index").map_or(0, |index| index.parse().unwrap());
+        let index = response.header("x-consul-index").map_or(0, |index| index.parse().unwrap());
         let least = case["x_consul_index"].as_u64().unwrap();
         if index < least || (index == 0) != (least == 0) {
             differences.push(format!("{path}: index {index}, the original's was {least}"));
@@ -188,22 +188,22 @@ fn edge_cases_are_accepted_or_rejected_like_in_the_original() {
     for (name, observed) in observed.as_object().unwrap() {
         agent.request_ok("DELETE", "/v1/kv/?recurse", b"");
         agent.request_ok("PUT", "/v1/kv/was-here", b"x");
-        let answer =
+        let response =
             agent.request("PUT", "/v1/snapshot", &read(&edge.join(format!("{name}.snap"))));
         let keys = agent.request("GET", "/v1/kv/?keys", b"").text();
-        let text = answer.text();
+        let text = response.text();
         let (kind, _) = name.split_once('-').unwrap();
         // Unlike the original, damaged files are rejected even if the damage is harmless.
         let damaged =
             ["accept-cut-gzip-trailer", "accept-junk-after-gzip"].contains(&name.as_str());
         if kind == "quirk" || (kind == "accept" && !damaged) {
-            assert_eq!((answer.status, text.as_str()), (200, ""), "{name}");
+            assert_eq!((response.status, text.as_str()), (200, ""), "{name}");
             let expected =
                 if kind == "quirk" { "[]" } else { observed["kv_keys_after"].as_str().unwrap() };
             assert_eq!(keys, expected, "{name}");
             continue;
         }
-        assert_eq!(answer.status, 500, "{name}: {text}");
+        assert_eq!(response.status, 500, "{name}: {text}");
         assert_eq!(keys, r#"["was-here"]"#, "{name}");
         match name.as_str() {
             _ if damaged => {

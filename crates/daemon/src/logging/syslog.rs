@@ -395,14 +395,14 @@ mod tests {
         let path = dir.path().join("log");
         let reported = std::cell::RefCell::new(Vec::new());
         let report = |line: &str| reported.borrow_mut().push(line.to_owned());
-        let began = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         let paths = [path.clone()];
         let error = Syslog::open(Facility::LOCAL0, &paths, report).await;
         assert_eq!(
             error.unwrap_err().to_string(),
             "Syslog setup did not succeed within timeout (1m0s)."
         );
-        assert_eq!(began.elapsed(), 12 * RETRY_INTERVAL);
+        assert_eq!(started.elapsed(), 12 * RETRY_INTERVAL);
         assert_eq!(reported.borrow().len(), 25);
         assert!(reported.borrow()[0].starts_with("==> Syslog setup error: "));
 

@@ -415,9 +415,9 @@ fn unreachable_statsite_does_not_block_shutdown() {
     drop(listener);
     let registry = exporting(Telemetry { statsite: endpoint, ..Telemetry::default() });
     one_of_each(&registry);
-    let began = std::time::Instant::now();
+    let started = std::time::Instant::now();
     registry.finish();
-    assert!(began.elapsed() < DEADLINE);
+    assert!(started.elapsed() < DEADLINE);
 }
 
 #[test]

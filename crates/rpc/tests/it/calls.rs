@@ -38,11 +38,11 @@ async fn long_messages_in_both_directions_do_not_block_other_calls() {
     let listening = Listening::start().await;
     let pool = pool();
     let long = format!("long/{}", 20 << 20);
-    let (answer, short) = tokio::join!(
+    let (response, short) = tokio::join!(
         value(&pool, &listening.server, &long),
         value(&pool, &listening.server, "short"),
     );
-    assert_eq!((answer.len(), &*short), (20 << 20, &b"short"[..]));
+    assert_eq!((response.len(), &*short), (20 << 20, &b"short"[..]));
     let write = put("k", vec![1; 5 << 20]);
     pool.call(&listening.server, Hop::First, write).await.unwrap();
     let write = put("k", vec![1; 9 << 20]);
@@ -55,12 +55,12 @@ async fn raft_messages_have_their_own_connection() {
     let listening = Listening::start().await;
     let pool = pool();
     for size in [0, 1, 65_536, 65_537, 256 << 10, 5 << 20] {
-        let answer = pool
+        let response = pool
             .send_raft_message(listening.server.address, "s1", Bytes::from(vec![1; size]))
             .await
             .unwrap();
         let size = u64::try_from(size).unwrap();
-        assert_eq!(*answer, size.to_le_bytes());
+        assert_eq!(*response, size.to_le_bytes());
     }
 }
 
@@ -84,7 +84,7 @@ async fn a_dropped_call_is_cancelled_on_the_server() {
     let mut call = pool.call(&listening.server, Hop::First, get("k", 1));
     tokio::select! {
         biased;
-        answer = &mut call => panic!("nothing has changed: {answer:?}"),
+        response = &mut call => panic!("nothing has changed: {response:?}"),
         () = until(|| echo.waiting.load(Ordering::SeqCst) == 1) => {}
     }
     drop(call);

@@ -240,11 +240,11 @@ async fn a_connection_over_the_limit_is_closed() {
 async fn send(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let _ = stream.write_all(bytes).await;
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // A reset counts as closed too.
-    let read = timeout(SOON, stream.read_to_end(&mut answer)).await;
+    let read = timeout(SOON, stream.read_to_end(&mut response)).await;
     let _ = read.expect("the connection is closed in time");
-    answer
+    response
 }
 
 fn framed(preface: &[u8], frames: &[(Kind, u32, &[u8])]) -> Vec<u8> {
@@ -360,9 +360,9 @@ async fn a_client_that_does_not_read_blocks_only_itself() {
     assert_eq!(value(&pool(), &listening.server, "k").await, b"k");
     // The server closes the connection after its timeout, so most responses never arrive.
     tokio::time::sleep(Duration::from_secs(120)).await;
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer).await;
-    assert!(answer.len() < 100_000_000, "{}", answer.len());
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response).await;
+    assert!(response.len() < 100_000_000, "{}", response.len());
 }
 
 #[tokio::test]

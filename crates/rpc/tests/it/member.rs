@@ -222,8 +222,8 @@ pub(crate) fn put(key: &str, value: Vec<u8>) -> Request {
 
 /// Reads the value of a key from a server.
 pub(crate) async fn value(pool: &Pool, server: &ServerAddress, key: &str) -> Vec<u8> {
-    let answer = pool.call(server, Hop::First, get(key, 0)).await.unwrap();
-    value_of(answer)
+    let response = pool.call(server, Hop::First, get(key, 0)).await.unwrap();
+    value_of(response)
 }
 
 pub(crate) fn value_of(response: Response) -> Vec<u8> {

@@ -18,11 +18,11 @@ const INDEXES: [&[(&str, &str)]; 4] = [
 type KeyPolls = &'static [&'static [(&'static str, &'static str)]];
 
 /// A mock agent with these keys below `_rexec/s/`. It rejects the request with the given line, if any.
-fn agent(looks: KeyPolls, refusal: Option<(&'static str, u16, &'static str)>) -> MockAgent {
+fn agent(looks: KeyPolls, rejection: Option<(&'static str, u16, &'static str)>) -> MockAgent {
     let looked = Mutex::new(0);
     MockAgent::tcp(move |received| {
         let line = received.line.as_str();
-        if let Some((refused, status, text)) = refusal
+        if let Some((refused, status, text)) = rejection
             && line == refused
         {
             return MockResponse::status(status, text);
