@@ -79,7 +79,8 @@ fn draw(rng: &mut ChaCha8Rng) -> Setup {
     let settings = AgentSettings {
         interval: Duration::from_secs(seconds),
         stale: rng.random_bool(0.15),
-        max_failures: [0, 1, 3][rng.random_range(0..3)],
+        // A process rarely holds the lock through three failures, so a higher limit would hardly be tested.
+        max_failures: [0, 1, 2][rng.random_range(0..3)],
         retentions: (0..stores).map(|_| retention(rng)).collect(),
     };
     let mut may = |probability| rng.random_bool(probability);
