@@ -15,7 +15,7 @@ pub enum InvalidRecord {
     /// The object can't be decoded.
     #[error("failed decoding: {0}")]
     Decode(#[from] DecodeError),
-    /// A list or map exceeds [`ITEMS_MAX`].
+    /// A list or map exceeds `ITEMS_MAX`.
     #[error("failed decoding: more than {ITEMS_MAX} items in {0}")]
     TooMany(&'static str),
     /// The object is not a valid row.
