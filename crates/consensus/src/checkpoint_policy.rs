@@ -7,11 +7,10 @@ use crate::config::Config;
 use crate::disk::Disk;
 
 /// Minimum average size for which entries count. Replaying an entry takes time however small it is, so this bounds the
-/// duration of a start, and the memory of the log's index.
-const ENTRY_COST_BYTES: u64 = 1024;
+/// duration of a start, and the memory of the log's index. It is as high as the target of 3 kB written for a put of 1 kB allows.
+const ENTRY_COST_BYTES: u64 = 1792;
 
-/// Size up to which a checkpoint is cheap enough to follow the configured limits alone. It is the cost of the default
-/// number of entries.
+/// Size up to which a checkpoint is cheap enough to follow the configured limits alone.
 const SMALL_CHECKPOINT_BYTES: u64 = 8 << 20;
 
 /// Number and size of applied entries.
@@ -59,7 +58,7 @@ mod tests {
             (8192, false, 0, MIB, 128),
             (32, false, 8 * MIB, 100, 32),
             (8192, false, 16 * MIB, MIB, 128),
-            (8192, false, 256 * MIB, 10, 262_144),
+            (8192, false, 256 * MIB, 10, 149_797),
             (8192, false, 256 * MIB, 4096, 65_536),
             (8192, false, 256 * MIB, MIB, 256),
             (8192, true, 256 * MIB, 10, 8192),
