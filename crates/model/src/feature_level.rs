@@ -14,14 +14,16 @@ pub enum FeatureLevel {
     One,
     /// [`Operation::TransferLeader`] and [`Registration::keeps_unchanged_node`](crate::Registration::keeps_unchanged_node).
     Two,
+    /// Several datacenters; `docs/upgrades.md` lists the features.
+    Three,
 }
 
 impl FeatureLevel {
     /// All levels, in order.
-    const ALL: [Self; 2] = [Self::One, Self::Two];
+    const ALL: [Self; 3] = [Self::One, Self::Two, Self::Three];
 
     /// The level of this program.
-    pub const NEWEST: Self = Self::Two;
+    pub const NEWEST: Self = Self::Three;
 
     /// The gossip tag in which a server announces its level.
     pub const TAG: &str = "_level";
@@ -31,6 +33,7 @@ impl FeatureLevel {
         match self {
             Self::One => "0.0.0",
             Self::Two => "0.1.0",
+            Self::Three => "0.2.0",
         }
     }
 
@@ -39,6 +42,7 @@ impl FeatureLevel {
         match self {
             Self::One => 1,
             Self::Two => 2,
+            Self::Three => 3,
         }
     }
 
