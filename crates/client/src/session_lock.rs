@@ -81,7 +81,7 @@ pub(crate) trait SessionLock: Sync {
     /// The session to hold it with, or how to create one.
     fn session_options(&self) -> SessionOptions<'_>;
 
-    /// Waits deadline the session holds it; `None` if the attempt is cancelled, after releasing what was acquired.
+    /// Waits until the session holds it; `None` if the attempt is cancelled, after releasing what was acquired.
     fn acquire_for(
         &self,
         session: &str,
@@ -353,7 +353,7 @@ pub(crate) struct Retries {
     pub(crate) pause: Duration,
 }
 
-/// Monitors a lock with blocking queries deadline it is lost.
+/// Monitors a lock with blocking queries until it is lost.
 ///
 /// `check` returns the index to wait from, or `None` if the lock is no longer held.
 pub(crate) async fn monitor<F>(

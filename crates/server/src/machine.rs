@@ -29,6 +29,8 @@ pub(crate) struct Machine {
     store: Store,
     /// See [`Config::step_rows_max`](crate::Config::step_rows_max).
     rows_max: usize,
+    /// The cost of the entries since the last yield. It spans batches: the replay at a start has no pauses between them.
+    step_rows: usize,
     slice: Slice,
     /// The tasks that wake the blocking queries of earlier versions.
     waking: JoinSet<()>,
@@ -39,12 +41,11 @@ pub(crate) struct Machine {
     lock_delays_pending: Arc<Notify>,
 }
 
-/// The entries that are applied but not published: their cost, and the notifications to send once they are visible.
+/// The entries that are applied but not published: the notifications to send once they are visible.
 ///
 /// A slice is published before every `await`, so that no other task sees the timer of a session that it can't read.
 #[derive(Default)]
 struct Slice {
-    rows: usize,
     ended: Vec<Uuid>,
     lock_delays_pending: bool,
     replaced: bool,
@@ -59,7 +60,7 @@ impl Machine {
         lock_delays_pending: Arc<Notify>,
     ) -> Self {
         let (slice, waking) = (Slice::default(), JoinSet::new());
-        Self { store, rows_max, slice, waking, replaced, timers, lock_delays_pending }
+        Self { store, rows_max, step_rows: 0, slice, waking, replaced, timers, lock_delays_pending }
     }
 
     async fn apply_batch(
@@ -88,12 +89,13 @@ impl Machine {
     async fn apply_entry(&mut self, index: u64, term: u64, entry: LogEntry) -> ApplyResult {
         let budget = RowBudget::new(self.rows_max);
         self.store.charge(&entry.command, &budget);
-        if self.slice.rows + budget.spent() > self.rows_max {
+        if self.step_rows + budget.spent() > self.rows_max {
             self.publish();
+            self.step_rows = 0;
             yield_now().await;
         }
         // Count at least one row, so that the slice is published before a long entry.
-        self.slice.rows += budget.spent().max(1);
+        self.step_rows += budget.spent().max(1);
         let ttl = session_ttl(&entry.command);
         let apply = move |store: &mut Store| {
             let (timing, started) = (metrics::apply_timer(&entry.command), Instant::now());
@@ -195,5 +197,24 @@ struct Checkpoint(View);
 impl StateView for Checkpoint {
     fn write_to(self: Box<Self>, out: &mut dyn io::Write) -> io::Result<()> {
         store::checkpoint::write(&self.0, out)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn other_tasks_run_between_many_small_batches() {
+        let replaced = Arc::new(watch::Sender::new(0));
+        let mut machine = Machine::new(Store::new(), 8, replaced, Arc::default(), Arc::default());
+        let entry = LogEntry { at_ms: 1, command: Command::TombstoneReap(0) };
+        let bytes = wire::compact::to_vec(&entry).unwrap();
+        let other = tokio::spawn(async {});
+        for index in 1..=16 {
+            let payload = Payload::Command(bytes.clone().into());
+            machine.apply_batch(vec![Committed { index, term: 1, payload }]).await.unwrap();
+        }
+        assert!(other.is_finished());
     }
 }
