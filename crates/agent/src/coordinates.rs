@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng};
 use rpc::{Cluster, OperateOptions};
 
 use crate::Membership;
-use crate::lan_pool::LanPool;
+use crate::gossip_pool::GossipPool;
 
 /// The shortest interval between two updates, as in the original.
 const INTERVAL_MIN: Duration = Duration::from_secs(15);
@@ -23,7 +23,7 @@ const UPDATES_PER_SECOND: u32 = 64;
 pub async fn send_updates(cluster: Cluster, gossip: Gossip, token: Text, seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed);
     let node = Text::from(gossip.local().name);
-    let pool = LanPool::new(gossip.clone(), 0);
+    let pool = GossipPool::new(gossip.clone(), 0);
     loop {
         let interval = interval(gossip.members_count());
         // A random delay spreads the updates of agents that were started together.

@@ -19,6 +19,9 @@ pub const ADDRESSES_MAX: usize = 10_000;
 /// The timeout for resolving one name.
 pub const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The error of a client agent that is asked to join the WAN pool.
+pub const WAN_NEEDS_SERVER: &str = "Must be a server to join WAN cluster";
+
 /// The address of an agent to join.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct JoinAddress {
@@ -291,22 +294,45 @@ where
     E: fmt::Display,
 {
     tracing::info!("Joining cluster...");
+    join_with_retries("Join", sources, retry, join).await
+}
+
+/// Like [`retry_join`], with the log lines of the WAN pool.
+///
+/// # Errors
+/// If all permitted attempts have failed.
+pub async fn retry_join_wan<F: Future<Output = Result<usize, String>>>(
+    sources: &Sources<'_>,
+    retry: Retry,
+    join: impl Fn(Vec<SocketAddr>) -> F,
+) -> Result<usize, RetriesExhausted> {
+    tracing::info!("Joining WAN cluster...");
+    join_with_retries("Join -wan", sources, retry, join).await
+}
+
+/// `action` begins the log lines.
+async fn join_with_retries<F: Future<Output = Result<usize, E>>, E: fmt::Display>(
+    action: &str,
+    sources: &Sources<'_>,
+    retry: Retry,
+    join: impl Fn(Vec<SocketAddr>) -> F,
+) -> Result<usize, RetriesExhausted> {
     let mut attempts = 0;
     loop {
         let error = match join_once(sources, &join).await {
             Ok(reached) => {
-                tracing::info!("Join completed. Synced with {reached} initial agents");
+                tracing::info!("{action} completed. Synced with {reached} initial agents");
                 return Ok(reached);
             }
             Err(error) => error,
         };
         attempts += 1;
         let Some(wait) = retry.delay(attempts) else {
-            tracing::error!("max join retry exhausted, exiting");
+            tracing::error!("max {} retry exhausted, exiting", action.to_lowercase());
             return Err(RetriesExhausted);
         };
         let shown = model::GoDuration::from(wait);
-        tracing::warn!("Join failed: {}, retrying in {shown}", one_line(&error));
+        tracing::warn!("{action} failed: {}, retrying in {shown}", one_line(&error));
         tokio::time::sleep(wait).await;
     }
 }

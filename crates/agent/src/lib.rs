@@ -83,7 +83,7 @@ pub mod servers;
 
 mod control;
 pub mod discover;
-mod lan_pool;
+mod gossip_pool;
 mod log_buffer;
 mod membership;
 mod settings;
@@ -102,7 +102,7 @@ pub use control::ControlRequest;
 pub use events::{EventBuffer, EventList};
 pub use exec::{RemoteExec, RemoteExecConfig};
 pub use gossip::Versions;
-pub use lan_pool::{LanPool, join_through};
+pub use gossip_pool::{GossipPool, LanPool, join_through};
 pub use local::{
     ApiScripts, Definitions, LocalConfig, LocalCounts, LocalError, LocalState, LocalStateTask,
 };

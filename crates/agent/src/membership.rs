@@ -1,11 +1,11 @@
-//! The LAN gossip pool, as the HTTP API sees it.
+//! The gossip pools, as the HTTP API sees them.
 
 use futures::future::BoxFuture;
 use model::Coordinate;
 
 use crate::Member;
 
-/// The members of this datacenter's LAN gossip pool.
+/// The members of a gossip pool.
 ///
 /// The agent implements it with gossip, tests of the HTTP API with a fake.
 pub trait Membership: Send + Sync + 'static {
@@ -35,6 +35,11 @@ pub trait Membership: Send + Sync + 'static {
 
     /// Forces a failed member into the left state. Does nothing if the member is alive or unknown.
     fn force_leave(&self, node: String) -> BoxFuture<'static, ()>;
+
+    /// The WAN pool, if this is the LAN pool of a server that has one.
+    fn wan(&self) -> Option<&dyn Membership> {
+        None
+    }
 }
 
 /// Why a join reached no member: one line for each address.

@@ -4,7 +4,9 @@
 
 use std::convert::Infallible;
 
-use ::agent::{Agent, Authorization, BootstrapMode, Member, MemberStatus, Role, Severity};
+use ::agent::{
+    Agent, Authorization, BootstrapMode, Member, MemberStatus, Membership, Role, Severity,
+};
 use bytes::Bytes;
 use futures::StreamExt;
 use model::{Access, Error, Resource};
@@ -59,19 +61,19 @@ const INLINE_MEMBERS_MAX: usize = 256;
 
 /// Returns the members of the LAN gossip pool that the token may read.
 ///
-/// With `?wan` the list is empty on a server, and null on a client agent as in the original.
+/// With `?wan` it lists the WAN pool; on a client agent that is null, as in the original.
 pub(crate) fn members(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (agent, pretty) = (call.api.agent.clone(), call.pretty());
     let (wan, authorization) = (is_wan(&call), call.authorization());
     Ok(ResponseFuture::new(async move {
         let authorization = authorization.await?;
-        if wan {
+        let Some(count) = pool(&agent, wan).map(Membership::member_count) else {
             let is_server = matches!(agent.identity().role, Role::Server(_));
             return Ok(json(&is_server.then(Vec::<Member>::new), pretty));
-        }
-        let is_long = agent.membership().member_count() > INLINE_MEMBERS_MAX;
+        };
+        let is_long = count > INLINE_MEMBERS_MAX;
         let list = move || {
-            let mut members = agent.membership().members();
+            let mut members = pool(&agent, wan).map(Membership::members).unwrap_or_default();
             members.retain(|member| {
                 authorization.allows(Resource::Node, member.name.as_bytes(), Access::Read)
             });
@@ -87,23 +89,26 @@ pub(crate) fn join(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let wan = is_wan(&call);
     let address = String::from_utf8_lossy(call.path_param).into_owned();
     Ok(call.with_agent_access(Access::Write, async move {
-        if wan {
-            return Err(internal_error(match agent.identity().role {
-                Role::Client => "Must be a server to join WAN cluster",
-                Role::Server(_) => "this version does not join other datacenters",
-            }));
-        }
-        let joined = agent.membership().join(vec![address]).await;
+        let pool = pool(&agent, wan).ok_or_else(|| internal_error(match agent.identity().role {
+                Role::Client => ::agent::join::WAN_NEEDS_SERVER,
+                Role::Server(_) => "the WAN port was in use when this server started; set ports.serf_wan and restart it",
+            }))?;
+        let joined = pool.join(vec![address]).await;
         joined.map_err(|error| internal_error(error.to_string()))?;
         Ok(Response::new(StatusCode::OK))
     }))
 }
 
-/// Forces a failed member into the left state. As in the original, the response is 200 for unknown members, too.
+/// Forces a failed member of either pool into the left state.
+///
+/// As in the original, the response is 200 for unknown members, too.
 pub(crate) fn force_leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let agent = call.api.agent.clone();
     let node = String::from_utf8_lossy(call.path_param).into_owned();
     Ok(call.with_agent_access(Access::Write, async move {
+        if let Some(wan) = agent.membership().wan() {
+            wan.force_leave(node.clone()).await;
+        }
         agent.membership().force_leave(node).await;
         Ok(Response::new(StatusCode::OK))
     }))
@@ -150,6 +155,11 @@ pub(crate) fn monitor(call: Call<'_>) -> Result<ResponseFuture, Response> {
             .with_stream(chunks.boxed());
         Ok(response)
     }))
+}
+
+/// Returns the agent's LAN pool, or its WAN pool if it has one.
+fn pool(agent: &Agent, wan: bool) -> Option<&dyn Membership> {
+    if wan { agent.membership().wan() } else { Some(agent.membership()) }
 }
 
 /// Whether the request has `?wan` with any value, as in the original.

@@ -48,6 +48,9 @@ pub struct Config {
     /// Storage of the member file, from which a restarted member finds its pool again; usually a
     /// [`FileStorage`](crate::member_file::FileStorage). `None`: nothing is saved.
     pub member_file: Option<Arc<dyn Storage>>,
+    /// Whether failed members stay in the member file, so that a partition heals even if both sides
+    /// restart during it. Default: no.
+    pub save_failed: bool,
     /// The encryption keys. `None`: gossip is not encrypted.
     pub keyring: Option<Keyring>,
     /// Whether network coordinates are computed. Default: yes.
@@ -77,6 +80,7 @@ impl Config {
             tombstone_timeout: 24 * HOUR,
             rejoin_after_leave: false,
             member_file: None,
+            save_failed: false,
             keyring: None,
             coordinates: true,
             protocol: Versions::PROTOCOL,
@@ -84,6 +88,11 @@ impl Config {
             admit: Arc::new(|_| Ok(())),
             seed: 0,
         }
+    }
+
+    /// Returns the defaults of the pool between datacenters.
+    pub fn wan(name: impl Into<String>, advertise: SocketAddr) -> Self {
+        Self { timing: Timing::wan(), save_failed: true, ..Self::new(name, advertise, "wan") }
     }
 }
 
@@ -115,6 +124,8 @@ pub struct Timing {
     /// Interval of full state syncs with a random member. Stretched in pools of more than 32
     /// members.
     pub sync_interval: Duration,
+    /// Interval of attempts to reach a failed member, or one that only the member file names.
+    pub reconnect_interval: Duration,
     /// Interval between two probes.
     pub probe_interval: Duration,
     /// Time without an ack after which indirect probes begin.
@@ -141,6 +152,7 @@ impl Timing {
             suspicion_factor: 5,
             suspicion_factor_max: 6,
             sync_interval: Duration::from_secs(30),
+            reconnect_interval: Duration::from_secs(30),
             probe_interval: Duration::from_secs(1),
             probe_timeout: Duration::from_millis(500),
             small_pool: 16,
@@ -151,16 +163,16 @@ impl Timing {
         }
     }
 
-    /// Returns the timing between datacenters.
+    /// Returns the timing between datacenters. It allows for round trips of 750 ms, and lets 500
+    /// members agree on a failure within 30 s.
     pub const fn wan() -> Self {
         Self {
-            stream_timeout: Duration::from_secs(30),
-            suspicion_factor: 6,
-            sync_interval: Duration::from_secs(60),
-            probe_interval: Duration::from_secs(5),
-            probe_timeout: Duration::from_secs(3),
+            suspicion_factor: 3,
+            reconnect_interval: Duration::from_secs(3),
+            probe_interval: Duration::from_millis(1500),
+            probe_timeout: Duration::from_millis(750),
             small_pool: 0,
-            gossip_interval: Duration::from_millis(500),
+            gossip_interval: Duration::from_millis(250),
             gossip_fan_out: 4,
             gossip_to_dead: Duration::from_secs(60),
             ..Self::lan()

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::FuturesUnordered;
@@ -12,7 +11,7 @@ use futures::{FutureExt, StreamExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use crate::config::{Config, LABEL_LENGTH_MAX, StartError};
+use crate::config::{Config, LABEL_LENGTH_MAX, StartError, Timing};
 use crate::event::Event;
 use crate::exchange::{Clocks, KeyResponse};
 use crate::handle::{DriverRequest, JoinReport, KeyReport, SharedState};
@@ -29,9 +28,6 @@ const EXCHANGES_MAX: usize = 32;
 /// Maximum number of queued outgoing requests. Further ones fail at once, as if the other member had not
 /// responded.
 const EXCHANGES_QUEUED_MAX: usize = 65_536;
-
-/// Interval of attempts to rejoin members from the member file that haven't been met since the restart.
-const REJOIN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Maximum number of packets that are handled before timers.
 const INCOMING_BATCH_MAX: usize = 1024;
@@ -67,7 +63,7 @@ pub(crate) fn start(
         file = Some(opened);
     }
     let name = config.name.clone();
-    let timeout = config.timing.stream_timeout;
+    let (timing, save_failed) = (config.timing, config.save_failed);
     let rejoin_until = now + config.reconnect_timeout;
     let mut pool = Pool::new(config, address, now);
     let clocks = Clocks {
@@ -83,7 +79,8 @@ pub(crate) fn start(
         network: Arc::clone(&network),
         shared,
         requests,
-        timeout,
+        timing,
+        save_failed,
         name,
         member_file: file,
         rejoin: remembered.members.into_iter().collect(),
@@ -111,7 +108,9 @@ struct Driver {
     network: Arc<dyn Network>,
     shared: Arc<SharedState>,
     requests: mpsc::Receiver<DriverRequest>,
-    timeout: Duration,
+    timing: Timing,
+    /// Whether failed members stay in the member file.
+    save_failed: bool,
     name: String,
     member_file: Option<MemberFile>,
     /// Members from the member file and their addresses. After a restart they are tried one after another until
@@ -171,7 +170,7 @@ enum Wakeup {
     Written(Option<WriteResult>),
     Changed(Option<KeyChangeResult>, KeyChangeOrigin),
     Request(DriverRequest),
-    TagsChanged,
+    SettingsChanged,
     Timer,
     /// All handles were dropped.
     HandlesDropped,
@@ -275,7 +274,7 @@ impl Driver {
             biased;
             Some(answered) = exchanges.next() => Wakeup::Response(answered),
             request = requests.recv() => request.map_or(Wakeup::HandlesDropped, Wakeup::Request),
-            () = shared.tags_changed.notified() => Wakeup::TagsChanged,
+            () = shared.settings_changed.notified() => Wakeup::SettingsChanged,
             Some(written) = writes.next() => Wakeup::Written(written),
             (changed, changer) = changed => Wakeup::Changed(changed, changer),
         }
@@ -286,7 +285,8 @@ impl Driver {
             Wakeup::Incoming(arrival) => self.handle_incoming(now, arrival),
             Wakeup::Response(answered) => self.handle_response(now, answered),
             Wakeup::Request(request) => self.handle_request(now, request),
-            Wakeup::TagsChanged => {
+            Wakeup::SettingsChanged => {
+                self.pool.set_join_filter(self.shared.roster().join_filter);
                 let wanted = self.shared.roster().tags_wanted.take();
                 if let Some(tags) = wanted {
                     self.pool.set_tags(tags);
@@ -482,7 +482,7 @@ impl Driver {
             if self.pool.is_alone() {
                 self.rejoin_attempts = 0;
             }
-            self.rejoin_at = Some(now + REJOIN_INTERVAL);
+            self.rejoin_at = Some(now + self.timing.reconnect_interval);
         }
     }
 
@@ -598,7 +598,7 @@ impl Driver {
     }
 
     fn start_exchange(&self, to: SocketAddr, request: Bytes, purpose: Purpose) {
-        let exchange = self.network.exchange(to, request, self.timeout);
+        let exchange = self.network.exchange(to, request, self.timing.stream_timeout);
         let is_comparison = matches!(purpose, Purpose::Sync | Purpose::Join { .. });
         self.in_flight.push(Box::pin(async move {
             let began = Instant::now();
@@ -619,6 +619,7 @@ impl Driver {
             Event::Joined(member) | Event::Updated(member) if member.name != self.name => {
                 file.alive(&member.name, member.address);
             }
+            Event::Failed(member) if self.save_failed => file.alive(&member.name, member.address),
             Event::Left(member) | Event::Failed(member) | Event::Reaped(member) => {
                 file.not_alive(&member.name);
             }

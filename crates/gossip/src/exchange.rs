@@ -28,6 +28,8 @@ pub(crate) enum Request {
     Push(StateDelta),
     /// Runs an operation on the other member's keyring.
     Keys(KeyOperation),
+    /// Reports why the sender's join filter refused the response to its join.
+    AbortJoin(String),
 }
 
 /// A response to a [`Request`].
@@ -162,6 +164,10 @@ impl Request {
                 to.put_u8(3);
                 given.write(&mut to);
             }
+            Self::AbortJoin(reason) => {
+                to.put_u8(8);
+                to.put_bytes(truncate(reason).as_bytes());
+            }
             Self::Keys(operation) => {
                 let (tag, key) = match operation {
                     KeyOperation::List => (4, ""),
@@ -197,6 +203,7 @@ impl Request {
                     _ => KeyOperation::Remove(key),
                 })
             }
+            8 => Self::AbortJoin(read_text(&mut reader)?),
             _ => return Err(DecodeError::Format),
         };
         reader.end()?;

@@ -16,7 +16,7 @@ use crate::driver;
 use crate::event::{EventError, Events, Subscribers, USER_EVENT_SIZE_MAX};
 use crate::identity::Id;
 use crate::item::{self, Record};
-use crate::member::{Member, Status};
+use crate::member::{JoinFilter, Member, Status};
 use crate::member_table::{MemberSnapshot, MemberTable};
 use crate::network::Network;
 
@@ -231,8 +231,14 @@ impl Gossip {
         let mut roster = self.shared.state.roster();
         roster.tags_wanted = Some(tags);
         drop(roster);
-        self.shared.state.tags_changed.notify_one();
+        self.shared.state.settings_changed.notify_one();
         Ok(())
+    }
+
+    /// Checks all further joins, by this member or through it. All members of the pool need the same filter.
+    pub fn set_join_filter(&self, filter: JoinFilter) {
+        self.shared.state.roster().join_filter = Some(filter);
+        self.shared.state.settings_changed.notify_one();
     }
 
     /// Returns this member's network coordinate, or `None` if coordinates are disabled.
@@ -296,7 +302,7 @@ pub(crate) enum DriverRequest {
 pub(crate) struct SharedState {
     roster: Mutex<Roster>,
     pub(crate) subscribers: Subscribers,
-    pub(crate) tags_changed: tokio::sync::Notify,
+    pub(crate) settings_changed: tokio::sync::Notify,
 }
 
 /// Members and statistics that handles read without asking the task.
@@ -305,6 +311,7 @@ pub(crate) struct Roster {
     pub(crate) members: MemberTable,
     pub(crate) coordinates: BTreeMap<Id, Coordinate>,
     pub(crate) stats: Stats,
+    pub(crate) join_filter: Option<JoinFilter>,
     pub(crate) tags_wanted: Option<BTreeMap<String, String>>,
 }
 

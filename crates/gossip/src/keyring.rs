@@ -133,6 +133,14 @@ impl Keyring {
         Self::new(keys, None)
     }
 
+    /// Creates an independent keyring with the same keys, and writes it to `path` if there is one.
+    pub fn copy_to(&self, path: Option<PathBuf>) -> Result<Self, KeyringError> {
+        let copy =
+            Self(Arc::new(Shared { ring: RwLock::new(self.ring()), file: Mutex::new(path) }));
+        copy.change(|_| Ok(()))?;
+        Ok(copy)
+    }
+
     fn new(keys: Vec<Vec<u8>>, path: Option<PathBuf>) -> Result<Self, KeyringError> {
         let mut ring: Vec<Key> = Vec::new();
         for bytes in keys {

@@ -50,7 +50,7 @@ pub use event::{EVENTS_QUEUED_MAX, Event, EventError, Events, USER_EVENT_SIZE_MA
 pub use fields::DecodeError;
 pub use handle::{Gossip, JoinReport, KeyOperation, KeyReport, Stats};
 pub use keyring::Keyring;
-pub use member::{Member, Status, Versions};
+pub use member::{JoinFilter, Member, MemberRef, Status, Versions};
 pub use member_table::MemberSnapshot;
 pub use network::{
     DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX, Incoming, Network, NetworkFuture, RequestFilter,

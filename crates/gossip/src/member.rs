@@ -25,6 +25,33 @@ pub struct Member {
     pub delegate: Versions,
 }
 
+/// A member with its name and tags borrowed.
+#[derive(Debug, Clone, Copy)]
+pub struct MemberRef<'a> {
+    /// The name.
+    pub name: &'a str,
+    /// The gossip address.
+    pub address: SocketAddr,
+    /// The advertised tags.
+    pub tags: &'a BTreeMap<String, String>,
+    /// The status.
+    pub status: Status,
+}
+
+impl<'a> From<&'a Member> for MemberRef<'a> {
+    fn from(member: &'a Member) -> Self {
+        Self {
+            name: &member.name,
+            address: member.address,
+            tags: &member.tags,
+            status: member.status,
+        }
+    }
+}
+
+/// Checks whether a join may merge the members of another pool into this one. Both sides log the error.
+pub type JoinFilter = fn(ours: &[MemberRef<'_>], theirs: &[MemberRef<'_>]) -> Result<(), String>;
+
 /// Status of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Status {

@@ -17,12 +17,14 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::access::Resolver;
+use crate::access::{Resolver, refresh_tokens};
 use crate::addresses::{Addresses, ResolvingTransport};
 use crate::bootstrap::BootstrapPromise;
 use crate::coordinates::CoordinateBuffer;
+use crate::datacenters::Datacenters;
 use crate::handlers::{LocalBackend, MemberHandler};
 use crate::leader::SessionTimers;
+use crate::leader::kv_replication::ProgressTable;
 use crate::machine::Machine;
 use crate::read_executor::ReadExecutor;
 use crate::route::Leader;
@@ -100,6 +102,9 @@ pub struct Dependencies {
     pub clock: Arc<dyn WallClock>,
     /// The LAN gossip pool. Without it, the server knows only the peers in its Raft configuration.
     pub gossip: Option<Gossip>,
+    /// The WAN gossip pool, in which this server is named `<node>.<datacenter>`. Without it, the
+    /// server knows no other datacenter.
+    pub wan: Option<Gossip>,
 }
 
 /// State shared by the request pipelines and the leader duties.
@@ -109,8 +114,11 @@ pub(crate) struct Core {
     /// Sends requests to other servers.
     pub(crate) rpc: Arc<dyn RpcClient>,
     pub(crate) gossip: Option<Gossip>,
+    /// The WAN gossip pool.
+    pub(crate) wan: Option<Gossip>,
     /// The current addresses of the other servers.
     pub(crate) addresses: Addresses,
+    pub(crate) datacenters: Datacenters,
     pub(crate) consensus: Consensus,
     pub(crate) state: StoreReader,
     pub(crate) reads: ReadExecutor,
@@ -135,7 +143,9 @@ pub(crate) struct Core {
     /// Notified when an interrupted restore is left open.
     pub(crate) restore_abandoned: Notify,
     pub(crate) coordinates: CoordinateBuffer,
+    pub(crate) kv_replication: ProgressTable,
     pub(crate) resolver: Resolver,
+    pub(crate) acl_replication: leader::acl_replication::Progress,
     /// The session TTL timers.
     pub(crate) timers: Arc<SessionTimers>,
     /// Notified when an invalidated session leaves lock-delays that have not started yet.
@@ -283,13 +293,9 @@ impl Core {
         }
     }
 
-    /// Refuses requests to datacenters that this server cannot reach.
-    pub(crate) fn route(&self, datacenter: &[u8]) -> Result<(), Error> {
-        if datacenter.is_empty() || datacenter == self.config.datacenter.as_bytes() {
-            Ok(())
-        } else {
-            Err(Error::NoPath)
-        }
+    /// Whether a request that names this datacenter is for the server's own.
+    pub(crate) fn is_local(&self, datacenter: &[u8]) -> bool {
+        datacenter.is_empty() || datacenter == self.config.datacenter.as_bytes()
     }
 }
 
@@ -328,7 +334,9 @@ async fn run_background(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
         () = tracking_addresses => {}
         () = leader::run(&core) => {}
         () = coordinates::run(&core) => {}
+        () = Box::pin(refresh_tokens(&core)) => {}
         () = bootstrapping => {}
+        () = crate::wan::run(&core) => {}
     }
 }
 
@@ -356,7 +364,7 @@ impl Server {
         dependencies: Dependencies,
         start: BootstrapMode,
     ) -> Result<Self, StartError> {
-        let Dependencies { disk, transport, calls: rpc, clock, gossip } = dependencies;
+        let Dependencies { disk, transport, calls: rpc, clock, gossip, wan } = dependencies;
         let store = Store::new();
         let state = store.reader();
         let replaced = Arc::new(watch::Sender::new(0));
@@ -398,7 +406,9 @@ impl Server {
             consensus,
             rpc,
             gossip,
+            wan,
             addresses,
+            datacenters: Datacenters::new(),
             state,
             clock,
             ready: AtomicU64::new(0),
@@ -411,13 +421,16 @@ impl Server {
             restoring: Mutex::new(()),
             restore_abandoned: Notify::new(),
             coordinates: CoordinateBuffer::default(),
+            kv_replication: ProgressTable::default(),
             resolver: Resolver::default(),
+            acl_replication: leader::acl_replication::Progress::default(),
             timers,
             lock_delays_pending,
             promise: std::sync::Mutex::new(BootstrapPromise::new()),
             time: std::sync::Mutex::new((0, Instant::now())),
             rng: std::sync::Mutex::new(rng),
         });
+        crate::wan::configure(&core).map_err(StartError::Tags)?;
         let (shutdown, stop) = watch::channel(false);
         let duties = tokio::spawn(run_background(Arc::clone(&core), stop));
         Ok(Self { core, shutdown, duties: Mutex::new(Some(duties)) })
@@ -459,11 +472,11 @@ impl Server {
         &self.core.consensus
     }
 
-    /// Leaves the cluster gracefully: transfers leadership, leaves the gossip pool, and waits up to
+    /// Leaves the cluster gracefully: transfers leadership, leaves the gossip pools, and waits up to
     /// 5 s to be removed from the Raft configuration.
     ///
     /// The server keeps running until [`shutdown`](Self::shutdown). A single server only leaves the
-    /// gossip pool.
+    /// gossip pools.
     pub async fn leave(&self) {
         leave::leave(&self.core).await;
     }
@@ -477,6 +490,7 @@ impl Server {
         {
             tracing::error!("the server's background task panicked");
         }
+        self.core.datacenters.shutdown().await;
         self.core.consensus.shutdown().await;
     }
 }

@@ -12,10 +12,11 @@
 //! | `_raft` | the Raft id: 16 hexadecimal digits, generated with the data directory |
 //! | `_level` | the newest supported [`FeatureLevel`]; the first level if absent |
 //!
-//! Tags that start with `_` are internal and hidden from users.
+//! Tags that start with `_` are internal and hidden from users. `wan/` defines further ones.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use consensus::{NodeId, Peer};
 use gossip::{Gossip, Member, Status};
@@ -26,11 +27,11 @@ use crate::core::Core;
 use crate::{BootstrapMode, Config};
 
 const ROLE: &str = "role";
-const DATACENTER: &str = "dc";
+pub(crate) const DATACENTER: &str = "dc";
 const PORT: &str = "port";
 const BOOTSTRAP: &str = "bootstrap";
 const EXPECT: &str = "expect";
-const RAFT: &str = "_raft";
+pub(crate) const RAFT: &str = "_raft";
 
 /// The `role` of a server.
 const SERVER: &str = "consul";
@@ -116,6 +117,11 @@ impl ServerInfo {
 fn parse_id(digits: &str) -> Option<NodeId> {
     let is_hex = digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
     is_hex.then(|| NodeId::from_str_radix(digits, 16).ok())?
+}
+
+/// The members of a pool that claim to be servers. The list stays the same allocation until one changes.
+pub(crate) fn server_members(gossip: &Gossip) -> Arc<Vec<Member>> {
+    gossip.members_tagged(ROLE, SERVER)
 }
 
 /// The servers of this datacenter, by name, whatever their state.

@@ -16,11 +16,21 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often it polls the Raft configuration.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Leaves the WAN pool and the cluster. Both run at once, because a leave after a signal has only 5 s.
+pub(crate) async fn leave(core: &Core) {
+    let leave_wan = async {
+        if let Some(wan) = &core.wan {
+            wan.leave().await;
+        }
+    };
+    futures::future::join(leave_wan, leave_cluster(core)).await;
+}
+
 /// Leaves the cluster permanently.
 ///
 /// A leader first transfers leadership, which avoids an election timeout. The server then leaves
 /// gossip, and the leader removes it. If the transfer failed, it cannot remove itself.
-pub(crate) async fn leave(core: &Core) {
+async fn leave_cluster(core: &Core) {
     let is_alone = is_alone(core);
     if !is_alone && core.is_elected() {
         match core.consensus.transfer_to_any().await {

@@ -13,9 +13,11 @@ mod bootstrap;
 mod config;
 mod coordinates;
 mod core;
+mod datacenters;
 mod directory;
 mod failover;
 mod handlers;
+mod keyring;
 mod leader;
 mod leave;
 mod machine;
@@ -31,12 +33,14 @@ mod restore;
 mod route;
 mod save;
 mod transport;
+mod wan;
 mod write;
 
 pub use config::{Acl, Config, SnapshotExecution};
 pub use core::{
     BootstrapMode, Dependencies, Server, ServerStatus, StartError, SystemClock, WallClock,
 };
+pub use leader::kv_replication::KvReplication;
 pub use no_peers::NoPeers;
 pub use recovery::{GossipContext, RecoveryError, recover, recover_with_gossip};
 pub use transport::PoolTransport;

@@ -17,4 +17,5 @@ mod services;
 mod signals;
 mod snapshot_agent;
 mod snapshots;
+mod wan_pool;
 mod watches;

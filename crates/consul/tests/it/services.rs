@@ -192,9 +192,10 @@ fn a_client_agent_registers_and_deregisters_itself() {
 fn invalid_definitions_and_used_ports_prevent_the_start() {
     let dir = tempfile::tempdir().unwrap();
     let ends = |configuration: &Value| {
-        let [http, rpc, lan, dns] = free_ports();
+        let [http, rpc, lan, wan, dns] = free_ports();
         let mut configuration = configuration.clone();
-        let mut ports = json!({"http": http, "server": rpc, "serf_lan": lan, "dns": dns});
+        let mut ports =
+            json!({"http": http, "server": rpc, "serf_lan": lan, "serf_wan": wan, "dns": dns});
         if let Some(port) = configuration.as_object_mut().unwrap().remove("dns") {
             ports["dns"] = port;
         }

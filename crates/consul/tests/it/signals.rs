@@ -149,10 +149,10 @@ fn an_unconfirmed_leave_exits_with_1() {
         serde_json::from_slice(&one.request_ok("GET", "/v1/agent/self", b"")).unwrap();
     let contact = format!("127.0.0.1:{}", own["Config"]["Ports"]["SerfLan"]);
 
-    let [rpc, serf_lan] = free_ports();
+    let [rpc, serf_lan, serf_wan] = free_ports();
     let configuration = dir.path().join("two.json");
     let ports = format!(
-        r#"{{"ports": {{"http": -1, "dns": -1, "server": {rpc}, "serf_lan": {serf_lan}}}}}"#
+        r#"{{"ports": {{"http": -1, "dns": -1, "server": {rpc}, "serf_lan": {serf_lan}, "serf_wan": {serf_wan}}}}}"#
     );
     std::fs::write(&configuration, ports).unwrap();
     let mut two = Command::new(env!("CARGO_BIN_EXE_consul"))

@@ -54,8 +54,10 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("http_api_response_headers", json!({"A": "b"})),
         alone("http_config.max_connections", json!(100)),
         alone("session_ttl_min", json!("5s")),
+        alone("kv_replication", json!([{"source_datacenter": "dc2", "prefix": "app/"}])),
         alone("disable_coordinates", json!(true)),
         alone("acl_datacenter", json!("dc1")),
+        ("acl_replication_token", json!({"acl_datacenter": "dc2"}), json!("root")),
         ("acl_master_token", json!({"acl_datacenter": "dc1"}), json!("root")),
         alone("acl_token", json!("t")),
         alone("acl_agent_token", json!("t")),
@@ -68,6 +70,14 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("retry_join", json!(["a"])),
         alone("retry_interval", json!("5s")),
         alone("retry_max", json!(1)),
+        alone("start_join_wan", json!(["a"])),
+        alone("retry_join_wan", json!(["a"])),
+        alone("retry_interval_wan", json!("5s")),
+        alone("retry_max_wan", json!(1)),
+        alone("reconnect_timeout_wan", json!("8h")),
+        alone("serf_wan_bind", json!("10.0.0.9")),
+        alone("serf_wan", json!("10.0.0.9")),
+        alone("advertise_addrs.serf_wan", json!("10.0.0.9:1")),
         ("retry_join_ec2.region", ec2(), json!("eu-west-1")),
         ("retry_join_ec2.tag_key", ec2(), json!("other")),
         ("retry_join_ec2.tag_value", ec2(), json!("other")),
@@ -210,10 +220,7 @@ fn group(path: &str) -> &str {
 
 /// Returns a valid value for the key.
 fn any_value(key: &Key) -> Value {
-    let text = match key.path {
-        "advertise_addrs.serf_wan" => "10.0.0.9:1",
-        _ => "10.0.0.9",
-    };
+    let text = "10.0.0.9";
     match key.shape {
         Shape::Text => json!(text),
         Shape::Int => json!(7),

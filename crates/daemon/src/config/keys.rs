@@ -18,7 +18,7 @@ pub enum Shape {
     Map,
     /// An object of durations.
     DurationMap,
-    /// A list of service, check or watch definitions, whose fields are decoded separately.
+    /// A list of service, check, watch or replication definitions, whose fields are decoded separately.
     Definitions,
     /// One such object; it is added to the list that [`Key::into`] names.
     Definition,
@@ -93,11 +93,11 @@ pub const KEYS: &[Key] = &[
     // addresses and ports
     key("bind_addr", Text, Supported),
     key("serf_lan_bind", Text, Supported),
-    key("serf_wan_bind", Text, Unimplemented),
+    key("serf_wan_bind", Text, Supported),
     key("advertise_addr", Text, Supported),
     key("advertise_addr_wan", Text, Supported),
     key("advertise_addrs.serf_lan", Text, Supported),
-    key("advertise_addrs.serf_wan", Text, Unimplemented),
+    key("advertise_addrs.serf_wan", Text, Supported),
     key("advertise_addrs.rpc", Text, Supported),
     key("client_addr", Text, Supported),
     key("addresses.dns", Text, Supported),
@@ -124,6 +124,8 @@ pub const KEYS: &[Key] = &[
     key("session_ttl_min", Shape::Duration, Supported),
     key("disable_coordinates", Bool, Supported),
     key("disable_remote_exec", Bool, Supported),
+    // replication of keys
+    key("kv_replication", Definitions, Supported),
     // access control
     key("acl_datacenter", Text, Supported),
     key("acl_default_policy", Text, Supported),
@@ -131,19 +133,19 @@ pub const KEYS: &[Key] = &[
     key("acl_ttl", Shape::Duration, Supported),
     key("acl_token", Text, Supported),
     key("acl_master_token", Text, Supported),
-    key("acl_replication_token", Text, Unimplemented),
+    key("acl_replication_token", Text, Supported),
     key("acl_agent_token", Text, Supported),
     key("acl_agent_master_token", Text, Supported),
     key("acl_enforce_version_8", Bool, Supported),
     // joining
     key("start_join", List, Supported),
-    key("start_join_wan", List, Unimplemented),
+    key("start_join_wan", List, Supported),
     key("retry_join", List, Supported),
-    key("retry_join_wan", List, Unimplemented),
+    key("retry_join_wan", List, Supported),
     key("retry_interval", Shape::Duration, Supported),
-    key("retry_interval_wan", Shape::Duration, Unimplemented),
+    key("retry_interval_wan", Shape::Duration, Supported),
     key("retry_max", Int, Supported),
-    key("retry_max_wan", Int, Unimplemented),
+    key("retry_max_wan", Int, Supported),
     key("retry_join_ec2.region", Text, Supported),
     key("retry_join_ec2.tag_key", Text, Supported),
     key("retry_join_ec2.tag_value", Text, Supported),
@@ -155,7 +157,7 @@ pub const KEYS: &[Key] = &[
     key("retry_join_gce.credentials_file", Text, Supported),
     key("rejoin_after_leave", Bool, Supported),
     key("reconnect_timeout", Shape::Duration, Supported),
-    key("reconnect_timeout_wan", Shape::Duration, Unimplemented),
+    key("reconnect_timeout_wan", Shape::Duration, Supported),
     key("encrypt", Text, Supported),
     // TLS
     key("ca_file", Text, Supported),
@@ -225,7 +227,7 @@ pub const KEYS: &[Key] = &[
     // later releases: aliases
     alias("http_config.response_headers", Map, Supported, "http_api_response_headers"),
     alias("serf_lan", Text, Supported, "serf_lan_bind"),
-    alias("serf_wan", Text, Unimplemented, "serf_wan_bind"),
+    alias("serf_wan", Text, Supported, "serf_wan_bind"),
     alias("telemetry.metrics_prefix", Text, Supported, "telemetry.statsite_prefix"),
     alias("ui_config.dir", Text, Unimplemented, "ui_dir"),
     alias("ui_config.enabled", Bool, Unimplemented, "ui"),

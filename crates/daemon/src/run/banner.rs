@@ -36,14 +36,16 @@ pub(super) fn print(settings: &Settings, node: &Node, tls: &Tls) {
             "Cluster Addr",
             format!(
                 "{} (LAN: {}, WAN: {})",
-                settings.network.advertise_addr, ports.serf_lan, ports.serf_wan
+                settings.network.advertise_addr,
+                ports.serf_lan,
+                port((node.wan.is_some() || !settings.server.enabled).then_some(ports.serf_wan))
             ),
         ),
         (
             "Gossip encrypt",
             format!(
                 "{}, RPC-TLS: {}, TLS-Incoming: {}",
-                node.is_encrypted,
+                node.gossip.stats().encrypted,
                 tls.connector().is_some(),
                 tls.config().verify_incoming
             ),

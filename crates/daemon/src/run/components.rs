@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use agent::{Agent, ControlRequest, EventBuffer, LanPool, LocalState, Parts, RemoteExec};
+use agent::{Agent, ControlRequest, EventBuffer, GossipPool, LocalState, Parts, RemoteExec};
 use api::{Api, http};
 use rpc::tls::Tls;
 use tokio::sync::{mpsc, watch};
@@ -12,7 +12,7 @@ use super::local::{self, LocalTasks};
 use super::node::Node;
 use super::open_files::{http_config, rpc_config};
 use super::tasks::spawn_until;
-use super::{Process, describe, join, stats};
+use super::{Process, describe, join, join_wan, stats};
 use crate::config::Settings;
 
 /// The capacity of the queue of leave and reload requests. Senders wait while it is full.
@@ -59,10 +59,7 @@ impl Components {
         let (control, requests) = mpsc::channel(CONTROL_REQUESTS_MAX);
         let events = EventBuffer::default();
         let parts = Parts {
-            membership: Box::new(LanPool::new(
-                node.gossip.clone(),
-                settings.network.ports.serf_lan,
-            )),
+            membership: Box::new(membership(settings, &node)),
             log_buffer: process.log.buffer().clone(),
             control,
             stats: Box::new(stats::collector(&node, settings, &local)),
@@ -77,7 +74,7 @@ impl Components {
             http_config(process.open_files, settings.server.enabled, settings.api.connections_max);
         let http = http::Server::new(Arc::clone(&api), limits);
 
-        let joined = interruptible(process, join::start_join(settings, &node.gossip)).await;
+        let joined = interruptible(process, start_join(settings, &node)).await;
         if joined != Some(Ok(())) {
             local_tasks.stop().await;
             node.shutdown().await;
@@ -92,6 +89,17 @@ impl Components {
         let user_events = spawn_until(&stopped, receive);
         Ok(Some(Self { node, local_tasks, agent, api, http, requests, user_events, stop }))
     }
+}
+
+fn membership(settings: &Settings, node: &Node) -> GossipPool {
+    let ports = &settings.network.ports;
+    let wan = node.wan.clone().map(|wan| GossipPool::new(wan, ports.serf_wan));
+    GossipPool::new(node.gossip.clone(), ports.serf_lan).with_wan(wan)
+}
+
+async fn start_join(settings: &Settings, node: &Node) -> Result<(), String> {
+    join::start_join(settings, &node.gossip).await?;
+    join_wan::start_join(settings, node.wan.as_ref()).await
 }
 
 /// Runs a slow startup step while keeping the service manager informed. Returns `None` on a stop signal.

@@ -48,7 +48,8 @@ pub(super) async fn retry_join(settings: &Settings, gossip: &Gossip) -> RetriesE
         if let Err(exhausted) = join::retry_join(&sources, settings.gossip.lan.retry, join).await {
             return exhausted;
         }
-        rejoin_while_alone(&sources, settings.gossip.lan.retry.interval, gossip).await;
+        let is_alone = || gossip.members_count() == 1;
+        rejoin_while(is_alone, &sources, settings.gossip.lan.retry.interval, gossip).await;
     }
     std::future::pending().await
 }
@@ -77,14 +78,19 @@ fn providers(settings: &Settings) -> Vec<Box<dyn Discover>> {
     discovery.map(agent::discover::Config::open).collect()
 }
 
-/// Retries the join whenever this agent is the only member.
+/// Retries the join whenever this agent is alone.
 ///
 /// If all agents share one join list, an agent whose network comes up late reaches only itself. That counts as a
 /// successful join, as in the original, and would leave a site partitioned after a power cut.
-async fn rejoin_while_alone(sources: &Sources<'_>, interval: Duration, gossip: &Gossip) {
+pub(super) async fn rejoin_while(
+    is_alone: impl Fn() -> bool,
+    sources: &Sources<'_>,
+    interval: Duration,
+    gossip: &Gossip,
+) {
     loop {
         tokio::time::sleep(interval).await;
-        if gossip.members_count() == 1 {
+        if is_alone() {
             let join = |addresses| agent::join_through(gossip, addresses);
             if let Err(error) = join::join_once(sources, join).await {
                 tracing::debug!("cannot join the cluster yet: {error}");

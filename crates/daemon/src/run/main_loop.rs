@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use super::components::Components;
 use super::listeners::Servers;
 use super::reload::Reload;
-use super::{EXIT_LEFT, EXIT_STOPPED, Process, join, say, tasks};
+use super::{EXIT_LEFT, EXIT_STOPPED, Process, join, join_wan, say, tasks};
 use crate::config::Settings;
 use crate::signals::{Signal, Stop};
 
@@ -32,7 +32,7 @@ enum Exit {
     Leave(oneshot::Sender<Result<(), String>>),
     /// A component failed; a supervisor should restart the agent.
     Failed(String),
-    /// `retry_join` ran out of attempts, and has logged that.
+    /// `retry_join` or `retry_join_wan` ran out of attempts, and has logged that.
     JoinFailed,
     HttpEnded(std::io::Result<()>),
 }
@@ -64,6 +64,7 @@ impl Running<'_> {
         let Process { signals, notifier, .. } = process;
         let Components { node, local_tasks, requests, .. } = &mut self.components;
         let mut retry_join = pin!(join::retry_join(settings, &node.gossip));
+        let mut retry_join_wan = pin!(join_wan::retry_join(settings, node.wan.as_ref()));
         let serving_as = format!("Serving {} in {}", settings.node.name, settings.node.datacenter);
         notifier.ready(&serving_as);
         loop {
@@ -82,6 +83,7 @@ impl Running<'_> {
                 () = local_tasks.ended() => return Exit::Failed("the local state task ended unexpectedly".to_owned()),
                 () = tasks::ended(&mut self.servers.dns) => return Exit::Failed("the DNS server ended unexpectedly".to_owned()),
                 RetriesExhausted = &mut retry_join => return Exit::JoinFailed,
+                RetriesExhausted = &mut retry_join_wan => return Exit::JoinFailed,
                 result = &mut self.servers.http => return Exit::HttpEnded(result),
             };
             notifier.reloading();

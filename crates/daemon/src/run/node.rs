@@ -9,14 +9,14 @@ use agent::Identity;
 use agent::join::{JoinAddress, JoinHost};
 use anyhow::Context as _;
 use consensus::{Disk, MemoryDisk, RealDisk};
-use gossip::member_file::{FileStorage, Storage};
-use gossip::{Gossip, Keyring, Member, Sockets};
+use gossip::Gossip;
 use rpc::tls::Tls;
 use rpc::{Cluster, ListenerConfig, Pool, PoolConfig, RemoteBackend, ServerList};
 use server::{Dependencies, GossipContext, PoolTransport, Server, SystemClock};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use super::pools::BoundPool;
 use super::runtime_metrics::{self, CountingHandler};
 use super::tasks::{spawn_until, until};
 use super::{data_dir, join, say};
@@ -26,9 +26,10 @@ use crate::config::settings::GossipConfig;
 /// This agent as a cluster member: gossip, RPC and, on a server, Raft.
 pub(super) struct Node {
     pub(super) gossip: Gossip,
+    /// The WAN pool; `None` on clients, and on a server whose default WAN port is in use.
+    pub(super) wan: Option<Gossip>,
     pub(super) cluster: Cluster,
     pub(super) role: Role,
-    pub(super) is_encrypted: bool,
     /// The directory of the Raft log; `None` in development mode and on clients.
     log_dir: Option<PathBuf>,
     pool: Pool,
@@ -44,10 +45,6 @@ pub(super) enum Role {
     Client(RemoteBackend),
 }
 
-/// The gossip files in the data directory, named as in the original.
-const KEYRING_FILE: &str = "serf/local.keyring";
-const MEMBERS_FILE: &str = "serf/local.snapshot";
-
 /// The file in which an operator lists the remaining servers after a permanent loss of quorum.
 const PEERS_FILE: &str = "raft/peers.json";
 
@@ -56,9 +53,6 @@ const LOG_DIR: &str = "raft";
 
 /// How long a new server in bootstrap mode looks for an existing cluster at its join addresses before it creates one.
 const BOOTSTRAP_DELAY: Duration = Duration::from_secs(5);
-
-/// The label of the LAN pool, which keeps its members apart from those of a WAN pool.
-const LAN: &str = "lan";
 
 /// Raft's timings at a multiplier of 1.
 ///
@@ -84,19 +78,21 @@ impl Node {
         }
         // Bind first: a port in use is the most likely failure.
         let listener = bind_rpc(settings, rpc_config).await?;
-        let sockets = Sockets::bind(settings.gossip.lan.bind)
-            .await
-            .with_context(|| format!("listening for gossip on {}", settings.gossip.lan.bind))?;
-        let keyring = keyring(settings)?;
-        let is_encrypted = keyring.is_some();
-        let config = gossip_config(settings, identity, reported, keyring);
-        let gossip = Gossip::start(config, Arc::new(sockets)).await?;
+        let lan = BoundPool::lan(settings, identity.member(reported).tags).await?;
+        let wan = BoundPool::wan(settings, &lan).await?;
+        let gossip = lan.start().await?;
+        let wan = match wan {
+            Some(wan) => Some(wan.start().await?),
+            None => None,
+        };
 
         let pool = Pool::new(PoolConfig::default(), Some(tls.clone()), &settings.node.datacenter);
         let (stop, stopped) = watch::channel(false);
-        let mut tasks = vec![spawn_until(&stopped, agent::member_events::log(gossip.clone()))];
+        let log_events =
+            |pool: &Gossip| spawn_until(&stopped, agent::member_events::log(pool.clone()));
+        let mut tasks: Vec<_> = wan.iter().chain([&gossip]).map(log_events).collect();
         let (cluster, role) = if let Some(listener) = listener {
-            let server = start_server(settings, &gossip, &pool).await?;
+            let server = start_server(settings, &gossip, wan.clone(), &pool).await?;
             let counted = Arc::new(CountingHandler(server.serve()));
             let serving = listener.serve(counted, Some(tls.clone()), until(&stopped));
             tasks.push(tokio::spawn(serving));
@@ -130,9 +126,9 @@ impl Node {
         tasks.push(spawn_until(&stopped, runtime_metrics::sample(gossip.clone(), server)));
         Ok(Self {
             gossip,
+            wan,
             cluster,
             role,
-            is_encrypted,
             log_dir: (settings.node.data_dir.as_ref())
                 .filter(|_| settings.server.enabled)
                 .map(|data_dir| data_dir.join(LOG_DIR)),
@@ -178,6 +174,9 @@ impl Node {
             server.shutdown().await;
         }
         self.pool.shutdown().await;
+        if let Some(wan) = &self.wan {
+            wan.shutdown().await;
+        }
         self.gossip.shutdown().await;
     }
 }
@@ -205,59 +204,6 @@ async fn track_servers(gossip: Gossip, datacenter: String, servers: RemoteBacken
     }
 }
 
-/// Loads the gossip keyring; `None` if gossip is not encrypted.
-fn keyring(settings: &Settings) -> anyhow::Result<Option<Keyring>> {
-    let given = settings.gossip.encrypt.as_ref().map(|key| key.as_base64());
-    let Some(data_dir) = &settings.node.data_dir else {
-        let keyring = given.map(|key| {
-            let key = gossip::keyring::parse_key(key)?;
-            Keyring::in_memory(vec![key])
-        });
-        return Ok(keyring.transpose()?);
-    };
-    let path = data_dir.join(KEYRING_FILE);
-    // The error names the file, and what is wrong with it.
-    let loaded = Keyring::load_or_create(&path, given)
-        .map_err(|error| anyhow::anyhow!("Failed to configure keyring: {error}"))?;
-    Ok(loaded.map(|loaded| {
-        if loaded.ignored_key {
-            say("==> WARNING: LAN keyring exists but -encrypt given, using keyring");
-        }
-        loaded.keyring
-    }))
-}
-
-fn gossip_config(
-    settings: &Settings,
-    identity: &Identity,
-    reported: &agent::Settings,
-    keyring: Option<Keyring>,
-) -> gossip::Config {
-    let datacenter = settings.node.datacenter.clone();
-    let admit = move |member: &Member| match member.tags.get("dc") {
-        Some(other) if *other == datacenter => Ok(()),
-        other => Err(format!(
-            "Member '{}' part of wrong datacenter '{}'",
-            member.name,
-            other.map_or("", String::as_str)
-        )),
-    };
-    gossip::Config {
-        tags: identity.member(reported).tags,
-        reconnect_timeout: settings.gossip.lan.reconnect_timeout,
-        rejoin_after_leave: settings.gossip.rejoin_after_leave,
-        member_file: settings.node.data_dir.as_ref().map(|data_dir| {
-            let file = FileStorage::new(data_dir.join(MEMBERS_FILE));
-            Arc::new(file) as Arc<dyn Storage>
-        }),
-        keyring,
-        coordinates: !settings.gossip.disable_coordinates,
-        admit: Arc::new(admit),
-        seed: rand::random(),
-        ..gossip::Config::new(settings.node.name.clone(), settings.gossip.lan.advertise, LAN)
-    }
-}
-
 /// Whether the configuration names other agents to join. A join list that all agents share also names this one.
 fn has_join_targets(settings: &Settings) -> bool {
     let GossipConfig { lan, discovery, .. } = &settings.gossip;
@@ -277,6 +223,7 @@ fn server_config(settings: &Settings, scratch_dir: PathBuf) -> server::Config {
         session_ttl_min: settings.server.session_ttl_min,
         rpc_hold_timeout: server::Config::RPC_HOLD_TIMEOUT,
         scratch_dir,
+        kv_replication: settings.server.kv_replication.clone(),
         compress_threads: thread::available_parallelism().map_or(1, usize::from).min(2),
         snapshot_execution: server::SnapshotExecution::OnAThread,
         step_rows_max: server::Config::STEP_ROWS_MAX,
@@ -311,7 +258,12 @@ fn bootstrap_mode(settings: &Settings) -> server::BootstrapMode {
     }
 }
 
-async fn start_server(settings: &Settings, gossip: &Gossip, pool: &Pool) -> anyhow::Result<Server> {
+async fn start_server(
+    settings: &Settings,
+    gossip: &Gossip,
+    wan: Option<Gossip>,
+    pool: &Pool,
+) -> anyhow::Result<Server> {
     let (disk, scratch_dir): (Arc<dyn Disk>, PathBuf) = match &settings.node.data_dir {
         Some(data_dir) => {
             let raft = data_dir.join(LOG_DIR);
@@ -352,6 +304,7 @@ async fn start_server(settings: &Settings, gossip: &Gossip, pool: &Pool) -> anyh
         calls: Arc::new(pool.clone()),
         clock: Arc::new(SystemClock),
         gossip: Some(gossip.clone()),
+        wan,
     };
     let started = Server::start(config, log, dependencies, start).await;
     started.map_err(|error| match (error, &settings.node.data_dir) {

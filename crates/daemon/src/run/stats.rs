@@ -7,6 +7,7 @@ use gossip::Gossip;
 use rpc::RemoteBackend;
 use server::Server;
 
+use super::join_wan::live_datacenters;
 use super::node::{self, Node};
 use crate::config::Settings;
 use crate::release;
@@ -17,7 +18,7 @@ pub(super) fn collector(
     settings: &Settings,
     local: &LocalState,
 ) -> impl Stats + use<> {
-    let (gossip, local) = (node.gossip.clone(), local.clone());
+    let (gossip, wan, local) = (node.gossip.clone(), node.wan.clone(), local.clone());
     // Capture the main runtime here, because the collector may run on an HTTP thread.
     let tasks = tokio::runtime::Handle::current().metrics();
     let bootstrap = settings.server.bootstrap;
@@ -31,8 +32,11 @@ pub(super) fn collector(
             ("runtime", runtime_section(tasks.num_alive_tasks())),
             ("serf_lan", gossip_section(&gossip)),
         ];
+        sections.extend(wan.iter().map(|wan| ("serf_wan", gossip_section(wan))));
         match &role {
-            node::Role::Server(server) => sections.extend(server_sections(server, bootstrap)),
+            node::Role::Server(server) => {
+                sections.extend(server_sections(server, wan.as_ref(), bootstrap))
+            }
             node::Role::Client(servers) => sections.push(("consul", client_section(servers))),
         }
         let named = sections.into_iter().map(|(name, section)| (name.to_owned(), section));
@@ -91,7 +95,11 @@ fn client_section(servers: &RemoteBackend) -> Section {
     ])
 }
 
-fn server_sections(server: &Server, bootstrap: bool) -> [(&'static str, Section); 2] {
+fn server_sections(
+    server: &Server,
+    wan: Option<&Gossip>,
+    bootstrap: bool,
+) -> [(&'static str, Section); 2] {
     let status = server.status();
     let log = &status.log;
     let voters: Vec<String> = log
@@ -101,7 +109,7 @@ fn server_sections(server: &Server, bootstrap: bool) -> [(&'static str, Section)
         .collect();
     let consul = section(&[
         ("bootstrap", bootstrap.to_string()),
-        ("known_datacenters", "1".to_owned()),
+        ("known_datacenters", wan.map_or(1, live_datacenters).to_string()),
         ("leader", status.is_leader.to_string()),
         ("leader_addr", log.leader.as_ref().map(|peer| peer.address.clone()).unwrap_or_default()),
         ("server", "true".to_owned()),

@@ -119,6 +119,7 @@ fn requests() -> Vec<Request> {
         Request::Keys(KeyOperation::Install(String::from("key"))),
         Request::Keys(KeyOperation::Use(String::from("key"))),
         Request::Keys(KeyOperation::Remove(String::from("key"))),
+        Request::AbortJoin(String::from("no")),
     ]
 }
 
@@ -311,7 +312,7 @@ fn messages_match_the_first_release() {
     let items = each_variant!(Item {
         Alive, Suspect, Down, Leave, User, Nack, WhoAreYou, Coordinate,
     } of items());
-    let requests = each_variant!(Request { Ping, Sync, Push, Keys } of requests());
+    let requests = each_variant!(Request { Ping, Sync, Push, Keys, AbortJoin } of requests());
     let answers = each_variant!(Response { Pong, Sync, Accepted, Keys, Refused } of responses());
     let messages: Vec<_> = headers().into_iter().map(|header| header.message).collect();
     let names = each_variant!(Message {

@@ -5,6 +5,7 @@
 //! `updates.rs` handles updates about members, `probe.rs` drives the SWIM core, and `sync.rs` is the full state
 //! sync. This file has the timers, the broadcasts, and the requests of callers.
 
+mod join_filter;
 mod probe;
 mod queue;
 mod rate_limit;
@@ -35,7 +36,7 @@ use crate::handle::{KeyOperation, PublishedMember, Stats};
 use crate::identity::{Id, Identity};
 use crate::item::{Alive, Down, Item, Leave, Record};
 use crate::keyring::KeyChange;
-use crate::member::Status;
+use crate::member::{JoinFilter, Status};
 use crate::metrics;
 use crate::network::RequestFilter;
 use crate::packet::{self, Envelope, Section};
@@ -50,9 +51,6 @@ pub(crate) use self::sync::{RequestAction, ResponseOutcome};
 
 /// Interval at which members past their timeout are reaped.
 const REAP_INTERVAL: Duration = Duration::from_secs(15);
-
-/// Interval of attempts to reconnect to a failed member.
-const RECONNECT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Delay before this member claims its name again after a name conflict. It doubles with each claim, since each
 /// claim is a new generation that is broadcast to the whole pool.
@@ -127,7 +125,7 @@ pub(crate) enum Purpose {
     Sync,
     /// A state sync to join, for a caller with this id.
     Join { caller: u64, replay_events: bool },
-    /// State that the other member wanted.
+    /// The last step of a sync: state that the other member wanted, or the refusal of its pool.
     Push,
     /// A key operation, for a caller with this id.
     Keys { caller: u64, name: String },
@@ -161,6 +159,7 @@ pub(crate) struct Pool {
     reconnect_timeout: Duration,
     tombstone_timeout: Duration,
     admit: Admit,
+    join_filter: Option<JoinFilter>,
     envelope: Envelope,
     rng: ChaCha8Rng,
     core: Core,
@@ -199,6 +198,7 @@ pub(crate) struct Pool {
     unknown_replies: RateLimit,
     key_mismatch_log: LogThrottle,
     name_conflict_log: LogThrottle,
+    refused_join_log: LogThrottle,
     stats: Stats,
     outputs: Vec<Output>,
 }
@@ -333,6 +333,7 @@ impl Pool {
             reconnect_timeout: config.reconnect_timeout,
             tombstone_timeout: config.tombstone_timeout,
             admit: config.admit,
+            join_filter: None,
             envelope: Envelope::new(config.label, config.keyring),
             core: probe::core(identity, &timing, core_rng),
             rng,
@@ -369,6 +370,7 @@ impl Pool {
             unknown_replies: RateLimit::new(UNKNOWN_REPLY_INTERVAL, UNKNOWN_REPLY_BURST, now),
             key_mismatch_log: LogThrottle::new(LOG_INTERVAL),
             name_conflict_log: LogThrottle::new(CLAIM_RESET),
+            refused_join_log: LogThrottle::new(LOG_INTERVAL),
             stats: Stats::default(),
             outputs: Vec::new(),
         };
@@ -377,7 +379,7 @@ impl Pool {
             (timing.gossip_interval, TimerEvent::Gossip),
             (timing.sync_interval, TimerEvent::Sync),
             (REAP_INTERVAL, TimerEvent::Reap),
-            (RECONNECT_INTERVAL, TimerEvent::Reconnect),
+            (timing.reconnect_interval, TimerEvent::Reconnect),
         ] {
             let begin = interval.mul_f64(pool.rng.random_range(0.0..1.0));
             pool.timers.schedule_wall(now + begin, due);
@@ -465,7 +467,8 @@ impl Pool {
                 }
                 TimerEvent::Reconnect => {
                     self.reconnect();
-                    self.timers.schedule_wall(now + RECONNECT_INTERVAL, TimerEvent::Reconnect);
+                    self.timers
+                        .schedule_wall(now + self.timing.reconnect_interval, TimerEvent::Reconnect);
                 }
                 TimerEvent::ReclaimName => self.reclaim_name(now),
                 TimerEvent::Leave => self.advance_leave(now),
@@ -517,7 +520,9 @@ impl Pool {
             tracing::warn!(
                 %from,
                 packets,
-                "rejected gossip packets: the sender and this member share no encryption key"
+                "rejected gossip packets: the sender and this member share no encryption key; if this \
+                 datacenter has missed a key change, run `consul keyring -install=KEY` and then \
+                 `consul keyring -use=KEY` here, with the current key"
             );
         }
     }

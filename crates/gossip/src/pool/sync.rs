@@ -104,6 +104,10 @@ impl Pool {
                 Ok(response) => Response::Sync(Box::new(response)),
                 Err(reason) => Response::Refused(reason),
             },
+            Request::AbortJoin(reason) => {
+                self.log_refused_join(now, from, &reason);
+                Response::Accepted
+            }
             Request::Push(delta) => match self.merge(now, &delta, None) {
                 Ok(()) => Response::Accepted,
                 Err(reason) => Response::Refused(reason),
@@ -139,6 +143,8 @@ impl Pool {
                 ResponseOutcome::Done
             }
             Purpose::Join { caller, replay_events } => {
+                let response =
+                    response.and_then(|response| self.check_join_response(now, to, response));
                 // The caller named this address, so its clocks are accepted however far they are ahead.
                 let result = self.handle_sync_response(now, to, response, replay_events, LTIME_MAX);
                 if result.is_ok() {
@@ -283,6 +289,9 @@ impl Pool {
         now: Instant,
         request: &SyncRequest,
     ) -> Result<SyncResponse, String> {
+        if request.is_join {
+            self.check_join(now, &request.own, &[])?;
+        }
         let sender = request.own.identity.id;
         if sender == self.local.identity.id {
             self.handle_alive(now, &request.own, request.own.identity.generation);
@@ -341,7 +350,10 @@ impl Pool {
             }
         }
         self.witness_clocks(request.clocks, LTIME_STEP_MAX);
-        self.handle_alive(now, &request.own, request.own.identity.generation);
+        // A sender with a join filter may still refuse this pool. Otherwise it pushes its state next.
+        if !request.is_join || self.join_filter.is_none() {
+            self.handle_alive(now, &request.own, request.own.identity.generation);
+        }
         Ok(SyncResponse {
             own: self.local_alive(),
             clocks: self.clocks,

@@ -9,3 +9,4 @@ mod large;
 mod membership;
 mod pool;
 mod sockets;
+mod wan;

@@ -3,11 +3,17 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod access;
+mod datacenters;
 mod events;
+mod failover;
+mod federation;
 mod forwarding;
+mod keyring;
+mod kv_replication;
 mod members;
 mod partial_restores;
 mod pipelines;
+mod remote_tokens;
 mod restores;
 mod rpc_network;
 mod scheduling;
@@ -17,3 +23,4 @@ mod setup;
 mod simulation;
 mod snapshots;
 mod suite;
+mod wan_pool;

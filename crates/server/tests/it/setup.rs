@@ -30,6 +30,7 @@ pub(crate) fn config(node: &str) -> Config {
         session_ttl_min: Duration::from_secs(10),
         rpc_hold_timeout: Config::RPC_HOLD_TIMEOUT,
         scratch_dir: std::env::temp_dir(),
+        kv_replication: Vec::new(),
         compress_threads: 1,
         snapshot_execution: server::SnapshotExecution::OnAThread,
         step_rows_max: Config::STEP_ROWS_MAX,
@@ -62,6 +63,7 @@ impl SingleServer {
             calls: Arc::new(rpc::DisconnectedClient),
             clock,
             gossip: None,
+            wan: None,
         };
         let server =
             Server::start(config, log, dependencies, BootstrapMode::Bootstrap).await.unwrap();

@@ -187,6 +187,7 @@ impl Simulation {
             calls: Arc::new(self.rpc_network.client(address(id))),
             clock: Arc::new(clock),
             gossip: None,
+            wan: None,
         };
         let server = Server::start(config, log, dependencies, BootstrapMode::Join)
             .await

@@ -19,8 +19,10 @@ use crate::config::reload::Changes;
 pub struct GossipConfig {
     /// The LAN pool.
     pub lan: Pool,
-    /// The WAN pool. Its settings are validated, but WAN gossip is not implemented.
+    /// The WAN pool, which only servers join.
     pub wan: Pool,
+    /// Whether a WAN address, port or join target is set. A server then does not start without the WAN pool.
+    pub requires_wan: bool,
     /// Cloud discovery of agents to join. It runs with each attempt of `lan.retry_join`.
     pub discovery: Option<discover::Config>,
     /// Whether a restarted agent joins its cluster again although it had left. Default: no.
@@ -84,6 +86,7 @@ pub(super) fn read(values: Values<'_>, network: &NetworkConfig) -> Result<Gossip
     Ok(GossipConfig {
         lan: pool(&LAN, advertise_addr, ports.serf_lan)?,
         wan: pool(&WAN, advertise_addr_wan, ports.serf_wan)?,
+        requires_wan: requires_wan(values),
         discovery: discovery(values)?,
         rejoin_after_leave: values.is_true("rejoin_after_leave"),
         encrypt: values.text("encrypt").map(EncryptKey::parse).transpose().in_key("encrypt")?,
@@ -91,31 +94,40 @@ pub(super) fn read(values: Values<'_>, network: &NetworkConfig) -> Result<Gossip
     })
 }
 
+fn requires_wan(values: Values<'_>) -> bool {
+    values.int(WAN.port).is_some()
+        || [WAN.bind, WAN.advertise, WAN.advertise_ip].iter().any(|key| values.text(key).is_some())
+        || [WAN.start_join, WAN.retry_join].iter().any(|key| values.strings(key).next().is_some())
+}
+
 pub(super) fn compare(old: &GossipConfig, new: &GossipConfig, changes: &mut Changes) {
-    changes.restart_if("start_join", old.lan.start_join != new.lan.start_join);
-    changes.restart_if("retry_join", old.lan.retry_join != new.lan.retry_join);
-    changes.restart_if("retry_interval", old.lan.retry.interval != new.lan.retry.interval);
-    changes.restart_if("retry_max", old.lan.retry.retries_max != new.lan.retry.retries_max);
+    compare_pool(&LAN, &old.lan, &new.lan, changes);
+    compare_pool(&WAN, &old.wan, &new.wan, changes);
     changes.restart_if("retry_join_ec2 or retry_join_gce", old.discovery != new.discovery);
-    changes.restart_if("reconnect_timeout", old.lan.reconnect_timeout != new.lan.reconnect_timeout);
     changes.restart_if("rejoin_after_leave", old.rejoin_after_leave != new.rejoin_after_leave);
     changes.restart_if("encrypt", old.encrypt != new.encrypt);
     changes.restart_if("disable_coordinates", old.disable_coordinates != new.disable_coordinates);
+}
+
+fn compare_pool(keys: &PoolKeys, old: &Pool, new: &Pool, changes: &mut Changes) {
+    changes.restart_if(keys.start_join, old.start_join != new.start_join);
+    changes.restart_if(keys.retry_join, old.retry_join != new.retry_join);
+    changes.restart_if(keys.retry_interval, old.retry.interval != new.retry.interval);
+    changes.restart_if(keys.retry_max, old.retry.retries_max != new.retry.retries_max);
+    changes.restart_if(keys.reconnect_timeout, old.reconnect_timeout != new.reconnect_timeout);
+    changes.restart_if_derived(keys.bind, old.bind != new.bind, &["bind_addr", keys.port]);
     changes.restart_if_derived(
-        "serf_lan_bind",
-        old.lan.bind != new.lan.bind,
-        &["bind_addr", "ports.serf_lan"],
-    );
-    changes.restart_if_derived(
-        "advertise_addrs.serf_lan",
-        old.lan.advertise != new.lan.advertise,
-        &["bind_addr", "advertise_addr", "ports.serf_lan"],
+        keys.advertise,
+        old.advertise != new.advertise,
+        &["bind_addr", "advertise_addr", keys.advertise_ip, keys.port],
     );
 }
 
 /// The configuration keys of one pool.
 struct PoolKeys {
     bind: &'static str,
+    port: &'static str,
+    advertise_ip: &'static str,
     advertise: &'static str,
     start_join: &'static str,
     retry_join: &'static str,
@@ -128,6 +140,8 @@ struct PoolKeys {
 
 const LAN: PoolKeys = PoolKeys {
     bind: "serf_lan_bind",
+    port: "ports.serf_lan",
+    advertise_ip: "advertise_addr",
     advertise: "advertise_addrs.serf_lan",
     start_join: "start_join",
     retry_join: "retry_join",
@@ -139,6 +153,8 @@ const LAN: PoolKeys = PoolKeys {
 
 const WAN: PoolKeys = PoolKeys {
     bind: "serf_wan_bind",
+    port: "ports.serf_wan",
+    advertise_ip: "advertise_addr_wan",
     advertise: "advertise_addrs.serf_wan",
     start_join: "start_join_wan",
     retry_join: "retry_join_wan",

@@ -328,12 +328,12 @@ fn services_and_checks() {
 #[test]
 fn reports_keys_without_effect() {
     let settings = server(
-        r#"{"start_join_wan": ["a"], "ports": {"rpc": 1}, "ui": false, "retry_max_wan": 0,
+        r#"{"ui_dir": "/ui", "ports": {"rpc": 1}, "ui": false,
             "telemetry": {"circonus_api_token": "x"}, "atlas_token": "t", "snapshot_agent": {}, "disable_update_check": true,
-            "acl_replication_token": "r"}"#,
+            "enable_debug": true}"#,
     )
     .unwrap();
-    assert_eq!(settings.diagnostics.no_effect, ["acl_replication_token", "start_join_wan"]);
+    assert_eq!(settings.diagnostics.no_effect, ["enable_debug", "ui_dir"]);
     assert_eq!(
         settings.diagnostics.ignored,
         ["atlas_token", "ports.rpc", "telemetry.circonus_api_token"]
@@ -535,6 +535,7 @@ fn rejects_invalid_values() {
 fn access_control() {
     let settings = server(
         r#"{"acl_datacenter": "DC1", "acl_master_token": "root", "acl_token": "secret-t", "acl_default_policy": "deny",
+            "acl_replication_token": "secret-r",
             "acl_down_policy": "allow", "acl_ttl": "5s", "acl_agent_master_token": "secret-m", "acl_enforce_version_8": true}"#,
     )
     .unwrap();
@@ -545,6 +546,7 @@ fn access_control() {
             down_policy: DownPolicy::Allow,
             ttl: Duration::from_secs(5),
             master_token: "root".to_owned(),
+            replication_token: "secret-r".to_owned(),
             enforce_version_8: true,
         },
         token: "secret-t".to_owned(),

@@ -1,4 +1,4 @@
-//! The LAN gossip pool, backed by `gossip`.
+//! The members of a pool, backed by `gossip`.
 
 use std::net::SocketAddr;
 
@@ -13,21 +13,31 @@ use crate::{JoinError, Member, MemberStatus, Membership};
 const HIDDEN_TAG_PREFIX: char = '_';
 
 /// The members of the LAN gossip pool.
+pub type LanPool = GossipPool;
+
+/// The members of the LAN or WAN gossip pool.
 #[derive(Debug, Clone)]
-pub struct LanPool {
+pub struct GossipPool {
     gossip: Gossip,
     /// The default port of addresses to join.
     port: u16,
+    wan: Option<Box<Self>>,
 }
 
-impl LanPool {
+impl GossipPool {
     /// Creates a view of this pool; `port` is the default port of addresses to join.
     pub fn new(gossip: Gossip, port: u16) -> Self {
-        Self { gossip, port }
+        Self { gossip, port, wan: None }
+    }
+
+    /// Adds a server's WAN pool to its LAN pool.
+    #[must_use]
+    pub fn with_wan(self, wan: Option<Self>) -> Self {
+        Self { wan: wan.map(Box::new), ..self }
     }
 }
 
-impl Membership for LanPool {
+impl Membership for GossipPool {
     fn members(&self) -> Vec<Member> {
         self.gossip.members().into_iter().map(to_member).collect()
     }
@@ -50,7 +60,7 @@ impl Membership for LanPool {
     }
 
     fn join(&self, addresses: Vec<String>) -> BoxFuture<'static, Result<usize, JoinError>> {
-        let Self { gossip, port } = self.clone();
+        let (gossip, port) = (self.gossip.clone(), self.port);
         Box::pin(async move {
             let mut reasons = Vec::new();
             let mut known = Vec::new();
@@ -79,6 +89,10 @@ impl Membership for LanPool {
     fn force_leave(&self, node: String) -> BoxFuture<'static, ()> {
         let gossip = self.gossip.clone();
         Box::pin(async move { gossip.force_leave(&node).await })
+    }
+
+    fn wan(&self) -> Option<&dyn Membership> {
+        Some(self.wan.as_deref()?)
     }
 }
 

@@ -1,0 +1,172 @@
+//! The sockets, keyrings and configuration of the LAN and WAN gossip pools.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use gossip::keyring::KeyringError;
+use gossip::member_file::{FileStorage, Storage};
+use gossip::{Gossip, Keyring, Member, Sockets};
+
+use super::say;
+use crate::config::Settings;
+
+/// The gossip files in the data directory, named as in the original.
+const LAN_KEYRING_FILE: &str = "serf/local.keyring";
+const LAN_MEMBERS_FILE: &str = "serf/local.snapshot";
+const WAN_KEYRING_FILE: &str = "serf/remote.keyring";
+const WAN_MEMBERS_FILE: &str = "serf/remote.snapshot";
+
+/// The label of the LAN pool, which keeps its members apart from those of the WAN pool.
+const LAN: &str = "lan";
+
+/// A pool whose port is bound, and which other members do not see yet.
+pub(super) struct BoundPool {
+    config: gossip::Config,
+    sockets: Sockets,
+}
+
+impl BoundPool {
+    pub(super) async fn lan(
+        settings: &Settings,
+        tags: BTreeMap<String, String>,
+    ) -> anyhow::Result<Self> {
+        let pool = &settings.gossip.lan;
+        let sockets = Sockets::bind(pool.bind)
+            .await
+            .with_context(|| format!("listening for gossip on {}", pool.bind))?;
+        let datacenter = settings.node.datacenter.clone();
+        let admit = move |member: &Member| match member.tags.get("dc") {
+            Some(other) if *other == datacenter => Ok(()),
+            other => Err(format!(
+                "Member '{}' part of wrong datacenter '{}'",
+                member.name,
+                other.map_or("", String::as_str)
+            )),
+        };
+        let config = gossip::Config {
+            tags,
+            reconnect_timeout: pool.reconnect_timeout,
+            rejoin_after_leave: settings.gossip.rejoin_after_leave,
+            member_file: member_file(settings, LAN_MEMBERS_FILE),
+            keyring: lan_keyring(settings).map_err(|error| keyring_error(&error))?,
+            coordinates: !settings.gossip.disable_coordinates,
+            admit: Arc::new(admit),
+            seed: rand::random(),
+            ..gossip::Config::new(settings.node.name.clone(), pool.advertise, LAN)
+        };
+        Ok(Self { config, sockets })
+    }
+
+    /// Returns `None` on a client agent, and if the default port is in use and no WAN setting is given.
+    pub(super) async fn wan(settings: &Settings, lan: &Self) -> anyhow::Result<Option<Self>> {
+        if !settings.server.enabled {
+            return Ok(None);
+        }
+        let pool = &settings.gossip.wan;
+        let sockets = match Sockets::bind(pool.bind).await {
+            Err(error) if error.kind() == ErrorKind::AddrInUse && !settings.gossip.requires_wan => {
+                say(&format!(
+                    "==> WARNING: running without the WAN pool, because {} is in use; set ports.serf_wan to reach other datacenters",
+                    pool.bind
+                ));
+                return Ok(None);
+            }
+            bound => bound.with_context(|| format!("listening for WAN gossip on {}", pool.bind))?,
+        };
+        let name = format!("{}.{}", settings.node.name, settings.node.datacenter);
+        let keyring = wan_keyring(settings, lan.config.keyring.as_ref());
+        let config = gossip::Config {
+            tags: lan.config.tags.clone(),
+            reconnect_timeout: pool.reconnect_timeout,
+            rejoin_after_leave: lan.config.rejoin_after_leave,
+            member_file: member_file(settings, WAN_MEMBERS_FILE),
+            keyring: keyring.map_err(|error| keyring_error(&error))?,
+            coordinates: lan.config.coordinates,
+            seed: rand::random(),
+            ..gossip::Config::wan(name, pool.advertise)
+        };
+        Ok(Some(Self { config, sockets }))
+    }
+
+    pub(super) async fn start(self) -> Result<Gossip, gossip::StartError> {
+        Gossip::start(self.config, Arc::new(self.sockets)).await
+    }
+}
+
+fn member_file(settings: &Settings, name: &str) -> Option<Arc<dyn Storage>> {
+    Some(Arc::new(FileStorage::new(settings.node.data_dir.as_ref()?.join(name))))
+}
+
+/// The error's own text names the file and the cause, so its source is omitted.
+fn keyring_error(error: &KeyringError) -> anyhow::Error {
+    anyhow::anyhow!("Failed to configure keyring: {error}")
+}
+
+/// Loads the LAN keyring; `None` if gossip is not encrypted.
+fn lan_keyring(settings: &Settings) -> Result<Option<Keyring>, KeyringError> {
+    let given = settings.gossip.encrypt.as_ref().map(|key| key.as_base64());
+    let Some(data_dir) = &settings.node.data_dir else {
+        return given
+            .map(|key| Keyring::in_memory(vec![gossip::keyring::parse_key(key)?]))
+            .transpose();
+    };
+    let loaded = Keyring::load_or_create(&data_dir.join(LAN_KEYRING_FILE), given)?;
+    Ok(loaded.map(|loaded| {
+        if loaded.ignored_key {
+            say("==> WARNING: LAN keyring exists but -encrypt given, using keyring");
+        }
+        loaded.keyring
+    }))
+}
+
+/// Loads the WAN keyring. A missing one is copied from the LAN's, because `encrypt` may have been
+/// removed from the configuration or may name a retired key.
+fn wan_keyring(
+    settings: &Settings,
+    lan: Option<&Keyring>,
+) -> Result<Option<Keyring>, KeyringError> {
+    let path = settings.node.data_dir.as_ref().map(|data_dir| data_dir.join(WAN_KEYRING_FILE));
+    if let Some(path) = &path
+        && let Some(loaded) = Keyring::load_or_create(path, None)?
+    {
+        return Ok(Some(loaded.keyring));
+    }
+    lan.map(|lan| lan.copy_to(path)).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Host, decode, settings::validate};
+
+    #[tokio::test]
+    async fn a_used_wan_port_is_an_error_only_with_a_wan_setting() {
+        for (text, is_error) in [
+            ("{}", false),
+            (r#"{"retry_join_wan": []}"#, false),
+            (r#"{"ports": {"serf_wan": 8302}}"#, true),
+            (r#"{"retry_join_wan": ["127.0.0.1"]}"#, true),
+            (r#"{"serf_wan_bind": "127.0.0.1"}"#, true),
+        ] {
+            let host = Host { name: "host".to_owned(), ..Host::default() };
+            let mut settings = validate(&decode(text.as_bytes()).unwrap(), true, &host).unwrap();
+            settings.gossip.lan.bind.set_port(0);
+            let lan = BoundPool::lan(&settings, BTreeMap::new()).await.unwrap();
+            let used = lan.sockets.local_addr();
+            settings.gossip.wan.bind = used;
+            let wan = BoundPool::wan(&settings, &lan).await;
+            let expected = if is_error {
+                Err(format!("listening for WAN gossip on {used}"))
+            } else {
+                Ok(false)
+            };
+            assert_eq!(
+                wan.map(|wan| wan.is_some()).map_err(|error| error.to_string()),
+                expected,
+                "{text}"
+            );
+        }
+    }
+}

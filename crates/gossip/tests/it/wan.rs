@@ -1,0 +1,125 @@
+//! Pools with the timing and the links between datacenters.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gossip::member_file::{MemoryStorage, Storage};
+use gossip::sim::LinkConditions;
+use gossip::{Config, Keyring, Status};
+use tokio::time::{Instant, sleep};
+
+use crate::pool::{Pool, address, config, name, simulate};
+
+/// Round trips of 20 to 300 ms.
+const LINKS: LinkConditions = LinkConditions {
+    loss: 0.01,
+    duplication: 0.0,
+    delay_min: Duration::from_millis(10),
+    delay_max: Duration::from_millis(150),
+};
+
+const AGREED_WITHIN: Duration = Duration::from_secs(30);
+
+fn server(seed: u64, index: usize) -> Config {
+    Config {
+        seed: config(seed, index).seed,
+        // About the size of a server's tags.
+        tags: [("tags".to_owned(), "x".repeat(300))].into(),
+        keyring: Some(Keyring::in_memory(vec![vec![7; 16]]).unwrap()),
+        ..Config::wan(name(index), address(index))
+    }
+}
+
+async fn form(seed: u64, size: usize) -> Pool {
+    let mut pool = Pool::new(seed);
+    for index in 0..size {
+        pool.add(server(seed, index)).await;
+        pool.join(index, 0).await;
+    }
+    pool.net.set_conditions(LINKS);
+    pool.wait_for_all(Status::Alive, Instant::now()).await;
+    pool
+}
+
+/// Separates two groups, and waits until each lists the other as failed.
+async fn partition(pool: &Pool, one: Range<usize>, other: Range<usize>) {
+    let [left, right] = [&one, &other].map(|side| side.clone().map(address).collect::<Vec<_>>());
+    pool.net.cut(&left, &right);
+    pool.net.cut(&right, &left);
+    pool.wait_for_status(one.clone(), other.clone(), Status::Failed).await;
+    pool.wait_for_status(other, one, Status::Failed).await;
+}
+
+/// Returns the CPU time of this thread, which runs all members. Only Linux reports it.
+fn cpu_time() -> Option<Duration> {
+    let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+    Some(Duration::from_nanos(statistics.split(' ').next()?.parse().ok()?))
+}
+
+#[test]
+fn a_hundred_datacenters_of_five_idle_cheaply_and_agree_on_a_failure() {
+    const SIZE: usize = 500;
+    const IDLE_SECONDS: u32 = 30;
+    simulate(async {
+        let mut pool = form(1, SIZE).await;
+        pool.wait("empty queues", || {
+            pool.members.iter().all(|member| member.stats().intent_queue == 0)
+        })
+        .await;
+
+        let (bytes, cpu) = (pool.net.delivered_bytes(), cpu_time());
+        sleep(Duration::from_secs(IDLE_SECONDS.into())).await;
+        let member_seconds = u32::try_from(SIZE).unwrap() * IDLE_SECONDS;
+        let bytes = (pool.net.delivered_bytes() - bytes) / u64::from(member_seconds);
+        let cpu = cpu.zip(cpu_time()).map(|(before, after)| (after - before) / member_seconds);
+        println!("at rest, per member and second: {bytes} bytes, {cpu:?} of CPU");
+        assert!(bytes < 1000 && cpu.is_none_or(|cpu| cpu < Duration::from_millis(10)));
+        assert_eq!(pool.failures(0..SIZE), []);
+
+        for dead in [SIZE - 1..SIZE, SIZE - 6..SIZE - 1] {
+            dead.clone().for_each(|index| pool.net.kill(address(index)));
+            let took = pool.wait_for_status(0..dead.start, dead.clone(), Status::Failed).await;
+            println!("agreement on {} failures: {took:?}", dead.len());
+            assert!(took <= AGREED_WITHIN);
+        }
+    });
+}
+
+#[test]
+fn a_partition_heals_within_thirty_seconds() {
+    for seed in 0..20 {
+        simulate(async {
+            let pool = form(seed, 9).await;
+            partition(&pool, 0..3, 3..9).await;
+            sleep(Duration::from_secs(seed * 6)).await;
+            pool.net.heal();
+            let took = pool.wait_for_all(Status::Alive, Instant::now()).await;
+            println!("seed {seed}: {took:?}");
+            assert!(took <= AGREED_WITHIN);
+        });
+    }
+}
+
+#[test]
+fn a_partition_heals_although_both_sides_restarted() {
+    simulate(async {
+        let files = [(); 2].map(|()| Arc::new(MemoryStorage::default()) as Arc<dyn Storage>);
+        let with_file = |index: usize| Config {
+            member_file: Some(Arc::clone(&files[index])),
+            ..server(1, index)
+        };
+        let mut pool = Pool::new(1);
+        pool.add(with_file(0)).await;
+        pool.add(with_file(1)).await;
+        pool.join(1, 0).await;
+        partition(&pool, 0..1, 1..2).await;
+        for index in 0..2 {
+            pool.members[index].shutdown().await;
+            pool.restart(index, with_file(index)).await;
+        }
+        sleep(AGREED_WITHIN).await;
+        pool.net.heal();
+        assert!(pool.wait_for_all(Status::Alive, Instant::now()).await <= AGREED_WITHIN);
+    });
+}

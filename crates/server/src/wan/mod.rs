@@ -1,0 +1,62 @@
+//! This server's membership in the WAN pool, which the servers of all datacenters form.
+//!
+//! `ownership.rs` decides which cluster a datacenter's name belongs to, `claim.rs` publishes this
+//! cluster's claim to its name, and `auto_join.rs` brings all its servers into the pool.
+
+mod auto_join;
+mod claim;
+mod ownership;
+
+use std::time::Duration;
+
+use gossip::{Gossip, TagsError};
+
+use crate::core::Core;
+
+pub(crate) use ownership::Owners;
+
+/// How often the pools and the Raft configuration are checked for changes.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Sets this server's tags in the WAN pool, and the filter that refuses a second cluster of one name.
+pub(crate) fn configure(core: &Core) -> Result<(), TagsError> {
+    let Some(wan) = &core.wan else { return Ok(()) };
+    wan.set_join_filter(ownership::check_join);
+    claim::publish(core, wan)
+}
+
+/// Maintains the membership. Never completes.
+pub(crate) async fn run(core: &Core) {
+    let Some(wan) = &core.wan else { return std::future::pending().await };
+    let joining = async {
+        if let Some(lan) = &core.gossip {
+            futures::future::join(
+                auto_join::advertise(core, lan, wan),
+                auto_join::run(core, lan, wan),
+            )
+            .await;
+        }
+    };
+    futures::future::join(claim::run(core, wan), joining).await;
+}
+
+/// Sets or removes tags of this server. Nothing is gossiped unless they change.
+fn update_tags<const N: usize>(
+    core: &Core,
+    pool: &Gossip,
+    changes: [(&str, Option<String>); N],
+) -> Result<(), TagsError> {
+    let before = pool.local().tags;
+    let mut tags = before.clone();
+    // The pool applies tags asynchronously, so those from the start may still be missing.
+    if !tags.contains_key(crate::directory::RAFT) {
+        tags = crate::directory::tags(tags, &core.config, core.start, core.consensus.id());
+    }
+    for (name, value) in changes {
+        match value {
+            Some(value) => tags.insert(name.to_owned(), value),
+            None => tags.remove(name),
+        };
+    }
+    if tags == before { Ok(()) } else { pool.set_tags(tags) }
+}
