@@ -37,14 +37,7 @@ pub(crate) fn fire(call: Call<'_>) -> Result<ResponseFuture, Response> {
         match result.map_err(|error| cluster_error(&error))? {
             // As in the original, the Lamport time is 0: it isn't assigned yet.
             OperationResponse::Fired(id) => Ok(json(&event.with_id(id), pretty)),
-            OperationResponse::Nothing
-            | OperationResponse::Peers(_)
-            | OperationResponse::RaftConfiguration(_)
-            | OperationResponse::Keyring(_)
-            | OperationResponse::Policy(_)
-            | OperationResponse::Session(_) => {
-                Err(internal_error("unexpected response type from the server"))
-            }
+            _ => Err(internal_error("unexpected response type from the server")),
         }
     }))
 }

@@ -34,12 +34,14 @@ impl Command {
             Self::Deregister(_) => "Deregister",
             Self::Kv(_) => "Kv",
             Self::Txn(_) => "Txn",
+            Self::KvReplication(_) => "KvReplication",
             Self::SessionCreate(_) => "SessionCreate",
             Self::SessionDestroy(_) => "SessionDestroy",
             Self::SessionExpire { .. } => "SessionExpire",
             Self::LockDelaysBegin(_) => "LockDelaysBegin",
             Self::AclSet(_) => "AclSet",
             Self::AclDelete(_) => "AclDelete",
+            Self::AclReplicate(_) => "AclReplicate",
             Self::QuerySet(_) => "QuerySet",
             Self::QueryDelete(_) => "QueryDelete",
             Self::Coordinates(_) => "Coordinates",
@@ -79,6 +81,7 @@ impl Command {
                 _ => permissions.require(Resource::Key, &op.key, Access::Write)?,
             },
             Self::Txn(ops) => return Ok(txn_denials(ops, permissions).map(CommandResponse::Txn)),
+            Self::KvReplication(op) => op.authorize(permissions)?,
             Self::SessionCreate(session) => {
                 authorize_node(Resource::Session, &session.node, permissions, state)?;
             }
@@ -101,6 +104,7 @@ impl Command {
             }
             Self::AclSet(_)
             | Self::AclDelete(_)
+            | Self::AclReplicate(_)
             | Self::RestoreBegin(_)
             | Self::RestoreChunk(_)
             | Self::RestoreCommit(_) => permissions.require_management()?,
@@ -125,6 +129,17 @@ impl Filter for CommandResponse {
 }
 
 impl ReadRequest {
+    /// Returns whether it asks for a node or for the servers, which every token may read before version 8.
+    fn is_open_before_version_8(&self) -> bool {
+        match self {
+            Self::NodeLookup(_) | Self::CatalogNode(_) | Self::HealthNode(_) => true,
+            Self::CatalogService(request) => request.service == CONSUL,
+            Self::HealthService(request) => request.service == CONSUL,
+            Self::ServiceLookup(request) => request.service == CONSUL,
+            _ => false,
+        }
+    }
+
     /// Checks that the caller's token allows the request. Rows that the caller may not read are removed from the response
     /// later, by its [`Filter`](crate::Filter).
     ///
@@ -133,11 +148,18 @@ impl ReadRequest {
     /// # Errors
     /// The missing rule.
     pub fn authorize(&self, permissions: &Permissions) -> Result<Option<ReadResponse>, Error> {
+        // A filtered response would claim that the keys or instances are gone.
+        if let Some(error) = permissions.unresolved_denial()
+            && (permissions.enforces_version_8() || !self.is_open_before_version_8())
+        {
+            return Err(error);
+        }
         match self {
             Self::TxnRead(read) => {
                 Ok(txn_denials(&read.ops, permissions).map(ReadResponse::TxnRead))
             }
             Self::AclList(_) => permissions.require_management().map(|()| None),
+            Self::KvChanges(read) => read.source.authorize(permissions).map(|()| None),
             // The responses to these are filtered row by row.
             Self::KvGet(_)
             | Self::KvList(_)
@@ -173,15 +195,23 @@ impl Operation {
     pub fn name(&self) -> &'static str {
         match self {
             Self::Peers => "Peers",
+            Self::Datacenters => "Datacenters",
+            Self::DatacenterCoordinates => "DatacenterCoordinates",
+            Self::Probe => "Probe",
             Self::RaftConfiguration => "RaftConfiguration",
             Self::RaftRemovePeer(_) => "RaftRemovePeer",
             Self::Keyring(_) => "Keyring",
+            Self::PoolKeyring { .. } => "PoolKeyring",
             Self::ResolveToken => "ResolveToken",
+            Self::AclVersion(_) => "AclVersion",
+            Self::AclReplication => "AclReplication",
+            Self::AclReplicationAcceptLoss => "AclReplicationAcceptLoss",
             Self::SessionRenew(_) => "SessionRenew",
             Self::FireEvent(_) => "FireEvent",
             Self::UpdateCoordinate(_) => "UpdateCoordinate",
             Self::BootstrapPromise { .. } => "BootstrapPromise",
             Self::TransferLeader(_) => "TransferLeader",
+            Self::KvReplication => "KvReplication",
         }
     }
 
@@ -195,29 +225,36 @@ impl Operation {
         state: &dyn StateLookup,
     ) -> Result<(), Error> {
         match self {
-            // The first three reveal nothing that the caller can't get in other ways. The leader authorizes the renewal of
+            // Most of these reveal nothing that the caller can't get in other ways. The leader authorizes the renewal of
             // a session itself, because the state here may be older than the session.
             Self::Peers
+            | Self::Datacenters
+            | Self::DatacenterCoordinates
+            | Self::Probe
             | Self::ResolveToken
+            | Self::AclVersion(_)
+            | Self::AclReplication
             | Self::BootstrapPromise { .. }
             | Self::SessionRenew(_) => Ok(()),
+            Self::AclReplicationAcceptLoss => permissions.require_management(),
             Self::FireEvent(event) => {
                 permissions.require(Resource::Event, &event.name, Access::Write)
             }
             Self::UpdateCoordinate(coordinate) => {
                 authorize_node(Resource::Node, &coordinate.node, permissions, state)
             }
-            Self::RaftConfiguration => permissions.require(Resource::Operator, b"", Access::Read),
+            Self::RaftConfiguration | Self::KvReplication => {
+                permissions.require(Resource::Operator, b"", Access::Read)
+            }
             Self::RaftRemovePeer(_) | Self::TransferLeader(_) => {
                 permissions.require(Resource::Operator, b"", Access::Write)
             }
             // For the keyring, the original has its own error texts and another HTTP status.
-            Self::Keyring(KeyringVerb::List) => {
+            Self::Keyring(KeyringVerb::List)
+            | Self::PoolKeyring { verb: KeyringVerb::List, .. } => {
                 authorize_keyring(permissions, Access::Read, "Reading keyring denied by ACLs")
             }
-            Self::Keyring(
-                KeyringVerb::Install(_) | KeyringVerb::Use(_) | KeyringVerb::Remove(_),
-            ) => authorize_keyring(
+            Self::Keyring(_) | Self::PoolKeyring { .. } => authorize_keyring(
                 permissions,
                 Access::Write,
                 "Modifying keyring denied due to ACLs",

@@ -43,6 +43,15 @@ pub struct NodeCoordinate {
     pub coord: Coordinate,
 }
 
+/// The WAN coordinates of the servers of one datacenter.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct DatacenterCoordinates {
+    /// The datacenter's name.
+    pub datacenter: Text,
+    /// The coordinates of the servers that have one.
+    pub coordinates: Vec<NodeCoordinate>,
+}
+
 /// Lists the coordinates of all nodes, sorted by lower-case name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CoordinateNodes;

@@ -63,6 +63,16 @@ impl Error {
         Self::Remote(Box::new(self))
     }
 
+    /// Removes the prefixes that the original omits when a snapshot of another datacenter fails.
+    #[must_use]
+    pub fn for_snapshot(self) -> Self {
+        if matches!(self.kind(), Self::NoPath | Self::NoLeader) {
+            self.kind().clone()
+        } else {
+            self
+        }
+    }
+
     /// Creates an [`Error::Invalid`] with this text.
     pub fn invalid(text: impl Into<String>) -> Self {
         Self::Invalid(text.into())

@@ -18,6 +18,9 @@ pub enum FeatureLevel {
     Three,
 }
 
+/// The start of the error for servers that are too old.
+const REFUSAL: &str = "this needs all servers on release";
+
 impl FeatureLevel {
     /// All levels, in order.
     const ALL: [Self; 3] = [Self::One, Self::Two, Self::Three];
@@ -54,6 +57,11 @@ impl FeatureLevel {
         Self::ALL.into_iter().rev().find(reached).unwrap_or(Self::One)
     }
 
+    /// Returns whether this is an error of [`require`](Self::require), on any member.
+    pub fn is_refusal(error: &Error) -> bool {
+        matches!(error.kind(), Error::Unavailable(text) if text.starts_with(REFUSAL))
+    }
+
     /// Fails unless all of these servers support this level. The level of a server that gossip doesn't know yet is `None`.
     ///
     /// # Errors
@@ -77,9 +85,7 @@ impl FeatureLevel {
                 None => "has not reported its release yet",
             },
         );
-        Err(Error::Unavailable(format!(
-            "this needs all servers on release {release}; {name} {reason}"
-        )))
+        Err(Error::Unavailable(format!("{REFUSAL} {release}; {name} {reason}")))
     }
 }
 
@@ -106,6 +112,7 @@ impl Command {
             | Self::RestoreBegin(_)
             | Self::RestoreChunk(_)
             | Self::RestoreCommit(_) => FeatureLevel::One,
+            Self::KvReplication(_) | Self::AclReplicate(_) => FeatureLevel::Three,
         }
     }
 }
@@ -141,6 +148,7 @@ impl ReadRequest {
             | Self::NodeLookup(_)
             | Self::AddressLookup(_)
             | Self::ServiceLookup(_) => FeatureLevel::One,
+            Self::KvChanges(_) => FeatureLevel::Three,
         }
     }
 }
@@ -159,6 +167,14 @@ impl Operation {
             | Self::UpdateCoordinate(_)
             | Self::BootstrapPromise { .. } => FeatureLevel::One,
             Self::TransferLeader(_) => FeatureLevel::Two,
+            Self::PoolKeyring { .. }
+            | Self::Datacenters
+            | Self::DatacenterCoordinates
+            | Self::Probe
+            | Self::KvReplication
+            | Self::AclVersion(_)
+            | Self::AclReplication
+            | Self::AclReplicationAcceptLoss => FeatureLevel::Three,
         }
     }
 }

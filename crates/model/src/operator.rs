@@ -6,7 +6,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{Index, NewEvent, NodeCoordinate, ResolvedToken, Session, TokenCheck};
+use crate::{
+    AclReplicationStatus, AclVersion, DatacenterCoordinates, Index, KvReplicationStatus, NewEvent,
+    NodeCoordinate, ResolvedToken, Session, Text, TokenCheck,
+};
 
 /// A request to a server that is neither a read of the state nor a [`Command`](crate::Command) of the caller's own.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -17,10 +20,17 @@ pub enum Operation {
     RaftConfiguration,
     /// Removes the server with this `ip:port` from the Raft configuration. Returns [`OperationResponse::Nothing`].
     RaftRemovePeer(String),
-    /// Lists or changes the gossip encryption keys. Returns [`OperationResponse::Keyring`].
+    /// Lists or changes the gossip encryption keys of all pools. Returns [`OperationResponse::Keyring`].
     Keyring(KeyringVerb),
     /// Returns the permissions of the token in the request's options, as [`OperationResponse::Policy`].
     ResolveToken,
+    /// Returns the version of the ACL datacenter's ACLs, as [`OperationResponse::AclVersion`]. Blocks for some seconds
+    /// while it equals the given one.
+    AclVersion(Option<Box<AclVersion>>),
+    /// Returns the status of ACL replication, as [`OperationResponse::AclReplication`].
+    AclReplication,
+    /// Deletes the tokens that the replica has retained. Returns [`OperationResponse::Nothing`].
+    AclReplicationAcceptLoss,
     /// Renews the TTL of a session. Returns [`OperationResponse::Session`].
     SessionRenew(Uuid),
     /// Sends a user event to all agents of the datacenter. Returns [`OperationResponse::Fired`].
@@ -40,6 +50,22 @@ pub enum Operation {
     /// Transfers leadership to the server with this `ip:port`, or to the most suitable one. Returns
     /// [`OperationResponse::Nothing`].
     TransferLeader(Option<String>),
+    /// The part of [`Operation::Keyring`] for one pool of the receiving server. Returns
+    /// [`OperationResponse::Keyring`], which is empty if the server has no such pool.
+    PoolKeyring {
+        /// Whether it is the WAN pool instead of the LAN pool.
+        wan: bool,
+        /// What to do with the keys.
+        verb: KeyringVerb,
+    },
+    /// Lists the datacenters, as [`OperationResponse::Datacenters`].
+    Datacenters,
+    /// Lists the WAN coordinates of the servers, as [`OperationResponse::DatacenterCoordinates`].
+    DatacenterCoordinates,
+    /// Checks the path to a server of another datacenter. Returns [`OperationResponse::Role`].
+    Probe,
+    /// Returns the status of the replication of keys, as [`OperationResponse::KvReplication`].
+    KvReplication,
 }
 
 /// The response to an [`Operation`].
@@ -55,22 +81,44 @@ pub enum OperationResponse {
     Keyring(Vec<KeyringPool>),
     /// The permissions of a token.
     Policy(Box<ResolvedToken>),
+    /// The version of the ACLs.
+    AclVersion(Box<AclVersion>),
+    /// The status of ACL replication.
+    AclReplication(Box<AclReplicationStatus>),
     /// The id of the event that was sent.
     Fired(Uuid),
     /// The renewed session; `None` if it doesn't exist.
     Session(Option<Arc<Session>>),
+    /// The server's own datacenter, followed by the others, nearest first.
+    Datacenters(Vec<Text>),
+    /// The WAN coordinates of the servers, sorted by datacenter.
+    DatacenterCoordinates(Vec<DatacenterCoordinates>),
+    /// The role of the server that responds.
+    Role(ServerRole),
+    /// The status of each replication of keys.
+    KvReplication(Vec<KvReplicationStatus>),
 }
 
 impl Operation {
     /// Returns how the caller's token is checked before the operation.
     pub fn token_check(&self) -> TokenCheck {
         match self {
-            Self::Peers | Self::ResolveToken | Self::BootstrapPromise { .. } => TokenCheck::Skip,
+            Self::Peers
+            | Self::Datacenters
+            | Self::DatacenterCoordinates
+            | Self::Probe
+            | Self::ResolveToken
+            | Self::BootstrapPromise { .. }
+            | Self::AclVersion(_)
+            | Self::AclReplication => TokenCheck::Skip,
+            Self::AclReplicationAcceptLoss => TokenCheck::Management,
             Self::SessionRenew(_) | Self::UpdateCoordinate(_) => TokenCheck::ExistsIfVersion8,
             Self::RaftConfiguration
             | Self::RaftRemovePeer(_)
             | Self::TransferLeader(_)
+            | Self::KvReplication
             | Self::Keyring(_)
+            | Self::PoolKeyring { .. }
             | Self::FireEvent(_) => TokenCheck::Exists,
         }
     }
@@ -81,15 +129,34 @@ impl Operation {
             Self::RaftConfiguration
             | Self::RaftRemovePeer(_)
             | Self::TransferLeader(_)
-            | Self::SessionRenew(_) => true,
+            | Self::KvReplication
+            | Self::SessionRenew(_)
+            | Self::AclVersion(_)
+            | Self::AclReplication
+            | Self::AclReplicationAcceptLoss => true,
             Self::Peers
+            | Self::Datacenters
+            | Self::DatacenterCoordinates
+            | Self::Probe
             | Self::Keyring(_)
+            | Self::PoolKeyring { .. }
             | Self::ResolveToken
             | Self::FireEvent(_)
             | Self::UpdateCoordinate(_)
             | Self::BootstrapPromise { .. } => false,
         }
     }
+}
+
+/// A server's relation to the leader of its datacenter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ServerRole {
+    /// It is the leader.
+    Leader,
+    /// It has heard from a leader recently.
+    Follower,
+    /// It knows no leader.
+    Leaderless,
 }
 
 /// The members of the Raft cluster that a server knows.

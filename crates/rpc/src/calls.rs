@@ -12,6 +12,7 @@ use model::{
     ReadResponse,
 };
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use crate::{
     ByteStream, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions,
@@ -29,6 +30,13 @@ pub struct ServerAddress {
     pub datacenter: String,
 }
 
+impl ServerAddress {
+    /// Whether the server has to send a request for this datacenter over the WAN.
+    pub(crate) fn is_outside(&self, datacenter: &[u8]) -> bool {
+        !datacenter.is_empty() && datacenter != self.datacenter.as_bytes()
+    }
+}
+
 /// Whether the receiving server may forward the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Hop {
@@ -36,6 +44,9 @@ pub enum Hop {
     First,
     /// Another server has forwarded it; a server that doesn't lead answers [`ServerError::NotLeader`].
     Forwarded,
+    /// A server of another datacenter has sent it. The server may forward it to its leader, but to no further datacenter:
+    /// it answers [`ServerError::NotLeader`] unless the request names its own.
+    Wan,
 }
 
 /// A request from one member to another.
@@ -62,15 +73,33 @@ impl Request {
         }
     }
 
+    /// The datacenter that it is for; empty for that of the receiving server.
+    pub fn datacenter(&self) -> &[u8] {
+        match self {
+            Self::Read(_, ReadOptions { datacenter, .. })
+            | Self::Write(_, WriteOptions { datacenter, .. })
+            | Self::Operate(_, OperateOptions { datacenter, .. }) => datacenter.as_bytes(),
+            Self::Ping => &[],
+        }
+    }
+
     /// Whether sending it twice has the same effect as sending it once.
     pub fn is_idempotent(&self) -> bool {
         match self {
             Self::Read(..) | Self::Ping => true,
             Self::Operate(operation, _) => match operation {
                 Operation::Peers
+                | Operation::Datacenters
+                | Operation::DatacenterCoordinates
+                | Operation::Probe
                 | Operation::RaftConfiguration
+                | Operation::KvReplication
                 | Operation::Keyring(_)
+                | Operation::PoolKeyring { .. }
                 | Operation::ResolveToken
+                | Operation::AclVersion(_)
+                | Operation::AclReplication
+                | Operation::AclReplicationAcceptLoss
                 | Operation::SessionRenew(_)
                 | Operation::UpdateCoordinate(_)
                 | Operation::BootstrapPromise { .. } => true,
@@ -150,6 +179,14 @@ pub trait RpcClient: Send + Sync + 'static {
         options: RestoreOptions,
         archive: ByteStream,
     ) -> BoxFuture<'static, Result<RestoreSummary, CallError>>;
+
+    /// Returns when bytes last arrived from this server, which tells a slow link from a dead one. `None` without a connection.
+    fn last_received(&self, _server: &ServerAddress) -> Option<Instant> {
+        None
+    }
+
+    /// Closes the established connection for requests to this server, if there is one. Its calls fail, and the next call opens another.
+    fn disconnect(&self, _server: &ServerAddress) {}
 }
 
 /// The server side: handles requests of other members.

@@ -260,14 +260,7 @@ impl Cluster {
     pub async fn peers(&self) -> Result<Peers, Error> {
         match self.operate(Operation::Peers, OperateOptions::default()).await? {
             OperationResponse::Peers(peers) => Ok(peers),
-            OperationResponse::Nothing
-            | OperationResponse::RaftConfiguration(_)
-            | OperationResponse::Keyring(_)
-            | OperationResponse::Policy(_)
-            | OperationResponse::Fired(_)
-            | OperationResponse::Session(_) => {
-                Err(Error::Internal("a server sent a response of the wrong type".to_owned()))
-            }
+            _ => Err(Error::Internal("a server sent a response of the wrong type".to_owned())),
         }
     }
 }

@@ -32,7 +32,7 @@ use self::long_responses::{Call, LongResponses};
 use crate::frame::{self, Assembler, ByteBudget, FrameError, Kind, PAYLOAD_MAX};
 use crate::frame_io::{BATCH_MAX, FrameIo, SendQueue};
 use crate::limits::Budgets;
-use crate::protocol::{Protocol, RESPONSE, WRITE_TIMEOUT};
+use crate::protocol::{PROGRESS_INTERVAL, Protocol, RESPONSE, WRITE_TIMEOUT};
 use crate::turn::{self, Quota, TurnEnd};
 use crate::{Hop, Request, Response, RpcHandler, ServerError};
 
@@ -104,6 +104,7 @@ where
         running_bytes,
         has_request: false,
         last_received: now,
+        last_progress: now,
         last_written: now,
         tick: Box::pin(tokio::time::sleep(TICK)),
     };
@@ -144,6 +145,8 @@ struct InboundConnection<T> {
     has_request: bool,
     /// When the last bytes were received.
     last_received: Instant,
+    /// When the incomplete request began to arrive, or its progress was last reported.
+    last_progress: Instant,
     /// When bytes were last written, or there was nothing to write.
     last_written: Instant,
     tick: Pin<Box<Sleep>>,
@@ -309,11 +312,24 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
                 // Continues after the next write, or in the next turn.
                 return Poll::Pending;
             }
+            let is_incomplete = !self.io.unread().is_empty() || !self.assembler.is_empty();
             match ready!(self.io.poll_read(cx)) {
                 Ok(0) => return Poll::Ready("closed by the peer".to_owned()),
-                Ok(_) => self.last_received = Instant::now(),
+                Ok(_) => self.note_received(is_incomplete),
                 Err(error) => return Poll::Ready(format!("reading: {error}")),
             }
+        }
+    }
+
+    /// Records that bytes have arrived, and reports progress if they continue a slow request.
+    fn note_received(&mut self, is_continuation: bool) {
+        let now = Instant::now();
+        self.last_received = now;
+        if !is_continuation || self.protocol != Protocol::Requests {
+            self.last_progress = now;
+        } else if now - self.last_progress >= PROGRESS_INTERVAL {
+            self.last_progress = now;
+            self.queue.push_control(Kind::Pong, 0);
         }
     }
 

@@ -10,6 +10,7 @@
 //! Start with [`Cluster`]; a further way to reach servers is one more [`Backend`], a further request a variant of [`Request`].
 
 mod cluster;
+mod datacenter_lists;
 
 mod calls;
 
@@ -20,6 +21,8 @@ mod remote;
 mod server_list;
 
 mod pool;
+
+mod dialer;
 
 mod outbound;
 

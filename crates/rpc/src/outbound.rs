@@ -45,7 +45,8 @@ struct State {
     next_id: u32,
     /// Since when there has always been at least one call.
     busy_since: Instant,
-    is_connected: bool,
+    /// When the server last sent bytes, here or in a snapshot transfer; `None` until the connection is established.
+    last_received: Option<Instant>,
     is_stopping: bool,
     closed: Option<Closed>,
 }
@@ -90,7 +91,7 @@ impl Connection {
                 calls: BTreeMap::new(),
                 next_id: 1,
                 busy_since: Instant::now(),
-                is_connected: false,
+                last_received: None,
                 is_stopping: false,
                 closed: None,
             }),
@@ -146,6 +147,17 @@ impl Connection {
         self.lock().closed.clone()
     }
 
+    pub(crate) fn last_received(&self) -> Option<Instant> {
+        self.lock().last_received
+    }
+
+    /// Records that the server has sent bytes.
+    pub(crate) fn note_received(&self, now: Instant) {
+        if let Some(last_received) = &mut self.lock().last_received {
+            *last_received = now;
+        }
+    }
+
     /// Closes the connection. Its calls fail.
     pub(crate) fn stop(&self) {
         self.lock().is_stopping = true;
@@ -170,7 +182,7 @@ impl Connection {
         state.closed = Some(Closed {
             at: Instant::now(),
             reason: cause.to_owned(),
-            was_connected: state.is_connected,
+            was_connected: state.last_received.is_some(),
         });
         drop(state);
         for call in calls.into_values() {
@@ -263,7 +275,7 @@ where
             return;
         }
     };
-    connection.lock().is_connected = true;
+    connection.lock().last_received = Some(Instant::now());
     let mut driver = Driver {
         io: FrameIo::new(io),
         assembler: Assembler::for_responses(connection.protocol.response_max()),
@@ -389,6 +401,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
                 Err(error) => return Poll::Ready(connection_error(&error)),
             }
             self.last_received = Instant::now();
+            self.connection.note_received(self.last_received);
             self.is_pinged = false;
         }
     }
@@ -433,6 +446,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
         let mut expired = Vec::new();
         let mut guard = self.connection.lock();
         let state = &mut *guard;
+        if state.is_stopping {
+            // A blocked write keeps `poll_write` from noticing it.
+            return Some("the connection was closed".to_owned());
+        }
         if state.calls.is_empty() {
             let quiet_since = self.last_received.max(state.busy_since);
             if now.duration_since(quiet_since) >= self.idle_timeout {

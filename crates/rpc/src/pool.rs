@@ -1,26 +1,22 @@
 //! The client side over TCP: a pool of connections to servers, opened on demand.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use model::Error;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
-use tokio::net::TcpStream;
+use model::{Error, Text};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use wire::compact;
 
+use crate::dialer::Dialer;
 use crate::outbound::{self, Connection, OnDrop, ResponseFuture, SendError};
-use crate::protocol::{Protocol, TLS};
-use crate::tls::{Stream, Tls};
+use crate::protocol::Protocol;
+use crate::tls::Tls;
 use crate::{
     ByteStream, CallError, Hop, Request, Response, RestoreOptions, RestoreSummary, RpcClient,
     SaveOptions, ServerAddress, ServerError, SnapshotStream, snapshots,
@@ -80,9 +76,16 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct Slots {
-    by_server: BTreeMap<(SocketAddr, Protocol), Slot>,
+    by_server: BTreeMap<SlotKey, Slot>,
     tasks: JoinSet<()>,
     is_closed: bool,
+}
+
+/// The datacenter is part of the key, because TLS has verified the connection for that name only.
+type SlotKey = (SocketAddr, Protocol, Text);
+
+fn requests_key(server: &ServerAddress) -> SlotKey {
+    (server.address, Protocol::Requests, server.datacenter.as_str().into())
 }
 
 /// The latest connection to a server for one protocol.
@@ -91,99 +94,6 @@ struct Slot {
     connection: Arc<Connection>,
     /// The number of consecutive failed attempts before this one.
     failures: u32,
-}
-
-/// Opens streams to servers.
-#[derive(Debug, Clone)]
-pub(crate) struct Dialer {
-    tls: Option<Tls>,
-    datacenter: String,
-    timeout: Duration,
-}
-
-/// A stream to a server, with or without TLS.
-pub(crate) enum MaybeTlsStream {
-    Plain(TcpStream),
-    Tls(Box<Stream<TcpStream>>),
-}
-
-impl AsyncRead for MaybeTlsStream {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
-            Self::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
-        }
-    }
-}
-
-impl AsyncWrite for MaybeTlsStream {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
-        }
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
-        }
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
-            Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
-        }
-    }
-}
-
-impl Dialer {
-    /// Connects to the server at this address.
-    ///
-    /// # Errors
-    /// If the connection or TLS handshake fails or times out. The message has the same prefix as the original's.
-    pub(crate) async fn dial(
-        &self,
-        address: SocketAddr,
-        datacenter: &str,
-    ) -> Result<MaybeTlsStream, String> {
-        let failed = |reason: &dyn std::fmt::Display| {
-            format!("failed to get conn: dial tcp {address}: {reason}")
-        };
-        let connected = timeout(self.timeout, async {
-            let mut stream =
-                TcpStream::connect(address).await.map_err(|error| failed(&describe(&error)))?;
-            // Writes are batched already.
-            let _ = stream.set_nodelay(true);
-            let Some(connector) = self.tls.as_ref().and_then(Tls::connector) else {
-                return Ok(MaybeTlsStream::Plain(stream));
-            };
-            stream.write_u8(TLS).await.map_err(|error| failed(&error))?;
-            let datacenter = if datacenter.is_empty() { &self.datacenter } else { datacenter };
-            let (stream, _) =
-                connector.connect(stream, datacenter).await.map_err(|error| failed(&error))?;
-            Ok(MaybeTlsStream::Tls(Box::new(stream)))
-        });
-        connected.await.unwrap_or_else(|_| Err(failed(&"i/o timeout")))
-    }
-}
-
-/// Formats an I/O error; a refused connection is shown without its OS error number.
-fn describe(error: &io::Error) -> String {
-    match error.kind() {
-        io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
-        _ => error.to_string(),
-    }
 }
 
 impl Pool {
@@ -241,6 +151,11 @@ impl Pool {
         }
     }
 
+    /// Returns the latest connection for requests to this server, without opening one.
+    pub(crate) fn requests_connection(&self, server: &ServerAddress) -> Option<Arc<Connection>> {
+        self.slots().by_server.get(&requests_key(server)).map(|slot| Arc::clone(&slot.connection))
+    }
+
     pub(crate) fn dialer(&self) -> &Dialer {
         &self.0.dialer
     }
@@ -289,7 +204,9 @@ impl Pool {
             match connection.send(message.clone(), deadline, on_drop) {
                 Ok(response) => return Ok(response),
                 Err(SendError::Full(text)) => return Err(CallError::NotSent(text)),
-                Err(SendError::Closed) => self.remove_closed(protocol, address, &connection),
+                Err(SendError::Closed) => {
+                    self.remove_closed(&(address, protocol, datacenter.into()), &connection)
+                }
             }
         }
         Err(CallError::NotSent(format!("connections to {address} close immediately")))
@@ -305,8 +222,9 @@ impl Pool {
         if slots.is_closed {
             return Err(CallError::NotSent("this agent is stopping".to_owned()));
         }
+        let key = (address, protocol, Text::from(datacenter));
         let mut failures = 0;
-        if let Some(slot) = slots.by_server.get(&(address, protocol)) {
+        if let Some(slot) = slots.by_server.get(&key) {
             match slot.connection.closed() {
                 None => return Ok(Arc::clone(&slot.connection)),
                 Some(closed) if closed.was_connected => {}
@@ -331,20 +249,19 @@ impl Pool {
         while slots.tasks.try_join_next().is_some() {}
         slots.tasks.spawn_on(task, &self.0.runtime);
         let slot = Slot { connection: Arc::clone(&connection), failures };
-        slots.by_server.insert((address, protocol), slot);
+        slots.by_server.insert(key, slot);
         Ok(connection)
     }
 
     /// Removes a connection that accepts no more calls, so that the next call opens another.
-    fn remove_closed(&self, protocol: Protocol, address: SocketAddr, connection: &Arc<Connection>) {
+    fn remove_closed(&self, key: &SlotKey, connection: &Arc<Connection>) {
         let mut slots = self.slots();
-        let key = (address, protocol);
-        if let Some(slot) = slots.by_server.get(&key)
+        if let Some(slot) = slots.by_server.get(key)
             && Arc::ptr_eq(&slot.connection, connection)
             // A failed attempt stays in its slot for the retry delay.
             && connection.closed().is_none_or(|closed| closed.was_connected)
         {
-            slots.by_server.remove(&key);
+            slots.by_server.remove(key);
         }
     }
 
@@ -435,5 +352,18 @@ impl RpcClient for Pool {
     ) -> BoxFuture<'static, Result<RestoreSummary, CallError>> {
         let (pool, server) = (self.clone(), server.clone());
         Box::pin(snapshots::restore(pool, server, hop, options, archive))
+    }
+
+    fn last_received(&self, server: &ServerAddress) -> Option<Instant> {
+        self.requests_connection(server)?.last_received()
+    }
+
+    fn disconnect(&self, server: &ServerAddress) {
+        if let Some(connection) = self.requests_connection(server)
+            && connection.last_received().is_some()
+        {
+            connection.stop();
+            self.remove_closed(&requests_key(server), &connection);
+        }
     }
 }

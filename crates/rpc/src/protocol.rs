@@ -96,3 +96,6 @@ pub(crate) const PONG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a peer may accept no bytes before its connection is closed.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often a server sends a frame while a long upload arrives, because the caller's pings are queued behind the upload.
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);

@@ -130,6 +130,29 @@ fn token() -> AclToken {
     }
 }
 
+fn acl_version() -> AclVersion {
+    AclVersion {
+        datacenter: "dc1".to_owned(),
+        servers: vec![35],
+        index: 20,
+        restore_index: 19,
+        default_policy: DefaultPolicy::Deny,
+    }
+}
+
+fn acl_changes() -> Vec<AclChange> {
+    let key = || AclKey::token(&token().id);
+    vec![
+        AclChange::Put(AclObject::Token(Arc::new(token()))),
+        AclChange::Delete(key()),
+        AclChange::Retain(key(), Retention::Active),
+        AclChange::Retain(key(), Retention::Inactive),
+        AclChange::DeleteRetained,
+        AclChange::Suspend,
+        AclChange::Complete(acl_version()),
+    ]
+}
+
 fn query_service() -> QueryService {
     QueryService {
         service: "api".into(),
@@ -169,6 +192,55 @@ fn part() -> RestorePart {
     RestorePart::new(sections, prefixes, Some("b/".into()), RestoreMode::Merge).unwrap()
 }
 
+fn kv_source() -> KvSource {
+    KvSource { datacenter: "dc1".into(), prefix: "a/".into(), exclude: vec!["a/x".into()] }
+}
+
+fn kv_page() -> KvPage {
+    KvPage {
+        history: KvHistory { servers: vec![48], restore_index: 49 },
+        index: 50,
+        reaped_index: 51,
+        next: Some("n".into()),
+        deleted: vec!["a/d".into()],
+        entries: vec![entry()],
+    }
+}
+
+/// The enums of the replication of keys.
+fn kv_replication() -> Messages {
+    use KvReplicationState::{Copying, Current, Failing, Stopped};
+    let cursor = KvCursor {
+        source: kv_source(),
+        history: kv_page().history,
+        index: 52,
+        pass: KvPass::Full,
+        pass_index: 53,
+        from: "n".into(),
+    };
+    let batch = KvBatch {
+        target_prefix: "b/".into(),
+        revision: 54,
+        cursor,
+        set: vec![("k".into(), "v".into(), 55)],
+        delete: vec!["d".into()],
+        hold: vec!["h".into()],
+    };
+    let ops = [
+        KvReplicationOp::Apply(Box::new(batch)),
+        KvReplicationOp::AcceptDeletions("b/".into()),
+        KvReplicationOp::Forget("b/".into()),
+    ];
+    let passes = [KvPass::Full, KvPass::Incremental, KvPass::CatchUp];
+    let states = [Copying, Current, Failing, Stopped];
+    [
+        encoded(each_variant!(KvReplicationOp { Apply, AcceptDeletions, Forget } of ops)),
+        encoded(each_variant!(KvPass { Full, Incremental, CatchUp } of passes)),
+        encoded(each_variant!(KvReplicationState { Copying, Current, Failing, Stopped } of states)),
+    ]
+    .concat()
+}
+
 fn commands() -> Vec<Command> {
     let begin = RestoreBegin { id: id(24), last_index: 25, snapshot_index: 26, part: None };
     let restore_part = RestoreBegin { part: Some(part()), ..begin.clone() };
@@ -188,12 +260,14 @@ fn commands() -> Vec<Command> {
         Command::SessionDestroy(id(3)),
         Command::AclSet(Box::new(token())),
         Command::AclDelete(TokenId("token".into())),
+        Command::AclReplicate(AclReplicate { compared_at: 21, changes: acl_changes() }),
         Command::QuerySet(Box::new(QuerySet { query: query(), create: true })),
         Command::QueryDelete(id(21)),
         Command::Coordinates(vec![coordinate()]),
         Command::SessionExpire { id: id(3), term: 4 },
         Command::LockDelaysBegin(27),
         Command::TombstoneReap(28),
+        Command::KvReplication(KvReplicationOp::Forget("b/".into())),
         Command::RestoreBegin(begin),
         Command::RestoreBegin(restore_part),
         Command::RestoreChunk(RestoreChunk { id: id(24), sequence: 1, records: vec![1, 2] }),
@@ -219,6 +293,7 @@ fn read_requests() -> Vec<ReadRequest> {
         KvKeys { prefix: "a/".into(), separator: "/".into() }.into(),
         TxnRead { ops: vec![op(KvVerb::Get)] }.into(),
         CatalogNodes.into(),
+        KvChanges { source: kv_source(), since: 56, from: "n".into(), limit: 57 }.into(),
         CatalogServices.into(),
         CatalogService { service: "api".into(), tag: Some("blue".into()) }.into(),
         CatalogNode { node: "web1".into() }.into(),
@@ -320,6 +395,7 @@ pub(crate) fn answers() -> Vec<ReadResponse> {
         ReadResponse::NodeLookup(Some(Arc::new(node()))),
         ReadResponse::AddressLookup(Some(Arc::new(node()))),
         ReadResponse::ServiceLookup(placements()),
+        ReadResponse::KvChanges(kv_page()),
     ]
 }
 
@@ -329,11 +405,19 @@ fn operations() -> Vec<Operation> {
         Operation::RaftConfiguration,
         Operation::RaftRemovePeer("10.0.0.3:8300".to_owned()),
         Operation::Keyring(KeyringVerb::Install("key".to_owned())),
+        Operation::PoolKeyring { wan: true, verb: KeyringVerb::List },
         Operation::ResolveToken,
+        Operation::AclVersion(Some(Box::new(acl_version()))),
+        Operation::AclReplication,
+        Operation::AclReplicationAcceptLoss,
+        Operation::KvReplication,
         Operation::SessionRenew(id(3)),
         Operation::FireEvent(Box::new(new_event())),
         Operation::UpdateCoordinate(Box::new(coordinate())),
         Operation::BootstrapPromise { bootstrapper: 33, server: 34 },
+        Operation::Datacenters,
+        Operation::DatacenterCoordinates,
+        Operation::Probe,
         Operation::TransferLeader(Some("10.0.0.3:8300".to_owned())),
     ]
 }
@@ -369,7 +453,35 @@ fn operated() -> Vec<OperationResponse> {
             grant: Grant::Rules(Policy::new(rules, Access::Deny)),
             ttl: Duration::from_secs(30),
         })),
+        OperationResponse::Datacenters(vec!["dc1".into()]),
+        OperationResponse::DatacenterCoordinates(vec![DatacenterCoordinates {
+            datacenter: "dc1".into(),
+            coordinates: Vec::new(),
+        }]),
+        OperationResponse::Role(ServerRole::Leader),
+        OperationResponse::AclVersion(Box::new(acl_version())),
+        OperationResponse::AclReplication(Box::new(AclReplicationStatus {
+            enabled: true,
+            running: false,
+            source_datacenter: "dc1".to_owned(),
+            replicated_index: 20,
+            last_success_ms: None,
+            last_error_ms: Some(21),
+            last_error_message: "why".to_owned(),
+            retained_tokens: 22,
+        })),
         OperationResponse::Fired(id(39)),
+        OperationResponse::KvReplication(vec![KvReplicationStatus {
+            source: kv_source(),
+            target_prefix: "b/".into(),
+            state: KvReplicationState::Failing,
+            replicated_index: 58,
+            lag: Duration::from_secs(59),
+            keys: 60,
+            held: 61,
+            held_keys: vec!["b/h".into()],
+            last_error: "why".to_owned(),
+        }]),
         OperationResponse::Session(Some(Arc::new(session()))),
     ]
 }
@@ -558,7 +670,8 @@ fn parts() -> Vec<Messages> {
     let access = [Access::Deny, Access::Read, Access::Write];
     let behaviors = [Behavior::Release, Behavior::Delete];
     let modes = [RestoreMode::Replace, RestoreMode::Merge];
-    let hops = [Hop::First, Hop::Forwarded];
+    let hops = [Hop::First, Hop::Forwarded, Hop::Wan];
+    let roles = [ServerRole::Leader, ServerRole::Follower, ServerRole::Leaderless];
     vec![
         encoded(each_variant!(KvVerb {
             Set, Cas, Lock, Unlock, Delete, DeleteTree, DeleteCas, Get, GetTree, CheckIndex,
@@ -579,7 +692,8 @@ fn parts() -> Vec<Messages> {
         encoded(each_variant!(Section { Catalog, Sessions, Acl, Kv, Queries } of Section::ALL)),
         encoded(each_variant!(RestoreMode { Replace, Merge } of modes)),
         encoded(each_variant!(Consistency { Default, Consistent, Stale } of levels)),
-        encoded(each_variant!(Hop { First, Forwarded } of hops)),
+        encoded(each_variant!(Hop { First, Forwarded, Wan } of hops)),
+        encoded(each_variant!(ServerRole { Leader, Follower, Leaderless } of roles)),
         encoded(each_variant!(Error {
             NoLeader, NoServers, NoPath, PermissionDenied, PermissionDeniedBecause, AclNotFound,
             NotFound, Invalid, Restored, OutcomeUnknown, Unavailable, Internal, Remote,
@@ -601,30 +715,36 @@ fn messages_match_the_first_release() {
         encoded(each_variant!(Command {
             Register, Deregister, Kv, Txn, SessionCreate, SessionDestroy, AclSet, AclDelete,
             QuerySet, QueryDelete, Coordinates, SessionExpire, LockDelaysBegin, TombstoneReap,
-            RestoreBegin, RestoreChunk, RestoreCommit,
+            RestoreBegin, RestoreChunk, RestoreCommit, KvReplication,
+            AclReplicate,
         } of commands())),
         encoded(each_variant!(ReadRequest {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
             SessionList, SessionNode, AclInfo, AclList, QueryGet, QueryList, QueryExecute,
             QueryExecuteRemote, QueryExplain, CoordinateNodes, CoordinateLookup, NodeLookup,
-            AddressLookup, ServiceLookup,
+            AddressLookup, ServiceLookup, KvChanges,
         } of read_requests())),
         encoded(each_variant!(ReadResponse {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
             SessionList, SessionNode, AclInfo, AclList, QueryGet, QueryList, QueryExecute,
             QueryExecuteRemote, QueryExplain, CoordinateNodes, CoordinateLookup, NodeLookup,
-            AddressLookup, ServiceLookup,
+            AddressLookup, ServiceLookup, KvChanges,
         } of answers())),
         encoded(each_variant!(Operation {
-            Peers, RaftConfiguration, RaftRemovePeer, Keyring, ResolveToken, SessionRenew,
+            Peers, RaftConfiguration, RaftRemovePeer, Keyring, PoolKeyring, ResolveToken, SessionRenew,
             FireEvent, UpdateCoordinate, BootstrapPromise, TransferLeader,
+            Datacenters, DatacenterCoordinates, Probe, KvReplication,
+            AclVersion, AclReplication, AclReplicationAcceptLoss,
         } of operations())),
         encoded(each_variant!(OperationResponse {
             Nothing, Peers, RaftConfiguration, Keyring, Policy, Fired, Session,
+            Datacenters, DatacenterCoordinates, Role, KvReplication,
+            AclVersion, AclReplication,
         } of operated())),
         parts().concat(),
+        kv_replication(),
         vec![(format!("Event({name})"), envelope)],
     ];
     assert_recorded(include_str!("recorded.txt"), &messages.concat());

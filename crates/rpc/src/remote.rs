@@ -86,8 +86,18 @@ impl RemoteBackend {
         response.unwrap_or_else(|_| timed_out()).map(drop)
     }
 
-    fn first(&self) -> Result<ServerAddress, Error> {
-        self.servers().first().cloned().ok_or(Error::NoServers)
+    fn first(&self, datacenter: &[u8]) -> Result<ServerAddress, Error> {
+        self.servers().first_for(datacenter).cloned().ok_or(Error::NoServers)
+    }
+
+    /// Converts the error of a snapshot request, and prefers another server if this one is at fault.
+    fn snapshot_error(&self, server: &ServerAddress, datacenter: &[u8], error: CallError) -> Error {
+        let is_foreign = server.is_outside(datacenter);
+        if is_server_fault(&error, is_foreign) {
+            self.servers().mark_failed(server);
+        }
+        let error = caller_error(error, true);
+        if is_foreign { error.for_snapshot() } else { error }
     }
 
     /// Sends a request, and retries it at other servers as long as that is safe.
@@ -97,9 +107,10 @@ impl RemoteBackend {
         let begun = Instant::now();
         let mut failures = FailureStreak::default();
         loop {
-            let server = self.first()?;
             let attempt_start = Instant::now();
             let request = request(begun.elapsed());
+            let server = self.first(request.datacenter())?;
+            let is_foreign = server.is_outside(request.datacenter());
             self.servers().require_level(request.level())?;
             let is_idempotent = request.is_idempotent();
             let result = self.client.call(&server, Hop::First, request).await;
@@ -113,7 +124,7 @@ impl RemoteBackend {
                 CallError::OutcomeUnknown(_) => is_idempotent,
                 CallError::Server(ServerError::Failed(_)) => false,
             };
-            if is_retryable || is_server_fault(&error) {
+            if is_retryable || is_server_fault(&error, is_foreign) {
                 self.servers().mark_failed(&server);
             }
             if !is_retryable || failures.record(attempt_start, self.hold_timeout) {
@@ -127,10 +138,10 @@ impl RemoteBackend {
     }
 
     /// Returns a server that responds to a ping, for requests that can be sent only once.
-    async fn live_server(&self) -> Result<ServerAddress, Error> {
+    async fn live_server(&self, datacenter: &[u8]) -> Result<ServerAddress, Error> {
         let mut failures = FailureStreak::default();
         loop {
-            let server = self.first()?;
+            let server = self.first(datacenter)?;
             let attempt_start = Instant::now();
             let Err(error) = self.ping(&server).await else {
                 return Ok(server);
@@ -175,8 +186,10 @@ impl FailureStreak {
 }
 
 /// Whether the error is a reason to prefer another server for the next request.
-fn is_server_fault(error: &CallError) -> bool {
+fn is_server_fault(error: &CallError, is_foreign: bool) -> bool {
     match error {
+        // The error is that of another datacenter. The next server would wait for the same dead link again.
+        CallError::Server(ServerError::Failed(Error::Remote(_))) if is_foreign => false,
         CallError::Server(ServerError::Failed(error)) => match error.kind() {
             Error::NoLeader | Error::Unavailable(_) | Error::Internal(_) => true,
             Error::NoServers
@@ -215,7 +228,7 @@ fn caller_error(error: CallError, is_idempotent: bool) -> Error {
     }
 }
 
-fn unexpected_response() -> Error {
+pub(crate) fn unexpected_response() -> Error {
     Error::Internal("a server sent a response of the wrong type".to_owned())
 }
 
@@ -267,14 +280,10 @@ impl Backend for RemoteBackend {
     fn save(&self, options: SaveOptions) -> BoxFuture<'static, Result<SnapshotStream, Error>> {
         let backend = self.clone();
         Box::pin(async move {
-            let server = backend.live_server().await?;
+            let datacenter = options.datacenter.clone();
+            let server = backend.live_server(&datacenter).await?;
             let save = backend.client.save(&server, Hop::First, options).await;
-            save.map_err(|error| {
-                if is_server_fault(&error) {
-                    backend.servers().mark_failed(&server);
-                }
-                caller_error(error, true)
-            })
+            save.map_err(|error| backend.snapshot_error(&server, &datacenter, error))
         })
     }
 
@@ -286,20 +295,17 @@ impl Backend for RemoteBackend {
         let backend = self.clone();
         Box::pin(async move {
             // The archive can be read only once, so there is no second attempt.
-            let server = backend.live_server().await?;
+            let datacenter = options.datacenter.clone();
+            let server = backend.live_server(&datacenter).await?;
             let calls = Arc::clone(&backend.client);
             let restored = calls.restore(&server, Hop::First, options, archive).await;
-            restored.map_err(|error| {
-                if is_server_fault(&error) {
-                    backend.servers().mark_failed(&server);
-                }
-                match error {
-                    CallError::OutcomeUnknown(reason) => Error::Unavailable(format!(
+            restored.map_err(|mut error| {
+                if let CallError::OutcomeUnknown(reason) = &mut error {
+                    *reason = format!(
                         "lost the connection to the server during the restore ({reason}): it was applied completely or not at all; it is safe to retry"
-                    ))
-                    .into_remote(),
-                    CallError::NotSent(_) | CallError::Server(_) => caller_error(error, false),
+                    );
                 }
+                backend.snapshot_error(&server, &datacenter, error)
             })
         })
     }

@@ -81,6 +81,19 @@ impl ServerList {
         self.list.first()
     }
 
+    /// The server to call for this datacenter. Servers of releases that reach no other datacenter move to the end, if there is a newer one.
+    pub(crate) fn first_for(&mut self, datacenter: &[u8]) -> Option<&ServerAddress> {
+        if self.first()?.is_outside(datacenter) {
+            let has_wan = |server: &ServerAddress| {
+                let mut levels = self.levels.iter();
+                levels.any(|(node, level)| *node == server.node && *level >= FeatureLevel::Three)
+            };
+            let position = self.list.iter().position(has_wan).unwrap_or(0);
+            self.list.rotate_left(position);
+        }
+        self.first()
+    }
+
     /// All servers, in the order in which they are called.
     pub fn all(&self) -> &[ServerAddress] {
         &self.list
@@ -164,6 +177,19 @@ mod tests {
         servers.mark_failed(&first);
         assert_eq!(servers.all(), [&rest[..], &[first]].concat());
         assert_eq!(ServerList::new(1).first(), None);
+    }
+
+    #[test]
+    fn requests_for_other_datacenters_avoid_older_servers() {
+        let mut servers = servers(&["old", "new"]);
+        servers.set_order(&[server("old"), server("new")]);
+        servers.set_levels(vec![
+            ("old".into(), FeatureLevel::Two),
+            ("new".into(), FeatureLevel::Three),
+        ]);
+        for (datacenter, expected) in [("", "old"), ("dc1", "old"), ("dc2", "new")] {
+            assert_eq!(servers.first_for(datacenter.as_bytes()).unwrap().node, expected);
+        }
     }
 
     #[test]

@@ -13,13 +13,15 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use wire::compact;
 
+use crate::dialer::MaybeTlsStream;
 use crate::frame::{self, Frame, HEADER_SIZE, Kind, PAYLOAD_MAX};
 use crate::frame_io::FrameIo;
-use crate::pool::{MaybeTlsStream, Pool};
-use crate::protocol::Protocol;
+use crate::outbound::Connection;
+use crate::pool::Pool;
+use crate::protocol::{PROGRESS_INTERVAL, Protocol};
 use crate::{
     ByteStream, CallError, CheckedSender, Hop, Meta, RestoreOptions, RestoreSummary, RpcHandler,
     SaveOptions, ServerAddress, ServerError, SnapshotStream, StreamError, byte_stream,
@@ -45,7 +47,11 @@ pub(crate) enum SnapshotRequest {
 }
 
 /// Reads frames.
-struct FrameReader<R>(FrameIo<R>);
+struct FrameReader<R> {
+    io: FrameIo<R>,
+    /// The connection for requests to the same server. It is told of received bytes, because a snapshot may fill the link and delay its pings.
+    requests: Option<Arc<Connection>>,
+}
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Returns the next frame that is not a ping.
@@ -53,11 +59,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Cancel safe: received bytes are kept.
     async fn next(&mut self, read_timeout: Duration) -> Result<(Kind, Bytes), String> {
         loop {
-            match frame::decode(self.0.unread()) {
+            match frame::decode(self.io.unread()) {
                 Err(error) => return Err(format!("invalid data from the peer: {error}")),
                 Ok(Some((frame, size))) => {
                     let (kind, payload) = (frame.kind, Bytes::copy_from_slice(frame.payload));
-                    self.0.consume(size);
+                    self.io.consume(size);
                     if kind != Kind::Ping {
                         return Ok((kind, payload));
                     }
@@ -65,12 +71,15 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 }
                 Ok(None) => {}
             }
-            let filled = std::future::poll_fn(|cx| self.0.poll_read(cx));
+            let filled = std::future::poll_fn(|cx| self.io.poll_read(cx));
             match timeout(read_timeout, filled).await {
                 Err(_) => return Err("no data from the peer".to_owned()),
                 Ok(Err(error)) => return Err(format!("connection error: {error}")),
                 Ok(Ok(0)) => return Err("the connection was closed".to_owned()),
                 Ok(Ok(_)) => {}
+            }
+            if let Some(requests) = &self.requests {
+                requests.note_received(Instant::now());
             }
         }
     }
@@ -78,9 +87,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Discards all input until the peer closes the connection.
     async fn drain(&mut self) {
         while std::future::poll_fn(|cx| {
-            let unread = self.0.unread().len();
-            self.0.consume(unread);
-            self.0.poll_read(cx)
+            let unread = self.io.unread().len();
+            self.io.consume(unread);
+            self.io.poll_read(cx)
         })
         .await
         .is_ok_and(|count| count > 0)
@@ -139,10 +148,14 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     }
 
     /// Sends pings until `work` is done.
-    async fn ping_during<F: Future>(&mut self, work: F) -> Result<F::Output, String> {
+    async fn ping_during<F: Future>(
+        &mut self,
+        work: F,
+        interval: Duration,
+    ) -> Result<F::Output, String> {
         let mut work = pin!(work);
         loop {
-            match timeout(PING_INTERVAL, &mut work).await {
+            match timeout(interval, &mut work).await {
                 Ok(done) => return Ok(done),
                 Err(_) => self.send(Kind::Ping, &[]).await?,
             }
@@ -188,7 +201,9 @@ async fn open(
 ) -> Result<FramedHalves, CallError> {
     let connected = pool.dialer().dial(server.address, &server.datacenter).await;
     let (read, write) = split(connected.map_err(CallError::NotSent)?);
-    let (incoming, mut outgoing) = (FrameReader(FrameIo::new(read)), FrameWriter(write));
+    let incoming =
+        FrameReader { io: FrameIo::new(read), requests: pool.requests_connection(server) };
+    let mut outgoing = FrameWriter(write);
     let sent = async {
         outgoing.write(&Protocol::Snapshot.preface()).await?;
         outgoing.send_value(Kind::Request, request).await
@@ -269,7 +284,8 @@ where
     T: AsyncRead + AsyncWrite + Unpin,
 {
     let (read, write) = split(io);
-    let (mut incoming, mut outgoing) = (FrameReader(FrameIo::new(read)), FrameWriter(write));
+    let mut incoming = FrameReader { io: FrameIo::new(read), requests: None };
+    let mut outgoing = FrameWriter(write);
     let result = async {
         let (kind, payload) = incoming.next(CLOSE_TIMEOUT).await?;
         if kind != Kind::Request {
@@ -304,7 +320,8 @@ where
                     }
                     restoring.await
                 };
-                let done = outgoing.ping_during(work).await?;
+                let interval = if hop == Hop::Wan { PROGRESS_INTERVAL } else { PING_INTERVAL };
+                let done = outgoing.ping_during(work, interval).await?;
                 outgoing.send_value(Kind::Response, &done).await
             }
         }
@@ -327,7 +344,7 @@ async fn send_snapshot<W: AsyncWrite + Unpin>(
     saving: impl Future<Output = Result<SnapshotStream, ServerError>>,
     outgoing: &mut FrameWriter<W>,
 ) -> Result<(), String> {
-    match outgoing.ping_during(saving).await? {
+    match outgoing.ping_during(saving, PING_INTERVAL).await? {
         Ok(SnapshotStream { meta, mut archive }) => {
             let response: Result<Meta, ServerError> = Ok(meta);
             outgoing.send_value(Kind::Response, &response).await?;

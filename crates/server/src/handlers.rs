@@ -14,7 +14,7 @@ use rpc::{
 };
 
 use crate::core::Core;
-use crate::{operate, read, restore, save, write};
+use crate::{datacenters, operate, read, restore, save, write};
 
 /// Serves in-process requests.
 pub(crate) struct LocalBackend(pub(crate) Arc<Core>);
@@ -95,6 +95,10 @@ impl RpcHandler for MemberHandler {
         request: Request,
     ) -> BoxFuture<'static, Result<Response, ServerError>> {
         let core = Arc::clone(&self.0);
+        let hop = match datacenters::admit(&core, hop, request.datacenter()) {
+            Ok(hop) => hop,
+            Err(error) => return Box::pin(std::future::ready(Err(error))),
+        };
         match request {
             Request::Read(request, options) => Box::pin(async move {
                 let result = read::read(&core, hop, &request, &options).await;
@@ -118,7 +122,10 @@ impl RpcHandler for MemberHandler {
         options: SaveOptions,
     ) -> BoxFuture<'static, Result<SnapshotStream, ServerError>> {
         let core = Arc::clone(&self.0);
-        Box::pin(async move { save::save(&core, hop, options).await })
+        Box::pin(async move {
+            let hop = datacenters::admit(&core, hop, &options.datacenter)?;
+            save::save(&core, hop, options).await
+        })
     }
 
     fn restore(
@@ -128,7 +135,10 @@ impl RpcHandler for MemberHandler {
         archive: ByteStream,
     ) -> BoxFuture<'static, Result<RestoreSummary, ServerError>> {
         let core = Arc::clone(&self.0);
-        Box::pin(async move { restore::restore(&core, hop, options, archive).await })
+        Box::pin(async move {
+            let hop = datacenters::admit(&core, hop, &options.datacenter)?;
+            restore::restore(&core, hop, options, archive).await
+        })
     }
 
     fn raft_message(&self, message: Bytes) -> BoxFuture<'static, Bytes> {

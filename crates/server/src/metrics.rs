@@ -14,10 +14,21 @@ type Timing = LazyLock<Histogram>;
 
 /// Reads evaluated by this server. A blocking query counts once per evaluation.
 pub(crate) static QUERIES: Count = LazyLock::new(|| counter!("consul.rpc.query"));
+/// Requests sent to servers of other datacenters.
+pub(crate) static CROSS_DATACENTER: Count = LazyLock::new(|| counter!("consul.rpc.cross-dc"));
 /// Time to confirm leadership for a read.
 pub(crate) static CONSISTENT: Timing = LazyLock::new(|| histogram!("consul.rpc.consistentRead"));
 /// Time to resolve a token.
 pub(crate) static TOKENS: Timing = LazyLock::new(|| histogram!("consul.acl.resolveToken"));
+/// Tokens that were resolved from cached answers of the ACL datacenter.
+pub(crate) static TOKEN_HITS: Count = LazyLock::new(|| counter!("consul.acl.cache_hit"));
+/// Tokens without a usable cached answer.
+pub(crate) static TOKEN_MISSES: Count = LazyLock::new(|| counter!("consul.acl.cache_miss"));
+/// Tokens that were resolved from the replica.
+pub(crate) static REPLICA_HITS: Count = LazyLock::new(|| counter!("consul.acl.replication_hit"));
+/// Time to fetch the ACL datacenter's tokens and update the replica.
+pub(crate) static REPLICATE_ACLS: Timing =
+    LazyLock::new(|| histogram!("consul.leader.replicateACLs"));
 /// Time for a new leader to catch up.
 pub(crate) static BARRIER: Timing = LazyLock::new(|| histogram!("consul.leader.barrier"));
 /// Time to reconcile all members with the catalog.
@@ -63,6 +74,8 @@ static FSM_DESTROY: Timing = LazyLock::new(|| histogram!("consul.fsm.session", "
 static FSM_DELAYS: Timing = LazyLock::new(|| histogram!("consul.fsm.lock-delay", "op" => "begin"));
 static FSM_ACL_SET: Timing = LazyLock::new(|| histogram!("consul.fsm.acl", "op" => "set"));
 static FSM_ACL_DELETE: Timing = LazyLock::new(|| histogram!("consul.fsm.acl", "op" => "delete"));
+static FSM_ACL_REPLICATE: Timing =
+    LazyLock::new(|| histogram!("consul.fsm.acl", "op" => "replicate"));
 static FSM_REAP: Timing = LazyLock::new(|| histogram!("consul.fsm.tombstone", "op" => "reap"));
 static FSM_COORDINATES: Timing = LazyLock::new(|| histogram!("consul.fsm.coordinate.batch-update"));
 static FSM_QUERY_CREATE: Timing =
@@ -71,6 +84,7 @@ static FSM_QUERY_UPDATE: Timing =
     LazyLock::new(|| histogram!("consul.fsm.prepared-query", "op" => "update"));
 static FSM_QUERY_DELETE: Timing =
     LazyLock::new(|| histogram!("consul.fsm.prepared-query", "op" => "delete"));
+static FSM_KV_REPLICATION: Timing = LazyLock::new(|| histogram!("consul.fsm.kv_replication"));
 static FSM_RESTORE: Timing = LazyLock::new(|| histogram!("consul.fsm.restore"));
 
 /// Records the time since `started` in milliseconds, the unit of the original's timers.
@@ -92,7 +106,9 @@ pub(crate) fn write_timer(command: &Command) -> Option<&'static Histogram> {
         Command::Coordinates(_)
         | Command::SessionExpire { .. }
         | Command::LockDelaysBegin(_)
+        | Command::AclReplicate(_)
         | Command::TombstoneReap(_)
+        | Command::KvReplication(_)
         | Command::RestoreBegin(_)
         | Command::RestoreChunk(_)
         | Command::RestoreCommit(_) => return None,
@@ -118,11 +134,13 @@ pub(crate) fn apply_timer(command: &Command) -> &'static Histogram {
             }
         },
         Command::Txn(_) => &FSM_TXN,
+        Command::KvReplication(_) => &FSM_KV_REPLICATION,
         Command::SessionCreate(_) => &FSM_CREATE,
         Command::SessionDestroy(_) | Command::SessionExpire { .. } => &FSM_DESTROY,
         Command::LockDelaysBegin(_) => &FSM_DELAYS,
         Command::AclSet(_) => &FSM_ACL_SET,
         Command::AclDelete(_) => &FSM_ACL_DELETE,
+        Command::AclReplicate(_) => &FSM_ACL_REPLICATE,
         Command::QuerySet(set) if set.create => &FSM_QUERY_CREATE,
         Command::QuerySet(_) => &FSM_QUERY_UPDATE,
         Command::QueryDelete(_) => &FSM_QUERY_DELETE,

@@ -1,20 +1,20 @@
 //! Operations outside the state machine: Raft peers, keyring, events, session renewal and others.
 
-use std::time::Duration;
-
 use consensus::{MembershipError, NodeId, Peer};
-use gossip::{EventError, KeyOperation, KeyReport};
+use gossip::EventError;
 use model::{
-    Error, Index, KeyringPool, KeyringVerb, NewEvent, Operation, OperationResponse, Peers,
-    RaftConfiguration, RaftServer, Uuid,
+    Error, Index, NewEvent, Operation, OperationResponse, Peers, RaftConfiguration, RaftServer,
+    Uuid,
 };
 use rpc::{Hop, OperateOptions, Request, Response, ServerError};
 
-use crate::access::{self, authorize};
+use crate::access::{self, authorize, source};
 use crate::bootstrap;
 use crate::core::Core;
+use crate::datacenters;
 use crate::directory::{self, ServerInfo};
-use crate::leader;
+use crate::keyring;
+use crate::leader::{self, acl_replication};
 use crate::route::{self, ForwardOutcome, LeaderRequest, Target};
 
 /// Executes an operation, on the leader if it needs one.
@@ -24,8 +24,12 @@ pub(crate) async fn operate(
     operation: Operation,
     options: OperateOptions,
 ) -> Result<OperationResponse, ServerError> {
-    core.route(&options.datacenter).map_err(ServerError::Failed)?;
-    if options.stale || !operation.needs_leader() {
+    if !core.is_local(&options.datacenter) {
+        return Box::pin(datacenters::operate(core, hop, &operation, &options)).await;
+    }
+    if options.stale
+        || !(operation.needs_leader() || source::is_remote_lookup(&operation, &options))
+    {
         let outcome = operate_local(core, hop, &operation, &options).await;
         return outcome.map_err(ServerError::Failed);
     }
@@ -69,6 +73,11 @@ async fn operate_local(
     drop(view);
     match operation {
         Operation::Peers => peers(core).await.map(OperationResponse::Peers),
+        Operation::Datacenters => Ok(OperationResponse::Datacenters(datacenters::list(core))),
+        Operation::DatacenterCoordinates => {
+            Ok(OperationResponse::DatacenterCoordinates(datacenters::coordinates(core)))
+        }
+        Operation::Probe => Ok(OperationResponse::Role(datacenters::role(core))),
         Operation::RaftConfiguration => {
             let configuration = configuration(core);
             if !options.stale && !core.leads() {
@@ -84,12 +93,32 @@ async fn operate_local(
             transfer_leader(core, address.as_deref()).await.map(|()| OperationResponse::Nothing)
         }
         Operation::Keyring(verb) => {
-            let pool = keyring(core, verb).await?;
-            Ok(OperationResponse::Keyring(vec![pool]))
+            keyring::all_pools(core, verb, &options.token).await.map(OperationResponse::Keyring)
+        }
+        Operation::PoolKeyring { wan, verb } => {
+            let pool = keyring::own_pool(core, *wan, verb).await;
+            Ok(OperationResponse::Keyring(pool.into_iter().collect()))
+        }
+        Operation::KvReplication => {
+            Ok(OperationResponse::KvReplication(leader::kv_replication::status(core, &permissions)))
         }
         Operation::ResolveToken => {
-            let resolved = access::grant(core, hop, &options.token).await?;
+            let resolved = if source::is_remote_lookup(operation, options) {
+                source::grant(core, &options.token).await?
+            } else {
+                access::grant(core, hop, &options.token).await?
+            };
             Ok(OperationResponse::Policy(Box::new(resolved)))
+        }
+        Operation::AclVersion(known) => {
+            let version = source::next_version(core, known.as_deref()).await?;
+            Ok(OperationResponse::AclVersion(Box::new(version)))
+        }
+        Operation::AclReplication => {
+            Ok(OperationResponse::AclReplication(Box::new(acl_replication::status(core))))
+        }
+        Operation::AclReplicationAcceptLoss => {
+            acl_replication::accept_loss(core).await.map(|()| OperationResponse::Nothing)
         }
         Operation::FireEvent(event) => fire_event(core, event).await.map(OperationResponse::Fired),
         Operation::SessionRenew(id) => {
@@ -157,24 +186,6 @@ pub(crate) fn configuration_index(status: &consensus::Status) -> Index {
     status.membership_index.max(u64::from(has_members))
 }
 
-/// How long members may take to respond to a keyring query.
-const KEYS_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Runs a keyring operation on all members of the LAN pool.
-async fn keyring(core: &Core, verb: &KeyringVerb) -> Result<KeyringPool, Error> {
-    let Some(gossip) = &core.gossip else {
-        return Err(Error::Unavailable("gossip is not enabled on this server".to_owned()));
-    };
-    let operation = match verb {
-        KeyringVerb::List => KeyOperation::List,
-        KeyringVerb::Install(key) => KeyOperation::Install(key.clone()),
-        KeyringVerb::Use(key) => KeyOperation::Use(key.clone()),
-        KeyringVerb::Remove(key) => KeyOperation::Remove(key.clone()),
-    };
-    let report = gossip.keys(operation, KEYS_TIMEOUT).await;
-    Ok(keyring_pool(&core.config.datacenter, report))
-}
-
 // Otherwise receivers could reject a valid event as corrupt.
 const _: () = assert!(gossip::USER_EVENT_SIZE_MAX == rpc::event::SIZE_MAX);
 
@@ -194,26 +205,6 @@ async fn fire_event(core: &Core, event: &NewEvent) -> Result<Uuid, Error> {
         EventError::Closed => Error::Unavailable(error.to_string()),
     })?;
     Ok(id)
-}
-
-/// Converts the members' responses, using the original's error texts.
-fn keyring_pool(datacenter: &str, report: KeyReport) -> KeyringPool {
-    let KeyReport { members, responded, errors, keys } = report;
-    let error = if !errors.is_empty() {
-        format!("{}/{members} nodes reported failure", errors.len())
-    } else if responded < members {
-        format!("{responded}/{members} nodes reported success")
-    } else {
-        String::new()
-    };
-    KeyringPool {
-        wan: false,
-        datacenter: datacenter.to_owned(),
-        messages: errors,
-        keys: keys.into_iter().map(|(key, count)| (key, count as u64)).collect(),
-        members: members as u64,
-        error,
-    }
 }
 
 /// Removes the server at `address` from the Raft configuration.

@@ -6,7 +6,9 @@ use tokio::time::{Duration, Instant};
 
 use crate::access::{self, authorize};
 use crate::core::Core;
+use crate::datacenters;
 use crate::failover;
+use crate::leader::kv_replication;
 use crate::metrics;
 use crate::read_executor::{Attempt, Outcome};
 use crate::registry;
@@ -25,7 +27,10 @@ pub(crate) async fn read(
     request: &ReadRequest,
     options: &ReadOptions,
 ) -> Result<WithMeta<ReadResponse>, ServerError> {
-    core.route(&options.datacenter).map_err(ServerError::Failed)?;
+    if !core.is_local(&options.datacenter) {
+        // Boxed so that it doesn't enlarge the futures of local requests.
+        return Box::pin(datacenters::read(core, hop, request, options)).await;
+    }
     let deadline = (options.index > 0).then(|| Instant::now() + options.wait);
     if options.consistency == Consistency::Stale {
         let result = read_local(core, request, options, deadline).await;
@@ -107,7 +112,8 @@ async fn read_local(
         }
     };
     core.timers.add_expiry(&mut result.response);
-    failover::fail_over(core, request, options, &mut result.response).await;
+    kv_replication::identify_source(core, &mut result.response);
+    failover::fail_over(core, request, options, &mut result).await;
     Ok(result)
 }
 

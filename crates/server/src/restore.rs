@@ -20,6 +20,7 @@ use wire::archive;
 use crate::access::{self, authorize};
 use crate::config::SnapshotExecution;
 use crate::core::Core;
+use crate::datacenters;
 use crate::leader;
 use crate::route::{self, Target};
 use crate::write::propose;
@@ -37,7 +38,9 @@ pub(crate) async fn restore(
     options: RestoreOptions,
     archive: ByteStream,
 ) -> Result<RestoreSummary, ServerError> {
-    core.route(&options.datacenter).map_err(ServerError::Failed)?;
+    if !core.is_local(&options.datacenter) {
+        return Box::pin(datacenters::restore(core, hop, &options, archive)).await;
+    }
     match route::target_without_hold(core, hop).await? {
         Target::Local => restore_local(core, options, archive).await.map_err(ServerError::Failed),
         Target::Remote(leader) => {

@@ -94,7 +94,7 @@ impl<'a> LeaderRequest<'a> {
             let now = Instant::now();
             if now >= deadline {
                 return Err(match self.hop {
-                    Hop::First => ServerError::Failed(Error::NoLeader),
+                    Hop::First | Hop::Wan => ServerError::Failed(Error::NoLeader),
                     Hop::Forwarded => ServerError::NotLeader,
                 });
             }
@@ -121,7 +121,7 @@ impl<'a> LeaderRequest<'a> {
             return Ok(Some(Target::Local));
         }
         match self.hop {
-            Hop::First => Ok(self.core.leader().map(Target::Remote)),
+            Hop::First | Hop::Wan => Ok(self.core.leader().map(Target::Remote)),
             Hop::Forwarded if self.core.is_elected() => Ok(None),
             Hop::Forwarded => Err(ServerError::NotLeader),
         }
@@ -169,8 +169,8 @@ pub(crate) async fn target_without_hold(core: &Core, hop: Hop) -> Result<Target,
         return LeaderRequest::new(core, Hop::Forwarded).target().await;
     }
     match (hop, core.leader()) {
-        (Hop::First, Some(leader)) if core.knows_leader() => Ok(Target::Remote(leader)),
-        (Hop::First, _) => Err(ServerError::Failed(Error::NoLeader)),
+        (Hop::First | Hop::Wan, Some(leader)) if core.knows_leader() => Ok(Target::Remote(leader)),
+        (Hop::First | Hop::Wan, _) => Err(ServerError::Failed(Error::NoLeader)),
         (Hop::Forwarded, _) => Err(ServerError::NotLeader),
     }
 }

@@ -13,6 +13,7 @@ use wire::archive;
 use crate::access::{self, authorize};
 use crate::config::SnapshotExecution;
 use crate::core::Core;
+use crate::datacenters;
 use crate::operate;
 use crate::read;
 use crate::route::{self, Target};
@@ -28,11 +29,13 @@ pub(crate) async fn save(
     hop: Hop,
     options: SaveOptions,
 ) -> Result<SnapshotStream, ServerError> {
-    core.route(&options.datacenter).map_err(ServerError::Failed)?;
+    if !core.is_local(&options.datacenter) {
+        return Box::pin(datacenters::save(core, hop, &options)).await;
+    }
     if !options.stale {
         match route::target_without_hold(core, hop).await? {
             Target::Local => core.consensus.read_barrier().await.map_err(|_| match hop {
-                Hop::First => ServerError::Failed(Error::NoLeader),
+                Hop::First | Hop::Wan => ServerError::Failed(Error::NoLeader),
                 Hop::Forwarded => ServerError::NotLeader,
             })?,
             Target::Remote(leader) => {

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::access::{self, authorize};
 use crate::core::Core;
+use crate::datacenters;
 use crate::directory;
 use crate::metrics;
 use crate::prepare;
@@ -22,7 +23,9 @@ pub(crate) async fn write(
     command: Command,
     options: WriteOptions,
 ) -> Result<CommandResponse, ServerError> {
-    core.route(&options.datacenter).map_err(ServerError::Failed)?;
+    if !core.is_local(&options.datacenter) {
+        return Box::pin(datacenters::write(core, hop, &command, &options)).await;
+    }
     let mut routing = LeaderRequest::new(core, hop);
     loop {
         let target = routing.target().await?;

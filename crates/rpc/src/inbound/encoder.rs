@@ -150,6 +150,7 @@ fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List> {
     match response {
         R::KvList(entries) => Some(entries),
         R::KvKeys(keys) => Some(keys),
+        R::KvChanges(page) => Some(&mut page.entries),
         R::TxnRead(outcome) => Some(&mut outcome.results),
         R::CatalogNodes(nodes) => Some(nodes),
         R::CatalogService(instances) | R::HealthService(instances) => Some(instances),

@@ -5,6 +5,7 @@
 mod calls;
 mod docs;
 mod faults;
+mod liveness;
 mod member;
 mod snapshots;
 mod suite;

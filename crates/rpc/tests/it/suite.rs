@@ -102,3 +102,20 @@ async fn raft_requires_a_server_certificate_and_plaintext_is_rejected() {
     let other = Pool::new(PoolConfig::default(), Some(other), "dc1");
     assert!(other.send_raft_message(address, "s1", say()).await.is_ok());
 }
+
+#[tokio::test]
+async fn a_certificate_is_verified_for_the_datacenter_of_each_call() {
+    let authority = Authority::new();
+    let remote = strict(&authority, "s7", &["server.dc7.consul"]);
+    let listening = Listening::start_with(ListenerConfig::default(), Some(remote)).await;
+    let own = strict(&authority, "s1", &["server.dc1.consul"]);
+    let pool = Pool::new(PoolConfig::default(), Some(own), "dc1");
+    let mut server = listening.server.clone();
+    server.datacenter = "dc7".to_owned();
+    assert!(pool.call(&server, Hop::Wan, Request::Ping).await.is_ok());
+    // The open connection to the same address must not be reused.
+    server.datacenter = "dc8".to_owned();
+    let error = pool.call(&server, Hop::Wan, Request::Ping).await.unwrap_err();
+    let names = "is valid for server.dc7.consul, but not for server.dc8.consul";
+    assert!(matches!(&error, CallError::NotSent(text) if text.contains(names)), "{error}");
+}

@@ -14,7 +14,7 @@ use rpc::{
     RpcHandler, SaveOptions, ServerAddress, SnapshotStream,
 };
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// How long a caller waits for a lost response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,6 +27,9 @@ struct State {
     rng: StdRng,
     endpoints: BTreeMap<SocketAddr, Endpoint>,
     cut: BTreeSet<(SocketAddr, SocketAddr)>,
+    swallowed: BTreeSet<(SocketAddr, SocketAddr)>,
+    /// How long each message waits behind other traffic.
+    congestion: Duration,
     loss: f64,
     delay_max: Duration,
     /// How many calls reached each server.
@@ -46,6 +49,8 @@ impl RpcNetwork {
             rng: StdRng::seed_from_u64(seed),
             endpoints: BTreeMap::new(),
             cut: BTreeSet::new(),
+            swallowed: BTreeSet::new(),
+            congestion: Duration::ZERO,
             loss: 0.0,
             delay_max: Duration::from_millis(2),
             reached: BTreeMap::new(),
@@ -74,6 +79,23 @@ impl RpcNetwork {
         self.0.lock().unwrap().cut.insert((from, to));
     }
 
+    /// Drops all messages in one direction. Unlike after [`Self::cut`], callers never get an error.
+    pub(crate) fn swallow(&self, from: SocketAddr, to: SocketAddr) {
+        self.0.lock().unwrap().swallowed.insert((from, to));
+    }
+
+    /// Delays all messages behind a long transfer, whose bytes keep arriving.
+    pub(crate) fn congest(&self, delay: Duration) {
+        self.0.lock().unwrap().congestion = delay;
+    }
+
+    async fn hang_if_swallowed(&self, from: SocketAddr, to: SocketAddr) {
+        let is_swallowed = self.0.lock().unwrap().swallowed.contains(&(from, to));
+        if is_swallowed {
+            std::future::pending::<()>().await;
+        }
+    }
+
     pub(crate) fn set_quality(&self, loss: f64, delay_max: Duration) {
         let mut state = self.0.lock().unwrap();
         state.loss = loss;
@@ -82,6 +104,7 @@ impl RpcNetwork {
 
     pub(crate) fn heal(&self) {
         self.0.lock().unwrap().cut.clear();
+        self.0.lock().unwrap().swallowed.clear();
         self.set_quality(0.0, Duration::from_millis(2));
     }
 
@@ -98,7 +121,20 @@ impl RpcNetwork {
         let is_lost = state.rng.random_bool(state.loss);
         let most = u64::try_from(state.delay_max.as_micros()).unwrap();
         let delay = Duration::from_micros(state.rng.random_range(0..=most));
-        (!is_lost && !state.cut.contains(&(from, to))).then_some(delay)
+        (!is_lost && !state.cut.contains(&(from, to))).then_some(delay + state.congestion)
+    }
+
+    /// Passes a stream on chunk by chunk, so that a link can fail in the middle of it.
+    fn carry(self, from: SocketAddr, to: SocketAddr, mut source: ByteStream) -> ByteStream {
+        let (sender, stream) = rpc::byte_stream();
+        tokio::spawn(async move {
+            while let Some(chunk) = source.next().await {
+                sleep(Duration::from_millis(1)).await;
+                self.hang_if_swallowed(from, to).await;
+                sender.send(chunk).await;
+            }
+        });
+        stream
     }
 
     async fn deliver<T>(
@@ -107,6 +143,7 @@ impl RpcNetwork {
         to: SocketAddr,
         act: impl FnOnce(Arc<dyn RpcHandler>) -> BoxFuture<'static, Result<T, rpc::ServerError>>,
     ) -> Result<T, CallError> {
+        self.hang_if_swallowed(from, to).await;
         let is_cut = self.0.lock().unwrap().cut.contains(&(from, to));
         if is_cut {
             sleep(REQUEST_TIMEOUT).await;
@@ -133,6 +170,7 @@ impl RpcNetwork {
             () = gone => return Err(lost()),
             answer = act(handler) => answer,
         };
+        self.hang_if_swallowed(to, from).await;
         let Some(delay) = self.sample_delay(to, from) else {
             sleep(REQUEST_TIMEOUT).await;
             return Err(lost());
@@ -159,6 +197,11 @@ impl RpcClient for SimRpcClient {
         Box::pin(rpc_network.deliver(from, to, move |handler| handler.handle(hop, request)))
     }
 
+    fn last_received(&self, _: &ServerAddress) -> Option<Instant> {
+        let is_congested = !self.rpc_network.0.lock().unwrap().congestion.is_zero();
+        is_congested.then(Instant::now)
+    }
+
     fn save(
         &self,
         server: &ServerAddress,
@@ -166,7 +209,14 @@ impl RpcClient for SimRpcClient {
         options: SaveOptions,
     ) -> BoxFuture<'static, Result<SnapshotStream, CallError>> {
         let (rpc_network, from, to) = (self.rpc_network.clone(), self.from, server.address);
-        Box::pin(rpc_network.deliver(from, to, move |handler| handler.save(hop, options)))
+        let save = rpc_network.clone().deliver(from, to, move |handler| handler.save(hop, options));
+        Box::pin(async move {
+            let mut snapshot = save.await?;
+            if hop == Hop::Wan {
+                snapshot.archive = rpc_network.carry(to, from, snapshot.archive);
+            }
+            Ok(snapshot)
+        })
     }
 
     fn restore(

@@ -30,6 +30,11 @@ pub(crate) struct TestServers {
     /// The gossip network, if gossip is enabled.
     pub(crate) net: Option<Net>,
     pub(crate) pool: BTreeMap<NodeId, Gossip>,
+    /// The network of the WAN pool, if there are several datacenters.
+    pub(crate) wan_net: Option<Net>,
+    pub(crate) wan: BTreeMap<NodeId, Gossip>,
+    /// The key with which servers start their pools; `None` for no encryption.
+    pub(crate) gossip_key: Option<Vec<u8>>,
     /// The ids that servers have on their disks, where that is not their number.
     ids: BTreeMap<NodeId, NodeId>,
     /// The RPC address of each server.
@@ -109,6 +114,9 @@ impl TestServers {
             rpc_network: RpcNetwork::new(seed + 1),
             net: None,
             pool: BTreeMap::new(),
+            wan_net: None,
+            gossip_key: None,
+            wan: BTreeMap::new(),
             ids: BTreeMap::new(),
             at: BTreeMap::new(),
             listening: Listening::default(),
@@ -226,11 +234,21 @@ impl TestServers {
     pub(crate) async fn start_gossip(&mut self, config: &server::Config, id: NodeId) {
         let at = SocketAddr::new(config.advertise_address, config.server_port);
         self.at.insert(id, at);
+        let keyring = |key| gossip::keyring::Keyring::in_memory(vec![key]).unwrap();
+        if let Some(net) = &self.wan_net {
+            let address = SocketAddr::new(at.ip(), 8302);
+            let name = format!("{}.{}", config.node_name, config.datacenter);
+            let mut config = gossip::Config::wan(name, address);
+            config.seed = id;
+            config.keyring = self.gossip_key.clone().map(keyring);
+            self.wan.insert(id, Gossip::start(config, net.endpoint(address)).await.unwrap());
+        }
         let Some(net) = &self.net else { return };
         let address = self.pool_address(id);
         let mut config = gossip::Config::new(config.node_name.clone(), address, "lan:dc1");
         config.timing = gossip::Timing::local();
         config.seed = id;
+        config.keyring = self.gossip_key.clone().map(keyring);
         let started = Gossip::start(config, net.endpoint(address)).await;
         self.pool.insert(id, started.unwrap());
     }
@@ -257,6 +275,7 @@ impl TestServers {
             calls: Arc::new(self.rpc_network.client(at)),
             clock: Arc::new(SystemClock),
             gossip,
+            wan: self.wan.get(&id).cloned(),
         };
         let log =
             consensus::Config { id: raft_id, address: config.raft_address(), ..log_config(id) };
@@ -277,6 +296,10 @@ impl TestServers {
         if let Some(net) = &self.net {
             net.kill(self.pool_address(id));
             self.pool.remove(&id);
+        }
+        if let Some(net) = &self.wan_net {
+            net.kill(SocketAddr::new(at.ip(), 8302));
+            self.wan.remove(&id);
         }
         self.disks[&id].crash(false);
         let server = self.servers.remove(&id).unwrap();

@@ -1,0 +1,107 @@
+//! Opens TCP connections to servers, with TLS if it is configured.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::protocol::TLS;
+use crate::tls::{Stream, Tls};
+
+/// Opens streams to servers.
+#[derive(Debug, Clone)]
+pub(crate) struct Dialer {
+    pub(crate) tls: Option<Tls>,
+    pub(crate) datacenter: String,
+    pub(crate) timeout: Duration,
+}
+
+/// A stream to a server, with or without TLS.
+pub(crate) enum MaybeTlsStream {
+    Plain(TcpStream),
+    Tls(Box<Stream<TcpStream>>),
+}
+
+impl AsyncRead for MaybeTlsStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Self::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
+        }
+    }
+}
+
+impl AsyncWrite for MaybeTlsStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
+        }
+    }
+}
+
+impl Dialer {
+    /// Connects to the server at this address.
+    ///
+    /// # Errors
+    /// If the connection or TLS handshake fails or times out. The message has the same prefix as the original's.
+    pub(crate) async fn dial(
+        &self,
+        address: SocketAddr,
+        datacenter: &str,
+    ) -> Result<MaybeTlsStream, String> {
+        let failed = |reason: &dyn std::fmt::Display| {
+            format!("failed to get conn: dial tcp {address}: {reason}")
+        };
+        let connected = timeout(self.timeout, async {
+            let mut stream =
+                TcpStream::connect(address).await.map_err(|error| failed(&describe(&error)))?;
+            // Writes are batched already.
+            let _ = stream.set_nodelay(true);
+            let Some(connector) = self.tls.as_ref().and_then(Tls::connector) else {
+                return Ok(MaybeTlsStream::Plain(stream));
+            };
+            stream.write_u8(TLS).await.map_err(|error| failed(&error))?;
+            let datacenter = if datacenter.is_empty() { &self.datacenter } else { datacenter };
+            let (stream, _) =
+                connector.connect(stream, datacenter).await.map_err(|error| failed(&error))?;
+            Ok(MaybeTlsStream::Tls(Box::new(stream)))
+        });
+        connected.await.unwrap_or_else(|_| Err(failed(&"i/o timeout")))
+    }
+}
+
+/// Formats an I/O error; a refused connection is shown without its OS error number.
+fn describe(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
+        _ => error.to_string(),
+    }
+}

@@ -1,0 +1,84 @@
+//! Other datacenters: their servers, the health of the paths to them, and requests to them.
+//!
+//! A request crosses the WAN at most once. It travels as [`Hop::Wan`] and names its datacenter, and
+//! a server of any other datacenter refuses it.
+
+mod distance;
+mod forward;
+mod path;
+mod snapshots;
+mod table;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use model::{ServerRole, Text};
+use rpc::{Hop, ServerError};
+use tokio::task::JoinSet;
+
+pub(crate) use self::distance::{coordinates, list, nearest};
+pub(crate) use self::forward::{operate, read, write};
+pub(crate) use self::snapshots::{restore, save};
+use self::table::Table;
+use crate::core::Core;
+
+/// What a server knows about other datacenters. It is updated on demand, so it costs nothing at rest.
+pub(crate) struct Datacenters {
+    table: Mutex<Arc<Table>>,
+    ranking: Mutex<distance::Ranking>,
+    /// The tasks that probe paths and relay snapshots; `None` after the shutdown.
+    tasks: Mutex<Option<JoinSet<()>>>,
+}
+
+impl Datacenters {
+    pub(crate) fn new() -> Self {
+        let tasks = Mutex::new(Some(JoinSet::new()));
+        Self { table: Mutex::default(), ranking: Mutex::default(), tasks }
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        if let Some(tasks) = &mut *lock(&self.tasks) {
+            while tasks.try_join_next().is_some() {}
+            tasks.spawn(task);
+        }
+    }
+
+    /// Stops all probes and snapshot transfers.
+    pub(crate) async fn shutdown(&self) {
+        let tasks = lock(&self.tasks).take();
+        if let Some(mut tasks) = tasks {
+            tasks.shutdown().await;
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the other datacenters by name, including those whose servers have all failed.
+pub(crate) fn known(core: &Core) -> Vec<Text> {
+    Table::current(core).by_name.keys().cloned().collect()
+}
+
+/// Returns the hop with which the pipelines serve a member's request for `datacenter`.
+///
+/// A request from the WAN is refused unless it is for this datacenter. That happens when this server
+/// has taken over the address of another one.
+pub(crate) fn admit(core: &Core, hop: Hop, datacenter: &[u8]) -> Result<Hop, ServerError> {
+    match hop {
+        Hop::First | Hop::Forwarded => Ok(hop),
+        Hop::Wan if datacenter == core.config.datacenter.as_bytes() => Ok(Hop::First),
+        Hop::Wan => Err(ServerError::NotLeader),
+    }
+}
+
+/// Returns this server's response to a probe.
+pub(crate) fn role(core: &Core) -> ServerRole {
+    if core.leads() {
+        ServerRole::Leader
+    } else if core.knows_leader() {
+        ServerRole::Follower
+    } else {
+        ServerRole::Leaderless
+    }
+}

@@ -1,0 +1,82 @@
+//! Snapshots from and to another datacenter.
+
+use std::sync::Arc;
+
+use model::{Error, FeatureLevel};
+use rpc::{
+    ByteStream, CallError, CheckedSender, Hop, RestoreOptions, RestoreSummary, SaveOptions,
+    ServerError, SnapshotStream, StreamError, byte_stream,
+};
+
+use super::forward::WanRequest;
+use super::path::{DemandGuard, Path};
+use crate::core::Core;
+
+/// Takes a snapshot in the datacenter of the options.
+pub(crate) async fn save(
+    core: &Core,
+    hop: Hop,
+    options: &SaveOptions,
+) -> Result<SnapshotStream, ServerError> {
+    let mut routing = WanRequest::new(core, hop, &options.datacenter, !options.stale)?;
+    loop {
+        let (path, demand) = routing.next_path(FeatureLevel::One).await.map_err(snapshot_error)?;
+        match path.unless_silent(core.rpc.save(&path.server, Hop::Wan, options.clone())).await {
+            Ok(SnapshotStream { meta, archive: source }) => {
+                let (sender, archive) = byte_stream();
+                core.datacenters.spawn(relay(source, sender.require_finish(), path, demand));
+                return Ok(SnapshotStream { meta, archive });
+            }
+            Err(error) => routing.failed(&path, error).map_err(snapshot_error)?,
+        }
+    }
+}
+
+/// Passes a snapshot on, and ends it with an error if the path falls silent.
+async fn relay(
+    mut source: ByteStream,
+    sender: CheckedSender,
+    path: Arc<Path>,
+    _demand: DemandGuard,
+) {
+    loop {
+        let chunk = match path.unless_silent(async { Ok(source.next().await) }).await {
+            Ok(Some(chunk)) => chunk,
+            Ok(None) => break,
+            Err(error) => Err(StreamError(error.to_string())),
+        };
+        let is_last = chunk.is_err();
+        if !sender.send(chunk).await || is_last {
+            break;
+        }
+    }
+    sender.finish();
+}
+
+/// Restores a snapshot in the datacenter of the options. The archive can be read only once, so
+/// there is no second attempt.
+pub(crate) async fn restore(
+    core: &Core,
+    hop: Hop,
+    options: &RestoreOptions,
+    archive: ByteStream,
+) -> Result<RestoreSummary, ServerError> {
+    let mut routing = WanRequest::new(core, hop, &options.datacenter, true)?;
+    let (path, _demand) = routing.next_path(FeatureLevel::One).await.map_err(snapshot_error)?;
+    let call = core.rpc.restore(&path.server, Hop::Wan, options.clone(), archive);
+    path.unless_silent(call).await.map_err(|error| {
+        let error = match error {
+            CallError::Server(ServerError::Failed(error)) => error,
+            CallError::Server(ServerError::NotLeader) => Error::NoLeader,
+            CallError::NotSent(reason) => Error::Unavailable(format!("{reason}; nothing was changed")),
+            CallError::OutcomeUnknown(reason) => Error::Unavailable(format!(
+                "lost the connection to the datacenter during the restore ({reason}): it was applied completely or not at all; it is safe to retry"
+            )),
+        };
+        snapshot_error(error.into_remote())
+    })
+}
+
+fn snapshot_error(error: Error) -> ServerError {
+    ServerError::Failed(error.for_snapshot())
+}
