@@ -23,9 +23,13 @@ use crate::translate;
 /// The longest list of service names that is encoded on the event loop.
 const INLINE_SERVICES_MAX: usize = 4096;
 
-/// Returns the names of all known datacenters: only this one, since there is no WAN gossip.
+/// Returns the names of all known datacenters, nearest first.
 pub(crate) fn datacenters(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    Ok(json(&[call.api.agent.datacenter()], call.pretty()).into())
+    let (api, pretty) = (call.api.clone(), call.pretty());
+    Ok(ResponseFuture::new(async move {
+        let names = api.cluster.datacenters().await.map_err(|error| cluster_error(&error))?;
+        Ok(json(&names.unwrap_or_else(|| vec![api.agent.datacenter().into()]), pretty))
+    }))
 }
 
 /// Returns all nodes.
@@ -114,39 +118,42 @@ pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Registers a node, and with it a service and checks.
 pub(crate) fn register(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let pretty = call.pretty();
-    let token = call.token();
+    let options = call.write_options();
     let api = call.api.clone();
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
         let (registration, datacenter) = decode_body(&body, read_registration)?;
         drop(body);
         let command = Command::Register(Box::new(registration));
-        write(&api, command, token, datacenter, pretty).await
+        write(&api, command, options, datacenter, pretty).await
     }))
 }
 
 /// Deregisters a node, a service or a check.
 pub(crate) fn deregister(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let pretty = call.pretty();
-    let token = call.token();
+    let options = call.write_options();
     let api = call.api.clone();
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
         let (deregistration, datacenter) = decode_body(&body, read_deregistration)?;
         drop(body);
         let command = Command::Deregister(deregistration);
-        write(&api, command, token, datacenter, pretty).await
+        write(&api, command, options, datacenter, pretty).await
     }))
 }
 
+/// Applies a command in the `datacenter` of the request body, or else in that of `?dc`.
 async fn write(
     api: &Api,
     command: Command,
-    token: Text,
+    mut options: WriteOptions,
     datacenter: Text,
     pretty: bool,
 ) -> Result<Response, Response> {
-    let options = WriteOptions { token, datacenter };
+    if !datacenter.is_empty() {
+        options.datacenter = datacenter;
+    }
     let result = api.cluster.write(command, options).await;
     result.map_err(|error| cluster_error(&error))?;
     Ok(json(&true, pretty))

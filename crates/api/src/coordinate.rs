@@ -1,8 +1,9 @@
 //! `/v1/coordinate/`: network coordinates, from which round-trip times are estimated.
 
-use model::{Coordinate, CoordinateNodes, NodeCoordinate};
+use model::{Coordinate, CoordinateNodes, DatacenterCoordinates, NodeCoordinate};
 
-use crate::call::{Call, ResponseFuture, json};
+use crate::call::{Call, ResponseFuture, json_list};
+use crate::error::cluster_error;
 use crate::http::Response;
 use crate::json::{Encode, object};
 
@@ -13,22 +14,22 @@ pub(crate) fn nodes(call: Call<'_>) -> Result<ResponseFuture, Response> {
 }
 
 /// Returns the WAN coordinates of the servers of each datacenter.
-///
-/// There is no WAN gossip, so the result is this datacenter without coordinates.
 pub(crate) fn datacenters(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let own = Datacenter { name: call.api.agent.datacenter(), coordinates: Vec::new() };
-    Ok(json(&[own], call.pretty()).into())
+    let (api, pretty) = (call.api.clone(), call.pretty());
+    Ok(ResponseFuture::new(async move {
+        let lists = api.cluster.datacenter_coordinates().await;
+        let lists = lists.map_err(|error| cluster_error(&error))?.unwrap_or_else(|| {
+            let datacenter = api.agent.datacenter().into();
+            vec![DatacenterCoordinates { datacenter, coordinates: Vec::new() }]
+        });
+        Ok(json_list(lists, pretty))
+    }))
 }
 
-struct Datacenter<'a> {
-    name: &'a str,
-    coordinates: Vec<NodeCoordinate>,
-}
-
-impl Encode for Datacenter<'_> {
+impl Encode for DatacenterCoordinates {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
-            o.field("Datacenter", self.name).field("Coordinates", &self.coordinates);
+            o.field("Datacenter", &self.datacenter).field("Coordinates", &self.coordinates);
         });
     }
 }

@@ -88,7 +88,7 @@ fn change_keys(
 }
 
 /// The errors of all pools, each followed by the messages of its members; `None` without errors. The first lines are in
-/// the format of the original.
+/// the format of the original. Pools are named if there are several.
 fn pool_errors(pools: &[KeyringPool]) -> Option<String> {
     let failed = || pools.iter().filter(|pool| !pool.error.is_empty());
     let count = failed().count();
@@ -97,7 +97,11 @@ fn pool_errors(pools: &[KeyringPool]) -> Option<String> {
     }
     let mut text = format!("{count} error(s) occurred:\n");
     for pool in failed() {
-        let _ = write!(text, "\n* {}", pool.error);
+        let _ = match (pools.len(), pool.wan) {
+            (1, _) => write!(text, "\n* {}", pool.error),
+            (_, true) => write!(text, "\n* WAN error: {}", pool.error),
+            (_, false) => write!(text, "\n* {} (LAN) error: {}", pool.datacenter, pool.error),
+        };
         for (member, message) in &pool.messages {
             let _ = write!(text, "\n  {member}: {message}");
         }
@@ -122,7 +126,7 @@ fn check_relay_factor(call: &Call<'_>) -> Result<(), Response> {
 }
 
 /// Sends the operation to a server and converts its result with `respond`.
-fn operate(
+pub(crate) fn operate(
     call: &Call<'_>,
     operation: Operation,
     respond: impl FnOnce(OperationResponse) -> Response + Send + 'static,
@@ -143,7 +147,7 @@ fn options(call: &Call<'_>) -> OperateOptions {
     }
 }
 
-fn unexpected_response(result: &OperationResponse) -> Response {
+pub(crate) fn unexpected_response(result: &OperationResponse) -> Response {
     internal_error(format!("unexpected response type from the server: {result:?}"))
 }
 

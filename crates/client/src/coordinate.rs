@@ -6,7 +6,7 @@ use reqwest::Method;
 use serde::Deserialize;
 
 use crate::request::ApiRequest;
-use crate::{Client, Error};
+use crate::{Client, Error, QueryOptions};
 
 /// The network coordinate of a node.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
@@ -66,7 +66,20 @@ impl Client {
     /// # Errors
     /// If the request fails, or the response is not the expected one.
     pub async fn coordinate_nodes(&self) -> Result<Vec<CoordinateEntry>, Error> {
-        let request = ApiRequest::new(Method::GET, "/v1/coordinate/nodes");
+        self.coordinate_nodes_in("").await
+    }
+
+    /// Returns the coordinates of all nodes of a datacenter; of the agent's own if the name is empty.
+    ///
+    /// # Errors
+    /// If the request fails, or the response is not the expected one.
+    pub async fn coordinate_nodes_in(
+        &self,
+        datacenter: &str,
+    ) -> Result<Vec<CoordinateEntry>, Error> {
+        let options = QueryOptions { datacenter: datacenter.to_owned(), ..QueryOptions::default() };
+        let request =
+            ApiRequest::new(Method::GET, "/v1/coordinate/nodes").parameters(options.parameters());
         let response = self.send_ok(request).await?;
         let entries = self.json::<Option<Vec<CoordinateEntry>>>(response).await?;
         Ok(entries.unwrap_or_default())

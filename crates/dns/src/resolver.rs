@@ -1,5 +1,7 @@
 //! Resolves requests: names in the domain from the catalog, other names through the recursors.
 
+mod reads;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -9,12 +11,12 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join, join_all};
 use metrics::{Counter, Histogram};
 use model::{
-    AddressLookup, CatalogNodes, Error, ExecuteOptions, GoDuration, Node, NodeLookup, QueryExecute,
-    QueryInstances, QueryList, QuerySource, ResultDetail, ServiceEndpoints, ServiceLookup, Text,
-    TypedRead,
+    AddressLookup, Error, ExecuteOptions, GoDuration, Node, NodeLookup, QueryExecute,
+    QueryInstances, QuerySource, ResultDetail, ServiceEndpoints, ServiceLookup, Text,
 };
-use rpc::{Cluster, Consistency, ReadOptions};
+use rpc::Cluster;
 
+use self::reads::{REMOTE_TIMEOUT, Scope};
 use crate::Config;
 use crate::answer::{self, AnswerSource, CnameChains, Query, UdpLimit};
 use crate::lookup::{self, Lookup};
@@ -23,13 +25,10 @@ use crate::message::{
     ResponseCode,
 };
 use crate::name::Name;
-use crate::node_cache::{NodeCache, NodeNames};
+use crate::node_cache::NodeCache;
 use crate::recurse::{self, Recursors};
 use crate::server::Transport;
 use crate::zone::Zone;
-
-/// The age from which answers count in the metric `consul.dns.stale_queries`.
-const STALE_AFTER: Duration = Duration::from_secs(5);
 
 /// The largest number of instances that are read for an answer over TCP. No message has room for more addresses.
 const INSTANCES_MAX: usize = 4096;
@@ -71,9 +70,12 @@ pub(crate) struct Resolver {
     stale_queries: Counter,
 }
 
-/// The number of host names that may still be resolved for a request.
+/// The limits that all lookups of a request share.
 struct RecursionLimits {
+    /// The number of host names that may still be resolved.
     hosts: AtomicUsize,
+    /// The deadline of reads that may involve other datacenters.
+    deadline: tokio::time::Instant,
 }
 
 impl Resolver {
@@ -160,7 +162,8 @@ impl Resolver {
                 bytes
             }
             lookup => {
-                let limits = RecursionLimits { hosts: AtomicUsize::new(HOSTS_MAX) };
+                let deadline = tokio::time::Instant::now() + REMOTE_TIMEOUT;
+                let limits = RecursionLimits { hosts: AtomicUsize::new(HOSTS_MAX), deadline };
                 let message = self.resolve(query, lookup, &limits).await;
                 let bytes = encode(message);
                 self.domain_query.record(milliseconds(start));
@@ -227,51 +230,17 @@ impl Resolver {
         match lookup {
             Lookup::Reverse(Some(address)) => {
                 let request = AddressLookup { address: *address };
-                let node = self.read(request, None).await.ok()??;
+                let node = self.read(request, Scope::default()).await.ok()??;
                 Some(self.zone.ptr(query, &node))
             }
             Lookup::ReverseNetwork(network) => {
-                let nodes = self.nodes(None).await?;
+                let nodes = self.nodes(Scope::default()).await?;
                 let has_nodes = nodes.has_address_in(*network);
                 // The SOA record of the domain doesn't apply to reverse names.
                 has_nodes.then(|| Message::new(ResponseCode::NoError))
             }
             _ => None,
         }
-    }
-
-    /// Returns the node names and addresses of a datacenter from the cache or the catalog; `None` if they can't be read.
-    async fn nodes(&self, datacenter: Option<&Text>) -> Option<Arc<NodeNames>> {
-        let name = datacenter.unwrap_or(&self.zone.datacenter);
-        if let Some(nodes) = self.node_cache.get(name, Instant::now()) {
-            return Some(nodes);
-        }
-        let nodes = self.read(CatalogNodes, datacenter).await.ok()?;
-        Some(self.node_cache.insert(name, &nodes, Instant::now()))
-    }
-
-    /// Whether an instance of a service has a tag that ends with a dot and `tag`.
-    async fn has_longer_tag(&self, service: &Text, tag: &Text, datacenter: Option<&Text>) -> bool {
-        let request = ServiceLookup {
-            service: service.clone(),
-            tag: None,
-            only_passing: self.only_passing,
-            record_type: model::RecordType::Srv,
-            prefer_wan: false,
-            limit: INSTANCES_MAX,
-            seed: self.next_seed(),
-        };
-        let Ok(instances) = self.read(request, datacenter).await else {
-            return false;
-        };
-        let mut tags = instances.endpoints.iter().flat_map(|it| it.service.tags.iter().flatten());
-        tags.any(|longer| is_below(longer, tag))
-    }
-
-    /// Whether a prepared query has a name that ends with a dot and `name`.
-    async fn has_longer_query(&self, name: &Text, datacenter: Option<&Text>) -> bool {
-        let queries = self.read(QueryList, datacenter).await;
-        queries.is_ok_and(|queries| queries.iter().any(|it| is_below(&it.name, name)))
     }
 
     /// Answers a question for a name in the domain; SERVFAIL if the catalog can't be read.
@@ -306,8 +275,7 @@ impl Resolver {
                 | RecordType::Other(_) => zone.apex(query, &ServiceEndpoints::default()),
             },
             Lookup::EmptyNonTerminal { datacenter } => {
-                // Only the local datacenter can be reached.
-                let exists = datacenter.is_none_or(|it| it == zone.datacenter.to_lowercase());
+                let exists = self.has_datacenter(self.scope(datacenter.as_ref(), limits)).await?;
                 if exists { zone.no_data(query) } else { zone.nx_domain(query) }
             }
             Lookup::Node { name, datacenter } => {
@@ -316,10 +284,11 @@ impl Resolver {
                     return Ok(zone.empty(query, ResponseCode::NoError));
                 }
                 let source = self.source(datacenter.as_ref());
+                let scope = self.scope(datacenter.as_ref(), limits);
                 let request = NodeLookup { node: name.clone() };
-                let node: Option<Arc<Node>> = self.read(request, datacenter.as_ref()).await?;
+                let node: Option<Arc<Node>> = self.read(request, scope).await?;
                 if node.is_none()
-                    && let Some(nodes) = self.nodes(datacenter.as_ref()).await
+                    && let Some(nodes) = self.nodes(scope).await
                     && nodes.has_below(&name)
                 {
                     return Ok(zone.no_data(query));
@@ -331,6 +300,7 @@ impl Resolver {
             }
             Lookup::Service { name, tag, datacenter } => {
                 let source = self.source(datacenter.as_ref());
+                let scope = self.scope(datacenter.as_ref(), limits);
                 let request = ServiceLookup {
                     service: name.clone(),
                     tag: tag.clone(),
@@ -340,12 +310,12 @@ impl Resolver {
                     limit: self.limit(query),
                     seed: self.next_seed(),
                 };
-                let instances = self.read(request, datacenter.as_ref()).await?;
+                let instances = self.read(request, scope).await?;
                 let has_names_below = !instances.has_healthy
                     && match &tag {
                         // `_tcp`, above `_web._tcp`.
                         None => name.starts_with(b"_"),
-                        Some(tag) => self.has_longer_tag(&name, tag, datacenter.as_ref()).await,
+                        Some(tag) => self.has_longer_tag(&name, tag, scope).await,
                     };
                 if has_names_below {
                     return Ok(zone.no_data(query));
@@ -370,10 +340,14 @@ impl Resolver {
                         seed: self.next_seed(),
                     },
                 };
-                let result = match self.read(request, datacenter.as_ref()).await? {
+                let mut scope = self.scope(datacenter.as_ref(), limits);
+                if self.allow_stale {
+                    // The server limits one failover, but a result that is too stale causes a second one.
+                    scope.deadline = Some(limits.deadline);
+                }
+                let result = match self.read(request, scope).await? {
                     Err(Error::NotFound(_)) => {
-                        let has_names_below =
-                            self.has_longer_query(&name, datacenter.as_ref()).await;
+                        let has_names_below = self.has_longer_query(&name, scope).await;
                         return Ok(if has_names_below {
                             zone.no_data(query)
                         } else {
@@ -420,7 +394,13 @@ impl Resolver {
             limit: NAME_SERVERS_MAX,
             seed: self.next_seed(),
         };
-        self.read(request, None).await
+        self.read(request, Scope::default()).await
+    }
+
+    /// Returns the scope of reads in a datacenter. Local reads have no deadline, so that they outlast an election.
+    fn scope<'a>(&self, datacenter: Option<&'a Text>, limits: &RecursionLimits) -> Scope<'a> {
+        let is_remote = datacenter.is_some_and(|name| *name != self.zone.datacenter);
+        Scope { datacenter, deadline: is_remote.then_some(limits.deadline) }
     }
 
     /// Returns the datacenter from which an answer comes, and whether it needs WAN addresses.
@@ -430,39 +410,6 @@ impl Resolver {
             datacenter,
             prefer_wan: self.zone.translate_wan_addrs && *datacenter != self.zone.datacenter,
         }
-    }
-
-    /// Reads from the catalog, and again from the leader if the answer is older than `max_stale`.
-    async fn read<Q: TypedRead + Clone>(
-        &self,
-        request: Q,
-        datacenter: Option<&Text>,
-    ) -> Result<Q::Response, Error> {
-        let mut options = ReadOptions {
-            token: self.token.clone(),
-            datacenter: datacenter.unwrap_or(&self.local_datacenter).clone(),
-            consistency: if self.allow_stale { Consistency::Stale } else { Consistency::Default },
-            index: 0,
-            wait: Duration::ZERO,
-        };
-        let log_error = |error: &Error| {
-            tracing::warn!("cannot read from the catalog for a DNS request: {error}")
-        };
-        if !self.allow_stale {
-            let result = self.cluster.read(request, options).await;
-            return Ok(result.inspect_err(log_error)?.response);
-        }
-        let mut result =
-            self.cluster.read(request.clone(), options.clone()).await.inspect_err(log_error)?;
-        if result.meta.last_contact > self.max_stale {
-            tracing::warn!("Query results too stale, re-requesting");
-            options.consistency = Consistency::Default;
-            result = self.cluster.read(request, options).await.inspect_err(log_error)?;
-        }
-        if result.meta.last_contact > STALE_AFTER {
-            self.stale_queries.increment(1);
-        }
-        Ok(result.response)
     }
 
     /// Resolves host names within the limits. The result is empty if answers of this type don't include their records.
@@ -569,13 +516,6 @@ impl RecursionLimits {
         let taken = self.hosts.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement);
         taken.is_ok()
     }
-}
-
-/// Whether a name ends with a dot and `suffix`, which must be in lower case.
-fn is_below(name: &Text, suffix: &[u8]) -> bool {
-    let name = name.to_lowercase();
-    let before = name.strip_suffix(suffix);
-    before.is_some_and(|before| before.len() > 1 && before.ends_with(b"."))
 }
 
 /// The reaction to a message from a client.

@@ -1,30 +1,41 @@
 //! Prepared queries that find nothing in their own datacenter are executed in others.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use futures::stream::{FuturesOrdered, StreamExt};
 use model::{
     ExecuteOptions, ExplainedQuery, QueryExecute, QueryExecuteRemote, QueryExplain, QueryResult,
-    QueryService, ReadRequest, ReadResponse, Text,
+    QueryService, ReadRequest, ReadResponse, ResultDetail, Text,
 };
-use rpc::{Hop, ReadOptions, ServerError, WithMeta};
+use rpc::{Hop, Meta, ReadOptions, ServerError, WithMeta};
 use store::{Read, WatchSet};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::core::Core;
-use crate::read;
+use crate::{datacenters, read, route};
+
+/// The time for all failovers of a query, so that HTTP responds within 2 s and DNS within 1 s.
+const HTTP_TIMEOUT: Duration = Duration::from_millis(1800);
+const DNS_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// Tries a prepared query's failover datacenters if its local result is empty.
 pub(crate) async fn fail_over(
     core: &Core,
     request: &ReadRequest,
     options: &ReadOptions,
-    response: &mut ReadResponse,
+    result: &mut WithMeta<ReadResponse>,
 ) {
     if let (ReadRequest::QueryExecute(execute), ReadResponse::QueryExecute(Ok(executed))) =
-        (request, response)
+        (request, &mut result.response)
         && executed.instances.is_empty()
     {
         // Boxed so that this rare path does not enlarge the future of every read.
-        Box::pin(execute_remotely(core, execute, options, executed)).await;
+        let remote = Box::pin(execute_remotely(core, execute, options, executed)).await;
+        if let Some(remote) = remote {
+            // An index of another datacenter means nothing here.
+            result.meta = Meta { index: result.meta.index, ..remote };
+        }
     }
 }
 
@@ -33,37 +44,36 @@ async fn execute_remotely(
     execute: &QueryExecute,
     options: &ReadOptions,
     executed: &mut QueryResult,
-) {
+) -> Option<Meta> {
     let query = execute.query.clone();
     let view = core.state.view();
     let explained = (QueryExplain { query }).read(&view, &mut WatchSet::disabled()).response;
     drop(view);
-    let Ok(ExplainedQuery(query)) = explained else {
-        return;
+    let ExplainedQuery(query) = explained.ok()?;
+    if query.service.nearest_n <= 0 && query.service.datacenters.as_ref().is_none_or(Vec::is_empty)
+    {
+        return None;
+    }
+    let datacenters = failover_order(&datacenters::nearest(core), &query.service);
+    let timeout = match execute.options.detail {
+        ResultDetail::Full => HTTP_TIMEOUT,
+        ResultDetail::Endpoints { .. } => DNS_TIMEOUT,
     };
-    let datacenters = failover_order(&nearest_datacenters(core), &query.service);
     let token = match &query.token {
         token if token.is_empty() => &options.token,
         token => token,
     };
-    try_each(datacenters, executed, |datacenter| {
+    try_each(datacenters, timeout, executed, |datacenter| {
         let request = QueryExecuteRemote {
             service: query.service.clone(),
             dns_ttl: query.dns_ttl.clone(),
             options: ExecuteOptions { datacenter: datacenter.clone(), ..execute.options.clone() },
         };
-        let options = ReadOptions { token: token.clone(), datacenter, ..options.clone() };
+        let options = ReadOptions { token: token.clone(), datacenter, index: 0, ..options.clone() };
         // The read pipeline routes the request to that datacenter.
         async move { read::read(core, Hop::First, &request.into(), &options).await }
     })
-    .await;
-}
-
-/// Returns the other known datacenters, nearest first. Ties and unknown distances sort by name.
-///
-/// The list is empty without WAN gossip.
-fn nearest_datacenters(_core: &Core) -> Vec<Text> {
-    Vec::new()
+    .await
 }
 
 /// Returns the datacenters to try: the `NearestN` closest, then the named ones. Duplicates and
@@ -83,36 +93,68 @@ fn failover_order(nearest: &[Text], service: &QueryService) -> Vec<Text> {
     planned
 }
 
-/// Queries each datacenter until one has instances, counting failovers and skipping errors.
+/// Queries each datacenter until one has instances, counting failovers and skipping errors. Returns
+/// the metadata of the last response.
+///
+/// After a quarter of `timeout` all remaining datacenters are queried at once, so that a silent one
+/// doesn't use up their time. Responses still count in order: a slow datacenter keeps its priority.
 async fn try_each<A>(
     datacenters: Vec<Text>,
+    timeout: Duration,
     executed: &mut QueryResult,
     mut ask: impl FnMut(Text) -> A,
-) where
+) -> Option<Meta>
+where
     A: Future<Output = Result<WithMeta<ReadResponse>, ServerError>>,
 {
+    let started = Instant::now();
+    let mut send = |datacenter: Text| timeout_at(started + timeout, ask(datacenter));
+    let mut unsent = datacenters.clone().into_iter();
+    let mut pending = FuturesOrdered::new();
+    let mut last_meta = None;
     for datacenter in datacenters {
+        pending.extend(unsent.next().map(&mut send));
+        let response = tokio::select! {
+            biased;
+            response = pending.next() => response,
+            () = sleep_until(started + timeout / 4) => {
+                pending.extend(unsent.by_ref().map(&mut send));
+                pending.next().await
+            }
+        };
         executed.failovers += 1;
-        let failovers = executed.failovers;
-        match ask(datacenter.clone()).await {
-            Ok(WithMeta { response: ReadResponse::QueryExecuteRemote(Ok(found)), .. }) => {
-                *executed = QueryResult { failovers, ..found }
+        match remote_result(response.and_then(Result::ok)) {
+            Ok((found, meta)) => {
+                *executed = QueryResult { failovers: executed.failovers, ..found };
+                last_meta = Some(meta);
             }
-            Ok(_) => tracing::warn!("{datacenter} could not execute a prepared query"),
-            Err(error) => {
-                tracing::warn!("a prepared query could not be executed in {datacenter}: {error}")
-            }
+            Err(reason) => tracing::warn!(
+                "Failed querying for service '{}' in datacenter '{datacenter}': {reason}",
+                executed.service
+            ),
         }
         if !executed.instances.is_empty() {
             break;
         }
     }
+    last_meta
+}
+
+/// Extracts the result from a datacenter's response, which is `None` after a timeout.
+fn remote_result(
+    response: Option<Result<WithMeta<ReadResponse>, ServerError>>,
+) -> Result<(QueryResult, Meta), String> {
+    let response = response.ok_or("no response in time")?;
+    let WithMeta { response, meta } = response.map_err(|error| error.to_string())?;
+    let ReadResponse::QueryExecuteRemote(result) = response else {
+        return Err(route::unexpected_response().to_string());
+    };
+    Ok((result.map_err(|error| error.to_string())?, meta))
 }
 
 #[cfg(test)]
 mod tests {
     use model::{Error, QueryInstances, ServiceEndpoints};
-    use rpc::Meta;
 
     use super::*;
 
@@ -192,7 +234,7 @@ mod tests {
             ("a x B C", "B", 3),
         ] {
             let mut found = executed("here", false);
-            try_each(texts(datacenters), &mut found, async |datacenter| {
+            try_each(texts(datacenters), HTTP_TIMEOUT, &mut found, async |datacenter| {
                 let name = datacenter.to_str_lossy();
                 if name == "x" {
                     return Err(ServerError::Failed(Error::NoPath));
@@ -206,6 +248,36 @@ mod tests {
             .await;
             assert_eq!(found.datacenter, answered, "{datacenters}");
             assert_eq!(found.failovers, failovers, "{datacenters}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_datacenters_do_not_hide_later_ones() {
+        // The number is the latency in milliseconds. Upper case: has instances.
+        for (datacenters, answered, failovers, requests, millis) in [
+            ("A10 B1", "A10", 1, 1, 10),
+            ("A700 B1", "A700", 1, 2, 700),
+            ("A9000 B9000 c1 D300 E1", "D300", 4, 5, 750),
+            ("a1 B9000", "a1", 2, 2, 750),
+            ("A9000 B9000", "here", 2, 2, 750),
+        ] {
+            let (mut found, mut sent, started) = (executed("here", false), 0, Instant::now());
+            let meta = try_each(texts(datacenters), DNS_TIMEOUT, &mut found, |datacenter| {
+                sent += 1;
+                async move {
+                    let name = datacenter.to_string();
+                    let index = name[1..].parse().unwrap();
+                    tokio::time::sleep(Duration::from_millis(index)).await;
+                    let result = executed(&name, name.starts_with(char::is_uppercase));
+                    let response = ReadResponse::QueryExecuteRemote(Ok(result));
+                    Ok(WithMeta { response, meta: Meta { index, ..Meta::default() } })
+                }
+            })
+            .await;
+            assert_eq!(found.datacenter, answered, "{datacenters}");
+            assert_eq!(meta.map(|meta| meta.index), answered[1..].parse().ok(), "{datacenters}");
+            let actual = (found.failovers, sent, started.elapsed().as_millis());
+            assert_eq!(actual, (failovers, requests, millis), "{datacenters}");
         }
     }
 }

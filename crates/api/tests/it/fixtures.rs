@@ -22,6 +22,21 @@ use model::{
 use rpc::{Meta, StreamError};
 use testkit::FakeResponse;
 
+fn acl_replication(state: &str) -> OperationResponse {
+    let retaining = model::AclReplicationStatus {
+        enabled: true,
+        running: true,
+        source_datacenter: "dc1".to_owned(),
+        replicated_index: 7,
+        last_success_ms: Some(1_480_000_000_250),
+        last_error_ms: Some(1_480_000_060_000),
+        last_error_message: "why".to_owned(),
+        retained_tokens: 3,
+    };
+    let status = if state == "retaining" { retaining } else { Default::default() };
+    OperationResponse::AclReplication(Box::new(status))
+}
+
 /// The response with this name, which may have arguments.
 pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
     let (word, rest) = name.split_once(' ').unwrap_or((name, ""));
@@ -35,6 +50,17 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         }
         "raft" => return FakeResponse::Operate(OperationResponse::RaftConfiguration(raft())),
         "keyring" => return FakeResponse::Operate(OperationResponse::Keyring(keyring(rest))),
+        "datacenters" => {
+            let names = rest.split_whitespace().map(Text::from).collect();
+            return FakeResponse::Operate(OperationResponse::Datacenters(names));
+        }
+        "wan-coordinates" => {
+            let coordinates = rest.split_whitespace().map(coordinate).collect();
+            let list = model::DatacenterCoordinates { datacenter: "dc1".into(), coordinates };
+            return FakeResponse::Operate(OperationResponse::DatacenterCoordinates(vec![list]));
+        }
+        "kv-replication" => return FakeResponse::Operate(kv_replication()),
+        "acl-replication" => return FakeResponse::Operate(acl_replication(rest)),
         "done" => return FakeResponse::Operate(OperationResponse::Nothing),
         "fired" => return FakeResponse::Operate(OperationResponse::Fired(rest.parse().unwrap())),
         "archive" => return FakeResponse::Save(*meta, archive(rest)),
@@ -125,6 +151,12 @@ fn keyring(variant: &str) -> Vec<KeyringPool> {
         pool.error = "1/2 nodes reported failure".to_owned();
         pool.messages =
             [("n2".to_owned(), "Requested key is not in the keyring".to_owned())].into();
+    }
+    if variant == "away" {
+        let error = "2/3 nodes reported success".to_owned();
+        let wan = KeyringPool { wan: true, error, ..pool.clone() };
+        let (datacenter, error) = ("dc2".to_owned(), Error::NoPath.to_string());
+        return vec![wan, pool, KeyringPool { datacenter, error, ..KeyringPool::default() }];
     }
     vec![pool]
 }
@@ -607,4 +639,20 @@ fn events() -> EventBuffer {
         events.push(UserEvent { ltime, ..event.with_id(id.parse().unwrap()) });
     }
     events
+}
+
+/// A failing replication of keys with a held deletion.
+fn kv_replication() -> OperationResponse {
+    let exclude = vec!["app/secret/".into()];
+    OperationResponse::KvReplication(vec![model::KvReplicationStatus {
+        source: model::KvSource { datacenter: "dc1".into(), prefix: "app/".into(), exclude },
+        target_prefix: "a&b/".into(),
+        state: model::KvReplicationState::Failing,
+        replicated_index: 42,
+        lag: std::time::Duration::from_millis(1500),
+        keys: 3,
+        held: 1,
+        held_keys: vec!["a&b/db".into()],
+        last_error: "No cluster leader".to_owned(),
+    }])
 }

@@ -16,6 +16,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::event::{self, check_filters, filters, locate_agent};
+use super::remote_session::bind_to_server;
 use super::{FAILED, OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
@@ -191,20 +192,12 @@ impl Job {
         };
         if !self.datacenter.is_empty() && self.datacenter != datacenter {
             self.log_verbose(console, "Remote exec in foreign datacenter, using Session TTL");
-            // The session needs a node of that datacenter's catalog; one of its servers always is there.
-            let options = self.query_options();
-            let servers = self.client.health_service("consul", "", true, &options);
-            let not_found = "Failed to find Consul server in remote datacenter";
-            let servers = servers.await.map_err(|error| format!("{not_found}: {error}"))?;
-            let server = servers.value.into_iter().next().ok_or(not_found)?;
-            let there = server.node.node;
+            bind_to_server(&mut session, &self.client, &self.datacenter).await?;
             self.log_verbose(
                 console,
-                format_args!("Binding session to remote node {there}@{}", self.datacenter),
+                format_args!("Binding session to remote node {}@{}", session.node, self.datacenter),
             );
             session.name = format!("Remote Exec via {node}@{datacenter}");
-            session.node = there;
-            session.checks = Some(Vec::new());
         }
         let options = self.write_options();
         let created = self.client.session_create(&session, &options).await;

@@ -10,7 +10,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     name: "keyring",
     arguments: "",
     summary: "Manage gossip encryption keys",
-    about: "List and change the gossip encryption keys of all members. To rotate a key, install the new one, make it \
+    about: "List and change the gossip encryption keys in all datacenters. To rotate a key, install the new one, make it \
             primary with -use, and remove the old one. Before each step, check with -list that all members have \
             completed the previous one.",
     example: "consul keyring -list\nconsul keyring -install=pUqJrVyVRj5jsiYEkM/tFQ==",

@@ -4,14 +4,15 @@ use std::pin::pin;
 use std::time::Duration;
 
 use client::{
-    Cleanup, Client, Error, HeldLock, HeldSlot, Lock, LockError, LockOptions, Semaphore,
-    SemaphoreOptions,
+    Cleanup, Client, Error, HeldLock, HeldSlot, Lock, LockError, LockOptions, NewSession,
+    Semaphore, SemaphoreOptions,
 };
 use model::GoDuration;
 use tokio::signal::unix::SignalKind;
 use tokio::time::timeout;
 
 use super::child::{self, Child, Stdin};
+use super::remote_session::bind_to_server;
 use super::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
@@ -64,6 +65,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             Flag::switch("verbose", false, "Print each step."),
         ],
         http::AGENT,
+        http::DATACENTER,
     ],
 };
 
@@ -81,6 +83,8 @@ const MISSING_ARGUMENTS: &str = "Key prefix and child command must be specified"
 /// The parsed command line.
 struct LockCommand {
     prefix: String,
+    /// Empty for the agent's own datacenter.
+    datacenter: String,
     command_line: String,
     limit: u64,
     session_name: String,
@@ -154,6 +158,7 @@ impl LockCommand {
         let input = if parsed.switch("pass-stdin") { Stdin::Inherit } else { Stdin::Null };
         Ok(Self {
             prefix,
+            datacenter: parsed.text("datacenter").to_owned(),
             command_line: line,
             limit,
             session_name,
@@ -171,11 +176,7 @@ impl LockCommand {
         // Signals that the terminal sends for Ctrl-C and Ctrl-\, and when it is closed.
         let stop = http::stop_signal(&[SignalKind::hangup(), SignalKind::quit()])?;
         let mut stop = pin!(stop);
-        // A token without read access to the agent may still acquire locks, so only connection errors count.
-        if let Err(error @ (Error::Request { .. } | Error::Body(_))) = client.agent_node().await {
-            return Err(format!("Error querying Consul agent: {error}"));
-        }
-        let contest = self.create_lock(client, console);
+        let contest = self.create_lock(client, console).await?;
         self.log_verbose(console, "Attempting lock acquisition");
         let held = match contest
             .acquire(
@@ -206,16 +207,42 @@ impl LockCommand {
         Ok(if is_content || !self.report_child_status { OK } else { CHILD_FAILED })
     }
 
-    fn create_lock(&self, client: &Client, console: &mut Console<'_>) -> LockOrSemaphore {
+    /// Returns whether the lock may be in another datacenter than the agent.
+    async fn is_remote(&self, client: &Client) -> Result<bool, String> {
+        let local = match client.agent_node_and_datacenter().await {
+            Ok((_, datacenter)) => Some(datacenter),
+            Err(error @ (Error::Request { .. } | Error::Body(_))) => {
+                return Err(format!("Error querying Consul agent: {error}"));
+            }
+            // A token without read access to the agent may still acquire locks.
+            Err(_) => None,
+        };
+        Ok(!self.datacenter.is_empty() && local.as_ref() != Some(&self.datacenter))
+    }
+
+    async fn create_lock(
+        &self,
+        client: &Client,
+        console: &mut Console<'_>,
+    ) -> Result<LockOrSemaphore, String> {
         const RETRY_TIME: Duration = Duration::from_secs(1);
+        let is_remote = self.is_remote(client).await?;
+        let session = async |defaults: NewSession| {
+            let mut session = NewSession { name: self.session_name.clone(), ..defaults };
+            if is_remote {
+                bind_to_server(&mut session, client, &self.datacenter).await?;
+            }
+            Ok::<_, String>(session)
+        };
         if self.limit == 1 {
             let key = join_path(&self.prefix, KEY);
             self.log_verbose(console, format_args!("Setting up lock at path: {key}"));
             let mut options = LockOptions::new(key);
-            options.new_session.name.clone_from(&self.session_name);
+            options.new_session = session(options.new_session).await?;
+            options.datacenter.clone_from(&self.datacenter);
             options.monitor_retries = self.monitor_retries;
             options.monitor_retry_time = RETRY_TIME;
-            LockOrSemaphore::Lock(Lock::new(client, options))
+            Ok(LockOrSemaphore::Lock(Lock::new(client, options)))
         } else {
             self.log_verbose(
                 console,
@@ -225,10 +252,11 @@ impl LockCommand {
                 ),
             );
             let mut options = SemaphoreOptions::new(&self.prefix, self.limit);
-            options.new_session.name.clone_from(&self.session_name);
+            options.new_session = session(options.new_session).await?;
+            options.datacenter.clone_from(&self.datacenter);
             options.monitor_retries = self.monitor_retries;
             options.monitor_retry_time = RETRY_TIME;
-            LockOrSemaphore::Semaphore(Semaphore::new(client, options))
+            Ok(LockOrSemaphore::Semaphore(Semaphore::new(client, options)))
         }
     }
 
@@ -445,6 +473,30 @@ mod tests {
         let output = consul(&["lock", &address, "p", "c"], b"", &[]);
         let reason = "Lock acquisition failed: failed to create session: Unexpected response code: 403 (Permission denied)\n";
         assert_eq!((output.status, output.stdout.as_str()), (1, reason));
+    }
+
+    #[test]
+    fn only_remote_sessions_are_bound_to_a_server() {
+        let mock = MockAgent::tcp(|received| match received.line.split('?').next() {
+            Some("GET /v1/agent/self") => {
+                MockResponse::ok(r#"{"Config":{"NodeName":"n1","Datacenter":"dc1"}}"#)
+            }
+            Some("GET /v1/health/service/consul") if received.line.contains("dc=dc2") => {
+                MockResponse::ok(r#"[{"Node":{"Node":"far1"}}]"#)
+            }
+            _ => MockResponse::status(403, "Permission denied"),
+        });
+        let address = format!("-http-addr={}", mock.address);
+        for (limit, datacenter, is_bound) in
+            [("-n=1", "dc2", true), ("-n=2", "dc2", true), ("-n=1", "dc1", false)]
+        {
+            consul(&["lock", &address, limit, "-datacenter", datacenter, "p", "c"], b"", &[]);
+            let create = mock.requests().pop().unwrap();
+            assert_eq!(create.line, format!("PUT /v1/session/create?dc={datacenter}"));
+            let body = String::from_utf8_lossy(&create.body);
+            assert_eq!(body.contains(r#""Node":"far1","Checks":[]"#), is_bound, "{body}");
+            assert!(body.contains(r#""TTL""#), "{body}");
+        }
     }
 
     #[test]

@@ -30,12 +30,19 @@ pub(super) const SYNTAX: Syntax = Syntax {
                 "id",
                 "ID of a service, instead of the whole node.",
             ),
+            Flag::new("datacenter", Value::Text(""), "name", "Rejected.").hidden(),
         ],
         http::AGENT,
     ],
 };
 
+const NO_DATACENTER: &str = "-datacenter can't be used: maintenance mode is the state of one agent. Use -http-addr \
+                             with the address of that agent";
+
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    if parsed.given("datacenter") {
+        return usage_error(console, &SYNTAX, NO_DATACENTER);
+    }
     let (enable, disable) = (parsed.switch("enable"), parsed.switch("disable"));
     let (reason, service) = (parsed.text("reason"), parsed.text("service"));
     let change = match (enable, disable) {
@@ -212,6 +219,12 @@ Service:
             let outcome = maint(flags, &MockResponse::ok(""));
             assert_eq!(outcome, (1, output.to_owned(), Vec::new()), "{flags:?}");
         }
+    }
+
+    #[test]
+    fn a_datacenter_is_rejected_with_the_reason() {
+        let outcome = maint(&["-enable", "-datacenter=dc2"], &MockResponse::ok(""));
+        assert_eq!(outcome, (1, format!("{}\n", super::NO_DATACENTER), Vec::new()));
     }
 
     #[test]

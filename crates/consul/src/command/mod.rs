@@ -2,6 +2,7 @@
 //!
 //! A new command is a file of its name with a `SYNTAX` and a `run`, a variant of [`Command`], and a line in each match below.
 
+mod acl_replication;
 mod agent;
 mod child;
 #[cfg(test)]
@@ -26,6 +27,7 @@ mod mock_agent;
 mod monitor;
 mod operator;
 mod reload;
+mod remote_session;
 mod rtt;
 mod snapshot;
 mod supervisor;
@@ -47,6 +49,8 @@ pub use snapshot::agent::has_snapshot_agent_settings;
 /// A command of the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Command {
+    /// `acl replication`
+    AclReplication,
     /// `agent`
     Agent,
     /// `completion`
@@ -131,6 +135,7 @@ struct Group {
 impl Command {
     /// All commands, sorted by name.
     pub const ALL: &'static [Self] = &[
+        Self::AclReplication,
         Self::Agent,
         Self::Completion,
         Self::Configtest,
@@ -172,6 +177,7 @@ impl Command {
     /// Returns the command's flags, arguments and help.
     pub fn syntax(self) -> &'static Syntax {
         match self {
+            Self::AclReplication => &acl_replication::SYNTAX,
             Self::Agent => &agent::SYNTAX,
             Self::Completion => &completion::SYNTAX,
             Self::Configtest => &configtest::TEST,
@@ -213,6 +219,7 @@ impl Command {
 
     fn run(self, parsed: &flags::Parsed, console: &mut Console<'_>) -> u8 {
         match self {
+            Self::AclReplication => acl_replication::run(parsed, console),
             Self::Agent => agent::run(parsed, console),
             Self::Completion => completion::run(parsed, console),
             Self::Configtest => configtest::test(parsed, console),
@@ -254,6 +261,11 @@ impl Command {
 }
 
 const GROUPS: &[Group] = &[
+    Group {
+        name: "acl",
+        summary: "Inspect and repair the replication of ACL tokens",
+        about: "Inspect and repair the replica of ACL tokens that a datacenter keeps for outages of the ACL datacenter.",
+    },
     Group {
         name: "kv",
         summary: "Read and write the key/value store",
@@ -479,6 +491,7 @@ mod tests {
         let flag = format!("-http-addr={}", refusing.address);
         // One failing command line per command: the agent rejects the request, or a file is missing.
         let cases: &[(Command, &[&str])] = &[
+            (Command::AclReplication, &[&flag]),
             (Command::Agent, &["-config-file=/nonexistent"]),
             (Command::Completion, &["nonsense"]),
             (Command::Configtest, &["-config-file=/nonexistent"]),
@@ -604,7 +617,7 @@ mod tests {
             assert_eq!((printed.status, printed.stdout.as_str()), (1, ""), "{line:?}");
             assert!(
                 printed.stderr.starts_with(
-                    "usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n    agent"
+                    "usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n    acl"
                 ),
                 "{}",
                 printed.stderr

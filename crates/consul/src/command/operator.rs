@@ -38,7 +38,7 @@ enum Action {
 }
 
 pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    // Flag parsing stops at a subcommand, so the arguments after it are parsed separately.
+    // Flag parsing stops at a subcommand, so the flags on both sides of it are parsed again.
     let (word, rest) = match &parsed.arguments[..] {
         [] => (None, &[][..]),
         [word, rest @ ..] => (Some(word.as_str()), rest),
@@ -47,7 +47,8 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let parsed = if rest.is_empty() {
         parsed
     } else {
-        match RAFT.parse(rest) {
+        let before = parsed.given_flags().map(|(name, value)| format!("-{name}={value}"));
+        match RAFT.parse(&before.chain(rest.iter().cloned()).collect::<Vec<_>>()) {
             Ok(read) => {
                 again = read;
                 &again
@@ -159,6 +160,15 @@ n1         10.0.0.1:8300  10.0.0.1:8300  leader    true
             (0, "Removed peer with address \"10.0.0.2:8300\"\n")
         );
         assert_eq!(mock.request_lines(), ["DELETE /v1/operator/raft/peer?address=10.0.0.2%3A8300"]);
+    }
+
+    #[test]
+    fn flags_before_the_subcommand_apply() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok(""));
+        let flag = format!("-http-addr={}", mock.address);
+        let line = ["operator", "raft", "-stale", "-datacenter=dc2", "remove-peer", "-id=a", &flag];
+        assert_eq!(consul(&line, b"", &[]).status, 0);
+        assert_eq!(mock.request_lines(), ["DELETE /v1/operator/raft/peer?address=a&dc=dc2"]);
     }
 
     #[test]

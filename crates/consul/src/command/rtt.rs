@@ -22,6 +22,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             "Use WAN coordinates, to compare servers of different datacenters.",
         )],
         http::AGENT,
+        http::DATACENTER,
     ],
 };
 
@@ -40,6 +41,12 @@ impl From<client::Error> for RttError {
 }
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let datacenter = parsed.text("datacenter");
+    if parsed.switch("wan") && !datacenter.is_empty() {
+        let message =
+            "-datacenter can't be used with -wan: specify nodes as <node name>.<datacenter>";
+        return usage_error(console, &SYNTAX, message);
+    }
     let client = match http::client(parsed, console) {
         Ok(client) => client,
         Err(error) => return http::fail(console, http::connect_error(&error)),
@@ -48,7 +55,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Ok(if parsed.switch("wan") {
             estimate_wan(&client, &parsed.arguments).await
         } else {
-            estimate_lan(&client, &parsed.arguments).await
+            estimate_lan(&client, datacenter, &parsed.arguments).await
         })
     });
     match outcome {
@@ -69,13 +76,25 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 /// Both node names, the pool whose coordinates are used, and the round-trip time.
 type Estimate = (String, String, &'static str, Duration);
 
-async fn estimate_lan(client: &Client, names: &[String]) -> Result<Estimate, RttError> {
+async fn estimate_lan(
+    client: &Client,
+    datacenter: &str,
+    names: &[String],
+) -> Result<Estimate, RttError> {
     let (from, to) = match names {
-        [from] => (from.clone(), client.agent_node().await?),
+        [from] => {
+            let (node, local) = client.agent_node_and_datacenter().await?;
+            if !datacenter.is_empty() && datacenter != local {
+                return Err(RttError::Message(format!(
+                    "The agent is not in datacenter {datacenter:?}: specify both nodes"
+                )));
+            }
+            (from.clone(), node)
+        }
         [from, to] => (from.clone(), to.clone()),
         _ => return Err(RttError::Arguments),
     };
-    let entries = client.coordinate_nodes().await?;
+    let entries = client.coordinate_nodes_in(datacenter).await?;
     let find = |name: &str| {
         let entry = entries.iter().find(|entry| entry.node == name);
         entry.map(|entry| &entry.coord).ok_or_else(|| missing(name))
@@ -87,26 +106,16 @@ async fn estimate_lan(client: &Client, names: &[String]) -> Result<Estimate, Rtt
 async fn estimate_wan(client: &Client, names: &[String]) -> Result<Estimate, RttError> {
     let (from, to) = match names {
         [from] => {
-            let members = client.agent_members(true).await?;
-            let node = client.agent_node().await?;
-            let own = members
-                .into_iter()
-                .find(|member| member.name.rsplit_once('.').is_some_and(|(name, _)| name == node));
-            let own = own.ok_or_else(|| {
-                RttError::Message(format!(
-                    "Could not find the agent's node {node:?} in the WAN pool: specify both nodes"
-                ))
-            })?;
-            (from.clone(), own.name)
+            let (node, datacenter) = client.agent_node_and_datacenter().await?;
+            (from.clone(), format!("{node}.{datacenter}"))
         }
         [from, to] => (from.clone(), to.clone()),
         _ => return Err(RttError::Arguments),
     };
     let datacenters = client.coordinate_datacenters().await?;
     let find = |name: &str| {
-        let mut parts = name.split('.');
-        let (Some(node), Some(datacenter), None) = (parts.next(), parts.next(), parts.next())
-        else {
+        // Node names may contain dots; datacenter names can't.
+        let Some((node, datacenter)) = name.rsplit_once('.') else {
             return Err(RttError::Message(
                 "Node names must be specified as <node name>.<datacenter> with -wan".to_owned(),
             ));
@@ -143,14 +152,20 @@ mod tests {
                 |x: f64| format!(r#"{{"Vec":[{x}],"Error":1,"Adjustment":0,"Height":0.0001}}"#);
             let entry = |node, x| format!(r#"{{"Node":"{node}","Coord":{}}}"#, coord(x));
             MockResponse::ok(match received.line.as_str() {
-                "GET /v1/agent/self" => r#"{"Config":{"NodeName":"n1"}}"#.to_owned(),
+                "GET /v1/agent/self" => {
+                    r#"{"Config":{"NodeName":"n1","Datacenter":"dc1"}}"#.to_owned()
+                }
                 "GET /v1/coordinate/nodes" => {
                     format!("[{},{}]", entry("n1", 0.0), entry("n2", 0.001))
                 }
+                "GET /v1/coordinate/nodes?dc=dc2" => {
+                    format!("[{},{}]", entry("n1", 0.0), entry("n2", 0.003))
+                }
                 "GET /v1/coordinate/datacenters" => format!(
-                    r#"[{{"Datacenter":"dc1","Coordinates":[{}]}},{{"Datacenter":"dc2","Coordinates":[{}]}}]"#,
+                    r#"[{{"Datacenter":"dc1","Coordinates":[{}]}},{{"Datacenter":"dc2","Coordinates":[{},{}]}}]"#,
                     entry("n1", 0.0),
-                    entry("n2", 0.05)
+                    entry("n2", 0.05),
+                    entry("a.b", 0.06)
                 ),
                 other => panic!("unexpected {other}"),
             })
@@ -171,13 +186,26 @@ mod tests {
     }
 
     #[test]
+    fn nodes_of_other_datacenters() {
+        for (arguments, status, beginning) in [
+            (&["-datacenter=dc2", "n1", "n2"][..], 0, "Estimated n1 <-> n2 rtt: 3.200 ms"),
+            (&["-datacenter=dc2", "n2"], 1, "The agent is not in datacenter \"dc2\""),
+            (&["-datacenter=dc2", "-wan", "n2.dc2"], 1, "-datacenter can't be used with -wan"),
+            (&["-wan", "a.b.dc2"], 0, "Estimated a.b.dc2 <-> n1.dc1 rtt: 60.200 ms"),
+        ] {
+            let printed = rtt(arguments);
+            assert!(printed.0 == status && printed.1.starts_with(beginning), "{printed:?}");
+        }
+    }
+
+    #[test]
     fn invalid_node_names() {
         let missing = "Could not find a coordinate for node \"x\"\n".to_owned();
         assert_eq!(rtt(&["x"]), (1, missing));
         let (status, output) = rtt(&[]);
         assert_eq!(status, 1);
         assert!(output.starts_with("One or two node names must be specified\n"));
-        let (status, output) = rtt(&["-wan", "a.b.c", "n2.dc2"]);
+        let (status, output) = rtt(&["-wan", "n1", "n2.dc2"]);
         assert_eq!(status, 1);
         assert!(output.starts_with("Node names must be specified as <node name>.<datacenter>"));
     }

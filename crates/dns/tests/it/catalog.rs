@@ -31,6 +31,8 @@ pub(crate) struct State {
     pub(crate) is_down: bool,
     /// Whether reads are pending when first polled.
     pub(crate) is_slow: bool,
+    /// How long reads take.
+    pub(crate) latency: Duration,
     pub(crate) requests: Vec<(ReadRequest, ReadOptions)>,
 }
 
@@ -231,6 +233,10 @@ impl Backend for Catalog {
             if catalog.state().is_slow {
                 tokio::task::yield_now().await;
             }
+            let latency = catalog.state().latency;
+            if !latency.is_zero() {
+                tokio::time::sleep(latency).await;
+            }
             let mut state = catalog.state();
             let is_stale = options.consistency == rpc::Consistency::Stale;
             let answer = state.answer(&question, &options);
@@ -266,9 +272,10 @@ impl Backend for Catalog {
 
     fn operate(
         &self,
-        _: Operation,
+        operation: Operation,
         _: OperateOptions,
     ) -> BoxFuture<'static, Result<OperationResponse, Error>> {
-        unreachable!("names are only read")
+        assert_eq!(operation, Operation::Datacenters);
+        Box::pin(async { Ok(OperationResponse::Datacenters(vec!["dc1".into(), "dc2".into()])) })
     }
 }

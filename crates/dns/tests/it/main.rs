@@ -8,6 +8,7 @@
 
 mod catalog;
 mod client;
+mod datacenters;
 mod hostile;
 mod limits;
 mod names;

@@ -283,6 +283,8 @@ async fn address_lookups_and_other_names() {
         ? addr.consul A
         ? dc1.consul A
         ? DC1.consul SOA
+        ? DC2.consul A
+        ? service.dc2.consul A
         ? service.dc1.consul A
         ? node.dc1.consul ANY
         noerror qr aa rd

@@ -207,7 +207,10 @@ async fn save_to(
     let saving = |error| format!("Error saving snapshot: {error}");
     let has_parts = !name_parts.is_empty();
     if has_parts {
-        let agent = AgentInfo::fetch(client).await.map_err(saving)?;
+        let mut agent = AgentInfo::fetch(client).await.map_err(saving)?;
+        if !parsed.text("datacenter").is_empty() {
+            parsed.text("datacenter").clone_into(&mut agent.datacenter);
+        }
         let parts: Vec<&str> = name_parts.iter().map(|part| part.of(&agent)).collect();
         location = location.map_file_name(|name| append_parts(name, &parts));
     }

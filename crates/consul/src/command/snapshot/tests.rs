@@ -532,6 +532,9 @@ fn appends_properties_of_the_agent_to_the_file_name() {
         assert_eq!((printed.stdout, printed.status), (expected_line, 0));
         assert!(expected.exists() && !file.exists());
     }
+    let file = dir.path().join("far.snap");
+    run(&mock, &["save", "-append-filename=dc", "-datacenter=dc2", file.to_str().unwrap()], b"");
+    assert!(dir.path().join("far-dc2.snap").exists());
     let printed = run(&mock, &["save", "-append-filename=dc", "-"], b"");
     assert_eq!(printed.status, 1);
 }

@@ -1,0 +1,173 @@
+//! Keyring operations on the WAN pool and on the LAN pools of all datacenters.
+//!
+//! A pool that can't be reached doesn't stop the others. It is reported, and since all operations
+//! are idempotent, the operator repeats them when it is back.
+
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all, join3};
+use gossip::{KeyOperation, KeyReport, Status};
+use model::{Error, FeatureLevel, KeyringPool, KeyringVerb, Operation, OperationResponse, Text};
+use rpc::{Hop, OperateOptions, Request, Response};
+use tokio::time::timeout;
+
+use crate::core::Core;
+use crate::directory::{self, ServerInfo};
+use crate::{datacenters, operate, route};
+
+/// How long members may take to respond to a keyring query.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long another server may take to query its pool.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Runs an operation on all pools. The reports are in the order WAN, local LAN, other LANs.
+///
+/// The future is boxed because it calls the operation pipeline, which calls it.
+pub(crate) fn all_pools<'a>(
+    core: &'a Core,
+    verb: &'a KeyringVerb,
+    token: &'a Text,
+) -> BoxFuture<'a, Result<Vec<KeyringPool>, Error>> {
+    Box::pin(async move {
+        if core.gossip.is_none() {
+            return Err(Error::Unavailable("gossip is not enabled on this server".to_owned()));
+        }
+        let mut others = datacenters::known(core);
+        others.retain(|name| *name != *core.config.datacenter);
+        let others = join_all(others.iter().map(|name| remote_lan(core, name, verb, token)));
+        let (wan, lan, others) =
+            join3(wan(core, verb, token), own_pool(core, false, verb), others).await;
+        Ok(wan.into_iter().chain(lan).chain(others.into_iter().flatten()).collect())
+    })
+}
+
+/// Runs an operation on this server's WAN or LAN pool; `None` if it has no such pool.
+pub(crate) async fn own_pool(core: &Core, wan: bool, verb: &KeyringVerb) -> Option<KeyringPool> {
+    let gossip = if wan { core.wan.as_ref() } else { core.gossip.as_ref() }?;
+    let operation = match verb {
+        KeyringVerb::List => KeyOperation::List,
+        KeyringVerb::Install(key) => KeyOperation::Install(key.clone()),
+        KeyringVerb::Use(key) => KeyOperation::Use(key.clone()),
+        KeyringVerb::Remove(key) => KeyOperation::Remove(key.clone()),
+    };
+    let KeyReport { members, responded, errors, keys } =
+        gossip.keys(operation, MEMBERS_TIMEOUT).await;
+    let mut pool = KeyringPool {
+        wan,
+        datacenter: core.config.datacenter.clone(),
+        messages: errors,
+        keys: keys.into_iter().map(|(key, count)| (key, count as u64)).collect(),
+        members: members as u64,
+        error: String::new(),
+    };
+    if responded < members {
+        pool.error = format!("{responded}/{members} nodes reported success");
+    }
+    Some(count_failures(pool))
+}
+
+/// Sets the original's error text if members have reported errors.
+fn count_failures(mut pool: KeyringPool) -> KeyringPool {
+    if !pool.messages.is_empty() {
+        pool.error = format!("{}/{} nodes reported failure", pool.messages.len(), pool.members);
+    }
+    pool
+}
+
+/// Runs an operation on the WAN pool, and on the WAN keyrings of local servers outside of it. These
+/// could never join if they missed a key rotation.
+async fn wan(core: &Core, verb: &KeyringVerb, token: &Text) -> Option<KeyringPool> {
+    let outside = servers_outside_wan(core);
+    let others = join_all(outside.iter().map(|server| wan_of(core, server, verb, token)));
+    let (own, others) = futures::future::join(own_pool(core, true, verb), others).await;
+    own.into_iter().chain(others.into_iter().flatten()).reduce(merge).map(count_failures)
+}
+
+/// Returns the other alive servers of this datacenter that may have a WAN pool, but aren't in ours.
+fn servers_outside_wan(core: &Core) -> Vec<ServerInfo> {
+    let Some(lan) = &core.gossip else {
+        return Vec::new();
+    };
+    let mut servers = directory::servers(lan, &core.config.datacenter);
+    servers.retain(|server| {
+        let level = lan.member(&server.name).and_then(|mut it| it.tags.remove(FeatureLevel::TAG));
+        let wan_name = format!("{}.{}", server.name, server.datacenter);
+        let in_wan = core.wan.as_ref().and_then(|wan| wan.member(&wan_name));
+        server.is_alive()
+            && server.id != Some(core.consensus.id())
+            && FeatureLevel::from_tag(level.as_deref()) >= FeatureLevel::Three
+            && in_wan.is_none_or(|member| member.status != Status::Alive)
+    });
+    servers
+}
+
+/// Asks a server of this datacenter to run an operation on its WAN pool.
+async fn wan_of(
+    core: &Core,
+    server: &ServerInfo,
+    verb: &KeyringVerb,
+    token: &Text,
+) -> Vec<KeyringPool> {
+    let operation = Operation::PoolKeyring { wan: true, verb: verb.clone() };
+    let options = OperateOptions { token: token.clone(), ..OperateOptions::default() };
+    let call = core.rpc.call(&server.address(), Hop::First, Request::Operate(operation, options));
+    reports(call).await.unwrap_or_else(|reason| {
+        vec![KeyringPool {
+            wan: true,
+            datacenter: server.datacenter.clone(),
+            messages: [(format!("{}.{}", server.name, server.datacenter), reason)].into(),
+            members: 1,
+            ..KeyringPool::default()
+        }]
+    })
+}
+
+fn merge(mut total: KeyringPool, other: KeyringPool) -> KeyringPool {
+    total.members = total.members.saturating_add(other.members);
+    total.messages.extend(other.messages);
+    for (key, count) in other.keys {
+        let sum = total.keys.entry(key).or_default();
+        *sum = sum.saturating_add(count);
+    }
+    if total.error.is_empty() {
+        total.error = other.error;
+    }
+    total
+}
+
+/// Asks another datacenter to run an operation on its LAN pool.
+async fn remote_lan(
+    core: &Core,
+    datacenter: &Text,
+    verb: &KeyringVerb,
+    token: &Text,
+) -> Vec<KeyringPool> {
+    let operation = Operation::PoolKeyring { wan: false, verb: verb.clone() };
+    let options =
+        OperateOptions { token: token.clone(), datacenter: datacenter.clone(), stale: false };
+    let call = async {
+        operate::operate(core, Hop::First, operation, options).await.map(Response::Operate)
+    };
+    reports(call).await.unwrap_or_else(|mut error| {
+        if *verb != KeyringVerb::List {
+            error = format!(
+                "{error}; the keys of {datacenter} may be unchanged: repeat this change there before the next one"
+            );
+            tracing::warn!("keyring operation {verb:?} failed in another datacenter: {error}");
+        }
+        vec![KeyringPool { datacenter: datacenter.to_string(), error, ..KeyringPool::default() }]
+    })
+}
+
+/// Waits for another server's reports, or returns why there are none.
+async fn reports<E: ToString>(
+    call: impl Future<Output = Result<Response, E>>,
+) -> Result<Vec<KeyringPool>, String> {
+    match timeout(SERVER_TIMEOUT, call).await {
+        Ok(Ok(Response::Operate(OperationResponse::Keyring(pools)))) => Ok(pools),
+        Ok(Ok(_)) => Err(route::unexpected_response().to_string()),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err(format!("no response within {SERVER_TIMEOUT:?}")),
+    }
+}
