@@ -39,7 +39,10 @@ libfuzzer_sys::fuzz_target!(|state: &[u8]| {
             let token = row.token;
             assert!(token.is_empty() || token == model::ANONYMOUS || !contains(state, &token));
         }
-        Record::Session(_) | Record::Tombstone(..) | Record::Coordinates(_) => {}
+        Record::Session(_)
+        | Record::Tombstone(..)
+        | Record::Coordinates(_)
+        | Record::ReplicatedKey(_) => {}
     });
 });
 

@@ -72,6 +72,7 @@ mod query_string;
 mod translate;
 
 mod acl;
+mod acl_replication;
 mod agent;
 mod agent_metrics;
 mod agent_services;
@@ -80,6 +81,7 @@ mod coordinate;
 mod event;
 mod health;
 mod kv;
+mod kv_replication;
 mod operator;
 mod query;
 mod session;

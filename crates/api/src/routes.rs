@@ -20,8 +20,8 @@ use crate::options::Rng;
 use crate::percent::{self, Part};
 use crate::query_string::QueryString;
 use crate::{
-    acl, agent, agent_metrics, agent_services, catalog, coordinate, event, health, kv, operator,
-    query, session, snapshot, status, txn,
+    acl, acl_replication, agent, agent_metrics, agent_services, catalog, coordinate, event, health,
+    kv, kv_replication, operator, query, session, snapshot, status, txn,
 };
 use Path::{Exact, Prefix};
 use Policy::{Read, Stream, Write};
@@ -105,7 +105,8 @@ const ROUTES: &[Route] = &[
     route(Put, Prefix("/v1/acl/clone/"), Write, acl::clone),
     route(Any, Prefix("/v1/acl/info/"), Read, acl::info),
     route(Any, Exact("/v1/acl/list"), Read, acl::list),
-    route(Any, Exact("/v1/acl/replication"), Read, acl::replication),
+    route(Any, Exact("/v1/acl/replication"), Read, acl_replication::status),
+    route(Put, Exact("/v1/acl/replication/accept-loss"), Write, acl_replication::accept_loss),
     route(Put, Prefix("/v1/event/fire/"), Write, event::fire),
     route(Any, Exact("/v1/event/list"), Read, event::list),
     route(Any, Exact("/v1/coordinate/datacenters"), Read, coordinate::datacenters),
@@ -144,6 +145,14 @@ const ROUTES: &[Route] = &[
     route(Post, Exact("/v1/operator/keyring"), Write, operator::install_key),
     route(Put, Exact("/v1/operator/keyring"), Write, operator::use_key),
     route(Delete, Exact("/v1/operator/keyring"), Write, operator::remove_key),
+    route(Get, Exact("/v1/operator/replication"), Read, kv_replication::status),
+    route(Delete, Exact("/v1/operator/replication"), Write, kv_replication::forget),
+    route(
+        Post,
+        Exact("/v1/operator/replication/accept-deletions"),
+        Write,
+        kv_replication::accept_deletions,
+    ),
     route(Get, Exact("/v1/snapshot"), Read, snapshot::save),
     route(Put, Exact("/v1/snapshot"), Stream, snapshot::restore),
     route(Put, Exact("/v1/snapshot/part"), Stream, snapshot::restore_part),

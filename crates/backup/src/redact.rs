@@ -140,7 +140,10 @@ impl Redactor {
                 self.redact_tags(row.service.tags.as_deref_mut());
                 self.redact_values(&mut row.service.node_meta);
             }
-            Record::Session(_) | Record::Tombstone(..) | Record::Coordinates(_) => {}
+            Record::Session(_)
+            | Record::Tombstone(..)
+            | Record::Coordinates(_)
+            | Record::ReplicatedKey(_) => {}
         }
         record.encode(out);
     }

@@ -4,8 +4,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    AclToken, CONSUL, Deregistration, Error, Index, KvOp, NodeCoordinate, QuerySet, Registration,
-    RestoreBegin, RestoreChunk, RestoreCommit, Session, Text, TokenCheck, TokenId, TxnOutcome,
+    AclReplicate, AclToken, CONSUL, Deregistration, Error, Index, KvOp, KvReplicationOp,
+    NodeCoordinate, QuerySet, Registration, RestoreBegin, RestoreChunk, RestoreCommit, Session,
+    Text, TokenCheck, TokenId, TxnOutcome,
 };
 
 /// A change of the replicated state. The variant's name is its tag in the log and must never change.
@@ -27,6 +28,8 @@ pub enum Command {
     AclSet(Box<AclToken>),
     /// Deletes an ACL token. Returns [`CommandResponse::Nothing`], even if there is no such token.
     AclDelete(TokenId),
+    /// Changes the replica of the ACL datacenter's tokens. Returns [`CommandResponse::Nothing`].
+    AclReplicate(AclReplicate),
     /// Creates or replaces a prepared query. Returns [`CommandResponse::Id`].
     QuerySet(Box<QuerySet>),
     /// Deletes a prepared query. Returns [`CommandResponse::Nothing`].
@@ -52,6 +55,8 @@ pub enum Command {
     RestoreChunk(RestoreChunk),
     /// Makes the restored state the current one. Returns [`CommandResponse::Nothing`].
     RestoreCommit(RestoreCommit),
+    /// Changes the keys that are copied from another datacenter. Returns [`CommandResponse::Applied`].
+    KvReplication(KvReplicationOp),
 }
 
 impl Command {
@@ -60,6 +65,7 @@ impl Command {
         match self {
             Self::AclSet(_)
             | Self::AclDelete(_)
+            | Self::AclReplicate(_)
             | Self::RestoreBegin(_)
             | Self::RestoreChunk(_)
             | Self::RestoreCommit(_) => TokenCheck::Management,
@@ -72,6 +78,7 @@ impl Command {
             Self::Register(_)
             | Self::Kv(_)
             | Self::Txn(_)
+            | Self::KvReplication(_)
             | Self::QuerySet(_)
             | Self::QueryDelete(_) => TokenCheck::Exists,
             Self::Deregister(_) | Self::SessionCreate(_) | Self::SessionDestroy(_) => {

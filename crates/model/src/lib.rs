@@ -13,6 +13,7 @@
 //! ```
 
 mod acl;
+mod acl_replication;
 mod authorize;
 mod catalog;
 mod command;
@@ -23,6 +24,7 @@ mod event;
 mod feature_level;
 mod health;
 mod kv;
+mod kv_replication;
 mod lookup;
 pub mod node_meta;
 mod operator;
@@ -40,6 +42,7 @@ mod text;
 mod txn;
 
 pub use acl::*;
+pub use acl_replication::*;
 pub use authorize::*;
 pub use catalog::*;
 pub use command::*;
@@ -50,6 +53,7 @@ pub use event::*;
 pub use feature_level::FeatureLevel;
 pub use health::*;
 pub use kv::*;
+pub use kv_replication::*;
 pub use lookup::*;
 pub use operator::*;
 pub use part::*;

@@ -222,6 +222,16 @@ impl Policy {
             (self.rules.get(&resource).into_iter()).flat_map(|all| all.with_prefix(prefix));
         self.access(resource, prefix) >= access && under.all(|rule| rule.access >= access)
     }
+
+    /// Returns the prefixes of the rules that start with `prefix`.
+    pub(crate) fn rule_prefixes(
+        &self,
+        resource: Resource,
+        prefix: &[u8],
+    ) -> impl Iterator<Item = &Text> {
+        let rules = self.rules.get(&resource).into_iter();
+        rules.flat_map(move |all| all.with_prefix(prefix)).map(|rule| &rule.prefix)
+    }
 }
 
 /// The permissions of the bearer of a token. Every operation carries them, so they are only a pointer wide.
@@ -232,6 +242,8 @@ pub struct Permissions(Option<Arc<Limits>>);
 struct Limits {
     policy: Policy,
     version_8: bool,
+    /// Why the token's own rules are unknown, if a down policy applies instead.
+    unresolved: Option<String>,
 }
 
 impl fmt::Debug for Permissions {
@@ -248,7 +260,22 @@ impl Permissions {
 
     /// Allows what a policy grants. Without `version_8`, access to nodes, sessions and agents is not restricted.
     pub fn limited(policy: Policy, version_8: bool) -> Self {
-        Self(Some(Arc::new(Limits { policy, version_8 })))
+        Self(Some(Arc::new(Limits { policy, version_8, unresolved: None })))
+    }
+
+    /// Grants the same access to everything, for a token that can't be resolved. Denials give `reason` instead of a rule.
+    pub fn unresolved(access: Access, version_8: bool, reason: String) -> Self {
+        let policy = Policy::new([], access);
+        Self(Some(Arc::new(Limits { policy, version_8, unresolved: Some(reason) })))
+    }
+
+    /// Returns the error for a token that is denied everything because it can't be resolved.
+    pub fn unresolved_denial(&self) -> Option<Error> {
+        self.unresolved_error().filter(|_| self.denies_by_default())
+    }
+
+    fn unresolved_error(&self) -> Option<Error> {
+        self.0.as_ref()?.unresolved.clone().map(Error::PermissionDeniedBecause)
     }
 
     /// Returns the policy; `None` if everything is allowed.
@@ -317,7 +344,7 @@ impl Permissions {
         if self.allows(resource, name, access) {
             return Ok(());
         }
-        Err(permission_denied(resource, name, access))
+        Err(self.unresolved_error().unwrap_or_else(|| permission_denied(resource, name, access)))
     }
 
     /// Fails unless [`allows_prefix`](Self::allows_prefix) returns true.
@@ -333,7 +360,7 @@ impl Permissions {
         if self.allows_prefix(resource, prefix, access) {
             return Ok(());
         }
-        Err(permission_denied(resource, prefix, access))
+        Err(self.unresolved_error().unwrap_or_else(|| permission_denied(resource, prefix, access)))
     }
 
     /// Fails unless everything is allowed, as it is for a management token.
@@ -344,7 +371,8 @@ impl Permissions {
         if self.is_unlimited() {
             return Ok(());
         }
-        Err(Error::PermissionDeniedBecause("requires a management token".to_owned()))
+        let denial = || Error::PermissionDeniedBecause("requires a management token".to_owned());
+        Err(self.unresolved_error().unwrap_or_else(denial))
     }
 }
 

@@ -8,11 +8,11 @@ use crate::{
     Access, AclInfo, AclList, AclToken, AddressLookup, CONSUL, CatalogNode, CatalogNodes,
     CatalogService, CatalogServices, Check, CoordinateLookup, CoordinateNodes, Endpoint, Error,
     ExplainedQuery, Filter, HealthChecks, HealthNode, HealthService, HealthState, Instance,
-    KvEntry, KvGet, KvKeys, KvList, Node, NodeCoordinate, NodeLookup, NodeServices, Permissions,
-    PreparedQuery, QueryExecute, QueryExecuteRemote, QueryExplain, QueryGet, QueryList,
-    QueryResult, Resource, Row, Service, ServiceEndpoints, ServiceLookup, ServiceTags, Session,
-    SessionInfo, SessionList, SessionNode, SessionStatus, Text, TokenCheck, TxnOutcome, TxnRead,
-    TxnResult,
+    KvChanges, KvEntry, KvGet, KvKeys, KvList, KvPage, Node, NodeCoordinate, NodeLookup,
+    NodeServices, Permissions, PreparedQuery, QueryExecute, QueryExecuteRemote, QueryExplain,
+    QueryGet, QueryList, QueryResult, Resource, Row, Service, ServiceEndpoints, ServiceLookup,
+    ServiceTags, Session, SessionInfo, SessionList, SessionNode, SessionStatus, Text, TokenCheck,
+    TxnOutcome, TxnRead, TxnResult,
 };
 
 /// A read request whose response type is known at compile time.
@@ -106,6 +106,7 @@ read_requests! {
     NodeLookup => Option<Arc<Node>>, token Exists;
     AddressLookup => Option<Arc<Node>>, token ExistsIfVersion8;
     ServiceLookup => ServiceEndpoints, token Exists;
+    KvChanges => KvPage, token Exists;
 }
 
 /// Implements [`Row`] for rows whose visibility depends on a service and on the node that it runs on.

@@ -21,6 +21,8 @@ pub struct Config {
     pub server_port: u16,
     /// ACL settings.
     pub acl: Acl,
+    /// The keys that the leader copies from other datacenters.
+    pub kv_replication: Vec<crate::KvReplication>,
     /// The shortest TTL that a session may have; default 10 s.
     pub session_ttl_min: Duration,
     /// How long a request is held while there is no leader; default 7 s.
@@ -48,10 +50,12 @@ pub struct Acl {
     pub default_policy: DefaultPolicy,
     /// The policy while the ACL datacenter is unreachable. Default: extend the cache.
     pub down_policy: DownPolicy,
-    /// How long resolved tokens are cached outside the ACL datacenter. Default: 30 s.
+    /// How long resolved tokens are cached. The ACL datacenter's value applies. Default: 30 s.
     pub ttl: Duration,
     /// A management token that a new leader creates if it is missing; empty for none.
     pub master_token: String,
+    /// A management token with which the leader replicates the ACL datacenter's tokens; empty for no replication.
+    pub replication_token: String,
     /// Whether node, session and agent rules are enforced. Default: false.
     pub enforce_version_8: bool,
 }
@@ -64,13 +68,14 @@ impl Default for Acl {
             down_policy: DownPolicy::default(),
             ttl: Duration::from_secs(30),
             master_token: String::new(),
+            replication_token: String::new(),
             enforce_version_8: false,
         }
     }
 }
 
 impl std::fmt::Debug for Acl {
-    /// Omits the master token.
+    /// Omits the tokens.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Acl")
             .field("datacenter", &self.datacenter)
@@ -121,6 +126,11 @@ impl Config {
     /// Whether this server is in the ACL datacenter.
     pub fn is_acl_datacenter(&self) -> bool {
         self.acl.is_enabled() && self.acl.datacenter == self.datacenter
+    }
+
+    /// Whether this server's datacenter keeps a replica of the ACL datacenter's tokens.
+    pub(crate) fn replicates_acls(&self) -> bool {
+        self.acl.is_enabled() && !self.is_acl_datacenter() && !self.acl.replication_token.is_empty()
     }
 
     /// This server's address in the Raft configuration, as `ip:port`.

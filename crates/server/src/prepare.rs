@@ -4,8 +4,8 @@
 //! Validation that needs no state happens here, so that invalid commands never reach the log.
 
 use model::{
-    AclToken, CLIENT, CRITICAL, Command, Deregistration, Error, GoDuration, KvOp, KvVerb,
-    MANAGEMENT, NodeCoordinate, PreparedQuery, REDACTED_TOKEN, Registration, Session, Text,
+    AclToken, CLIENT, CRITICAL, Command, Deregistration, Error, GoDuration, KvOp, KvReplicationOp,
+    KvVerb, MANAGEMENT, NodeCoordinate, PreparedQuery, REDACTED_TOKEN, Registration, Session, Text,
     go_quoted, parse_typed_uuid, parse_uuid,
 };
 
@@ -71,8 +71,17 @@ pub(crate) fn prepare(core: &Core, command: &mut Command) -> Result<(), Error> {
             ops.iter_mut().for_each(normalize_session);
             Ok(())
         }
-        Command::SessionDestroy(_) | Command::AclDelete(_) | Command::QueryDelete(_) => Ok(()),
+        Command::KvReplication(KvReplicationOp::Apply(_)) => {
+            Err(Error::invalid("batches of replicated keys are internal to the leader"))
+        }
+        Command::KvReplication(_)
+        | Command::SessionDestroy(_)
+        | Command::AclDelete(_)
+        | Command::QueryDelete(_) => Ok(()),
         Command::Coordinates(batch) => check_coordinates(batch),
+        Command::AclReplicate(_) => {
+            Err(Error::invalid("ACL replication commands are internal to the leader"))
+        }
         // Only the leader's timers propose these.
         Command::SessionExpire { .. } | Command::LockDelaysBegin(_) => {
             Err(Error::invalid("session expiry and lock-delay commands are internal to the leader"))

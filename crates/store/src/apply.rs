@@ -69,6 +69,7 @@ impl Applier<'_> {
                 Ok(CommandResponse::Nothing)
             }
             Command::Kv(op) => self.kv(&op),
+            Command::KvReplication(op) => self.kv_replication(op),
             Command::Txn(ops) => Ok(CommandResponse::Txn(self.txn(&ops))),
             Command::SessionCreate(session) => self.create_session(*session),
             Command::SessionDestroy(id) => {
@@ -86,6 +87,7 @@ impl Applier<'_> {
             }
             Command::AclSet(token) => self.set_token(*token),
             Command::AclDelete(id) => self.delete_token(&id.0),
+            Command::AclReplicate(batch) => self.replicate_acls(batch),
             Command::QuerySet(set) => self.set_query(*set),
             Command::QueryDelete(id) => self.delete_query(id),
             Command::Coordinates(batch) => {
@@ -182,7 +184,8 @@ fn is_gone(catalog: &Catalog, subject: &ChangeKey) -> bool {
             catalog.node(&name).is_none()
         }
         ChangeKind::Status => catalog.checks_in(&name).next().is_none(),
+        ChangeKind::Table => *subject != ChangeKey::keys_restored(),
         // Existing rows contain the index of their last change.
-        ChangeKind::Table | ChangeKind::Session | ChangeKind::Acl | ChangeKind::Query => true,
+        ChangeKind::Session | ChangeKind::Acl | ChangeKind::Query => true,
     }
 }

@@ -66,6 +66,13 @@ impl ChangeKey {
         Self(Text::from(bytes))
     }
 
+    /// Returns the key of the last partial restore that deleted keys. Other datacenters must not copy those deletions.
+    ///
+    /// It is recorded as a change because older releases load, and ignore, changes of any name.
+    pub(crate) fn keys_restored() -> Self {
+        Self::new(ChangeKind::Table, b"keys-restored")
+    }
+
     /// Converts the result of [`ChangeKey::as_text`] back, for checkpoints.
     pub(crate) fn from_text(text: Text) -> Self {
         Self(text)

@@ -49,6 +49,10 @@ mod kind {
     pub(super) const CHANGE: u8 = 10;
     pub(super) const LOCK_DELAY: u8 = 11;
     pub(super) const LOCK_DELAY_WAITING: u8 = 12;
+    pub(super) const ACL_REPLICA: u8 = 13;
+    pub(super) const ACL_RETAINED: u8 = 14;
+    pub(super) const KV_REPLICA: u8 = 20;
+    pub(super) const REPLICATED_KEY: u8 = 21;
     pub(super) const END: u8 = 255;
 }
 
@@ -162,6 +166,12 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     for row in state.acls.iter() {
         out.record(kind::ACL, &**row)?;
     }
+    if state.acl_replica.modify_index > 0 {
+        out.record(kind::ACL_REPLICA, &state.acl_replica)?;
+    }
+    for row in &state.acl_replica.retained {
+        out.record(kind::ACL_RETAINED, &row)?;
+    }
     for row in state.coordinates.iter() {
         out.record(kind::COORDINATE, row)?;
     }
@@ -179,7 +189,15 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
             }
         }
     }
+    write_kv_replicas(state, &mut out)?;
     out.end()
+}
+
+fn write_kv_replicas(state: &State, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
+    for (prefix, replica) in &state.kv_replicas.by_prefix {
+        out.record(kind::KV_REPLICA, &(prefix, replica.revision, &replica.cursor))?;
+    }
+    state.kv_replicas.keys().try_for_each(|key| out.record(kind::REPLICATED_KEY, &key))
 }
 
 struct CheckpointWriter<'a> {
@@ -309,6 +327,11 @@ fn insert(
         }
         kind::SESSION => state.sessions.insert(row::<Session>(record)?),
         kind::ACL => state.acls.insert(row::<AclToken>(record)?),
+        kind::ACL_REPLICA => state.acl_replica = row(record)?,
+        kind::ACL_RETAINED => {
+            let (key, retention) = row(record)?;
+            state.acl_replica.retained.insert(key, retention);
+        }
         kind::COORDINATE => state.coordinates.insert(row::<NodeCoordinate>(record)?),
         kind::QUERY => state.queries.insert(row::<PreparedQuery>(record)?),
         kind::CHANGE => {
@@ -324,6 +347,12 @@ fn insert(
             let delay = Delay::Pending { log_index: since, duration_ms: span_ms };
             state.lock_delays.insert(key, delay);
         }
+        kind::KV_REPLICA => {
+            let (prefix, revision, cursor) = row(record)?;
+            let replica = state.kv_replicas.entry(prefix);
+            (replica.revision, replica.cursor) = (revision, cursor);
+        }
+        kind::REPLICATED_KEY => state.kv_replicas.insert_key(row(record)?),
         kind => {
             return Err(LoadError::UnknownKind { number: record.number, kind });
         }

@@ -2,7 +2,7 @@
 //!
 //! An estimate only decides which thread applies the command. It never affects the result.
 
-use model::{Command, DeregisterTarget, KvOp, KvVerb, Registration, Text, Uuid};
+use model::{AclChange, Command, DeregisterTarget, KvOp, KvVerb, Registration, Text, Uuid};
 
 use crate::budget::RowBudget;
 use crate::state::State;
@@ -18,6 +18,7 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
     let estimate = Estimate { state, budget };
     match command {
         Command::Kv(op) => estimate.kv(op),
+        Command::KvReplication(op) => estimate.add(INDEXED_ROW * state.kv_replicas.rows_of(op)),
         Command::Txn(ops) => ops.iter().for_each(|op| estimate.kv(op)),
         Command::Register(registration) => estimate.register(registration),
         Command::Deregister(deregistration) => {
@@ -28,6 +29,12 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
         }
         Command::LockDelaysBegin(_) => estimate.each(state.lock_delays.iter(), KEY),
         Command::Coordinates(batch) => estimate.each(batch.iter(), KEY),
+        Command::AclReplicate(batch) => {
+            estimate.each(batch.changes.iter(), INDEXED_ROW);
+            if batch.changes.contains(&AclChange::DeleteRetained) {
+                estimate.each(state.acl_replica.retained.iter(), INDEXED_ROW);
+            }
+        }
         Command::TombstoneReap(_) => {
             estimate.each(state.tombstones.iter(), 1);
             estimate.each(state.changes.iter(), KEY);

@@ -50,12 +50,14 @@ mod watch;
 
 pub mod archive;
 pub mod checkpoint;
+pub mod kv_replication;
 mod template;
 
 pub use apply::Effect;
 pub use budget::RowBudget;
 pub use checkpoint::LoadError;
 pub use store::{Applied, Store};
+pub use tables::acl_replica::AclReplica;
 pub use template::check_template_size;
 pub use view::{IndexedResponse, Read, ReadContext, StoreReader, View};
 pub use watch::{Subscription, Wakeups, WatchSet};

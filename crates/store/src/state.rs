@@ -5,9 +5,11 @@ use model::Index;
 use crate::changes::Changes;
 use crate::tables::Indexes;
 use crate::tables::acl::Acls;
+use crate::tables::acl_replica::AclReplica;
 use crate::tables::catalog::Catalog;
 use crate::tables::coordinate::Coordinates;
 use crate::tables::kv::Kv;
+use crate::tables::kv_replication::Replicas;
 use crate::tables::lock_delay::LockDelays;
 use crate::tables::query::Queries;
 use crate::tables::session::Sessions;
@@ -36,10 +38,12 @@ pub(crate) struct State {
     /// The index of the last change of each name.
     pub(crate) changes: Changes,
     pub(crate) kv: Kv,
+    pub(crate) kv_replicas: Replicas,
     pub(crate) tombstones: Tombstones,
     pub(crate) catalog: Catalog,
     pub(crate) sessions: Sessions,
     pub(crate) acls: Acls,
+    pub(crate) acl_replica: AclReplica,
     pub(crate) coordinates: Coordinates,
     pub(crate) queries: Queries,
     pub(crate) lock_delays: LockDelays,

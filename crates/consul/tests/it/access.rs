@@ -88,7 +88,9 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/agent/checks"
             | "/v1/event/list",
         )
-        | ("GET", "/v1/query" | "/v1/operator/raft/configuration") => same(),
+        | ("GET", "/v1/query" | "/v1/operator/raft/configuration" | "/v1/operator/replication") => {
+            same()
+        }
         ("PUT", "/v1/session/create") => vec![put(path, r#"{"Node":"other","Checks":[]}"#)],
         ("PUT", "/v1/session/destroy/" | "/v1/session/renew/") => {
             vec![put(&format!("{path}{{session}}"), "")]
@@ -120,7 +122,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         ("ANY", "/v1/agent/join/") => vec![put("/v1/agent/join/127.0.0.1:1", "")],
         ("ANY", "/v1/agent/force-leave/") => vec![put("/v1/agent/force-leave/nobody", "")],
         ("PUT", "/v1/agent/leave") => vec![(Stops, ("PUT", path.to_owned(), String::new()))],
-        ("PUT", "/v1/agent/reload") => vec![put(path, "")],
+        ("PUT", "/v1/agent/reload" | "/v1/acl/replication/accept-loss") => vec![put(path, "")],
         ("GET", "/v1/agent/monitor") => vec![(Streams, ("GET", path.to_owned(), String::new()))],
         ("ANY", "/v1/agent/check/register") => vec![
             put(path, r#"{"Name":"node-check","TTL":"1h"}"#),
@@ -148,6 +150,12 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             vec![send("DELETE", "/v1/operator/raft/peer?address=10.9.9.9:1", "")]
         }
         ("POST", "/v1/operator/raft/transfer-leader") => vec![send("POST", path, "")],
+        ("DELETE", "/v1/operator/replication") => {
+            vec![send("DELETE", &format!("{path}?target_prefix=app/"), "")]
+        }
+        ("POST", "/v1/operator/replication/accept-deletions") => {
+            vec![send("POST", &format!("{path}?target_prefix=app/"), "")]
+        }
         ("POST" | "PUT" | "DELETE", "/v1/operator/keyring") => {
             let method = ["POST", "PUT", "DELETE"].into_iter().find(|it| *it == method)?;
             vec![send(method, path, key)]

@@ -1,6 +1,8 @@
 //! The leader's background duties, which restart after each election and each restore.
 
 mod acl;
+pub(crate) mod acl_replication;
+pub(crate) mod kv_replication;
 mod lock_delays;
 mod peers;
 mod reconcile;
@@ -121,6 +123,8 @@ async fn run_restartable_duties(core: &Core) {
             () = restore::abort_abandoned(core) => {}
             () = reconcile_peers(core) => {}
             () = reconcile_catalog(core) => {}
+            () = acl_replication::run(core) => {}
+            () = kv_replication::run(core) => {}
         }
         tracing::info!("a snapshot was restored; restarting the leader duties");
     }

@@ -344,6 +344,7 @@ mod tests {
             session_ttl_min: Config::RPC_HOLD_TIMEOUT,
             rpc_hold_timeout: Config::RPC_HOLD_TIMEOUT,
             scratch_dir: std::path::PathBuf::new(),
+            kv_replication: Vec::new(),
             compress_threads: 1,
             snapshot_execution: crate::SnapshotExecution::InPlace,
             step_rows_max: Config::STEP_ROWS_MAX,

@@ -129,7 +129,7 @@ impl ItemVisitor {
                     self.coordinate(row, each);
                 }
             }
-            Record::Tombstone(..) => {}
+            Record::Tombstone(..) | Record::ReplicatedKey(_) => {}
         }
     }
 

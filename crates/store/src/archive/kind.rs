@@ -19,6 +19,8 @@ pub enum RecordKind {
     Coordinates,
     /// A prepared query.
     Query,
+    /// The record of a key that was copied from another datacenter. The original doesn't have this type.
+    ReplicatedKey,
 }
 
 impl RecordKind {
@@ -32,6 +34,7 @@ impl RecordKind {
             Self::Tombstone => 5,
             Self::Coordinates => 6,
             Self::Query => 7,
+            Self::ReplicatedKey => 100,
         }
     }
 
@@ -45,6 +48,7 @@ impl RecordKind {
             5 => Some(Self::Tombstone),
             6 => Some(Self::Coordinates),
             7 => Some(Self::Query),
+            100 => Some(Self::ReplicatedKey),
             _ => None,
         }
     }
@@ -116,6 +120,7 @@ pub const fn type_name(byte: u8) -> Option<&'static str> {
         41 => "RaftLogVerifierCheckpoint",
         42 => "ResourceOperation",
         43 => "UpdateVirtualIP",
+        100 => "ReplicatedKey",
         _ => return None,
     })
 }
@@ -124,7 +129,7 @@ pub const fn type_name(byte: u8) -> Option<&'static str> {
 ///
 /// Bytes from 128 have a flag that is only used in the log. Like the original, a restore rejects them.
 pub const fn is_newer(byte: u8) -> bool {
-    byte >= 9 && type_name(byte).is_some()
+    byte >= 9 && type_name(byte).is_some() && RecordKind::from_byte(byte).is_none()
 }
 
 #[cfg(test)]

@@ -102,6 +102,7 @@ impl Loader {
                 state.indexes.raise(Table::Kvs, entry.modify_index);
                 state.kv.insert(KvEntry::new(&entry));
             }
+            Record::ReplicatedKey(key) => state.kv_replicas.insert_key(key),
             Record::Session(session) => {
                 state.indexes.raise(Table::Sessions, session.modify_index);
                 state.sessions.insert(session);

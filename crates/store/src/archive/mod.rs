@@ -1,7 +1,7 @@
 //! The state in the original's snapshot format.
 //!
 //! It consists of a header object and records, each a type byte and an object in the old MessagePack dialect.
-//! The original can restore these snapshots. They don't contain data that only this program keeps: deadlines, last changes, and indexes of the catalog.
+//! The original can restore these snapshots, unless they have records of replicated keys. They don't contain data that only this program keeps: deadlines, last changes, and indexes of the catalog.
 //! The exact state is in a [checkpoint](crate::checkpoint).
 //!
 //! To save a snapshot, call [`size`], then [`write()`], with the same view.
@@ -28,6 +28,7 @@ mod invalid_record;
 mod items;
 mod kind;
 mod kv;
+mod kv_replication;
 mod loader;
 mod part;
 mod query;
@@ -35,6 +36,7 @@ mod session;
 mod validator;
 mod verify;
 
+pub use crate::tables::kv_replication::ReplicatedKey;
 pub use error::{RecordPosition, StateError};
 pub use invalid_record::{InvalidRecord, RowError, UuidError};
 pub use items::{Item, ItemKind, ItemReader, ItemVisitor, is_known};
@@ -123,6 +125,9 @@ fn for_each_record<E>(
     }
     for row in state.queries.iter() {
         emit(&|out| query::encode(begin(out, RecordKind::Query), row))?;
+    }
+    for key in state.kv_replicas.keys() {
+        emit(&|out| kv_replication::encode(begin(out, RecordKind::ReplicatedKey), &key))?;
     }
     Ok(())
 }

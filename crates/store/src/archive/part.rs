@@ -7,7 +7,7 @@ use super::kind::RecordKind;
 use super::kv;
 
 /// Returns the section of a record type. Tombstones belong to none: a partial restore creates its own, and those of the
-/// snapshot don't apply to the current state.
+/// snapshot don't apply to the current state. Nor do the records of replicated keys.
 fn section(kind: RecordKind) -> Option<Section> {
     match kind {
         RecordKind::Register | RecordKind::Coordinates => Some(Section::Catalog),
@@ -15,7 +15,7 @@ fn section(kind: RecordKind) -> Option<Section> {
         RecordKind::Acl => Some(Section::Acl),
         RecordKind::Kvs => Some(Section::Kv),
         RecordKind::Query => Some(Section::Queries),
-        RecordKind::Tombstone => None,
+        RecordKind::Tombstone | RecordKind::ReplicatedKey => None,
     }
 }
 

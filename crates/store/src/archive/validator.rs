@@ -8,7 +8,7 @@ use model::{
 
 use super::invalid_record::{InvalidRecord, RowError};
 use super::kind::RecordKind;
-use super::{acl, begin, catalog, coordinate, kv, query, session};
+use super::{ReplicatedKey, acl, begin, catalog, coordinate, kv, kv_replication, query, session};
 
 /// The maximum valid index. It is far beyond any real index, and leaves room for the log to continue from it.
 pub(crate) const INDEX_MAX: Index = 1 << 62;
@@ -30,6 +30,8 @@ pub enum Record<'a> {
     Coordinates(Vec<NodeCoordinate>),
     /// A prepared query.
     Query(PreparedQuery),
+    /// The record of a key that was copied from another datacenter.
+    ReplicatedKey(ReplicatedKey),
 }
 
 impl Record<'_> {
@@ -58,6 +60,9 @@ impl Record<'_> {
                 }
             }
             Self::Query(row) => query::encode(begin(out, RecordKind::Query), row),
+            Self::ReplicatedKey(key) => {
+                kv_replication::encode(begin(out, RecordKind::ReplicatedKey), key);
+            }
         }
     }
 }
@@ -110,6 +115,7 @@ impl RecordValidator {
                 Record::Tombstone(key, index)
             }
             RecordKind::Coordinates => Record::Coordinates(coordinate::decode(object)?),
+            RecordKind::ReplicatedKey => Record::ReplicatedKey(kv_replication::decode(object)?),
             RecordKind::Query => {
                 let query = query::decode(object)?;
                 check_index("failed restoring prepared query", query.modify_index)?;

@@ -16,6 +16,7 @@ mod coordinate;
 mod health;
 mod key_path;
 mod kv;
+mod kv_replication;
 mod lookup;
 mod query;
 mod selection;

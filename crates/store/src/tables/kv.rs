@@ -81,6 +81,11 @@ impl Kv {
         self.rows.from(prefix).take_while(move |entry| entry.key().starts_with(prefix))
     }
 
+    /// Returns the entries from this key on, sorted by key.
+    pub(crate) fn starting_at<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a KvEntry> {
+        self.rows.from(key)
+    }
+
     /// Returns the keys that a session has locked, sorted.
     pub(crate) fn locked_by(&self, session: Uuid) -> impl Iterator<Item = &Text> {
         self.locked

@@ -6,9 +6,11 @@
 use model::Index;
 
 pub(crate) mod acl;
+pub(crate) mod acl_replica;
 pub(crate) mod catalog;
 pub(crate) mod coordinate;
 pub(crate) mod kv;
+pub(crate) mod kv_replication;
 pub(crate) mod lock_delay;
 pub(crate) mod query;
 pub(crate) mod session;

@@ -33,11 +33,16 @@ impl Tombstones {
         self.rows.iter().map(|(key, index)| (key, *index))
     }
 
+    /// Returns the tombstones from this key on, sorted by key.
+    pub(crate) fn starting_at(&self, key: &[u8]) -> impl Iterator<Item = (&Text, Index)> {
+        let rows = self.rows.range::<_, [u8]>((Bound::Included(key), Bound::Unbounded));
+        rows.map(|(key, index)| (key, *index))
+    }
+
     /// Returns the index of the newest deletion of a key with this prefix; 0 if there is none.
     pub(crate) fn newest_with_prefix(&self, prefix: &[u8], budget: &RowBudget) -> Index {
-        let rows = self.rows.range::<_, [u8]>((Bound::Included(prefix), Bound::Unbounded));
-        let rows = rows.take_while(|(key, _)| key.starts_with(prefix));
-        budget.take(rows).map(|(_, index)| *index).max().unwrap_or(0)
+        let rows = self.starting_at(prefix).take_while(|(key, _)| key.starts_with(prefix));
+        budget.take(rows).map(|(_, index)| index).max().unwrap_or(0)
     }
 
     /// Removes the tombstones up to this index. Returns the newest removed index; 0 if there was none.

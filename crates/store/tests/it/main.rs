@@ -5,6 +5,7 @@
 mod archive;
 mod checkpoint;
 mod decode;
+mod kv_replication;
 mod model;
 mod naive;
 mod parts;

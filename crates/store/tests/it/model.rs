@@ -303,7 +303,7 @@ fn run_read(view: &View, request: &ReadRequest) -> ReadResult {
         KvGet KvList KvKeys TxnRead CatalogNodes CatalogServices CatalogService CatalogNode
         HealthNode HealthChecks HealthState HealthService SessionInfo SessionList SessionNode
         AclInfo AclList QueryGet QueryList QueryExecute QueryExecuteRemote QueryExplain CoordinateNodes CoordinateLookup
-        NodeLookup AddressLookup ServiceLookup
+        NodeLookup AddressLookup ServiceLookup KvChanges
     );
     let shown = if let ReadResponse::CatalogService(instances) = &response {
         // This response exposes neither the node's index nor its checks.
@@ -352,7 +352,7 @@ fn may_concern(command: &Command, request: &ReadRequest, before: &Naive, after: 
             ReadRequest::AclInfo(info) => info.id == token.id,
             request => matches!(request, ReadRequest::AclList(_)),
         },
-        Command::AclDelete(_) => {
+        Command::AclDelete(_) | Command::AclReplicate(_) => {
             matches!(request, ReadRequest::AclInfo(_) | ReadRequest::AclList(_))
         }
         Command::QuerySet(set) => match request {
@@ -394,6 +394,7 @@ fn may_concern(command: &Command, request: &ReadRequest, before: &Naive, after: 
         }
         Command::Deregister(_)
         | Command::TombstoneReap(_)
+        | Command::KvReplication(_)
         | Command::RestoreBegin(_)
         | Command::RestoreChunk(_)
         | Command::RestoreCommit(_) => true,

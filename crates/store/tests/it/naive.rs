@@ -149,9 +149,11 @@ impl Naive {
                 self.reaped = true;
                 Ok(CommandResponse::Nothing)
             }
-            Command::RestoreBegin(_) | Command::RestoreChunk(_) | Command::RestoreCommit(_) => {
-                Err(())
-            }
+            Command::AclReplicate(_)
+            | Command::RestoreBegin(_)
+            | Command::KvReplication(_)
+            | Command::RestoreChunk(_)
+            | Command::RestoreCommit(_) => Err(()),
         }
     }
 
@@ -689,7 +691,7 @@ impl Naive {
             }
             ReadRequest::KvList(it) => under(&it.prefix),
             ReadRequest::KvKeys(it) => under(&it.prefix),
-            ReadRequest::TxnRead(_) => return Ok(()),
+            ReadRequest::TxnRead(_) | ReadRequest::KvChanges(_) => return Ok(()),
             ReadRequest::CatalogNodes(_)
             | ReadRequest::NodeLookup(_)
             | ReadRequest::AddressLookup(_) => max(&["nodes"]),

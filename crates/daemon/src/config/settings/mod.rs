@@ -7,6 +7,7 @@ mod acl;
 mod api;
 mod dns;
 mod gossip;
+mod kv_replication;
 mod local;
 mod network;
 mod node;
@@ -90,7 +91,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
     let mut warnings = Vec::new();
 
     let node = node::read(values, dev, host)?;
-    let server = server::read(values, dev, &mut warnings)?;
+    let server = server::read(values, dev, &node.datacenter, &mut warnings)?;
     let network = network::read(values, dev, host, &mut warnings)?;
     let process = process::read(values, dev, server.enabled)?;
     let acl = acl::read(values, server.enabled, &mut warnings)?;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::kv_replication;
 use super::values::Values;
 use crate::config::location::{InKey as _, Problem};
 use crate::config::reload::Changes;
@@ -19,11 +20,14 @@ pub struct ServerConfig {
     pub raft_multiplier: u32,
     /// The minimum session TTL. Default: 10 s.
     pub session_ttl_min: Duration,
+    /// The keys to copy from other datacenters. Servers only.
+    pub kv_replication: Vec<::server::KvReplication>,
 }
 
 pub(super) fn read(
     values: Values<'_>,
     dev: bool,
+    datacenter: &str,
     warnings: &mut Vec<String>,
 ) -> Result<ServerConfig, Problem> {
     let enabled = dev || values.is_true("server");
@@ -34,6 +38,7 @@ pub(super) fn read(
         bootstrap_expect,
         raft_multiplier: raft_multiplier(values, dev).in_key("performance.raft_multiplier")?,
         session_ttl_min: values.duration("session_ttl_min").unwrap_or(Duration::from_secs(10)),
+        kv_replication: kv_replication::read(values.list("kv_replication"), datacenter, enabled)?,
     })
 }
 
@@ -43,6 +48,7 @@ pub(super) fn compare(old: &ServerConfig, new: &ServerConfig, changes: &mut Chan
     changes.restart_if("bootstrap_expect", old.bootstrap_expect != new.bootstrap_expect);
     changes.restart_if("performance.raft_multiplier", old.raft_multiplier != new.raft_multiplier);
     changes.restart_if("session_ttl_min", old.session_ttl_min != new.session_ttl_min);
+    changes.restart_if("kv_replication", old.kv_replication != new.kv_replication);
 }
 
 /// Returns the effective values of `bootstrap` and `bootstrap_expect`.

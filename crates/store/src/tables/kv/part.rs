@@ -4,6 +4,7 @@ use model::{KvEntry, KvParts, RestorePart, Section, Text};
 
 use super::Kv;
 use crate::apply::Applier;
+use crate::changes::ChangeKey;
 use crate::restore::deletes_missing;
 
 impl Applier<'_> {
@@ -17,6 +18,9 @@ impl Applier<'_> {
                     .filter(|entry| loaded.get(entry.key()).is_none())
                     .map(|entry| Text::from(entry.key()))
                     .collect();
+                if !removed.is_empty() {
+                    self.state.changes.insert(ChangeKey::keys_restored(), self.index);
+                }
                 for key in removed {
                     self.delete_key(&key);
                 }

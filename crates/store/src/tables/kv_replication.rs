@@ -1,0 +1,165 @@
+//! The record of the keys that were copied from other datacenters.
+
+use imbl::{OrdMap, OrdSet};
+use model::{
+    ApplyResult, CommandResponse, Error, Index, KvBatch, KvCursor, KvEntry, KvOp, KvReplicationOp,
+    KvVerb, Text, go_quoted,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::apply::Applier;
+use crate::state::State;
+
+/// The record of one copied key, as checkpoints and snapshots contain it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ReplicatedKey {
+    /// The target prefix of the replication that wrote the key.
+    pub target_prefix: Text,
+    /// The rest of the key.
+    pub suffix: Text,
+    /// The index at which the replication wrote it.
+    pub index: Index,
+    /// Whether its deletion waits for the operator.
+    pub is_held: bool,
+}
+
+/// The copies under one target prefix.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Replica {
+    /// The index of the last command that changed it.
+    pub(crate) revision: Index,
+    /// `None` after a restore: snapshots have no cursors, since their age is unknown.
+    pub(crate) cursor: Option<KvCursor>,
+    /// The index at which each copy was written, by suffix. A key with another modify index was written by a client.
+    pub(crate) copies: OrdMap<Text, Index>,
+    /// The suffixes of the copies whose deletion is held.
+    pub(crate) held: OrdSet<Text>,
+}
+
+/// The replicas of a datacenter.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Replicas {
+    pub(crate) by_prefix: OrdMap<Text, Replica>,
+}
+
+impl Replicas {
+    /// Returns the replica of a target prefix, which is created if it is missing.
+    pub(crate) fn entry(&mut self, target_prefix: Text) -> &mut Replica {
+        self.by_prefix.entry(target_prefix).or_default()
+    }
+
+    pub(crate) fn insert_key(&mut self, key: ReplicatedKey) {
+        let replica = self.entry(key.target_prefix);
+        if key.is_held {
+            replica.held.insert(key.suffix.clone());
+        }
+        replica.copies.insert(key.suffix, key.index);
+    }
+
+    /// Returns the records of all copies, sorted.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = ReplicatedKey> {
+        self.by_prefix.iter().flat_map(|(target_prefix, replica)| {
+            replica.copies.iter().map(move |(suffix, index)| ReplicatedKey {
+                target_prefix: target_prefix.clone(),
+                suffix: suffix.clone(),
+                index: *index,
+                is_held: replica.held.contains(suffix),
+            })
+        })
+    }
+
+    /// Returns the number of rows that an operation changes.
+    pub(crate) fn rows_of(&self, op: &KvReplicationOp) -> usize {
+        let replica = |prefix: &Text| self.by_prefix.get(prefix);
+        match op {
+            KvReplicationOp::Apply(batch) => batch.key_count(),
+            KvReplicationOp::AcceptDeletions(prefix) => {
+                replica(prefix).map_or(0, |it| it.held.len())
+            }
+            KvReplicationOp::Forget(prefix) => replica(prefix).map_or(0, |it| it.copies.len()),
+        }
+    }
+}
+
+/// Returns the key with this prefix and suffix.
+pub(crate) fn join(prefix: &[u8], suffix: &[u8]) -> Text {
+    Text::from([prefix, suffix].concat())
+}
+
+impl State {
+    /// Returns a number that changes with every command on a replica, and with every full restore.
+    pub(crate) fn replica_revision(&self, target_prefix: &Text) -> Index {
+        let replica = self.kv_replicas.by_prefix.get(target_prefix);
+        replica.map_or(0, |replica| replica.revision).max(self.restore_index)
+    }
+
+    /// Returns the entry of a copy, unless a client has written or deleted the key since.
+    pub(crate) fn intact_copy(&self, target_prefix: &Text, suffix: &[u8]) -> Option<&KvEntry> {
+        let written = *self.kv_replicas.by_prefix.get(target_prefix)?.copies.get(suffix)?;
+        let entry = self.kv.get(&[target_prefix.as_bytes(), suffix].concat())?;
+        (entry.modify_index() == written).then_some(entry)
+    }
+}
+
+impl Applier<'_> {
+    /// Executes an operation on a replica.
+    pub(crate) fn kv_replication(&mut self, op: KvReplicationOp) -> ApplyResult {
+        let replicas = &mut self.state.kv_replicas.by_prefix;
+        match op {
+            KvReplicationOp::Apply(batch) => {
+                if batch.revision != self.state.replica_revision(&batch.target_prefix) {
+                    return Ok(CommandResponse::Applied(false));
+                }
+                self.apply_batch(*batch);
+            }
+            KvReplicationOp::AcceptDeletions(prefix) => {
+                let replica = replicas.get_mut(&prefix).ok_or_else(|| not_found(&prefix))?;
+                replica.revision = self.index;
+                for suffix in std::mem::take(&mut replica.held) {
+                    self.delete_copy(&prefix, &suffix);
+                }
+            }
+            KvReplicationOp::Forget(prefix) => {
+                replicas.remove(&prefix).ok_or_else(|| not_found(&prefix))?;
+            }
+        }
+        Ok(CommandResponse::Applied(true))
+    }
+
+    fn apply_batch(&mut self, batch: KvBatch) {
+        let prefix = batch.target_prefix;
+        for (suffix, value, flags) in batch.set {
+            // Only the empty key is refused: that of the source prefix itself, if the target prefix is empty.
+            let op = KvOp { verb: KvVerb::Set, key: join(&prefix, &suffix), value, flags };
+            if self.kv(&op).is_ok() {
+                let replica = self.state.kv_replicas.entry(prefix.clone());
+                replica.held.remove(&suffix);
+                replica.copies.insert(suffix, self.index);
+            }
+        }
+        for suffix in &batch.delete {
+            self.delete_copy(&prefix, suffix);
+        }
+        let replica = self.state.kv_replicas.entry(prefix);
+        replica.held.extend(batch.hold);
+        replica.cursor = Some(batch.cursor);
+        replica.revision = self.index;
+    }
+
+    /// Removes the record of a copy, and deletes the key if its last write was the replication's.
+    fn delete_copy(&mut self, prefix: &Text, suffix: &Text) {
+        if self.state.intact_copy(prefix, suffix).is_some() {
+            self.delete_key(&join(prefix, suffix));
+        }
+        let replica = self.state.kv_replicas.entry(prefix.clone());
+        replica.copies.remove(suffix);
+        replica.held.remove(suffix);
+    }
+}
+
+fn not_found(prefix: &Text) -> Error {
+    Error::NotFound(format!(
+        "no keys were replicated to the prefix {}; GET /v1/operator/replication lists the target prefixes",
+        go_quoted(prefix)
+    ))
+}
