@@ -187,7 +187,14 @@ impl AclResolver {
                 | Error::AclNotFound
                 | Error::NotFound(_)
                 | Error::Invalid(_) => {
-                    inner.cache().tokens.remove(&digest);
+                    let mut cache = inner.cache();
+                    cache.tokens.remove(&digest);
+                    // Servers deny a lookup if they can't reach the ACL datacenter.
+                    if let Error::PermissionDeniedBecause(reason) = error.kind()
+                        && cache.is_warning_due(Instant::now())
+                    {
+                        tracing::warn!("cannot resolve an ACL token: {reason}");
+                    }
                     Err(error)
                 }
                 Error::NoLeader
@@ -209,11 +216,6 @@ fn master_permissions(node: Text) -> Permissions {
     let rules =
         [(Resource::Agent, node, Access::Write), (Resource::Node, Text::default(), Access::Read)];
     Permissions::limited(Policy::new(rules, Access::Deny), true)
-}
-
-/// An authorization with the same access to everything.
-fn uniform_authorization(otherwise: Access) -> Authorization {
-    Authorization::Enforced(Permissions::limited(Policy::new([], otherwise), true))
 }
 
 impl Inner {
@@ -271,14 +273,19 @@ impl Inner {
     fn fallback(&self, digest: &TokenDigest, error: &Error) -> Result<Authorization, Error> {
         let now = Instant::now();
         let mut cache = self.cache();
-        let is_warning_due = cache.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL);
-        if is_warning_due {
-            cache.warned_at = Some(now);
+        if cache.is_warning_due(now) {
             tracing::warn!(
                 "cannot resolve an ACL token, applying acl_down_policy = \"{}\": {error}",
                 self.down_policy.as_str()
             );
         }
+        let uniform_authorization = |access| {
+            let policy = self.down_policy.as_str();
+            let reason = format!(
+                "the token cannot be resolved ({error}), and acl_down_policy is {policy:?}"
+            );
+            Authorization::Enforced(Permissions::unresolved(access, true, reason))
+        };
         Ok(match self.down_policy {
             DownPolicy::Allow => uniform_authorization(Access::Write),
             DownPolicy::Deny => uniform_authorization(Access::Deny),
@@ -295,6 +302,15 @@ impl Inner {
 }
 
 impl Cache {
+    /// Returns true at most once per [`WARNING_INTERVAL`].
+    fn is_warning_due(&mut self, now: Instant) -> bool {
+        let is_due = self.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL);
+        if is_due {
+            self.warned_at = Some(now);
+        }
+        is_due
+    }
+
     fn evict_for(&mut self, digest: &TokenDigest) {
         if self.tokens.len() < TOKENS_MAX || self.tokens.contains_key(digest) {
             return;

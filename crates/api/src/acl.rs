@@ -1,6 +1,6 @@
 //! `/v1/acl/`: ACL tokens. Requests go to the authoritative datacenter.
 
-use model::{AclInfo, AclList, AclToken, CLIENT, Command, Error, Text, TokenId};
+use model::{AclInfo, AclList, AclToken, CLIENT, Command, Text, TokenId};
 use rpc::{WithMeta, WriteOptions};
 
 use crate::call::{
@@ -103,16 +103,6 @@ pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     Ok(call.read_json(AclList, options))
 }
 
-/// Returns the status of ACL replication.
-pub(crate) fn replication(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    // Unlike the other endpoints, this one respects `?dc`.
-    let datacenter = call.datacenter();
-    if !datacenter.is_empty() && *datacenter != *call.api.agent.datacenter().as_bytes() {
-        return Err(cluster_error(&Error::NoPath));
-    }
-    Ok(json(&Replication, call.pretty()).into())
-}
-
 fn write_options(call: &Call<'_>) -> WriteOptions {
     WriteOptions { token: call.token(), datacenter: call.api.config.acl_datacenter.clone() }
 }
@@ -142,23 +132,6 @@ impl Encode for AclToken {
                 .field("Rules", &self.rules)
                 .field("CreateIndex", &self.create_index)
                 .field("ModifyIndex", &self.modify_index);
-        });
-    }
-}
-
-/// The status of ACL replication, which is always disabled.
-struct Replication;
-
-impl Encode for Replication {
-    fn encode(&self, out: &mut Vec<u8>) {
-        const NEVER: &str = "0001-01-01T00:00:00Z";
-        object(out, |o| {
-            o.field("Enabled", &false)
-                .field("Running", &false)
-                .field("SourceDatacenter", "")
-                .field("ReplicatedIndex", &0u64)
-                .field("LastSuccess", NEVER)
-                .field("LastError", NEVER);
         });
     }
 }

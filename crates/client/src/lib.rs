@@ -20,6 +20,7 @@
 //! # }
 //! ```
 
+mod acl_replication;
 mod address;
 mod agent;
 mod base64;
@@ -45,6 +46,7 @@ mod transport;
 mod watch;
 mod webhook;
 
+pub use acl_replication::AclReplication;
 pub use address::Address;
 pub use agent::{AgentService, LogStream, Maintenance, Member};
 pub use catalog::{CatalogNode, CatalogServices};

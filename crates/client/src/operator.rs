@@ -157,6 +157,6 @@ impl Client {
     }
 }
 
-fn datacenter_parameter(name: &str) -> Vec<(&'static str, String)> {
+pub(crate) fn datacenter_parameter(name: &str) -> Vec<(&'static str, String)> {
     if name.is_empty() { Vec::new() } else { vec![("dc", name.to_owned())] }
 }

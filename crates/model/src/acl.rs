@@ -44,7 +44,7 @@ impl std::fmt::Debug for AclToken {
 }
 
 /// The id of a token, which is a secret. It is serialized as plain text, but hidden from debug output.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TokenId(pub Text);
 

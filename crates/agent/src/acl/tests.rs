@@ -221,6 +221,23 @@ async fn token_cache_is_bounded() {
     assert_eq!(servers.requests(), 1);
 }
 
+#[tokio::test(start_paused = true)]
+async fn denials_during_an_outage_name_its_cause() {
+    let log = testkit::Log::begin("agent::acl");
+    let servers = Servers::default();
+    let tokens = servers.tokens(DownPolicy::Allow);
+    let denial = Error::PermissionDeniedBecause("dc1 cannot be reached".to_owned());
+    servers.fail(denial.clone());
+    for _ in 0..2 {
+        assert_eq!(tokens.resolve(&"t".into()).await.unwrap_err(), denial);
+    }
+    assert_eq!(log.lines(), ["WARN cannot resolve an ACL token: dc1 cannot be reached"]);
+    servers.fail(Error::NoServers);
+    let authorization = servers.tokens(DownPolicy::Deny).resolve(&"t".into()).await.unwrap();
+    let error = authorization.require(Resource::Agent, b"n1", Access::Read).unwrap_err();
+    assert!(error.to_string().contains("cannot be resolved (No known Consul servers)"), "{error}");
+}
+
 #[test]
 fn debug_output_hides_tokens() {
     let config = Config { agent_master_token: "secret".into(), ..Config::default() };

@@ -2,28 +2,32 @@
 //!
 //! Servers in the ACL datacenter resolve tokens from their own state, so a change takes effect as
 //! soon as it is applied; the original's followers use a cache instead. Servers elsewhere ask the
-//! ACL datacenter, cache the result for `acl_ttl`, and apply `acl_down_policy` when it is
-//! unreachable.
+//! ACL datacenter: `remote.rs` is their side, and `source.rs` the other.
+
+use std::sync::Arc;
 
 use model::{
-    ANONYMOUS, Access, DownPolicy, Error, Grant, MANAGEMENT, Operation, OperationResponse,
-    Permissions, Policy, ResolvedToken, Text, TokenCheck,
+    ANONYMOUS, Access, AclToken, DefaultPolicy, Error, Grant, MANAGEMENT, Operation,
+    OperationResponse, Permissions, Policy, ResolvedToken, Text, TokenCheck,
 };
 use rpc::{CallError, Hop, OperateOptions, Request, Response, ServerError};
 use store::View;
 use tokio::time::{Duration, Instant};
 
 use crate::core::Core;
+use crate::metrics;
 use crate::route::{Leader, LeaderRequest};
-use crate::{metrics, operate};
 
 mod hcl;
 mod policy_cache;
+mod remote;
 mod rules;
+pub(crate) mod source;
 mod token_cache;
 
 use policy_cache::PolicyCache;
-use token_cache::TokenCache;
+use remote::RemoteTokens;
+pub(crate) use remote::{ask_source, refresh_tokens, within};
 
 /// Ids that name built-in policies of the original and can't be used as tokens.
 pub(crate) const ROOT_IDS: [&str; 3] = ["allow", "deny", "manage"];
@@ -35,7 +39,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(crate) struct Resolver {
     policies: PolicyCache,
-    token_cache: TokenCache,
+    remote: RemoteTokens,
 }
 
 /// Resolves `token` to its permissions, and fails unless it passes `check`.
@@ -56,10 +60,10 @@ pub(crate) async fn authorize(
             Ok(Permissions::limited(Policy::new([], Access::Write), false))
         }
         TokenCheck::ExistsIfVersion8 | TokenCheck::Exists => {
-            resolve(core, Hop::First, view, token).await
+            resolve(core, Hop::First, view, token).await.map(|(permissions, _)| permissions)
         }
         TokenCheck::Management => {
-            let permissions = resolve(core, Hop::First, view, token).await?;
+            let (permissions, _) = resolve(core, Hop::First, view, token).await?;
             permissions.require_management()?;
             Ok(permissions)
         }
@@ -69,19 +73,21 @@ pub(crate) async fn authorize(
 /// Resolves `token` for an agent that enforces ACLs itself.
 pub(crate) async fn grant(core: &Core, hop: Hop, token: &Text) -> Result<ResolvedToken, Error> {
     let acl = &core.config.acl;
-    let grant = if acl.is_enabled() {
-        let view = core.state.view();
-        match resolve(core, hop, &view, token).await {
-            Ok(permissions) => permissions
-                .policy()
-                .map_or(Grant::Everything, |policy| Grant::Rules(policy.clone())),
-            Err(error) if *error.kind() == Error::AclNotFound => Grant::Unknown,
-            Err(error) => return Err(error),
+    if !acl.is_enabled() {
+        return Ok(ResolvedToken { grant: Grant::Disabled, ttl: acl.ttl });
+    }
+    let (permissions, ttl) = match resolve(core, hop, &core.state.view(), token).await {
+        Err(error) if *error.kind() == Error::AclNotFound => {
+            return Ok(ResolvedToken { grant: Grant::Unknown, ttl: acl.ttl });
         }
-    } else {
-        Grant::Disabled
+        resolved => resolved?,
     };
-    Ok(ResolvedToken { grant, ttl: acl.ttl })
+    // A grant can't carry the reason.
+    if let Some(error) = permissions.unresolved_denial() {
+        return Err(error);
+    }
+    let grant = permissions.policy().cloned().map_or(Grant::Everything, Grant::Rules);
+    Ok(ResolvedToken { grant, ttl })
 }
 
 /// Returns the result of an ACL check unchanged, logging it if it is an error.
@@ -117,15 +123,22 @@ pub(crate) fn fuzz(text: &[u8]) {
     rules::fuzz(text);
 }
 
-async fn resolve(core: &Core, hop: Hop, view: &View, token: &Text) -> Result<Permissions, Error> {
+/// Returns a token's permissions, and how long they may be cached.
+async fn resolve(
+    core: &Core,
+    hop: Hop,
+    view: &View,
+    token: &Text,
+) -> Result<(Permissions, Duration), Error> {
     if ROOT_IDS.iter().any(|id| *token == *id) {
         return Err(Error::invalid("Cannot resolve root ACL"));
     }
     let started = Instant::now();
     let resolved = if core.config.is_acl_datacenter() {
-        resolve_locally(core, hop, view, token).await
+        let permissions = resolve_locally(core, hop, view, token).await;
+        permissions.map(|permissions| (permissions, core.config.acl.ttl))
     } else {
-        resolve_remotely(core, token).await
+        remote::resolve(core, token).await
     };
     metrics::record(&metrics::TOKENS, started);
     resolved
@@ -167,12 +180,19 @@ async fn resolve_locally(
 
 /// Returns the token's permissions if it is in the local state.
 fn known(core: &Core, view: &View, id: &[u8]) -> Option<Result<Permissions, Error>> {
-    let row = view.token(id)?;
-    Some(if row.kind == MANAGEMENT {
+    Some(permissions_of(core, view.token(id)?, core.config.acl.default_policy))
+}
+
+fn permissions_of(
+    core: &Core,
+    row: &Arc<AclToken>,
+    default_policy: DefaultPolicy,
+) -> Result<Permissions, Error> {
+    if row.kind == MANAGEMENT {
         Ok(Permissions::unlimited())
     } else {
-        core.resolver.policies.get(row, &core.config.acl)
-    })
+        core.resolver.policies.get_with_default(row, default_policy, &core.config.acl)
+    }
 }
 
 /// Asks the leader to resolve a token that is unknown locally.
@@ -190,60 +210,6 @@ async fn resolve_on_leader(
         }
         Ok(Err(CallError::Server(ServerError::Failed(error)))) => Err(error.into_remote()),
         Ok(Ok(_) | Err(_)) | Err(_) => Err(Error::AclNotFound),
-    }
-}
-
-/// Resolves a token from outside the ACL datacenter.
-async fn resolve_remotely(core: &Core, token: &Text) -> Result<Permissions, Error> {
-    let acl = &core.config.acl;
-    if let Some(permissions) = core.resolver.token_cache.get_fresh(token, Instant::now()) {
-        return Ok(permissions);
-    }
-    let options = OperateOptions {
-        token: token.clone(),
-        datacenter: Text::from(acl.datacenter.as_str()),
-        ..OperateOptions::default()
-    };
-    // Boxed because `operate` calls `authorize`, which makes this future recursive.
-    let call = Box::pin(operate::operate(core, Hop::First, Operation::ResolveToken, options));
-    match call.await {
-        Ok(OperationResponse::Policy(resolved)) => {
-            let token_cache = &core.resolver.token_cache;
-            let known = resolved.grant.permissions(acl.enforce_version_8);
-            match &known {
-                Ok(permissions) => {
-                    let until = Instant::now() + resolved.ttl.min(acl.ttl);
-                    token_cache.insert(token, permissions.clone(), until);
-                }
-                Err(_) => token_cache.remove(token),
-            }
-            known
-        }
-        Ok(_) => Err(Error::Internal("unexpected response type from server".to_owned())),
-        Err(error) => {
-            tracing::debug!(
-                "cannot resolve a token in ACL datacenter {}: {error:?}",
-                acl.datacenter
-            );
-            Ok(apply_down_policy(core, token))
-        }
-    }
-}
-
-/// Returns the permissions that apply while the ACL datacenter is unreachable.
-fn apply_down_policy(core: &Core, token: &Text) -> Permissions {
-    let acl = &core.config.acl;
-    let limited = |otherwise| {
-        let policy = Policy::new([], otherwise);
-        Permissions::limited(policy, acl.enforce_version_8)
-    };
-    match acl.down_policy {
-        DownPolicy::Allow => limited(Access::Write),
-        DownPolicy::Deny => limited(Access::Deny),
-        DownPolicy::ExtendCache => {
-            let known = core.resolver.token_cache.last_known(token);
-            known.unwrap_or_else(|| limited(Access::Deny))
-        }
     }
 }
 

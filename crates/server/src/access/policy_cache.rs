@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use model::{AclToken, Error, Permissions};
+use model::{AclToken, DefaultPolicy, Error, Permissions};
 
 use super::rules;
 use crate::config::Acl;
@@ -36,19 +36,34 @@ type RowAddress = usize;
 #[derive(Clone)]
 struct CachedPolicy {
     row: Arc<AclToken>,
+    /// The default policy of a replica can change while its rows stay.
+    default_policy: DefaultPolicy,
     permissions: Result<Permissions, Error>,
 }
 
 impl PolicyCache {
     /// Returns the permissions of a client token, compiling its rules on a miss.
     pub(crate) fn get(&self, row: &Arc<AclToken>, config: &Acl) -> Result<Permissions, Error> {
-        if let Some(cached) = self.generations().find(row) {
+        self.get_with_default(row, config.default_policy, config)
+    }
+
+    /// Like [`get`](Self::get), with another default policy than the configured one.
+    pub(crate) fn get_with_default(
+        &self,
+        row: &Arc<AclToken>,
+        default_policy: DefaultPolicy,
+        config: &Acl,
+    ) -> Result<Permissions, Error> {
+        if let Some(cached) = self.generations().find(row, default_policy) {
             return cached;
         }
         // Compile outside the lock, so that cache hits are not blocked.
-        let permissions = compile(row, config);
-        self.generations()
-            .insert(CachedPolicy { row: Arc::clone(row), permissions: permissions.clone() });
+        let permissions = compile(row, default_policy, config);
+        self.generations().insert(CachedPolicy {
+            row: Arc::clone(row),
+            default_policy,
+            permissions: permissions.clone(),
+        });
         permissions
     }
 
@@ -58,12 +73,17 @@ impl PolicyCache {
 }
 
 impl Generations {
-    fn find(&mut self, row: &Arc<AclToken>) -> Option<Result<Permissions, Error>> {
+    fn find(
+        &mut self,
+        row: &Arc<AclToken>,
+        default_policy: DefaultPolicy,
+    ) -> Option<Result<Permissions, Error>> {
         let row_address = row_address(row);
         if let Some(cached) = self.young.get(&row_address) {
-            return Some(cached.permissions.clone());
+            return (cached.default_policy == default_policy).then(|| cached.permissions.clone());
         }
-        let cached = self.old.remove(&row_address)?;
+        let cached =
+            self.old.remove(&row_address).filter(|old| old.default_policy == default_policy)?;
         let permissions = cached.permissions.clone();
         self.insert(cached);
         Some(permissions)
@@ -84,8 +104,12 @@ fn row_address(row: &Arc<AclToken>) -> RowAddress {
     Arc::as_ptr(row).addr()
 }
 
-fn compile(row: &AclToken, config: &Acl) -> Result<Permissions, Error> {
-    match rules::compile(&row.rules, config.default_policy) {
+fn compile(
+    row: &AclToken,
+    default_policy: DefaultPolicy,
+    config: &Acl,
+) -> Result<Permissions, Error> {
+    match rules::compile(&row.rules, default_policy) {
         Ok(policy) => {
             // Such a token can't be written any more, but older releases and snapshots have some.
             if let Some(reason) = rules::without_effect(&row.rules) {
@@ -106,7 +130,7 @@ fn compile(row: &AclToken, config: &Acl) -> Result<Permissions, Error> {
 
 #[cfg(test)]
 mod tests {
-    use model::{Access, CLIENT, DefaultPolicy, Resource, Text};
+    use model::{Access, CLIENT, Resource, Text};
 
     use super::*;
 
@@ -154,6 +178,13 @@ mod tests {
         assert!(lines[0].starts_with("WARN a rule of the token named "), "{lines:?}");
         assert!(lines[0].contains("key_prefix rules belong to later releases"), "{lines:?}");
         assert!(!lines[0].contains("secret"), "{lines:?}");
+    }
+
+    #[test]
+    fn a_changed_default_policy_applies_to_a_cached_row() {
+        let (policies, row) = (PolicyCache::default(), token(""));
+        assert!(!policies.get(&row, &Acl::default()).unwrap().denies_by_default());
+        assert!(policies.get(&row, &deny()).unwrap().denies_by_default());
     }
 
     #[test]

@@ -3,51 +3,104 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use model::{Permissions, Text};
+use model::{Index, Permissions, Text};
 use sha2::{Digest as _, Sha256};
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant};
 
-/// The cache capacity, as in the original. The cache is cleared when it overflows.
-const TOKENS_MAX: usize = 256;
+/// The cache capacity. The least recently used token is evicted.
+const TOKENS_MAX: usize = 4096;
+
+/// How long an unused token stays cached, and therefore refreshed.
+const IDLE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// How long after its TTL an answer is used while its refresh is pending.
+const GRACE: Duration = Duration::from_secs(30);
+
+/// The age from which a change of the replica causes a refresh. It bounds the load of frequent changes.
+const CHANGED_AGE_MIN: Duration = Duration::from_secs(5);
 
 /// Resolved tokens, keyed by digest so that lookup timing leaks nothing about other tokens.
 #[derive(Default)]
-pub(crate) struct TokenCache(Mutex<BTreeMap<Digest, CachedToken>>);
+pub(super) struct TokenCache(Mutex<BTreeMap<Digest, CachedToken>>);
 
 type Digest = [u8; 32];
 
 struct CachedToken {
-    permissions: Permissions,
-    /// When the entry expires.
-    until: Instant,
+    token: Text,
+    answer: Answer,
+    used_at: Instant,
+}
+
+/// The ACL datacenter's answer about a token.
+#[derive(Clone)]
+pub(super) struct Answer {
+    pub(super) permissions: Permissions,
+    /// The `acl_ttl` of the ACL datacenter.
+    pub(super) ttl: Duration,
+    /// When the lookup started.
+    pub(super) asked_at: Instant,
+    /// The modify index of the local replica at that time.
+    pub(super) replica_index: Index,
+}
+
+impl Answer {
+    /// Returns the rest of the TTL; zero once the answer has expired.
+    pub(super) fn remaining(&self, now: Instant) -> Duration {
+        self.ttl.saturating_sub(now - self.asked_at)
+    }
+
+    /// Whether the answer may be used while its refresh is pending. A TTL of zero asks for no caching.
+    pub(super) fn is_within_grace(&self, now: Instant) -> bool {
+        !self.ttl.is_zero() && now - self.asked_at < self.ttl.saturating_add(GRACE)
+    }
+
+    fn is_due(&self, now: Instant, replica_index: Index) -> bool {
+        let age = now - self.asked_at;
+        let ttl = if self.ttl.is_zero() { GRACE } else { self.ttl };
+        age >= ttl - ttl / 6 || (replica_index != self.replica_index && age >= CHANGED_AGE_MIN)
+    }
 }
 
 impl TokenCache {
-    /// Returns the cached permissions unless they have expired.
-    pub(crate) fn get_fresh(&self, token: &Text, now: Instant) -> Option<Permissions> {
-        let entries = self.entries();
-        let entry = entries.get(&digest(token))?;
-        (now < entry.until).then(|| entry.permissions.clone())
-    }
-
-    /// Returns the cached permissions even if they have expired.
-    pub(crate) fn last_known(&self, token: &Text) -> Option<Permissions> {
-        Some(self.entries().get(&digest(token))?.permissions.clone())
-    }
-
-    /// Caches a token's permissions.
-    pub(crate) fn insert(&self, token: &Text, permissions: Permissions, until: Instant) {
-        let token = digest(token);
+    /// Returns the last answer, even if it has expired.
+    pub(super) fn get(&self, token: &Text, now: Instant) -> Option<Answer> {
         let mut entries = self.entries();
-        if entries.len() >= TOKENS_MAX && !entries.contains_key(&token) {
-            entries.clear();
-        }
-        entries.insert(token, CachedToken { permissions, until });
+        let entry = entries.get_mut(&digest(token))?;
+        entry.used_at = now;
+        Some(entry.answer.clone())
     }
 
-    /// Evicts a token that the ACL datacenter reported as unknown.
-    pub(crate) fn remove(&self, token: &Text) {
+    /// Caches an answer, unless that of a later lookup has arrived first.
+    pub(super) fn insert(&self, token: &Text, answer: Answer) {
+        let key = digest(token);
+        let mut entries = self.entries();
+        if let Some(entry) = entries.get_mut(&key) {
+            if answer.asked_at >= entry.answer.asked_at {
+                entry.answer = answer;
+            }
+            return;
+        }
+        if entries.len() >= TOKENS_MAX
+            && let Some((&oldest, _)) = entries.iter().min_by_key(|(_, entry)| entry.used_at)
+        {
+            entries.remove(&oldest);
+        }
+        entries.insert(key, CachedToken { token: token.clone(), used_at: answer.asked_at, answer });
+    }
+
+    /// Evicts a token that the ACL datacenter has rejected.
+    pub(super) fn remove(&self, token: &Text) {
         self.entries().remove(&digest(token));
+    }
+
+    /// Evicts idle tokens, and returns those to refresh, oldest answer first.
+    pub(super) fn due(&self, now: Instant, replica_index: Index) -> Vec<Text> {
+        let mut entries = self.entries();
+        entries.retain(|_, entry| now - entry.used_at < IDLE_MAX);
+        let mut due: Vec<&CachedToken> =
+            entries.values().filter(|entry| entry.answer.is_due(now, replica_index)).collect();
+        due.sort_by_key(|entry| entry.answer.asked_at);
+        due.into_iter().map(|entry| entry.token.clone()).collect()
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<Digest, CachedToken>> {
@@ -61,31 +114,57 @@ fn digest(token: &[u8]) -> Digest {
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::Duration;
-
     use super::*;
 
-    #[test]
-    fn expired_entries_remain_as_last_known() {
-        let token_cache = TokenCache::default();
-        let (token, now) = (Text::from("t"), Instant::now());
-        assert!(token_cache.last_known(&token).is_none());
-        token_cache.insert(&token, Permissions::unlimited(), now + Duration::from_secs(30));
-        assert!(token_cache.get_fresh(&token, now).is_some());
-        let later = now + Duration::from_secs(30);
-        assert!(token_cache.get_fresh(&token, later).is_none());
-        assert!(token_cache.last_known(&token).is_some());
-        token_cache.remove(&token);
-        assert!(token_cache.last_known(&token).is_none());
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn answer(asked_at: Instant) -> Answer {
+        Answer {
+            permissions: Permissions::unlimited(),
+            ttl: 30 * SECOND,
+            asked_at,
+            replica_index: 0,
+        }
     }
 
     #[test]
-    fn the_cache_is_bounded() {
-        let token_cache = TokenCache::default();
-        for number in 0..TOKENS_MAX * 3 {
-            let token = Text::from(number.to_string());
-            token_cache.insert(&token, Permissions::unlimited(), Instant::now());
+    fn an_answer_becomes_due_then_expires_then_leaves_its_grace() {
+        let cache = TokenCache::default();
+        let (token, start) = (Text::from("t"), Instant::now());
+        cache.insert(&token, answer(start));
+        for (age, due, remaining, in_grace) in
+            [(24, 0, 6, true), (25, 1, 5, true), (59, 1, 0, true), (60, 1, 0, false)]
+        {
+            let now = start + age * SECOND;
+            let cached = cache.get(&token, now).unwrap();
+            assert_eq!(cache.due(now, 0).len(), due, "{age}");
+            assert_eq!(cached.remaining(now), remaining * SECOND, "{age}");
+            assert_eq!(cached.is_within_grace(now), in_grace, "{age}");
         }
-        assert_eq!(token_cache.entries().len(), TOKENS_MAX);
+        assert!(!Answer { ttl: Duration::ZERO, ..answer(start) }.is_within_grace(start));
+        cache.remove(&token);
+        assert!(cache.get(&token, start).is_none());
+    }
+
+    #[test]
+    fn a_late_answer_does_not_replace_a_newer_one() {
+        let cache = TokenCache::default();
+        let (token, start) = (Text::from("t"), Instant::now());
+        cache.insert(&token, answer(start + SECOND));
+        cache.insert(&token, answer(start));
+        assert_eq!(cache.get(&token, start).unwrap().asked_at, start + SECOND);
+    }
+
+    #[test]
+    fn the_cache_is_bounded_and_keeps_used_tokens() {
+        let cache = TokenCache::default();
+        let mut now = Instant::now();
+        for number in 0..TOKENS_MAX + 10 {
+            cache.insert(&Text::from(number.to_string()), answer(now));
+            now += SECOND;
+            assert!(cache.get(&Text::from("0"), now).is_some());
+        }
+        assert_eq!(cache.entries().len(), TOKENS_MAX);
+        assert_eq!(cache.due(now + IDLE_MAX - SECOND, 0), [Text::from("0")]);
     }
 }

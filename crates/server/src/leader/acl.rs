@@ -7,6 +7,9 @@ use crate::core::Core;
 use crate::write::propose;
 use crate::{Config, access};
 
+/// The name of the token that `acl_master_token` creates.
+pub(super) const MASTER_TOKEN_NAME: &str = "Master Token";
+
 /// Writes the tokens that are missing.
 pub(crate) async fn ensure_tokens(core: &Core) -> Result<(), Error> {
     for token in plan(&core.config, &core.state.view()) {
@@ -43,7 +46,7 @@ fn plan(config: &Config, view: &View) -> Vec<AclToken> {
     if !config.acl.master_token.is_empty() {
         tokens.push(AclToken {
             id: Text::from(config.acl.master_token.as_str()),
-            name: Text::from("Master Token"),
+            name: Text::from(MASTER_TOKEN_NAME),
             kind: Text::from(MANAGEMENT),
             ..AclToken::default()
         });

@@ -12,6 +12,7 @@ use crate::apply::Applier;
 use crate::changes::ChangeKind;
 use crate::restore::deletes_missing;
 use crate::tables::Table;
+use crate::tables::acl_replica::AclReplica;
 
 /// The tokens, by id.
 #[derive(Debug, Clone, Default)]
@@ -101,12 +102,18 @@ impl Applier<'_> {
         }
     }
 
-    fn put_token(&mut self, mut token: AclToken) {
+    pub(super) fn put_token(&mut self, mut token: AclToken) {
         token.modify_index = self.index;
         let id = token.id.clone();
         self.state.acls.insert(token);
-        self.touch_table(Table::Acls);
+        self.touch_acls();
         self.notify(ChangeKind::Acl, &id);
+    }
+
+    /// Records a write to the table, after which it is no replica any more.
+    fn touch_acls(&mut self) {
+        self.touch_table(Table::Acls);
+        self.state.acl_replica = AclReplica::default();
     }
 
     /// Deletes a token if it exists.
@@ -118,9 +125,9 @@ impl Applier<'_> {
         Ok(CommandResponse::Nothing)
     }
 
-    fn remove_token(&mut self, id: &Text) {
+    pub(super) fn remove_token(&mut self, id: &Text) {
         if self.state.acls.remove(id).is_some() {
-            self.touch_table(Table::Acls);
+            self.touch_acls();
             self.record_change(ChangeKind::Acl, id);
             self.record_deletion();
         }

@@ -73,12 +73,14 @@ pub(super) fn read(
         down_policy,
         ttl: values.duration("acl_ttl").unwrap_or(defaults.ttl),
         master_token: token("acl_master_token"),
+        replication_token: token("acl_replication_token"),
         enforce_version_8: values.is_true("acl_enforce_version_8"),
     };
     // Client agents get their policies from the servers, so only servers need `acl_datacenter`.
     if server && !config.is_enabled() {
         let ineffective = [
             ("acl_master_token", !config.master_token.is_empty()),
+            ("acl_replication_token", !config.replication_token.is_empty()),
             ("acl_default_policy = \"deny\"", config.default_policy == DefaultPolicy::Deny),
             ("acl_enforce_version_8", config.enforce_version_8),
         ];
@@ -105,6 +107,10 @@ pub(super) fn compare(old: &AclConfig, new: &AclConfig, changes: &mut Changes) {
         old.server.enforce_version_8 != new.server.enforce_version_8,
     );
     changes.restart_if("acl_master_token", old.server.master_token != new.server.master_token);
+    changes.restart_if(
+        "acl_replication_token",
+        old.server.replication_token != new.server.replication_token,
+    );
     changes.restart_if("acl_token", old.token != new.token);
     changes.restart_if("acl_agent_master_token", old.agent_master_token != new.agent_master_token);
     changes.restart_if_derived(

@@ -1,0 +1,233 @@
+//! Token resolution outside the ACL datacenter.
+//!
+//! A request waits for the ACL datacenter only if its token has no usable cached answer. All cached answers are refreshed
+//! in the background, whether they are in use or not, so an outage doesn't revive rights that were revoked long before.
+//! After a failed lookup, `acl_down_policy` applies without waiting until a probe succeeds.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use futures::future::join_all;
+use model::{
+    ANONYMOUS, Access, AclKey, DefaultPolicy, DownPolicy, Error, Grant, Operation,
+    OperationResponse, Permissions, Retention, Text,
+};
+use rpc::{Hop, OperateOptions, ServerError};
+use store::View;
+use tokio::time::{Duration, Instant};
+
+use super::token_cache::{Answer, TokenCache};
+use crate::core::Core;
+use crate::{metrics, operate};
+
+/// The interval between refreshes of due answers, and between probes during an outage.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The number of concurrent refreshes.
+const REFRESHES_MAX: usize = 64;
+
+/// The timeout of an operation in the ACL datacenter. It outlasts an election there; routing detects dead paths sooner.
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The interval between warnings about one outage.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// What this server knows from, and about, the ACL datacenter.
+#[derive(Default)]
+pub(super) struct RemoteTokens {
+    cache: TokenCache,
+    outage: Mutex<Option<Outage>>,
+}
+
+/// The state after a failed lookup.
+struct Outage {
+    cause: Error,
+    /// Whether no server of the ACL datacenter was known. Then lookups fail at once, so requests needn't wait for the
+    /// probe, and tokens work as soon as the datacenters are joined.
+    is_unjoined: bool,
+    warned_at: Instant,
+}
+
+enum LookupError {
+    /// The ACL datacenter has rejected the token.
+    Rejected(Error),
+    /// There is no answer.
+    Unreachable(Error),
+}
+
+impl RemoteTokens {
+    fn outage(&self) -> MutexGuard<'_, Option<Outage>> {
+        self.outage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_reachable(&self) -> bool {
+        self.outage().is_none()
+    }
+
+    /// Returns the cause of the outage if requests should not attempt a lookup.
+    fn known_failure(&self) -> Option<Error> {
+        let outage = self.outage();
+        outage.as_ref().filter(|outage| !outage.is_unjoined).map(|outage| outage.cause.clone())
+    }
+}
+
+/// Returns a token's permissions, and how long an agent may cache them.
+pub(super) async fn resolve(core: &Core, token: &Text) -> Result<(Permissions, Duration), Error> {
+    let remote = &core.resolver.remote;
+    let now = Instant::now();
+    if let Some(answer) = remote.cache.get(token, now) {
+        let remaining = answer.remaining(now);
+        if !remaining.is_zero() || (answer.is_within_grace(now) && remote.is_reachable()) {
+            metrics::TOKEN_HITS.increment(1);
+            return Ok((answer.permissions, remaining));
+        }
+    }
+    metrics::TOKEN_MISSES.increment(1);
+    let result = match remote.known_failure() {
+        Some(cause) => Err(LookupError::Unreachable(cause)),
+        // Boxed because `operate` calls `authorize`, which makes this future recursive.
+        None => Box::pin(look_up(core, token)).await,
+    };
+    match result {
+        Ok(answer) => Ok((answer.permissions.clone(), answer.remaining(Instant::now()))),
+        Err(LookupError::Rejected(error)) => Err(error),
+        Err(LookupError::Unreachable(cause)) => {
+            Ok((apply_down_policy(core, token, &cause)?, INTERVAL))
+        }
+    }
+}
+
+/// Refreshes cached answers, and probes the ACL datacenter during an outage. Never returns.
+pub(crate) async fn refresh_tokens(core: &Core) {
+    if !core.config.acl.is_enabled() || core.config.is_acl_datacenter() {
+        return std::future::pending().await;
+    }
+    let remote = &core.resolver.remote;
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if !remote.is_reachable() {
+            // The lookup records its own outcome.
+            let _ = look_up(core, &Text::default()).await;
+        }
+        let due = remote.cache.due(Instant::now(), core.state.view().acl_replica().modify_index);
+        for tokens in due.chunks(REFRESHES_MAX) {
+            if !remote.is_reachable() {
+                break;
+            }
+            join_all(tokens.iter().map(|token| look_up(core, token))).await;
+        }
+    }
+}
+
+/// Executes an operation in the ACL datacenter.
+pub(crate) async fn ask_source(
+    core: &Core,
+    operation: Operation,
+    token: Text,
+) -> Result<OperationResponse, Error> {
+    let datacenter = Text::from(core.config.acl.datacenter.as_str());
+    let options = OperateOptions { token, datacenter, ..OperateOptions::default() };
+    within(CALL_TIMEOUT, operate::operate(core, Hop::First, operation, options)).await
+}
+
+/// Awaits a request to the ACL datacenter for at most `timeout`.
+pub(crate) async fn within<T>(
+    timeout: Duration,
+    request: impl Future<Output = Result<T, ServerError>>,
+) -> Result<T, Error> {
+    match tokio::time::timeout(timeout, request).await {
+        Ok(Ok(response)) => Ok(response),
+        Ok(Err(ServerError::Failed(error))) => Err(error),
+        Ok(Err(ServerError::NotLeader)) => Err(Error::NoLeader),
+        Err(_) => Err(Error::Unavailable(format!("no response within {timeout:?}"))),
+    }
+}
+
+/// Asks the ACL datacenter about a token, and updates the cache and the outage.
+async fn look_up(core: &Core, token: &Text) -> Result<Answer, LookupError> {
+    let (acl, remote) = (&core.config.acl, &core.resolver.remote);
+    let (asked_at, replica_index) = (Instant::now(), core.state.view().acl_replica().modify_index);
+    let answered = match ask_source(core, Operation::ResolveToken, token.clone()).await {
+        Ok(OperationResponse::Policy(resolved)) if resolved.grant != Grant::Disabled => {
+            let ttl = resolved.ttl;
+            let permissions = resolved.grant.permissions(acl.enforce_version_8);
+            permissions.map(|permissions| Answer { permissions, ttl, asked_at, replica_index })
+        }
+        Ok(_) => return Err(record_outage(core, super::source::not_the_source(&acl.datacenter))),
+        Err(error) if matches!(error.kind(), Error::Invalid(_)) => Err(error),
+        Err(error) => return Err(record_outage(core, error)),
+    };
+    if remote.outage().take().is_some() {
+        tracing::info!("ACL datacenter {:?} can be reached again", acl.datacenter);
+    }
+    match &answered {
+        Ok(answer) => remote.cache.insert(token, answer.clone()),
+        Err(_) => remote.cache.remove(token),
+    }
+    answered.map_err(LookupError::Rejected)
+}
+
+fn record_outage(core: &Core, cause: Error) -> LookupError {
+    let source = core.config.acl.datacenter.as_str();
+    let is_unjoined = !crate::datacenters::known(core).iter().any(|name| *name == source);
+    let mut outage = core.resolver.remote.outage();
+    let warned_at = match &*outage {
+        Some(outage) if outage.warned_at.elapsed() < WARNING_INTERVAL => outage.warned_at,
+        Some(_) | None => {
+            tracing::warn!("{}; check `consul members -wan`", describe_outage(core, &cause));
+            Instant::now()
+        }
+    };
+    *outage = Some(Outage { cause: cause.clone(), is_unjoined, warned_at });
+    LookupError::Unreachable(cause)
+}
+
+fn describe_outage(core: &Core, cause: &Error) -> String {
+    let acl = &core.config.acl;
+    format!(
+        "ACL datacenter {:?} cannot be reached ({}), and acl_down_policy is {:?}",
+        acl.datacenter,
+        cause.kind(),
+        acl.down_policy.as_str()
+    )
+}
+
+/// Returns the permissions that apply while the ACL datacenter is unreachable.
+fn apply_down_policy(core: &Core, token: &Text, cause: &Error) -> Result<Permissions, Error> {
+    let acl = &core.config.acl;
+    let uniform = |access| {
+        Ok(Permissions::unresolved(access, acl.enforce_version_8, describe_outage(core, cause)))
+    };
+    match acl.down_policy {
+        DownPolicy::Allow => uniform(Access::Write),
+        DownPolicy::Deny => uniform(Access::Deny),
+        DownPolicy::ExtendCache => last_known(core, token).unwrap_or_else(|| uniform(Access::Deny)),
+    }
+}
+
+/// Returns a token's permissions from the cache or from the replica, whichever was updated last.
+fn last_known(core: &Core, token: &Text) -> Option<Result<Permissions, Error>> {
+    let view = core.state.view();
+    let replica = view.acl_replica();
+    let default_policy = replica_default_policy(core, &view);
+    if let Some(answer) = core.resolver.remote.cache.get(token, Instant::now())
+        && (default_policy.is_none() || answer.replica_index == replica.modify_index)
+    {
+        return Some(Ok(answer.permissions));
+    }
+    let default_policy = default_policy?;
+    let row = view.token(if token.is_empty() { ANONYMOUS.as_bytes() } else { token })?;
+    if replica.retention(&AclKey::token(&row.id)) == Some(Retention::Inactive) {
+        return None;
+    }
+    metrics::REPLICA_HITS.increment(1);
+    Some(super::permissions_of(core, row, default_policy))
+}
+
+/// Returns the source's default policy; `None` if there is no usable replica.
+fn replica_default_policy(core: &Core, view: &View) -> Option<DefaultPolicy> {
+    let replica = view.acl_replica();
+    let version = replica.version.as_ref()?;
+    let is_maintained =
+        core.config.replicates_acls() && version.datacenter == core.config.acl.datacenter;
+    (is_maintained && !replica.is_suspended).then_some(version.default_policy)
+}

@@ -1,0 +1,70 @@
+//! What the ACL datacenter answers to servers of other datacenters.
+//!
+//! Only its leader answers. A follower that is cut off would confirm revoked tokens without end.
+
+use model::{AclVersion, Error, Operation, ResolvedToken, Text};
+use rpc::{Consistency, Hop, OperateOptions};
+use store::{View, WatchSet};
+use tokio::time::{Duration, Instant};
+
+use crate::core::Core;
+use crate::read::ensure_consistency;
+
+/// How long a request for the next version blocks.
+const VERSION_WAIT: Duration = Duration::from_secs(5);
+
+/// Whether this is a token lookup by a server of another datacenter. Agents name no datacenter in theirs.
+pub(crate) fn is_remote_lookup(operation: &Operation, options: &OperateOptions) -> bool {
+    matches!(operation, Operation::ResolveToken) && !options.datacenter.is_empty()
+}
+
+/// Resolves a token. [`Error::Invalid`] concerns this token; other errors mean that no token can be resolved.
+pub(crate) async fn grant(core: &Core, token: &Text) -> Result<ResolvedToken, Error> {
+    ensure_authoritative(core).await?;
+    let resolved = super::grant(core, Hop::Forwarded, token).await;
+    resolved.map_err(|error| Error::Invalid(error.to_string()))
+}
+
+/// Returns the version of the ACLs once it differs from `known`, or after [`VERSION_WAIT`].
+pub(crate) async fn next_version(
+    core: &Core,
+    known: Option<&AclVersion>,
+) -> Result<AclVersion, Error> {
+    let deadline = Instant::now() + VERSION_WAIT;
+    loop {
+        ensure_authoritative(core).await?;
+        let mut subscription = {
+            let (view, mut watch) = (core.state.view(), WatchSet::enabled());
+            let version = version(core, &view, &mut watch);
+            if known != Some(&version) || Instant::now() >= deadline {
+                return Ok(version);
+            }
+            core.state.subscribe(&view, &watch)
+        };
+        // The next turn handles both a change and the deadline.
+        let _ = tokio::time::timeout_at(deadline, subscription.changed()).await;
+    }
+}
+
+fn version(core: &Core, view: &View, watch: &mut WatchSet) -> AclVersion {
+    AclVersion {
+        datacenter: core.config.datacenter.clone(),
+        servers: core.consensus.status().voters.iter().map(|peer| peer.id).collect(),
+        index: view.acl_index(watch),
+        restore_index: view.restore_index(),
+        default_policy: core.config.acl.default_policy,
+    }
+}
+
+async fn ensure_authoritative(core: &Core) -> Result<(), Error> {
+    if !core.config.is_acl_datacenter() {
+        return Err(not_the_source(&core.config.datacenter));
+    }
+    ensure_consistency(core, Consistency::Default).await
+}
+
+pub(super) fn not_the_source(datacenter: &str) -> Error {
+    Error::Unavailable(format!(
+        "{datacenter} does not manage tokens: set acl_datacenter to {datacenter:?} on its servers"
+    ))
+}

@@ -1,0 +1,152 @@
+//! Replicates the ACLs of the ACL datacenter into this one.
+//!
+//! Each pass waits for a new version of the source, fetches its objects, and writes the difference. Objects are compared
+//! by content, since a restore at the source brings back old indexes.
+//!
+//! A new kind of object is a variant of [`AclObject`], a read in [`fetch`], and a line in `View::acl_objects`. Objects
+//! that both of these leave out stay local.
+
+mod plan;
+mod status;
+
+use std::time::Duration;
+
+use model::{
+    AclChange, AclList, AclObject, AclReplicate, AclVersion, Command, Error, FeatureLevel, Index,
+    Operation, OperationResponse, ReadRequest, Text, TypedRead,
+};
+use rpc::{Hop, ReadOptions};
+use scheduler::Priority;
+use tokio::time::Instant;
+
+use self::plan::History;
+use self::status::Reporter;
+pub(crate) use self::status::{Progress, status};
+use crate::access::{ask_source, within};
+use crate::core::Core;
+use crate::write::propose;
+use crate::{directory, metrics, read};
+
+/// The pause between passes, in which changes accumulate.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// The pause after a failed pass.
+const RETRY: Duration = Duration::from_secs(2);
+
+/// The timeout for fetching all objects.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Replicates while this server leads. Never returns.
+pub(super) async fn run(core: &Core) {
+    if !core.config.replicates_acls() {
+        return std::future::pending().await;
+    }
+    let mut reporter = Reporter::new(core);
+    let mut known = None;
+    loop {
+        let result = Box::pin(pass(core, known.take())).await;
+        reporter.report(&result);
+        known = result.ok();
+        tokio::time::sleep(if known.is_some() { PAUSE } else { RETRY }).await;
+    }
+}
+
+/// Deletes the objects that the replica has retained, if there are any.
+pub(crate) async fn accept_loss(core: &Core) -> Result<(), Error> {
+    if !core.config.replicates_acls() {
+        return Err(Error::invalid(format!(
+            "datacenter {:?} does not replicate ACLs; send the request to one that does",
+            core.config.datacenter
+        )));
+    }
+    let view = core.state.view();
+    let count = view.acl_replica().retained_count();
+    if count > 0 {
+        write(core, view.index(), vec![AclChange::DeleteRetained]).await?;
+        core.acl_replication.clear_error();
+        tracing::info!("deleted {count} retained ACL tokens on operator request");
+    }
+    Ok(())
+}
+
+/// Brings the replica up to date, and returns its version. `known` is the result of the previous pass.
+async fn pass(core: &Core, known: Option<AclVersion>) -> Result<AclVersion, Error> {
+    directory::require_level(core, FeatureLevel::Three)?;
+    let version = next_version(core, known.clone()).await?;
+    if known.as_ref() == Some(&version) && core.state.view().acl_replica().version == known {
+        return Ok(version);
+    }
+    let started = Instant::now();
+    let objects = match fetch(core).await {
+        Ok(objects) => objects,
+        Err(error) => return Err(handle_fetch_error(core, &version, error).await),
+    };
+    // The objects may be newer than the version, but an unnoticed restore or rebuild would look like deletions.
+    if History::between(Some(&version), &next_version(core, None).await?) != History::Continued {
+        return Err(Error::Unavailable("the source was replaced while it was read".to_owned()));
+    }
+    let view = core.state.view();
+    let compared_at = view.index();
+    let (target, token) = (version.clone(), core.config.acl.replication_token.clone());
+    let compare = move || plan::batches(plan::changes(&view, target, objects, &token));
+    for changes in scheduler::offload(Priority::Normal, compare).await {
+        write(core, compared_at, changes).await?;
+    }
+    metrics::record(&metrics::REPLICATE_ACLS, started);
+    Ok(version)
+}
+
+async fn next_version(core: &Core, known: Option<AclVersion>) -> Result<AclVersion, Error> {
+    match ask_source(core, Operation::AclVersion(known.map(Box::new)), Text::default()).await? {
+        OperationResponse::AclVersion(version) => Ok(*version),
+        _ => Err(unexpected_response()),
+    }
+}
+
+/// Reads all objects from the source's leader.
+async fn fetch(core: &Core) -> Result<Vec<AclObject>, Error> {
+    let options = ReadOptions {
+        token: Text::from(core.config.acl.replication_token.as_str()),
+        datacenter: Text::from(core.config.acl.datacenter.as_str()),
+        ..ReadOptions::default()
+    };
+    let request = ReadRequest::from(AclList);
+    let listed = within(FETCH_TIMEOUT, read::read(core, Hop::First, &request, &options)).await?;
+    let tokens = AclList::from_response(listed.response).ok_or_else(unexpected_response)?;
+    Ok(tokens.into_iter().map(AclObject::Token).collect())
+}
+
+/// Suspends the replica if the source refuses to show changes, which may be revocations. Returns the error to report.
+async fn handle_fetch_error(core: &Core, version: &AclVersion, error: Error) -> Error {
+    let refusal = error.kind();
+    if !matches!(
+        refusal,
+        Error::AclNotFound | Error::PermissionDeniedBecause(_) | Error::Invalid(_)
+    ) {
+        return error;
+    }
+    let view = core.state.view();
+    let replica = view.acl_replica();
+    let is_outdated = match History::between(replica.version.as_ref(), version) {
+        History::Continued | History::Restored => replica.version.as_ref() != Some(version),
+        History::Rebuilt | History::Unknown => false,
+    };
+    if is_outdated && !replica.is_suspended {
+        if let Err(error) = write(core, view.index(), vec![AclChange::Suspend]).await {
+            return error;
+        }
+        tracing::warn!("the ACL replica is outdated and won't be used until replication resumes");
+    }
+    Error::Unavailable(format!(
+        "failed to retrieve remote ACLs: {error}; acl_replication_token must be a management token of {}",
+        version.datacenter
+    ))
+}
+
+async fn write(core: &Core, compared_at: Index, changes: Vec<AclChange>) -> Result<(), Error> {
+    propose(core, Command::AclReplicate(AclReplicate { compared_at, changes })).await.map(drop)
+}
+
+fn unexpected_response() -> Error {
+    Error::Internal("unexpected response type from the ACL datacenter".to_owned())
+}

@@ -1,0 +1,138 @@
+//! The record that marks the ACL tables as a replica of another datacenter's.
+//!
+//! Snapshots contain the replicated tokens but not this record, so the original can restore them. Any write to the ACL
+//! tables other than replication resets the record, because they may no longer match the source.
+
+use imbl::OrdMap;
+use model::{
+    AclChange, AclKey, AclObject, AclReplicate, AclToken, AclVersion, ApplyResult, CommandResponse,
+    Error, Index, Retention,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::apply::Applier;
+use crate::state::State;
+use crate::tables::Table;
+use crate::view::View;
+use crate::watch::WatchSet;
+
+/// The progress of ACL replication into this datacenter.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct AclReplica {
+    /// The local index of the last batch; 0 if the tables are no replica.
+    pub modify_index: Index,
+    /// The last version of the source that was copied completely.
+    pub version: Option<AclVersion>,
+    /// Whether the replica must not be used.
+    pub is_suspended: bool,
+    /// Checkpoints have a separate record for each of these.
+    #[serde(skip)]
+    pub(crate) retained: OrdMap<AclKey, Retention>,
+}
+
+impl AclReplica {
+    /// Returns how an object is retained; `None` unless the source has lost it.
+    pub fn retention(&self, key: &AclKey) -> Option<Retention> {
+        self.retained.get(key).copied()
+    }
+
+    /// Returns the number of retained objects.
+    pub fn retained_count(&self) -> usize {
+        self.retained.len()
+    }
+}
+
+/// The tables that are replicated.
+const TABLES: [Table; 1] = [Table::Acls];
+
+fn acl_index(state: &State) -> Index {
+    state.indexes.max(&TABLES).max(state.restore_index)
+}
+
+impl View {
+    /// Returns the progress of ACL replication.
+    pub fn acl_replica(&self) -> &AclReplica {
+        &self.state().acl_replica
+    }
+
+    /// Returns the objects that are subject to replication.
+    pub fn acl_objects(&self) -> impl Iterator<Item = AclObject> {
+        self.tokens().cloned().map(AclObject::Token)
+    }
+
+    /// Returns the index of the last change of those objects, and adds them to `watch`.
+    pub fn acl_index(&self, watch: &mut WatchSet) -> Index {
+        for table in TABLES {
+            watch.table(table);
+        }
+        acl_index(self.state())
+    }
+}
+
+impl Applier<'_> {
+    /// Applies a batch of changes to the replica.
+    pub(crate) fn replicate_acls(&mut self, batch: AclReplicate) -> ApplyResult {
+        let follows_batch = self.state.acl_replica.modify_index > batch.compared_at;
+        if acl_index(self.state) > batch.compared_at && !follows_batch {
+            return Err(Error::Unavailable("the local ACLs changed during replication".to_owned()));
+        }
+        // The record is set aside, since each write to a table resets it.
+        let mut replica = std::mem::take(&mut self.state.acl_replica);
+        for change in batch.changes {
+            self.change_replica(&mut replica, change);
+        }
+        replica.modify_index = self.index;
+        self.state.acl_replica = replica;
+        Ok(CommandResponse::Nothing)
+    }
+
+    fn change_replica(&mut self, replica: &mut AclReplica, change: AclChange) {
+        match change {
+            AclChange::Put(object) => {
+                replica.retained.remove(&object.key());
+                self.put_acl_object(&object);
+            }
+            AclChange::Delete(key) => {
+                replica.retained.remove(&key);
+                self.delete_acl_object(&key);
+            }
+            AclChange::Retain(key, retention) => {
+                if self.has_acl_object(&key) {
+                    replica.retained.insert(key, retention);
+                }
+            }
+            AclChange::DeleteRetained => {
+                for (key, _) in std::mem::take(&mut replica.retained) {
+                    self.delete_acl_object(&key);
+                }
+            }
+            AclChange::Suspend => replica.is_suspended = true,
+            AclChange::Complete(version) => {
+                replica.version = Some(version);
+                replica.is_suspended = false;
+            }
+        }
+    }
+
+    fn has_acl_object(&self, key: &AclKey) -> bool {
+        match key {
+            AclKey::Token(id) => self.state.acls.get(&id.0).is_some(),
+        }
+    }
+
+    fn put_acl_object(&mut self, object: &AclObject) {
+        match object {
+            AclObject::Token(token) => {
+                let before = self.state.acls.get(&token.id);
+                let create_index = before.map_or(self.index, |before| before.create_index);
+                self.put_token(AclToken { create_index, ..(**token).clone() });
+            }
+        }
+    }
+
+    fn delete_acl_object(&mut self, key: &AclKey) {
+        match key {
+            AclKey::Token(id) => self.remove_token(&id.0),
+        }
+    }
+}
