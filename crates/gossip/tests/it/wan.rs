@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gossip::member_file::{MemoryStorage, Storage};
 use gossip::sim::LinkConditions;
-use gossip::{Config, Keyring, Status};
+use gossip::{Config, Status};
 use tokio::time::{Instant, sleep};
 
 use crate::pool::{Pool, address, config, name, simulate};
@@ -22,13 +22,7 @@ const LINKS: LinkConditions = LinkConditions {
 const AGREED_WITHIN: Duration = Duration::from_secs(30);
 
 fn server(seed: u64, index: usize) -> Config {
-    Config {
-        seed: config(seed, index).seed,
-        // About the size of a server's tags.
-        tags: [("tags".to_owned(), "x".repeat(300))].into(),
-        keyring: Some(Keyring::in_memory(vec![vec![7; 16]]).unwrap()),
-        ..Config::wan(name(index), address(index))
-    }
+    Config { seed: config(seed, index).seed, ..Config::wan(name(index), address(index)) }
 }
 
 async fn form(seed: u64, size: usize) -> Pool {

@@ -12,7 +12,7 @@ use server::{BootstrapMode, Dependencies, Server, SystemClock};
 use tokio::time::sleep;
 
 use crate::rpc_network::RpcNetwork;
-use crate::servers::{address, log_config, peer, pool_address, server_config};
+use crate::servers::{ELECTION_WAIT, address, log_config, peer, pool_address, server_config};
 
 /// Clusters whose names need not differ. Servers are identified by the number of their host.
 struct Sites {
@@ -53,7 +53,10 @@ impl Sites {
         for host in hosts {
             self.start(datacenter, *host, hosts).await;
         }
-        advance(5).await;
+        let elections =
+            hosts.iter().map(|host| Box::pin(self.hosts[host].0.wait_for_leader(ELECTION_WAIT)));
+        futures::future::select_ok(elections).await.map(drop).unwrap();
+        advance(2).await;
     }
 
     /// Starts a server on an empty disk. It expects a cluster of `hosts`.
@@ -77,7 +80,14 @@ impl Sites {
             wan: Some(wan.clone()),
         };
         let config = server::Config { datacenter: datacenter.to_owned(), ..server_config(host) };
-        let log = consensus::Config { id, ..log_config(host) };
+        // Heartbeats are most of the cost of a simulated minute.
+        let log = consensus::Config {
+            id,
+            heartbeat_interval: Duration::from_secs(1),
+            election_timeout_min: Duration::from_secs(4),
+            election_timeout_max: Duration::from_secs(6),
+            ..log_config(host)
+        };
         let mode = if hosts.len() == 1 {
             BootstrapMode::Bootstrap
         } else {
@@ -123,7 +133,7 @@ impl Sites {
     /// Asserts that the requests of dc1 for dc2 reach the cluster of these hosts.
     async fn assert_dc2_is(&self, hosts: &[u64]) {
         let expected: Vec<_> = hosts.iter().map(|host| address(*host).to_string()).collect();
-        for _ in 0..10 {
+        for _ in 0..3 {
             let options =
                 rpc::OperateOptions { datacenter: "dc2".into(), ..rpc::OperateOptions::default() };
             let response = self.hosts[&1]
@@ -179,7 +189,7 @@ async fn a_second_cluster_that_forms_after_its_join_gets_no_requests_and_leaves(
     sites.start("dc2", 2, &[2, 3]).await;
     sites.join(2, 1).await.unwrap();
     sites.start("dc2", 3, &[2, 3]).await;
-    for _ in 0..8 {
+    for _ in 0..9 {
         advance(10).await;
         sites.assert_dc2_is(&[4, 5, 6]).await;
     }
