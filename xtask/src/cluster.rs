@@ -6,7 +6,7 @@ use crate::arguments::Arguments;
 use crate::cargo::{cargo, root, run};
 use crate::rounds::random_seed;
 
-/// Runs the randomized tests of real clusters.
+/// Runs the randomized tests of real clusters, and the transcripts of several datacenters with their slow parts.
 pub(crate) fn cluster(mut arguments: Arguments) -> Result<()> {
     let rounds = arguments.number("--rounds")?.unwrap_or(20);
     let seed = match arguments.number("--seed")? {
@@ -25,13 +25,15 @@ pub(crate) fn cluster(mut arguments: Arguments) -> Result<()> {
         "--test",
         "it",
         "--locked",
-        "rounds::",
         "--",
+        "rounds::",
+        "datacenters::",
         "--nocapture",
         "--test-threads=1",
     ]);
     run(command
         .env("CONSUL_PROGRAM", root().join("target/release/consul"))
+        .env("CLUSTER_FULL", "1")
         .env("CLUSTER_ROUNDS", rounds.to_string())
         .env("CLUSTER_SEED", seed.to_string()))
 }

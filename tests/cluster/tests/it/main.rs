@@ -7,6 +7,7 @@ mod balancer;
 mod bootstrap;
 mod client_agent;
 mod commands;
+mod datacenters;
 mod detection;
 mod directories;
 mod dns;

@@ -4,28 +4,12 @@
 //! The test is skipped, with a message, if the user may not create network namespaces.
 
 use std::net::Ipv4Addr;
-use std::process::Command;
 
-use cluster::{Clients, Cluster, ClusterConfig, Host, Ports, Rng, Workload};
+use cluster::{Clients, Cluster, ClusterConfig, Host, Ports, Rng, Workload, in_namespaces, sh};
 
-/// Set when the test has re-executed itself inside a namespace.
-const INSIDE: &str = "CLUSTER_INSIDE";
-
-const NAME: &str = "namespaces::a_leader_whose_link_goes_down_is_replaced";
-
-/// A script that creates `/run/netns` and the bridge between the namespaces.
-const BRIDGE: &str = "mount -t tmpfs none /run && mkdir -p /run/netns && ip link set lo up \
-    && ip link add bridge type bridge && ip addr add 10.9.0.254/24 dev bridge && ip link set bridge up";
-
-fn sh(script: &str) -> Result<(), String> {
-    let output = Command::new("sh").args(["-ec", script]).output();
-    let output = output.map_err(|error| error.to_string())?;
-    if output.status.success() {
-        Ok(())
-    } else {
-        Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
-    }
-}
+/// A script that creates the bridge between the namespaces.
+const BRIDGE: &str =
+    "ip link add bridge type bridge; ip addr add 10.9.0.254/24 dev bridge; ip link set bridge up";
 
 /// A script that creates a server's namespace and connects it to the bridge.
 fn namespace_script(number: u8) -> String {
@@ -46,22 +30,7 @@ fn address(number: u8) -> Ipv4Addr {
 
 #[test]
 fn a_leader_whose_link_goes_down_is_replaced() {
-    if std::env::var_os(INSIDE).is_some() {
-        return inside();
-    }
-    let probe = format!("unshare -rnm sh -ec '{BRIDGE}\n{}'", namespace_script(0));
-    if let Err(error) = sh(&probe) {
-        println!("skipped: no network namespaces on this machine: {error}");
-        return;
-    }
-    let test = std::env::current_exe().unwrap();
-    let status = Command::new("unshare")
-        .arg("-rnm")
-        .arg(test)
-        .args(["--exact", NAME, "--nocapture"])
-        .env(INSIDE, "1")
-        .status();
-    assert!(status.unwrap().success());
+    in_namespaces(&format!("{BRIDGE}\n{}", namespace_script(0)), inside);
 }
 
 fn inside() {
