@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use model::Text;
 
+use crate::UiFiles;
+
 /// The configuration of the API. [`http::Config`](crate::http::Config) has the limits of connections.
 #[derive(Clone)]
 pub struct Config {
@@ -20,10 +22,14 @@ pub struct Config {
     pub response_headers: Vec<(String, String)>,
     /// Whether to indent JSON even without `?pretty`. Default: no.
     pub pretty: bool,
+    /// Whether responses have only the fields of Consul 0.7.1, and transactions its limit of operations. Default: no.
+    pub legacy_responses: bool,
     /// Whether coordinates are disabled, so that `/v1/coordinate/` responds 401. Default: no.
     pub disable_coordinates: bool,
     /// Whether nodes of other datacenters have their WAN address in responses. Default: no.
     pub translate_wan_addrs: bool,
+    /// The files of the web console. Default: none, so `/ui/` responds 404.
+    pub ui: Option<UiFiles>,
     /// Maximum size of a JSON body, in bytes. Default: 2 MiB, enough for the largest valid transaction.
     pub json_bytes_max: usize,
     /// Maximum total size of the request bodies in memory, in bytes. Bodies up to 16 KiB don't count. Further bodies are
@@ -60,8 +66,10 @@ impl Default for Config {
             acl_token: Text::default(),
             response_headers: Vec::new(),
             pretty: false,
+            legacy_responses: false,
             disable_coordinates: false,
             translate_wan_addrs: false,
+            ui: None,
             json_bytes_max: 2 * 1024 * 1024,
             bodies_bytes_max: 256 * 1024 * 1024,
             wait_default: Duration::from_secs(5 * 60),

@@ -2,30 +2,31 @@
 
 use std::sync::Arc;
 
-use model::{Check, HealthChecks, HealthNode, HealthService, HealthState, Instance, Text};
+use model::{HealthChecks, HealthNode, HealthService, HealthState, Instance, Text};
 
-use crate::call::{Call, ResponseFuture, json_list, json_rows};
+use crate::call::{Call, ResponseFuture, json_rows};
+use crate::catalog::RowFormat;
 use crate::http::Response;
-use crate::json::{Encode, Envelope, object};
+use crate::json::{Encode, Envelope};
 use crate::translate;
 
 /// Returns the checks of a node.
 pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let node = Text::from(call.required_path_param("Missing node name")?);
-    Ok(call.read_json(HealthNode { node }, options))
+    Ok(call.read_rows(HealthNode { node }, options))
 }
 
 /// Returns the checks of a service.
 pub(crate) fn checks(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let service = Text::from(call.required_path_param("Missing service name")?);
-    let pretty = call.pretty();
+    let (pretty, format) = (call.pretty(), call.row_format());
     Ok(call.read_list(
         HealthChecks { service },
         options,
         |check| &check.node,
-        move |checks| json_list(checks, pretty),
+        move |checks| format.list(checks, pretty),
     ))
 }
 
@@ -33,12 +34,12 @@ pub(crate) fn checks(call: Call<'_>) -> Result<ResponseFuture, Response> {
 pub(crate) fn state(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let state = Text::from(call.required_path_param("Missing check state")?);
-    let pretty = call.pretty();
+    let (pretty, format) = (call.pretty(), call.row_format());
     Ok(call.read_list(
         HealthState { state },
         options,
         |check| &check.node,
-        move |checks| json_list(checks, pretty),
+        move |checks| format.list(checks, pretty),
     ))
 }
 
@@ -51,10 +52,10 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
         // As in the original, the value doesn't matter: `passing=false` is the same.
         passing_only: call.query.has("passing"),
     };
-    let pretty = call.pretty();
+    let (pretty, format) = (call.pretty(), call.row_format());
     let translates = call.uses_wan_addresses();
     Ok(call.read_list(request, options, node_name, move |instances| {
-        json_rows(Envelope::array(), instances, instance_encoder(translates), pretty)
+        json_rows(Envelope::array(), instances, instance_encoder(format, translates), pretty)
     }))
 }
 
@@ -65,40 +66,23 @@ fn node_name(instance: &Arc<Instance>) -> &Text {
 /// Returns the encoder of service instances, which copies their cached JSON.
 ///
 /// This is the most frequent read of a cluster, and its result rarely changes.
-pub(crate) fn instance_encoder(uses_wan_addresses: bool) -> impl Fn(Arc<Instance>, &mut Vec<u8>) {
+pub(crate) fn instance_encoder(
+    format: RowFormat,
+    uses_wan_addresses: bool,
+) -> impl Fn(Arc<Instance>, &mut Vec<u8>) {
     move |mut instance, out| {
         if uses_wan_addresses {
             translate::instance(&mut instance);
         }
-        out.extend_from_slice(encoded_instance(&instance));
+        out.extend_from_slice(encoded_instance(&instance, &format));
     }
 }
 
-fn encoded_instance(instance: &Instance) -> &[u8] {
+/// One cache is enough: an instance belongs to one datacenter, and a process has one kind of responses.
+fn encoded_instance<'a>(instance: &'a Instance, format: &RowFormat) -> &'a [u8] {
     instance.rendered.get_or_init(|| {
         let mut out = Vec::with_capacity(1024);
-        object(&mut out, |o| {
-            o.field("Node", &instance.node)
-                .field("Service", &instance.service)
-                .field("Checks", &instance.checks);
-        });
+        format.show(instance).encode(&mut out);
         out.into_boxed_slice()
     })
-}
-
-impl Encode for Check {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Node", &self.node)
-                .field("CheckID", &self.check_id)
-                .field("Name", &self.name)
-                .field("Status", &self.status)
-                .field("Notes", &self.notes)
-                .field("Output", &self.output)
-                .field("ServiceID", &self.service_id)
-                .field("ServiceName", &self.service_name)
-                .field("CreateIndex", &self.create_index)
-                .field("ModifyIndex", &self.modify_index);
-        });
-    }
 }

@@ -12,6 +12,8 @@
 //! | `/v1/agent/self`, `members`, `join`, `leave`, `reload`, `monitor` … | `agent.rs` |
 //! | `/v1/agent/services`, `checks`, `service/…`, `check/…`, `maintenance` | `agent_services.rs`, with the bodies in `definition.rs` |
 //! | `/v1/agent/metrics` | `agent_metrics.rs` |
+//! | `/v1/internal/ui/` | `summary/` |
+//! | `/ui/` | `ui/` |
 //! | `/v1/<subject>` | `<subject>.rs` |
 //!
 //! ```
@@ -84,11 +86,15 @@ mod kv;
 mod kv_replication;
 mod operator;
 mod query;
+mod restore_preview;
 mod session;
 mod snapshot;
 mod status;
+mod summary;
 mod txn;
+mod ui;
 
+mod gzip;
 mod json;
 mod percent;
 
@@ -101,6 +107,7 @@ use rpc::Cluster;
 
 pub use config::Config;
 pub use routes::{Api, endpoints};
+pub use ui::UiFiles;
 
 /// Creates the service for an [`http::Server`] that responds to API requests.
 pub fn service(cluster: Cluster, agent: Agent, config: Config) -> Arc<Api> {

@@ -21,7 +21,8 @@ use crate::percent::{self, Part};
 use crate::query_string::QueryString;
 use crate::{
     acl, acl_replication, agent, agent_metrics, agent_services, catalog, coordinate, event, health,
-    kv, kv_replication, operator, query, session, snapshot, status, txn,
+    kv, kv_replication, operator, query, restore_preview, session, snapshot, status, summary, txn,
+    ui,
 };
 use Path::{Exact, Prefix};
 use Policy::{Read, Stream, Write};
@@ -153,9 +154,15 @@ const ROUTES: &[Route] = &[
         Write,
         kv_replication::accept_deletions,
     ),
+    route(Any, Exact("/v1/internal/ui/services"), Read, summary::services),
+    route(Any, Exact("/v1/internal/ui/nodes"), Read, summary::nodes),
+    route(Any, Prefix("/v1/internal/ui/node/"), Read, summary::node),
+    route(Get, Exact("/v1/internal/ui/problems"), Read, summary::problems),
+    route(Get, Exact("/v1/internal/ui/keys"), Read, summary::keys),
     route(Get, Exact("/v1/snapshot"), Read, snapshot::save),
     route(Put, Exact("/v1/snapshot"), Stream, snapshot::restore),
     route(Put, Exact("/v1/snapshot/part"), Stream, snapshot::restore_part),
+    route(Put, Exact("/v1/snapshot/compare"), Stream, restore_preview::compare),
 ];
 
 /// The method and path of every endpoint. The method is `ANY` if all are accepted. A path that ends with a slash is a
@@ -267,6 +274,10 @@ impl Service for Arc<Api> {
     }
 
     fn call(&self, mut request: Request) -> ServiceResponse {
+        if let Some(response) = self.config.ui.as_ref().and_then(|files| ui::serve(files, &request))
+        {
+            return response;
+        }
         let body = request.take_body();
         // A chunked body may be as large as the limit.
         let length = body.length().and_then(|length| usize::try_from(length).ok());
@@ -517,7 +528,7 @@ fn clean_path(path: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// A redirect to this path with the query string of the request.
-fn redirect(request: &Request, path: &[u8]) -> Response {
+pub(crate) fn redirect(request: &Request, path: &[u8]) -> Response {
     let mut location = String::new();
     percent::encode(path, Part::Path, &mut location);
     if let Some(query) = request.query() {

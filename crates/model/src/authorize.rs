@@ -10,6 +10,7 @@ use crate::{
     Access, CONSUL, Check, Command, CommandResponse, DeregisterTarget, Deregistration, Error,
     Filter, KeyringVerb, KvOp, KvVerb, Node, Operation, Permissions, PreparedQuery, ReadRequest,
     ReadResponse, Registration, Resource, Service, Session, Text, TxnError, TxnOutcome,
+    catalog_txn,
 };
 
 /// Lookups in the current state that authorization needs. Node names, and the ids of services and checks, ignore case.
@@ -34,11 +35,13 @@ impl Command {
             Self::Deregister(_) => "Deregister",
             Self::Kv(_) => "Kv",
             Self::Txn(_) => "Txn",
+            Self::CatalogTxn(_) => "CatalogTxn",
             Self::KvReplication(_) => "KvReplication",
             Self::SessionCreate(_) => "SessionCreate",
             Self::SessionDestroy(_) => "SessionDestroy",
             Self::SessionExpire { .. } => "SessionExpire",
             Self::LockDelaysBegin(_) => "LockDelaysBegin",
+            Self::Acl(_) => "Acl",
             Self::AclSet(_) => "AclSet",
             Self::AclDelete(_) => "AclDelete",
             Self::AclReplicate(_) => "AclReplicate",
@@ -80,6 +83,10 @@ impl Command {
                 }
                 _ => permissions.require(Resource::Key, &op.key, Access::Write)?,
             },
+            Self::CatalogTxn(ops) => {
+                let denials = catalog_txn::write_denials(ops, permissions, state);
+                return Ok(denials.map(CommandResponse::CatalogTxn));
+            }
             Self::Txn(ops) => return Ok(txn_denials(ops, permissions).map(CommandResponse::Txn)),
             Self::KvReplication(op) => op.authorize(permissions)?,
             Self::SessionCreate(session) => {
@@ -102,7 +109,10 @@ impl Command {
                     authorize_query(&before, permissions)?;
                 }
             }
-            Self::AclSet(_)
+            // The leader refuses it while a management token exists.
+            Self::Acl(op) if op.is_bootstrap() => {}
+            Self::Acl(_)
+            | Self::AclSet(_)
             | Self::AclDelete(_)
             | Self::AclReplicate(_)
             | Self::RestoreBegin(_)
@@ -122,8 +132,9 @@ impl Filter for CommandResponse {
     /// Filters the results of a transaction, which may contain keys that the sender may not read.
     fn filter(&mut self, permissions: &Permissions) {
         match self {
+            Self::CatalogTxn(outcome) => outcome.filter(permissions),
             Self::Txn(outcome) => outcome.filter(permissions),
-            Self::Nothing | Self::Applied(_) | Self::Id(_) => {}
+            Self::Nothing | Self::Applied(_) | Self::Id(_) | Self::Acl(_) => {}
         }
     }
 }
@@ -155,10 +166,23 @@ impl ReadRequest {
             return Err(error);
         }
         match self {
+            Self::CatalogTxnRead(read) => {
+                Ok(read.denials(permissions).map(ReadResponse::CatalogTxnRead))
+            }
             Self::TxnRead(read) => {
                 Ok(txn_denials(&read.ops, permissions).map(ReadResponse::TxnRead))
             }
-            Self::AclList(_) => permissions.require_management().map(|()| None),
+            Self::TokenGet(_)
+            | Self::TokenList(_)
+            | Self::PolicyGet(_)
+            | Self::PolicyList(_)
+            | Self::RoleGet(_)
+            | Self::RoleList(_) => {
+                permissions.require(Resource::Acl, b"", Access::Read).map(|()| None)
+            }
+            Self::AclList(_) | Self::AclObjects(_) => {
+                permissions.require_management().map(|()| None)
+            }
             Self::KvChanges(read) => read.source.authorize(permissions).map(|()| None),
             // The responses to these are filtered row by row.
             Self::KvGet(_)
@@ -176,12 +200,17 @@ impl ReadRequest {
             | Self::SessionList(_)
             | Self::SessionNode(_)
             | Self::AclInfo(_)
+            | Self::TokenSelf(_)
             | Self::QueryGet(_)
             | Self::QueryList(_)
             | Self::QueryExecute(_)
             | Self::QueryExecuteRemote(_)
             | Self::QueryExplain(_)
             | Self::CoordinateNodes(_)
+            | Self::ServiceSummaries(_)
+            | Self::NodeSummaries(_)
+            | Self::FailingChecks(_)
+            | Self::KeySummaries(_)
             | Self::CoordinateLookup(_)
             | Self::NodeLookup(_)
             | Self::AddressLookup(_)
@@ -203,6 +232,7 @@ impl Operation {
             Self::Keyring(_) => "Keyring",
             Self::PoolKeyring { .. } => "PoolKeyring",
             Self::ResolveToken => "ResolveToken",
+            Self::ResolveRules(_) => "ResolveRules",
             Self::AclVersion(_) => "AclVersion",
             Self::AclReplication => "AclReplication",
             Self::AclReplicationAcceptLoss => "AclReplicationAcceptLoss",
@@ -232,6 +262,7 @@ impl Operation {
             | Self::DatacenterCoordinates
             | Self::Probe
             | Self::ResolveToken
+            | Self::ResolveRules(_)
             | Self::AclVersion(_)
             | Self::AclReplication
             | Self::BootstrapPromise { .. }
@@ -297,7 +328,7 @@ fn authorize_query(query: &PreparedQuery, permissions: &Permissions) -> Result<(
 /// Returns an error for each operation of a transaction that is not allowed; `None` if all are allowed.
 ///
 /// Reads are filtered by their results instead. Checks need read access, because their outcome reveals the key's state.
-fn txn_denials(ops: &[KvOp], permissions: &Permissions) -> Option<TxnOutcome> {
+pub(crate) fn txn_denials(ops: &[KvOp], permissions: &Permissions) -> Option<TxnOutcome> {
     if permissions.is_unlimited() {
         return None;
     }
@@ -310,8 +341,8 @@ fn txn_denials(ops: &[KvOp], permissions: &Permissions) -> Option<TxnOutcome> {
             continue;
         }
         let allowed = match op.verb {
-            KvVerb::Get | KvVerb::GetTree => Ok(()),
-            KvVerb::CheckIndex(_) | KvVerb::CheckSession(_) => {
+            KvVerb::Get | KvVerb::GetOrEmpty | KvVerb::GetTree => Ok(()),
+            KvVerb::CheckIndex(_) | KvVerb::CheckSession(_) | KvVerb::CheckNotExists => {
                 permissions.require(Resource::Key, &op.key, Access::Read)
             }
             KvVerb::DeleteTree => permissions.require_prefix(Resource::Key, &op.key, Access::Write),
@@ -388,7 +419,7 @@ fn authorize_registration(
 /// Checks write access to a node, or to what its name controls.
 ///
 /// Lookups of nodes ignore case but rules don't, so the rule for the registered spelling of the name decides.
-fn authorize_node(
+pub(crate) fn authorize_node(
     resource: Resource,
     given: &Text,
     permissions: &Permissions,
@@ -436,7 +467,7 @@ fn authorize_deregistration(
 }
 
 /// Checks write access to the check's service, or to its node if it has no service.
-fn authorize_check(check: &Check, permissions: &Permissions) -> Result<(), Error> {
+pub(crate) fn authorize_check(check: &Check, permissions: &Permissions) -> Result<(), Error> {
     if check.service_id.is_empty() {
         permissions.require(Resource::Node, &check.node, Access::Write)
     } else {

@@ -5,7 +5,9 @@
 //! all servers of the datacenter have reached that level.
 //! `docs/upgrades.md` tells how to add a command, a read request or a field.
 
-use crate::{Command, Error, Operation, ReadRequest};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::{Command, Error, KvOp, KvVerb, Operation, ReadRequest};
 
 /// The level of commands, read requests and operations that a server supports. It includes all lower levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,6 +22,9 @@ pub enum FeatureLevel {
 
 /// The start of the error for servers that are too old.
 const REFUSAL: &str = "this needs all servers on release";
+
+/// The same error after the name of a feature.
+const NAMED_REFUSAL: &str = "need all servers on this release";
 
 impl FeatureLevel {
     /// All levels, in order.
@@ -52,14 +57,27 @@ impl FeatureLevel {
     /// Returns the level of a server with this gossip tag, or without one. A level that this program doesn't know yet counts
     /// as [`Self::NEWEST`].
     pub fn from_tag(tag: Option<&str>) -> Self {
-        let number = tag.and_then(|tag| tag.parse().ok()).unwrap_or(1);
+        Self::from_number(tag.and_then(|tag| tag.parse().ok()).unwrap_or(1))
+    }
+
+    fn from_number(number: usize) -> Self {
         let reached = |level: &Self| level.number() <= number;
         Self::ALL.into_iter().rev().find(reached).unwrap_or(Self::One)
     }
 
     /// Returns whether this is an error of [`require`](Self::require), on any member.
     pub fn is_refusal(error: &Error) -> bool {
-        matches!(error.kind(), Error::Unavailable(text) if text.starts_with(REFUSAL))
+        matches!(error.kind(), Error::Unavailable(text) if text.starts_with(REFUSAL) || text.contains(NAMED_REFUSAL))
+    }
+
+    /// Puts the name of a feature into an error of [`require`](Self::require). Other errors stay as they are.
+    pub fn name_feature(error: Error, feature: Option<&str>) -> Error {
+        if let (Some(feature), Error::Unavailable(text)) = (feature, error.kind())
+            && let Some((_, server)) = text.strip_prefix(REFUSAL).and_then(|it| it.split_once(';'))
+        {
+            return Error::Unavailable(format!("{feature} {NAMED_REFUSAL};{server}"));
+        }
+        error
     }
 
     /// Fails unless all of these servers support this level. The level of a server that gossip doesn't know yet is `None`.
@@ -89,12 +107,39 @@ impl FeatureLevel {
     }
 }
 
+/// A level is sent as its number, so that levels of later releases decode as [`FeatureLevel::NEWEST`].
+impl Serialize for FeatureLevel {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.number().serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for FeatureLevel {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        usize::deserialize(deserializer).map(Self::from_number)
+    }
+}
+
 // A new variant belongs to a new level. So does a variant with a new field, for values in which the field is set.
 
 impl Command {
+    /// Returns the name, in the plural, of a feature of level 3 that a user has asked for with this command.
+    pub fn feature(&self) -> Option<&'static str> {
+        match self {
+            Self::Register(registration) => registration.feature(),
+            Self::Txn(ops) if has_new_verb(ops) => {
+                Some("the verbs get-or-empty and check-not-exists")
+            }
+            Self::CatalogTxn(_) => Some("transactions on the catalog"),
+            Self::Acl(op) => Some(op.feature()),
+            _ => None,
+        }
+    }
+
     /// Returns the level that all servers must support before the command is written to the log.
     pub fn level(&self) -> FeatureLevel {
         match self {
+            Self::Register(_) | Self::Txn(_) if self.feature().is_some() => FeatureLevel::Three,
             Self::Register(_)
             | Self::Deregister(_)
             | Self::Kv(_)
@@ -112,15 +157,22 @@ impl Command {
             | Self::RestoreBegin(_)
             | Self::RestoreChunk(_)
             | Self::RestoreCommit(_) => FeatureLevel::One,
-            Self::KvReplication(_) | Self::AclReplicate(_) => FeatureLevel::Three,
+            Self::CatalogTxn(_) | Self::KvReplication(_) | Self::AclReplicate(_) | Self::Acl(_) => {
+                FeatureLevel::Three
+            }
         }
     }
+}
+
+fn has_new_verb(ops: &[KvOp]) -> bool {
+    ops.iter().any(|op| matches!(op.verb, KvVerb::GetOrEmpty | KvVerb::CheckNotExists))
 }
 
 impl ReadRequest {
     /// Returns the level that servers must support to respond to it.
     pub fn level(&self) -> FeatureLevel {
         match self {
+            Self::TxnRead(read) if has_new_verb(&read.ops) => FeatureLevel::Three,
             Self::KvGet(_)
             | Self::KvList(_)
             | Self::KvKeys(_)
@@ -148,7 +200,20 @@ impl ReadRequest {
             | Self::NodeLookup(_)
             | Self::AddressLookup(_)
             | Self::ServiceLookup(_) => FeatureLevel::One,
-            Self::KvChanges(_) => FeatureLevel::Three,
+            Self::CatalogTxnRead(_)
+            | Self::KvChanges(_)
+            | Self::TokenGet(_)
+            | Self::TokenSelf(_)
+            | Self::TokenList(_)
+            | Self::PolicyGet(_)
+            | Self::PolicyList(_)
+            | Self::RoleGet(_)
+            | Self::RoleList(_)
+            | Self::AclObjects(_)
+            | Self::ServiceSummaries(_)
+            | Self::NodeSummaries(_)
+            | Self::FailingChecks(_)
+            | Self::KeySummaries(_) => FeatureLevel::Three,
         }
     }
 }
@@ -173,6 +238,7 @@ impl Operation {
             | Self::Probe
             | Self::KvReplication
             | Self::AclVersion(_)
+            | Self::ResolveRules(_)
             | Self::AclReplication
             | Self::AclReplicationAcceptLoss => FeatureLevel::Three,
         }

@@ -5,14 +5,17 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Access, AclInfo, AclList, AclToken, AddressLookup, CONSUL, CatalogNode, CatalogNodes,
-    CatalogService, CatalogServices, Check, CoordinateLookup, CoordinateNodes, Endpoint, Error,
-    ExplainedQuery, Filter, HealthChecks, HealthNode, HealthService, HealthState, Instance,
-    KvChanges, KvEntry, KvGet, KvKeys, KvList, KvPage, Node, NodeCoordinate, NodeLookup,
-    NodeServices, Permissions, PreparedQuery, QueryExecute, QueryExecuteRemote, QueryExplain,
-    QueryGet, QueryList, QueryResult, Resource, Row, Service, ServiceEndpoints, ServiceLookup,
-    ServiceTags, Session, SessionInfo, SessionList, SessionNode, SessionStatus, Text, TokenCheck,
-    TxnOutcome, TxnRead, TxnResult,
+    Access, AclInfo, AclList, AclObject, AclObjects, AclPolicy, AclRole, AclToken, AddressLookup,
+    CONSUL, CatalogNode, CatalogNodes, CatalogService, CatalogServices, CatalogTxnOutcome,
+    CatalogTxnRead, Check, CheckSummary, CoordinateLookup, CoordinateNodes, Endpoint, Error,
+    ExplainedQuery, FailingChecks, Filter, HealthChecks, HealthNode, HealthService, HealthState,
+    Instance, KeySummaries, KeySummary, KvChanges, KvEntry, KvGet, KvKeys, KvList, KvPage, Node,
+    NodeCoordinate, NodeLookup, NodeServices, NodeSummaries, NodeSummary, OwnToken, Permissions,
+    PolicyGet, PolicyList, PreparedQuery, QueryExecute, QueryExecuteRemote, QueryExplain, QueryGet,
+    QueryList, QueryResult, Resource, RoleGet, RoleList, Row, Service, ServiceEndpoints,
+    ServiceLookup, ServiceSummaries, ServiceSummary, ServiceTags, Session, SessionInfo,
+    SessionList, SessionNode, SessionStatus, Summary, Text, Token, TokenCheck, TokenGet, TokenList,
+    TokenSelf, TxnOutcome, TxnRead, TxnResult,
 };
 
 /// A read request whose response type is known at compile time.
@@ -52,6 +55,10 @@ macro_rules! read_requests {
         }
 
         impl Filter for ReadResponse {
+            fn row_count(&self) -> usize {
+                match self { $(Self::$name(response) => Filter::row_count(response),)* }
+            }
+
             fn filter(&mut self, permissions: &Permissions) {
                 match self { $(Self::$name(response) => response.filter(permissions),)* }
             }
@@ -82,6 +89,7 @@ read_requests! {
     KvList => Vec<KvEntry>, token Exists;
     KvKeys => Vec<Text>, token Exists;
     TxnRead => TxnOutcome, token Exists;
+    CatalogTxnRead => CatalogTxnOutcome, token Exists;
     CatalogNodes => Vec<Arc<Node>>, token ExistsIfVersion8;
     CatalogServices => ServiceTags, token Exists;
     CatalogService => Vec<Arc<Instance>>, token Exists;
@@ -95,6 +103,14 @@ read_requests! {
     SessionNode => Vec<Arc<Session>>, token ExistsIfVersion8;
     AclInfo => Option<Arc<AclToken>>, token Skip; // as in the original: the id is the secret
     AclList => Vec<Arc<AclToken>>, token Management;
+    AclObjects => Vec<AclObject>, token Management;
+    TokenGet => Option<Arc<Token>>, token Exists;
+    TokenSelf => Option<OwnToken>, token Exists;
+    TokenList => Vec<Arc<Token>>, token Exists;
+    PolicyGet => Option<Arc<AclPolicy>>, token Exists;
+    PolicyList => Vec<Arc<AclPolicy>>, token Exists;
+    RoleGet => Option<Arc<AclRole>>, token Exists;
+    RoleList => Vec<Arc<AclRole>>, token Exists;
     QueryGet => Result<Arc<PreparedQuery>, Error>, token Exists;
     QueryList => Vec<Arc<PreparedQuery>>, token Exists;
     QueryExecute => Result<QueryResult, Error>, token Exists;
@@ -107,6 +123,10 @@ read_requests! {
     AddressLookup => Option<Arc<Node>>, token ExistsIfVersion8;
     ServiceLookup => ServiceEndpoints, token Exists;
     KvChanges => KvPage, token Exists;
+    ServiceSummaries => Summary<ServiceSummary>, token Exists;
+    NodeSummaries => Summary<NodeSummary>, token Exists;
+    FailingChecks => Summary<CheckSummary>, token Exists;
+    KeySummaries => Summary<KeySummary>, token Exists;
 }
 
 /// Implements [`Row`] for rows whose visibility depends on a service and on the node that it runs on.
@@ -207,7 +227,9 @@ impl Row for Arc<AclToken> {
 impl Row for Arc<PreparedQuery> {
     /// Queries without a name are listed for management tokens only, since their id is all that is needed to execute them.
     fn is_visible(&self, permissions: &Permissions) -> bool {
-        self.is_acl_protected() && permissions.allows(Resource::Query, &self.name, Access::Read)
+        permissions.is_management()
+            || (self.is_acl_protected()
+                && permissions.allows(Resource::Query, &self.name, Access::Read))
     }
 
     fn redact(&mut self, permissions: &Permissions) {

@@ -17,6 +17,10 @@ use crate::{
     RestoreSummary, SaveOptions, ServerError, WithMeta, WriteOptions, event,
 };
 
+mod catalog;
+
+mod acl;
+
 /// Encoded messages with their names.
 type Messages = Vec<(String, Vec<u8>)>;
 
@@ -62,6 +66,7 @@ fn service() -> Service {
         meta: pairs("team", "a"),
         create_index: 13,
         modify_index: 14,
+        details: None,
     }
 }
 
@@ -77,6 +82,7 @@ fn check() -> Check {
         service_name: "api".into(),
         create_index: 15,
         modify_index: 16,
+        details: None,
     }
 }
 
@@ -116,6 +122,7 @@ fn session() -> Session {
         ttl: "30s".into(),
         create_index: 17,
         modify_index: 18,
+        service_checks: None,
     }
 }
 
@@ -127,6 +134,7 @@ fn token() -> AclToken {
         rules: "key \"\" { policy = \"read\" }".into(),
         create_index: 19,
         modify_index: 20,
+        details: None,
     }
 }
 
@@ -256,8 +264,10 @@ fn commands() -> Vec<Command> {
         }),
         Command::Kv(op(KvVerb::Cas(7))),
         Command::Txn(vec![op(KvVerb::Set), op(KvVerb::Get)]),
+        Command::CatalogTxn(catalog::ops()),
         Command::SessionCreate(Box::new(session())),
         Command::SessionDestroy(id(3)),
+        Command::Acl(Box::new(AclOp::PolicyDelete(id(3)))),
         Command::AclSet(Box::new(token())),
         Command::AclDelete(TokenId("token".into())),
         Command::AclReplicate(AclReplicate { compared_at: 21, changes: acl_changes() }),
@@ -291,6 +301,7 @@ fn read_requests() -> Vec<ReadRequest> {
         KvGet { key: "a".into() }.into(),
         KvList { prefix: "a/".into() }.into(),
         KvKeys { prefix: "a/".into(), separator: "/".into() }.into(),
+        CatalogTxnRead { ops: vec![TxnOp::Kv(op(KvVerb::Get))] }.into(),
         TxnRead { ops: vec![op(KvVerb::Get)] }.into(),
         CatalogNodes.into(),
         KvChanges { source: kv_source(), since: 56, from: "n".into(), limit: 57 }.into(),
@@ -318,6 +329,17 @@ fn read_requests() -> Vec<ReadRequest> {
         .into(),
         QueryExplain { query: "near-api".into() }.into(),
         CoordinateNodes.into(),
+        ServiceSummaries.into(),
+        NodeSummaries::All.into(),
+        FailingChecks.into(),
+        KeySummaries {
+            prefix: "a".into(),
+            separator: "/".into(),
+            contains: "x".into(),
+            locked_only: true,
+            limit: 9,
+        }
+        .into(),
         CoordinateLookup { nodes: vec!["web1".into()] }.into(),
         NodeLookup { node: "web1".into() }.into(),
         AddressLookup { address: [10, 0, 0, 1].into() }.into(),
@@ -337,7 +359,7 @@ fn read_requests() -> Vec<ReadRequest> {
 fn placements() -> ServiceEndpoints {
     ServiceEndpoints {
         has_healthy: true,
-        endpoints: vec![Endpoint { node: Arc::new(node()), service: Arc::new(service()) }],
+        endpoints: vec![Endpoint::new(Arc::new(node()), Arc::new(service()), true)],
     }
 }
 
@@ -365,6 +387,7 @@ pub(crate) fn answers() -> Vec<ReadResponse> {
         ReadResponse::KvList(vec![entry()]),
         ReadResponse::KvKeys(vec!["a/b".into()]),
         ReadResponse::TxnRead(outcome()),
+        ReadResponse::CatalogTxnRead(catalog::outcome()),
         ReadResponse::CatalogNodes(vec![Arc::new(node())]),
         ReadResponse::CatalogServices(vec![("api".into(), vec!["blue".into()])].into()),
         ReadResponse::CatalogService(vec![instance()]),
@@ -396,6 +419,10 @@ pub(crate) fn answers() -> Vec<ReadResponse> {
         ReadResponse::AddressLookup(Some(Arc::new(node()))),
         ReadResponse::ServiceLookup(placements()),
         ReadResponse::KvChanges(kv_page()),
+        testkit::summary::sample("services"),
+        testkit::summary::sample("nodes"),
+        testkit::summary::sample("problems"),
+        testkit::summary::sample("keys"),
     ]
 }
 
@@ -407,6 +434,7 @@ fn operations() -> Vec<Operation> {
         Operation::Keyring(KeyringVerb::Install("key".to_owned())),
         Operation::PoolKeyring { wan: true, verb: KeyringVerb::List },
         Operation::ResolveToken,
+        Operation::ResolveRules("dc2".into()),
         Operation::AclVersion(Some(Box::new(acl_version()))),
         Operation::AclReplication,
         Operation::AclReplicationAcceptLoss,
@@ -451,6 +479,7 @@ fn operated() -> Vec<OperationResponse> {
         }]),
         OperationResponse::Policy(Box::new(ResolvedToken {
             grant: Grant::Rules(Policy::new(rules, Access::Deny)),
+            expires_in: None,
             ttl: Duration::from_secs(30),
         })),
         OperationResponse::Datacenters(vec!["dc1".into()]),
@@ -524,7 +553,12 @@ fn envelopes() -> Messages {
     };
     let write = WriteOptions { token: "token".into(), datacenter: "dc1".into() };
     let operate = OperateOptions { token: "token".into(), datacenter: "dc1".into(), stale: true };
-    let meta = Meta { index: 43, last_contact: Duration::from_millis(44), known_leader: true };
+    let meta = Meta {
+        index: 43,
+        last_contact: Duration::from_millis(44),
+        known_leader: true,
+        is_filtered: false,
+    };
     let kv = KvGet { key: "a".into() };
     let requests = [
         Request::Read(kv.into(), read),
@@ -549,7 +583,8 @@ fn envelopes() -> Messages {
     let answers = (responses.into_iter()).map(|(name, response)| (name, Ok(response)));
     let refused = (refusals.into_iter()).map(|(name, rejection)| (name, Err(rejection)));
     let answers: Vec<(String, Result<Response, ServerError>)> = answers.chain(refused).collect();
-    [encoded(asked.collect()), encoded(answers)].concat()
+    let filtered = vec![("Meta.Filtered".to_owned(), Meta { is_filtered: true, ..meta })];
+    [encoded(asked.collect()), encoded(answers), encoded(filtered)].concat()
 }
 
 /// The request and the responses on a snapshot connection.
@@ -560,20 +595,28 @@ fn snapshots() -> Messages {
         datacenter: "dc1".into(),
         skip_unknown: true,
         part: None,
+        dry_run: false,
     };
     let restore_part = RestoreOptions { part: Some(part()), ..restore.clone() };
+    let dry_run = RestoreOptions { dry_run: true, ..restore.clone() };
     let snapshot_requests = [
         SnapshotRequest::Save(Hop::First, save),
         SnapshotRequest::Restore(Hop::Forwarded, restore),
         SnapshotRequest::Restore(Hop::Forwarded, restore_part),
+        SnapshotRequest::Restore(Hop::First, dry_run),
     ];
     let saved: Result<Meta, ServerError> = Ok(Meta::default());
     let restored: Result<RestoreSummary, ServerError> =
-        Ok(RestoreSummary { skipped: vec![("Area".to_owned(), 45)] });
+        Ok(RestoreSummary { skipped: vec![("Area".to_owned(), 45)], preview: None });
+    let list = |count, name: &str| ChangedNames { count, names: vec![name.to_owned()] };
+    let (added, changed, removed) = (list(1, "a"), list(2, "b"), list(3, "c"));
+    let keys = RestoreChanges { kind: "keys".to_owned(), added, changed, removed, same: 4 };
+    let previewed = RestoreSummary { skipped: Vec::new(), preview: Some(vec![keys]) };
     [
         encoded(each_variant!(SnapshotRequest { Save, Restore } of snapshot_requests)),
         encoded(vec![("Saved".to_owned(), saved)]),
         encoded(vec![("Restored".to_owned(), restored)]),
+        encoded(vec![("Previewed".to_owned(), previewed)]),
     ]
     .concat()
 }
@@ -617,12 +660,16 @@ fn parts() -> Vec<Messages> {
         KvVerb::GetTree,
         KvVerb::CheckIndex(3),
         KvVerb::CheckSession(text()),
+        KvVerb::GetOrEmpty,
+        KvVerb::CheckNotExists,
     ];
     let replies = [
         CommandResponse::Nothing,
+        CommandResponse::Acl(AclWritten::Policy(Arc::default())),
         CommandResponse::Applied(true),
         CommandResponse::Id(text()),
         CommandResponse::Txn(outcome()),
+        CommandResponse::CatalogTxn(catalog::outcome()),
     ];
     let ends = [
         DeregisterTarget::Node,
@@ -641,17 +688,6 @@ fn parts() -> Vec<Messages> {
         Grant::Everything,
         Grant::Rules(Policy::new([], Access::Write)),
     ];
-    let resources = [
-        Resource::Key,
-        Resource::Service,
-        Resource::Event,
-        Resource::Query,
-        Resource::Node,
-        Resource::Session,
-        Resource::Agent,
-        Resource::Keyring,
-        Resource::Operator,
-    ];
     let shown = [
         RecordType::Srv,
         RecordType::Any,
@@ -667,24 +703,29 @@ fn parts() -> Vec<Messages> {
         ResultDetail::Full,
         ResultDetail::Endpoints { record_type: RecordType::Other, translate_wan: false },
     ];
-    let access = [Access::Deny, Access::Read, Access::Write];
+    let access = [Access::Deny, Access::Read, Access::List, Access::Write];
     let behaviors = [Behavior::Release, Behavior::Delete];
     let modes = [RestoreMode::Replace, RestoreMode::Merge];
-    let hops = [Hop::First, Hop::Forwarded, Hop::Wan];
+    let level = FeatureLevel::Three;
+    let hops =
+        [Hop::First, Hop::Forwarded, Hop::Wan, Hop::FirstFrom(level), Hop::ForwardedFrom(level)];
+    let nodes = [NodeSummaries::All, NodeSummaries::Node(text()), NodeSummaries::Service(text())];
     let roles = [ServerRole::Leader, ServerRole::Follower, ServerRole::Leaderless];
     vec![
         encoded(each_variant!(KvVerb {
             Set, Cas, Lock, Unlock, Delete, DeleteTree, DeleteCas, Get, GetTree, CheckIndex,
-            CheckSession,
+            CheckSession, GetOrEmpty, CheckNotExists,
         } of verbs)),
-        encoded(each_variant!(CommandResponse { Nothing, Applied, Id, Txn } of replies)),
+        encoded(
+            each_variant!(CommandResponse { Nothing, Applied, Acl, Id, Txn, CatalogTxn } of replies),
+        ),
         encoded(each_variant!(DeregisterTarget { Node, Service, Check } of ends)),
         encoded(each_variant!(KeyringVerb { List, Install, Use, Remove } of keyring)),
         encoded(each_variant!(Grant { Disabled, Unknown, Everything, Rules } of grants)),
         encoded(each_variant!(Resource {
-            Key, Service, Event, Query, Node, Session, Agent, Keyring, Operator,
-        } of resources)),
-        encoded(each_variant!(Access { Deny, Read, Write } of access)),
+            Key, Service, Event, Query, Node, Session, Agent, Keyring, Operator, Acl, Mesh, Peering,
+        } of Resource::ALL)),
+        encoded(each_variant!(Access { Deny, Read, List, Write } of access)),
         encoded(each_variant!(Behavior { Release, Delete } of behaviors)),
         encoded(each_variant!(RecordType { Srv, Any, A, Aaaa, Cname, Other } of shown)),
         encoded(each_variant!(ResultDetail { Full, Endpoints } of portions)),
@@ -692,7 +733,8 @@ fn parts() -> Vec<Messages> {
         encoded(each_variant!(Section { Catalog, Sessions, Acl, Kv, Queries } of Section::ALL)),
         encoded(each_variant!(RestoreMode { Replace, Merge } of modes)),
         encoded(each_variant!(Consistency { Default, Consistent, Stale } of levels)),
-        encoded(each_variant!(Hop { First, Forwarded, Wan } of hops)),
+        encoded(each_variant!(Hop { First, Forwarded, Wan, FirstFrom, ForwardedFrom } of hops)),
+        encoded(each_variant!(NodeSummaries { All, Node, Service } of nodes)),
         encoded(each_variant!(ServerRole { Leader, Follower, Leaderless } of roles)),
         encoded(each_variant!(Error {
             NoLeader, NoServers, NoPath, PermissionDenied, PermissionDeniedBecause, AclNotFound,
@@ -715,28 +757,32 @@ fn messages_match_the_first_release() {
         encoded(each_variant!(Command {
             Register, Deregister, Kv, Txn, SessionCreate, SessionDestroy, AclSet, AclDelete,
             QuerySet, QueryDelete, Coordinates, SessionExpire, LockDelaysBegin, TombstoneReap,
-            RestoreBegin, RestoreChunk, RestoreCommit, KvReplication,
-            AclReplicate,
+            RestoreBegin, RestoreChunk, RestoreCommit, KvReplication, CatalogTxn,
+            AclReplicate, Acl,
         } of commands())),
         encoded(each_variant!(ReadRequest {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
             SessionList, SessionNode, AclInfo, AclList, QueryGet, QueryList, QueryExecute,
+            TokenGet, TokenSelf, TokenList, PolicyGet, PolicyList, RoleGet, RoleList, AclObjects,
             QueryExecuteRemote, QueryExplain, CoordinateNodes, CoordinateLookup, NodeLookup,
-            AddressLookup, ServiceLookup, KvChanges,
-        } of read_requests())),
+            AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead,
+            ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
+        } of acl::requests(read_requests()))),
         encoded(each_variant!(ReadResponse {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
             SessionList, SessionNode, AclInfo, AclList, QueryGet, QueryList, QueryExecute,
+            TokenGet, TokenSelf, TokenList, PolicyGet, PolicyList, RoleGet, RoleList, AclObjects,
             QueryExecuteRemote, QueryExplain, CoordinateNodes, CoordinateLookup, NodeLookup,
-            AddressLookup, ServiceLookup, KvChanges,
-        } of answers())),
+            AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead,
+            ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
+        } of acl::responses(answers()))),
         encoded(each_variant!(Operation {
             Peers, RaftConfiguration, RaftRemovePeer, Keyring, PoolKeyring, ResolveToken, SessionRenew,
             FireEvent, UpdateCoordinate, BootstrapPromise, TransferLeader,
             Datacenters, DatacenterCoordinates, Probe, KvReplication,
-            AclVersion, AclReplication, AclReplicationAcceptLoss,
+            AclVersion, AclReplication, AclReplicationAcceptLoss, ResolveRules,
         } of operations())),
         encoded(each_variant!(OperationResponse {
             Nothing, Peers, RaftConfiguration, Keyring, Policy, Fired, Session,
@@ -744,7 +790,9 @@ fn messages_match_the_first_release() {
             AclVersion, AclReplication,
         } of operated())),
         parts().concat(),
+        catalog::fields(),
         kv_replication(),
+        acl::parts(),
         vec![(format!("Event({name})"), envelope)],
     ];
     assert_recorded(include_str!("recorded.txt"), &messages.concat());

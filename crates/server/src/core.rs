@@ -24,10 +24,12 @@ use crate::coordinates::CoordinateBuffer;
 use crate::datacenters::Datacenters;
 use crate::handlers::{LocalBackend, MemberHandler};
 use crate::leader::SessionTimers;
+use crate::leader::acl_replication::ReplicationToken;
 use crate::leader::kv_replication::ProgressTable;
 use crate::machine::Machine;
 use crate::read_executor::ReadExecutor;
 use crate::route::Leader;
+use crate::timeline::{self, Timeline};
 use crate::{Config, bootstrap, coordinates, directory, leader, leave};
 
 /// A source of wall-clock time. The state machine never reads it.
@@ -122,6 +124,7 @@ pub(crate) struct Core {
     pub(crate) consensus: Consensus,
     pub(crate) state: StoreReader,
     pub(crate) reads: ReadExecutor,
+    pub(crate) timeline: std::sync::Mutex<Arc<Timeline>>,
     pub(crate) clock: Arc<dyn WallClock>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// The term in which this server, as leader, has applied all earlier entries; otherwise 0.
@@ -136,6 +139,8 @@ pub(crate) struct Core {
     pub(crate) replaced: watch::Receiver<u64>,
     /// Limits how many uploaded snapshots are verified concurrently.
     pub(crate) uploads: Semaphore,
+    /// Limits how many snapshots are compared concurrently.
+    pub(crate) previews: Arc<Semaphore>,
     /// Limits how many snapshots are saved concurrently.
     pub(crate) saves: Arc<Semaphore>,
     /// Held during a restore, because a second restore would abort the first.
@@ -145,6 +150,7 @@ pub(crate) struct Core {
     pub(crate) coordinates: CoordinateBuffer,
     pub(crate) kv_replication: ProgressTable,
     pub(crate) resolver: Resolver,
+    pub(crate) replication_token: ReplicationToken,
     pub(crate) acl_replication: leader::acl_replication::Progress,
     /// The session TTL timers.
     pub(crate) timers: Arc<SessionTimers>,
@@ -158,6 +164,9 @@ pub(crate) struct Core {
 
 /// Maximum number of concurrent uploads. Each holds a temporary file as large as its state.
 const UPLOADS_MAX: usize = 4;
+
+/// Maximum number of concurrent dry runs. They don't count as uploads, so that they never block a restore.
+const PREVIEWS_MAX: usize = 2;
 
 /// Maximum number of concurrent saves. Each holds a state view and a thread of the blocking pool
 /// for as long as its client takes to read.
@@ -209,6 +218,8 @@ impl Core {
     /// Marks this server as caught up in `term`, or as not ready if `term` is 0.
     pub(crate) fn set_ready(&self, term: u64) {
         self.ready.store(term, Ordering::Release);
+        // This separates the replayed entries from new ones.
+        timeline::sample(self);
         self.leader_changed.notify_waiters();
     }
 
@@ -334,6 +345,7 @@ async fn run_background(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
         () = tracking_addresses => {}
         () = leader::run(&core) => {}
         () = coordinates::run(&core) => {}
+        () = timeline::run(&core) => {}
         () = Box::pin(refresh_tokens(&core)) => {}
         () = bootstrapping => {}
         () = crate::wan::run(&core) => {}
@@ -399,6 +411,7 @@ impl Server {
         }
         let rng = StdRng::seed_from_u64(config.seed);
         let core = Arc::new(Core {
+            replication_token: ReplicationToken::new(&config.acl.replication_token),
             leadership: consensus.leadership(),
             reads: ReadExecutor::new(state.clone(), config.step_rows_max),
             config,
@@ -411,12 +424,14 @@ impl Server {
             datacenters: Datacenters::new(),
             state,
             clock,
+            timeline: std::sync::Mutex::default(),
             ready: AtomicU64::new(0),
             leader_known_for: peer_config.election_timeout_max,
             leader: std::sync::Mutex::new(None),
             leader_changed: Notify::new(),
             replaced: replacements,
             uploads: Semaphore::new(UPLOADS_MAX),
+            previews: Arc::new(Semaphore::new(PREVIEWS_MAX)),
             saves: Arc::new(Semaphore::new(SAVES_MAX)),
             restoring: Mutex::new(()),
             restore_abandoned: Notify::new(),
@@ -439,6 +454,11 @@ impl Server {
     /// Returns the handle for in-process requests to this server.
     pub fn cluster(&self) -> Cluster {
         Cluster::new(LocalBackend(Arc::clone(&self.core)))
+    }
+
+    /// Returns the handle through which the token for ACL replication is replaced.
+    pub fn replication_token(&self) -> ReplicationToken {
+        self.core.replication_token.clone()
     }
 
     /// Returns the handler for RPCs from other members. It uses the same pipelines as

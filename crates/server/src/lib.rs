@@ -8,6 +8,7 @@
 //! `registry.rs`; a new leader duty is a file in `leader/` and a line in `leader/mod.rs`.
 
 mod access;
+mod acl;
 mod addresses;
 mod bootstrap;
 mod config;
@@ -15,6 +16,7 @@ mod coordinates;
 mod core;
 mod datacenters;
 mod directory;
+mod downgrade;
 mod failover;
 mod handlers;
 mod keyring;
@@ -28,10 +30,13 @@ mod prepare;
 mod read;
 mod read_executor;
 mod recovery;
+mod registration;
 mod registry;
 mod restore;
+mod restore_preview;
 mod route;
 mod save;
+mod timeline;
 mod transport;
 mod wan;
 mod write;
@@ -40,6 +45,7 @@ pub use config::{Acl, Config, SnapshotExecution};
 pub use core::{
     BootstrapMode, Dependencies, Server, ServerStatus, StartError, SystemClock, WallClock,
 };
+pub use leader::acl_replication::ReplicationToken;
 pub use leader::kv_replication::KvReplication;
 pub use no_peers::NoPeers;
 pub use recovery::{GossipContext, RecoveryError, recover, recover_with_gossip};

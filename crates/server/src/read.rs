@@ -5,6 +5,7 @@ use rpc::{Consistency, Hop, Meta, ReadOptions, Request, Response, ServerError, W
 use tokio::time::{Duration, Instant};
 
 use crate::access::{self, authorize};
+use crate::acl;
 use crate::core::Core;
 use crate::datacenters;
 use crate::failover;
@@ -13,6 +14,7 @@ use crate::metrics;
 use crate::read_executor::{Attempt, Outcome};
 use crate::registry;
 use crate::route::{self, ForwardOutcome, LeaderRequest, Target};
+use crate::timeline;
 
 /// A blocking query that was served for this long before it lost its leader gets a new hold
 /// timeout.
@@ -81,6 +83,10 @@ async fn read_local(
         metrics::QUERIES.increment(1);
         ensure_consistency(core, options.consistency).await?;
         let view = core.state.view();
+        if acl::is_global_read(core, &view, request, &options.token) {
+            drop(view);
+            return Box::pin(acl::forward_read(core, request, options)).await;
+        }
         let token = registry::query_token(request, &view).unwrap_or(&options.token);
         let permissions = match authorize(core, &view, token, request.token_check()).await {
             Ok(permissions) => permissions,
@@ -95,12 +101,15 @@ async fn read_local(
             let meta = meta(core, view.index());
             return Ok(WithMeta { response, meta });
         }
+        access::authorize_listing(core, &view, request, &permissions)?;
         let is_due = deadline.is_none_or(|at| Instant::now() >= at);
         let after = if is_due { 0 } else { options.index };
-        let attempt = Attempt { view, permissions, after, started };
+        let timeline = timeline::for_request(core, request);
+        let attempt = Attempt { view, timeline, permissions, after, started };
         let mut subscription = match core.reads.execute(request, attempt).await {
-            Outcome::Ready(found) => {
-                break WithMeta { meta: meta(core, found.index), response: found.response };
+            Outcome::Ready { found, is_filtered } => {
+                let meta = Meta { is_filtered, ..meta(core, found.index) };
+                break WithMeta { meta, response: found.response };
             }
             Outcome::Unchanged(subscription) => subscription,
         };
@@ -138,5 +147,10 @@ pub(crate) async fn ensure_consistency(core: &Core, consistency: Consistency) ->
 
 /// Returns the query metadata for a response from this server.
 pub(crate) fn meta(core: &Core, index: model::Index) -> Meta {
-    Meta { index, last_contact: core.last_contact(), known_leader: core.knows_leader() }
+    Meta {
+        index,
+        last_contact: core.last_contact(),
+        known_leader: core.knows_leader(),
+        is_filtered: false,
+    }
 }

@@ -3,13 +3,15 @@
 //! Every read starts on the event loop with a row budget, since changing threads costs more than most reads do. A read that
 //! exceeds the budget starts over in the background, on the same view.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use model::{Filter, Index, Permissions, ReadRequest, ReadResponse};
+use model::{Index, Permissions, ReadRequest, ReadResponse};
 use scheduler::Priority;
 use store::{IndexedResponse, ReadContext, RowBudget, StoreReader, Subscription, View, WatchSet};
 use tokio::time::Instant;
 
+use crate::timeline::Timeline;
 use crate::{metrics, registry};
 
 /// The executor of a server's reads.
@@ -22,6 +24,8 @@ pub(crate) struct ReadExecutor {
 /// One attempt to answer a read.
 pub(crate) struct Attempt {
     pub(crate) view: View,
+    /// The times of the view's indexes, if the response needs them.
+    pub(crate) timeline: Option<Arc<Timeline>>,
     pub(crate) permissions: Permissions,
     /// The index that the result must be newer than; 0 accepts any result.
     pub(crate) after: Index,
@@ -33,7 +37,7 @@ pub(crate) struct Attempt {
 #[allow(clippy::large_enum_variant, reason = "it is returned and unpacked at once")]
 pub(crate) enum Outcome {
     /// The filtered response.
-    Ready(IndexedResponse<ReadResponse>),
+    Ready { found: IndexedResponse<ReadResponse>, is_filtered: bool },
     /// The result is not new. The subscription fires when that may have changed.
     Unchanged(Subscription),
 }
@@ -56,7 +60,7 @@ impl ReadExecutor {
             let found = attempt.run(request, &mut watch, &budget);
             self.longest_inline.fetch_max(budget.spent(), Ordering::Relaxed);
             if let Some(found) = found {
-                return Outcome::Ready(found);
+                return found;
             }
             // A long read subscribes before it runs. Afterwards its view is likely outdated, so the subscription would fire
             // at once, and unrelated writes would make it repeat forever.
@@ -68,7 +72,7 @@ impl ReadExecutor {
         };
         // The box keeps this rare state out of the future of every waiting query.
         let found = Box::pin(attempt.run_in_background(request.clone())).await;
-        found.map_or(Outcome::Unchanged(subscription), Outcome::Ready)
+        found.unwrap_or(Outcome::Unchanged(subscription))
     }
 }
 
@@ -79,22 +83,29 @@ impl Attempt {
         request: &ReadRequest,
         watch: &mut WatchSet,
         budget: &RowBudget,
-    ) -> Option<IndexedResponse<ReadResponse>> {
+    ) -> Option<Outcome> {
         let permissions = &self.permissions;
+        if self.after > 0 && registry::is_table_summary(request) {
+            let cx = ReadContext { watch, permissions, budget: &RowBudget::new(0) };
+            if !registry::read(request, &self.view, cx).is_newer_than(self.after) {
+                return None;
+            }
+            watch.clear();
+        }
         let mut found =
             registry::read(request, &self.view, ReadContext { watch, permissions, budget });
         if budget.is_exceeded() || !found.is_newer_than(self.after) {
             return None;
         }
         metrics::record_read(request, &found.response, self.started);
-        found.response.filter(permissions);
-        Some(found)
+        if let Some(timeline) = &self.timeline {
+            timeline.add_times(&mut found.response, self.view.restore_index());
+        }
+        let is_filtered = found.response.filter_for(request, permissions);
+        Some(Outcome::Ready { found, is_filtered })
     }
 
-    async fn run_in_background(
-        self,
-        request: ReadRequest,
-    ) -> Option<IndexedResponse<ReadResponse>> {
+    async fn run_in_background(self, request: ReadRequest) -> Option<Outcome> {
         let work = move || self.run(&request, &mut WatchSet::disabled(), &RowBudget::unlimited());
         scheduler::offload(Priority::Low, work).await
     }

@@ -1,6 +1,6 @@
 //! Dispatches read requests to the store, one line per request type.
 
-use model::{QueryExplain, ReadRequest, ReadResponse, Text, TypedRead};
+use model::{NodeSummaries, QueryExplain, ReadRequest, ReadResponse, Text, TypedRead};
 use store::{IndexedResponse, Read, ReadContext, View, WatchSet};
 
 /// Executes a read request against `view` with the permissions of `reader`.
@@ -15,6 +15,7 @@ pub(crate) fn read(
         ReadRequest::KvKeys(request) => read_for(request, view, cx),
         ReadRequest::KvChanges(request) => read_for(request, view, cx),
         ReadRequest::TxnRead(request) => read_for(request, view, cx),
+        ReadRequest::CatalogTxnRead(request) => read_for(request, view, cx),
         ReadRequest::CatalogNodes(request) => read_for(request, view, cx),
         ReadRequest::CatalogServices(request) => read_for(request, view, cx),
         ReadRequest::CatalogService(request) => read_for(request, view, cx),
@@ -28,6 +29,14 @@ pub(crate) fn read(
         ReadRequest::SessionNode(request) => read_for(request, view, cx),
         ReadRequest::AclInfo(request) => read_for(request, view, cx),
         ReadRequest::AclList(request) => read_for(request, view, cx),
+        ReadRequest::TokenGet(request) => read_for(request, view, cx),
+        ReadRequest::TokenSelf(request) => read_for(request, view, cx),
+        ReadRequest::TokenList(request) => read_for(request, view, cx),
+        ReadRequest::PolicyGet(request) => read_for(request, view, cx),
+        ReadRequest::PolicyList(request) => read_for(request, view, cx),
+        ReadRequest::RoleGet(request) => read_for(request, view, cx),
+        ReadRequest::RoleList(request) => read_for(request, view, cx),
+        ReadRequest::AclObjects(request) => read_for(request, view, cx),
         ReadRequest::QueryGet(request) => read_for(request, view, cx),
         ReadRequest::QueryList(request) => read_for(request, view, cx),
         ReadRequest::QueryExecute(request) => read_for(request, view, cx),
@@ -38,7 +47,21 @@ pub(crate) fn read(
         ReadRequest::NodeLookup(request) => read_for(request, view, cx),
         ReadRequest::AddressLookup(request) => read_for(request, view, cx),
         ReadRequest::ServiceLookup(request) => read_for(request, view, cx),
+        ReadRequest::ServiceSummaries(request) => read_for(request, view, cx),
+        ReadRequest::NodeSummaries(request) => read_for(request, view, cx),
+        ReadRequest::FailingChecks(request) => read_for(request, view, cx),
+        ReadRequest::KeySummaries(request) => read_for(request, view, cx),
     }
+}
+
+/// Returns whether a request summarizes whole tables, so that its index is known without visiting a row.
+pub(crate) fn is_table_summary(request: &ReadRequest) -> bool {
+    matches!(
+        request,
+        ReadRequest::ServiceSummaries(_)
+            | ReadRequest::NodeSummaries(NodeSummaries::All)
+            | ReadRequest::FailingChecks(_)
+    )
 }
 
 fn read_for<Q: Read>(
@@ -46,8 +69,10 @@ fn read_for<Q: Read>(
     view: &View,
     cx: ReadContext<'_>,
 ) -> IndexedResponse<ReadResponse> {
-    let found = request.execute(view, cx);
-    found.map(<Q as TypedRead>::into_response)
+    let budget = cx.budget;
+    let mut found = request.execute(view, cx).map(<Q as TypedRead>::into_response);
+    view.add_derived_fields(&mut found.response, budget);
+    found
 }
 
 /// Returns the error response if the requested prepared query cannot be resolved. This needs no

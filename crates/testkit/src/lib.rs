@@ -22,6 +22,8 @@ mod process;
 mod recorded;
 pub mod released;
 mod suite;
+pub mod catalog;
+pub mod summary;
 
 pub use certificates::{Authority, CertificateFiles, Validity};
 pub use fake_cluster::{FakeCluster, FakeResponse, ReceivedRequest};

@@ -12,12 +12,12 @@ use ::agent::{
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::{
-    Access, AclToken, Behavior, Check, CommandResponse, Coordinate, Error, EventFilters,
-    ExplainedQuery, Grant, Instance, KeyringPool, KvEntry, KvParts, NewEvent, Node, NodeCoordinate,
-    NodeServices, OperationResponse, Policy, PreparedQuery, QueryInstances, QueryResult,
-    QueryService, QueryTemplate, RaftConfiguration, RaftServer, ReadResponse, ResolvedToken,
-    Resource, Service, Session, SessionStatus, Text, TextMap, TxnError, TxnOutcome, TxnResult,
-    UserEvent, Uuid,
+    Access, AclToken, Behavior, CatalogTxnOutcome, Check, CommandResponse, Coordinate, Error,
+    EventFilters, ExplainedQuery, Grant, Instance, KeyringPool, KvEntry, KvParts, NewEvent, Node,
+    NodeCoordinate, NodeServices, OperationResponse, Policy, PreparedQuery, QueryInstances,
+    QueryResult, QueryService, QueryTemplate, RaftConfiguration, RaftServer, ReadResponse,
+    ResolvedToken, Resource, Service, Session, SessionStatus, Text, TextMap, TxnError, TxnOutcome,
+    TxnResult, TxnRow, UserEvent, Uuid,
 };
 use rpc::{Meta, StreamError};
 use testkit::FakeResponse;
@@ -46,7 +46,13 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         "reply" => return FakeResponse::Write(command_response(rest)),
         "restored" => {
             let skipped = rest.split_whitespace().map(|kind| (kind.to_owned(), 3)).collect();
-            return FakeResponse::Restore(rpc::RestoreSummary { skipped });
+            return FakeResponse::Restore(rpc::RestoreSummary { skipped, preview: None });
+        }
+        "previewed" => {
+            let added = model::ChangedNames { count: 2, names: vec![rest.to_owned()] };
+            let keys = model::RestoreChanges { kind: "keys".into(), added, ..Default::default() };
+            let preview = Some(vec![keys]);
+            return FakeResponse::Restore(rpc::RestoreSummary { skipped: Vec::new(), preview });
         }
         "raft" => return FakeResponse::Operate(OperationResponse::RaftConfiguration(raft())),
         "keyring" => return FakeResponse::Operate(OperationResponse::Keyring(keyring(rest))),
@@ -67,6 +73,8 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         "key" => ReadResponse::KvGet(key(rest)),
         "entries" => ReadResponse::KvList(rest.split_whitespace().filter_map(key).collect()),
         "keys" => ReadResponse::KvKeys(rest.split_whitespace().map(Text::from).collect()),
+        "summary" => testkit::summary::sample(rest),
+        "catalog-txn" => ReadResponse::CatalogTxnRead(catalog_txn_outcome()),
         "txn" => ReadResponse::TxnRead(txn_outcome(rest)),
         "nodes" => ReadResponse::CatalogNodes(rest.split_whitespace().map(node).collect()),
         "services" => ReadResponse::CatalogServices(services(rest).into()),
@@ -191,6 +199,7 @@ fn command_response(name: &str) -> CommandResponse {
         "true" => CommandResponse::Applied(true),
         "false" => CommandResponse::Applied(false),
         "id" => CommandResponse::Id(Text::from(rest)),
+        "catalog-txn" => CommandResponse::CatalogTxn(catalog_txn_outcome()),
         "txn" => CommandResponse::Txn(txn_outcome(rest)),
         other => panic!("unknown reply {other:?}"),
     }
@@ -242,6 +251,16 @@ fn txn_outcome(names: &str) -> TxnOutcome {
     TxnOutcome { results: names.split_whitespace().map(result).collect(), errors: Vec::new() }
 }
 
+fn catalog_txn_outcome() -> CatalogTxnOutcome {
+    let rows = [
+        TxnRow::Node(node("later")),
+        TxnRow::Service(service("weighted")),
+        TxnRow::Check(check("defined")),
+    ];
+    let keys = txn_outcome("a").results.into_iter().map(TxnRow::Kv);
+    TxnOutcome { results: rows.into_iter().chain(keys).collect(), errors: Vec::new() }
+}
+
 fn pairs(pairs: &[(&str, &str)]) -> TextMap {
     pairs.iter().map(|(name, value)| (Text::from(*name), Text::from(*value))).collect()
 }
@@ -275,6 +294,7 @@ fn service(id: &str) -> Arc<Service> {
     };
     Arc::new(match id {
         "plain" => plain,
+        "weighted" => testkit::catalog::weighted_service(plain),
         "later" => Service {
             meta: [(Text::from("version"), Text::from("2"))].into_iter().collect(),
             ..plain
@@ -302,6 +322,11 @@ fn check(name: &str) -> Arc<Check> {
         ..Check::default()
     };
     Arc::new(match id {
+        "defined" => {
+            let mut check = Check { service_id: "web-1".into(), ..check };
+            check.set_service_tags(&["v1".into()]);
+            testkit::catalog::defined_check(check)
+        }
         "serfHealth" => Check { output: Text::from(&b"alive\xe2\x82"[..]), ..check },
         _ => Check {
             service_id: Text::from("web-1"),
@@ -356,6 +381,11 @@ fn session(name: &str) -> Arc<Session> {
     };
     Arc::new(match name {
         "plain" => plain,
+        "bound" => Session {
+            checks: vec!["serfHealth".into(), "service:web-1".into()],
+            service_checks: Some(Arc::new(vec!["service:web-1".into()])),
+            ..plain
+        },
         _ => Session {
             checks: vec![Text::from("serfHealth")],
             lock_delay: 15_000_000_000,
@@ -374,6 +404,7 @@ fn token(name: &str) -> Arc<AclToken> {
         rules: Text::from("key \"\" { policy = \"read\" }"),
         create_index: 47,
         modify_index: 48,
+        details: None,
     })
 }
 
@@ -458,7 +489,7 @@ fn acl_resolver_with(grants: impl Iterator<Item = Grant>) -> ::agent::AclResolve
     for grant in grants {
         // Not cached.
         let ttl = Duration::ZERO;
-        let resolved = Box::new(ResolvedToken { grant, ttl });
+        let resolved = Box::new(ResolvedToken { grant, ttl, expires_in: None });
         fake.push_response(FakeResponse::Operate(OperationResponse::Policy(resolved)));
     }
     let config = ::agent::acl::Config { node: "n1".into(), ..::agent::acl::Config::default() };

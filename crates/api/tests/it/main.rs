@@ -10,3 +10,4 @@ mod near;
 mod page;
 mod released;
 mod scripts;
+mod ui;

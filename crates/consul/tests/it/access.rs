@@ -70,6 +70,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             put(path, r#"{"Node":"{node}","CheckID":"c"}"#),
         ],
         ("ANY", "/v1/catalog/service/") => vec![get("/v1/catalog/service/web")],
+        ("ANY", "/v1/internal/ui/node/") => vec![get("/v1/internal/ui/node/other")],
         ("ANY", "/v1/catalog/node/") => vec![get("/v1/catalog/node/other")],
         (
             "ANY",
@@ -81,6 +82,8 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/acl/replication"
             | "/v1/coordinate/datacenters"
             | "/v1/coordinate/nodes"
+            | "/v1/internal/ui/nodes"
+            | "/v1/internal/ui/services"
             | "/v1/status/leader"
             | "/v1/status/peers"
             | "/v1/agent/members"
@@ -88,6 +91,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/agent/checks"
             | "/v1/event/list",
         )
+        | ("GET", "/v1/internal/ui/keys" | "/v1/internal/ui/problems")
         | ("GET", "/v1/query" | "/v1/operator/raft/configuration" | "/v1/operator/replication") => {
             same()
         }
@@ -161,7 +165,9 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             vec![send(method, path, key)]
         }
         ("PUT", "/v1/snapshot") => vec![put(path, "no snapshot")],
-        ("PUT", "/v1/snapshot/part") => vec![put(&format!("{path}?only=kv"), "no snapshot")],
+        ("PUT", "/v1/snapshot/part" | "/v1/snapshot/compare") => {
+            vec![put(&format!("{path}?only=kv"), "no snapshot")]
+        }
         _ => return None,
     })
 }

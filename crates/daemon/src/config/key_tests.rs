@@ -53,6 +53,10 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("translate_wan_addrs", json!(true)),
         alone("http_api_response_headers", json!({"A": "b"})),
         alone("http_config.max_connections", json!(100)),
+        alone("ui", json!(true)),
+        alone("ui_dir", json!("/ui")),
+        alone("ui_config.enabled", json!(true)),
+        alone("ui_config.dir", json!("/ui")),
         alone("session_ttl_min", json!("5s")),
         alone("kv_replication", json!([{"source_datacenter": "dc2", "prefix": "app/"}])),
         alone("disable_coordinates", json!(true)),
@@ -144,7 +148,81 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("http_config.response_headers", json!({"A": "b"})),
         alone("serf_lan", json!("10.0.0.9")),
         alone("telemetry.metrics_prefix", json!("us")),
+        alone("acl.enabled", json!(true)),
+        ("primary_datacenter", json!({"acl": {"enabled": true}}), json!("dc2")),
+        alone("acl.default_policy", json!("deny")),
+        alone("acl.down_policy", json!("deny")),
+        alone("acl.token_ttl", json!("1s")),
+        alone("acl.policy_ttl", json!("1s")),
+        alone("acl.role_ttl", json!("1s")),
+        alone("acl.tokens.initial_management", json!("t")),
+        alone("acl.tokens.master", json!("t")),
+        alone("acl.tokens.default", json!("t")),
+        alone("acl.tokens.agent", json!("t")),
+        alone("acl.tokens.agent_recovery", json!("t")),
+        alone("acl.tokens.agent_master", json!("t")),
+        alone("acl.tokens.replication", json!("t")),
+        alone("acl.enable_key_list_policy", json!(true)),
+        alone("acl_enable_key_list_policy", json!(true)),
+        alone("ca_path", json!("/ca")),
+        alone("verify_incoming_rpc", json!(true)),
+        ("verify_incoming_https", https(), json!(true)),
+        alone("tls.defaults.ca_file", json!("/other")),
+        alone("tls.defaults.ca_path", json!("/other")),
+        alone("tls.defaults.cert_file", json!("/other")),
+        alone("tls.defaults.key_file", json!("/other")),
+        alone("tls.defaults.tls_min_version", json!("TLSv1_3")),
+        alone("tls.defaults.verify_incoming", json!(true)),
+        alone("tls.defaults.verify_outgoing", json!(true)),
+        alone("tls.defaults.verify_server_hostname", json!(true)),
+        alone("tls.internal_rpc.ca_file", json!("/other")),
+        alone("tls.internal_rpc.ca_path", json!("/other")),
+        alone("tls.internal_rpc.cert_file", json!("/other")),
+        alone("tls.internal_rpc.key_file", json!("/other")),
+        alone("tls.internal_rpc.tls_min_version", json!("TLSv1_3")),
+        alone("tls.internal_rpc.verify_incoming", json!(true)),
+        alone("tls.internal_rpc.verify_outgoing", json!(true)),
+        alone("tls.internal_rpc.verify_server_hostname", json!(true)),
+        ("tls.https.ca_file", https(), json!("/other")),
+        ("tls.https.ca_path", https(), json!("/other")),
+        ("tls.https.cert_file", https(), json!("/other")),
+        ("tls.https.key_file", https(), json!("/other")),
+        ("tls.https.tls_min_version", https(), json!("TLSv1_3")),
+        ("tls.https.verify_incoming", https(), json!(true)),
+        alone("disable_keyring_file", json!(true)),
+        alone("gossip_lan.gossip_interval", json!("9s")),
+        alone("gossip_lan.gossip_nodes", json!(9)),
+        alone("gossip_lan.probe_interval", json!("9s")),
+        alone("gossip_lan.probe_timeout", json!("9s")),
+        alone("gossip_lan.retransmit_mult", json!(9)),
+        alone("gossip_lan.suspicion_mult", json!(9)),
+        alone("gossip_wan.gossip_interval", json!("9s")),
+        alone("gossip_wan.gossip_nodes", json!(9)),
+        alone("gossip_wan.probe_interval", json!("9s")),
+        alone("gossip_wan.probe_timeout", json!("9s")),
+        alone("gossip_wan.retransmit_mult", json!(9)),
+        alone("gossip_wan.suspicion_mult", json!(9)),
+        alone("advertise_addr_ipv4", json!("10.0.0.9")),
+        alone("advertise_addr_ipv6", json!("fd00::9")),
+        alone("advertise_addr_wan_ipv4", json!("10.0.0.9")),
+        alone("advertise_addr_wan_ipv6", json!("fd00::9")),
+        alone("tagged_addresses", json!({"a": "b"})),
+        alone("dns_config.recursor_strategy", json!("random")),
+        alone("dns_config.a_record_limit", json!(1)),
+        alone("dns_config.soa.refresh", json!(9)),
+        alone("dns_config.soa.retry", json!(9)),
+        alone("dns_config.soa.expire", json!(9)),
+        alone("dns_config.soa.min_ttl", json!(9)),
+        alone("alt_domain", json!("example")),
+        alone("enable_local_script_checks", json!(true)),
+        alone("telemetry.prefix_filter", json!(["-consul.raft"])),
+        alone("telemetry.filter_default", json!(false)),
+        ("retry_join_ec2.addr_type", ec2(), json!("public_v4")),
     ]
+}
+
+fn https() -> Value {
+    json!({"ports": {"https": 8501}, "cert_file": "/c", "key_file": "/k"})
 }
 
 fn ec2() -> Value {
@@ -168,10 +246,7 @@ fn document(json: &Value) -> Document {
 fn settings(documents: &[Document]) -> Settings {
     let host = Host {
         name: "host".to_owned(),
-        interfaces: vec![Interface {
-            name: "eth0".to_owned(),
-            address: "10.0.0.1".parse().unwrap(),
-        }],
+        interfaces: vec![Interface::new("eth0", "10.0.0.1".parse().unwrap())],
     };
     let mut all = document(&json!({"server": true, "data_dir": "/nonexistent/consul"}));
     for document in documents {
@@ -202,7 +277,7 @@ fn every_supported_key_changes_the_settings() {
         assert!(changed.diagnostics.no_effect.is_empty() && changed.diagnostics.ignored.is_empty());
         // A reload detects the change, and names the key if it needs a restart.
         let reload = differences(&base, &changed);
-        let canonical = key.into.unwrap_or(path);
+        let canonical = reported_as(key.into.unwrap_or(path));
         let named =
             reload.restart.iter().any(|named| *named == *path || named.contains(group(canonical)));
         assert!(named || !reload.live.is_empty(), "{path}: {reload:?}");
@@ -211,6 +286,17 @@ fn every_supported_key_changes_the_settings() {
     for (path, ..) in &samples {
         let key = KEYS.iter().find(|key| key.path == *path);
         assert_eq!(key.map(|key| key.effect), Some(Effect::Supported), "{path}");
+    }
+}
+
+/// Returns the key under which a reload reports a setting that several keys determine.
+fn reported_as(path: &str) -> &str {
+    match path {
+        "primary_datacenter" => "acl_datacenter",
+        "verify_incoming_rpc" => "verify_incoming",
+        "verify_incoming_https" => "tls.https",
+        _ if path.contains("_ipv") => "tagged_addresses",
+        _ => path.trim_start_matches("tls.defaults.").trim_start_matches("tls.internal_rpc."),
     }
 }
 

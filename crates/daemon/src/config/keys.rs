@@ -96,6 +96,11 @@ pub const KEYS: &[Key] = &[
     key("serf_wan_bind", Text, Supported),
     key("advertise_addr", Text, Supported),
     key("advertise_addr_wan", Text, Supported),
+    key("advertise_addr_ipv4", Text, Supported),
+    key("advertise_addr_ipv6", Text, Supported),
+    key("advertise_addr_wan_ipv4", Text, Supported),
+    key("advertise_addr_wan_ipv6", Text, Supported),
+    key("tagged_addresses", Map, Supported),
     key("advertise_addrs.serf_lan", Text, Supported),
     key("advertise_addrs.serf_wan", Text, Supported),
     key("advertise_addrs.rpc", Text, Supported),
@@ -118,8 +123,8 @@ pub const KEYS: &[Key] = &[
     // HTTP
     key("http_api_response_headers", Map, Supported),
     key("http_config.max_connections", Int, Supported),
-    key("ui", Bool, Unimplemented),
-    key("ui_dir", Text, Unimplemented),
+    key("ui", Bool, Supported),
+    key("ui_dir", Text, Supported),
     // sessions, coordinates, remote execution
     key("session_ttl_min", Shape::Duration, Supported),
     key("disable_coordinates", Bool, Supported),
@@ -137,6 +142,28 @@ pub const KEYS: &[Key] = &[
     key("acl_agent_token", Text, Supported),
     key("acl_agent_master_token", Text, Supported),
     key("acl_enforce_version_8", Bool, Supported),
+    key("acl.enabled", Bool, Supported),
+    key("primary_datacenter", Text, Supported),
+    alias("acl.default_policy", Text, Supported, "acl_default_policy"),
+    alias("acl.down_policy", Text, Supported, "acl_down_policy"),
+    alias("acl.token_ttl", Shape::Duration, Supported, "acl_ttl"),
+    key("acl.policy_ttl", Shape::Duration, Supported),
+    key("acl.role_ttl", Shape::Duration, Supported),
+    alias("acl.tokens.initial_management", Text, Supported, "acl_master_token"),
+    alias("acl.tokens.master", Text, Supported, "acl_master_token"),
+    alias("acl.tokens.default", Text, Supported, "acl_token"),
+    alias("acl.tokens.agent", Text, Supported, "acl_agent_token"),
+    alias("acl.tokens.agent_recovery", Text, Supported, "acl_agent_master_token"),
+    alias("acl.tokens.agent_master", Text, Supported, "acl_agent_master_token"),
+    alias("acl.tokens.replication", Text, Supported, "acl_replication_token"),
+    key("acl.enable_key_list_policy", Bool, Supported),
+    alias("acl_enable_key_list_policy", Bool, Supported, "acl.enable_key_list_policy"),
+    key("acl.tokens.dns", Any, Refused),
+    key("acl.tokens.config_file_service_registration", Any, Refused),
+    key("acl.enable_token_persistence", Any, Refused),
+    key("acl.enable_token_replication", Any, Ignored),
+    key("acl.disabled_ttl", Any, Ignored),
+    key("acl.tokens.managed_service_provider", Any, Refused),
     // joining
     key("start_join", List, Supported),
     key("start_join_wan", List, Supported),
@@ -149,6 +176,7 @@ pub const KEYS: &[Key] = &[
     key("retry_join_ec2.region", Text, Supported),
     key("retry_join_ec2.tag_key", Text, Supported),
     key("retry_join_ec2.tag_value", Text, Supported),
+    key("retry_join_ec2.addr_type", Text, Supported),
     key("retry_join_ec2.access_key_id", Text, Supported),
     key("retry_join_ec2.secret_access_key", Text, Supported),
     key("retry_join_gce.project_name", Text, Supported),
@@ -159,6 +187,19 @@ pub const KEYS: &[Key] = &[
     key("reconnect_timeout", Shape::Duration, Supported),
     key("reconnect_timeout_wan", Shape::Duration, Supported),
     key("encrypt", Text, Supported),
+    key("disable_keyring_file", Bool, Supported),
+    key("gossip_lan.gossip_interval", Shape::Duration, Supported),
+    key("gossip_lan.gossip_nodes", Int, Supported),
+    key("gossip_lan.probe_interval", Shape::Duration, Supported),
+    key("gossip_lan.probe_timeout", Shape::Duration, Supported),
+    key("gossip_lan.retransmit_mult", Int, Supported),
+    key("gossip_lan.suspicion_mult", Int, Supported),
+    key("gossip_wan.gossip_interval", Shape::Duration, Supported),
+    key("gossip_wan.gossip_nodes", Int, Supported),
+    key("gossip_wan.probe_interval", Shape::Duration, Supported),
+    key("gossip_wan.probe_timeout", Shape::Duration, Supported),
+    key("gossip_wan.retransmit_mult", Int, Supported),
+    key("gossip_wan.suspicion_mult", Int, Supported),
     // TLS
     key("ca_file", Text, Supported),
     key("cert_file", Text, Supported),
@@ -168,6 +209,36 @@ pub const KEYS: &[Key] = &[
     key("verify_outgoing", Bool, Supported),
     key("verify_server_hostname", Bool, Supported),
     key("tls_min_version", Text, Supported),
+    key("ca_path", Text, Supported),
+    key("verify_incoming_rpc", Bool, Supported),
+    key("verify_incoming_https", Bool, Supported),
+    key("tls.defaults.ca_file", Text, Supported),
+    key("tls.defaults.ca_path", Text, Supported),
+    key("tls.defaults.cert_file", Text, Supported),
+    key("tls.defaults.key_file", Text, Supported),
+    key("tls.defaults.tls_min_version", Text, Supported),
+    key("tls.defaults.verify_incoming", Bool, Supported),
+    key("tls.defaults.verify_outgoing", Bool, Supported),
+    key("tls.defaults.verify_server_hostname", Bool, Supported),
+    key("tls.defaults.tls_cipher_suites", Any, Refused),
+    key("tls.internal_rpc.ca_file", Text, Supported),
+    key("tls.internal_rpc.ca_path", Text, Supported),
+    key("tls.internal_rpc.cert_file", Text, Supported),
+    key("tls.internal_rpc.key_file", Text, Supported),
+    key("tls.internal_rpc.tls_min_version", Text, Supported),
+    key("tls.internal_rpc.verify_incoming", Bool, Supported),
+    key("tls.internal_rpc.verify_outgoing", Bool, Supported),
+    key("tls.internal_rpc.verify_server_hostname", Bool, Supported),
+    key("tls.internal_rpc.tls_cipher_suites", Any, Refused),
+    key("tls.https.ca_file", Text, Supported),
+    key("tls.https.ca_path", Text, Supported),
+    key("tls.https.cert_file", Text, Supported),
+    key("tls.https.key_file", Text, Supported),
+    key("tls.https.tls_min_version", Text, Supported),
+    key("tls.https.verify_incoming", Bool, Supported),
+    key("tls.https.verify_outgoing", Any, Ignored),
+    key("tls.https.tls_cipher_suites", Any, Refused),
+    key("tls.grpc", Any, Ignored),
     // DNS
     key("recursors", List, Supported),
     alias("recursor", Text, Supported, "recursors"),
@@ -180,6 +251,13 @@ pub const KEYS: &[Key] = &[
     key("dns_config.only_passing", Bool, Supported),
     key("dns_config.disable_compression", Bool, Supported),
     key("dns_config.recursor_timeout", Shape::Duration, Supported),
+    key("dns_config.recursor_strategy", Text, Supported),
+    key("dns_config.a_record_limit", Int, Supported),
+    key("dns_config.soa.refresh", Int, Supported),
+    key("dns_config.soa.retry", Int, Supported),
+    key("dns_config.soa.expire", Int, Supported),
+    key("dns_config.soa.min_ttl", Int, Supported),
+    key("alt_domain", Text, Supported),
     // services, checks, watches
     key("services", Definitions, Supported),
     alias("service", Definition, Supported, "services"),
@@ -187,6 +265,7 @@ pub const KEYS: &[Key] = &[
     alias("check", Definition, Supported, "checks"),
     key("check_update_interval", Shape::Duration, Supported),
     key("enable_script_checks", Bool, Supported),
+    key("enable_local_script_checks", Bool, Supported),
     key("enable_link_local_checks", Bool, Supported),
     key("follow_redirects", Bool, Supported),
     key("watches", Definitions, Supported),
@@ -198,6 +277,8 @@ pub const KEYS: &[Key] = &[
     key("telemetry.single_prefix", Bool, Supported),
     key("telemetry.dogstatsd_addr", Text, Supported),
     key("telemetry.dogstatsd_tags", List, Supported),
+    key("telemetry.prefix_filter", List, Supported),
+    key("telemetry.filter_default", Bool, Supported),
     key("telemetry.circonus_api_token", Text, Ignored),
     key("telemetry.circonus_api_app", Text, Ignored),
     key("telemetry.circonus_api_url", Text, Ignored),
@@ -229,17 +310,13 @@ pub const KEYS: &[Key] = &[
     alias("serf_lan", Text, Supported, "serf_lan_bind"),
     alias("serf_wan", Text, Supported, "serf_wan_bind"),
     alias("telemetry.metrics_prefix", Text, Supported, "telemetry.statsite_prefix"),
-    alias("ui_config.dir", Text, Unimplemented, "ui_dir"),
-    alias("ui_config.enabled", Bool, Unimplemented, "ui"),
+    alias("ui_config.dir", Text, Supported, "ui_dir"),
+    alias("ui_config.enabled", Bool, Supported, "ui"),
     // later releases: features that would change the agent's behaviour
-    key("acl", Any, Refused),
     key("allow_write_http_from", Any, Refused),
-    key("alt_domain", Any, Refused),
     key("audit", Any, Refused),
     key("auto_config", Any, Refused),
     key("auto_encrypt", Any, Refused),
-    key("ca_path", Any, Refused),
-    key("disable_keyring_file", Any, Refused),
     key("enable_agent_tls_for_checks", Any, Refused),
     key("encrypt_verify_incoming", Any, Refused),
     key("encrypt_verify_outgoing", Any, Refused),
@@ -250,17 +327,12 @@ pub const KEYS: &[Key] = &[
     key("read_replica", Any, Refused),
     key("segment", Any, Refused),
     key("segments", Any, Refused),
-    key("tls", Any, Refused),
+    key("serf_lan_allowed_cidrs", Any, Refused),
+    key("serf_wan_allowed_cidrs", Any, Refused),
     key("tls_cipher_suites", Any, Refused),
-    key("verify_incoming_https", Any, Refused),
-    key("verify_incoming_rpc", Any, Refused),
     // later releases: safe to ignore
     key("addresses.grpc", Any, Ignored),
     key("addresses.grpc_tls", Any, Ignored),
-    key("advertise_addr_ipv4", Any, Ignored),
-    key("advertise_addr_ipv6", Any, Ignored),
-    key("advertise_addr_wan_ipv4", Any, Ignored),
-    key("advertise_addr_wan_ipv6", Any, Ignored),
     key("advertise_reconnect_timeout", Any, Ignored),
     key("auto_reload_config", Any, Ignored),
     key("autopilot", Any, Ignored),
@@ -275,19 +347,13 @@ pub const KEYS: &[Key] = &[
     key("disable_http_unprintable_char_filter", Any, Ignored),
     key("discard_check_output", Any, Ignored),
     key("discovery_max_stale", Any, Ignored),
-    key("dns_config.a_record_limit", Any, Ignored),
     key("dns_config.cache_max_age", Any, Ignored),
     key("dns_config.enable_additional_node_meta_txt", Any, Ignored),
     key("dns_config.prefer_namespace", Any, Ignored),
-    key("dns_config.recursor_strategy", Any, Ignored),
-    key("dns_config.soa", Any, Ignored),
     key("dns_config.use_cache", Any, Ignored),
     key("enable_acl_replication", Any, Ignored),
     key("enable_central_service_config", Any, Ignored),
-    key("enable_local_script_checks", Any, Ignored),
     key("experiments", Any, Ignored),
-    key("gossip_lan", Any, Ignored),
-    key("gossip_wan", Any, Ignored),
     key("http_config.max_header_bytes", Any, Ignored),
     key("http_config.use_cache", Any, Ignored),
     key("license_path", Any, Ignored),
@@ -312,10 +378,11 @@ pub const KEYS: &[Key] = &[
     key("ports.proxy_min_port", Any, Ignored),
     key("ports.sidecar_max_port", Any, Ignored),
     key("ports.sidecar_min_port", Any, Ignored),
-    key("primary_datacenter", Any, Ignored),
     key("primary_gateways", Any, Ignored),
     key("primary_gateways_interval", Any, Ignored),
     key("raft_logstore", Any, Ignored),
+    key("raft_boltdb", Any, Ignored),
+    key("raft_prevote_disabled", Any, Ignored),
     key("raft_protocol", Any, Ignored),
     key("raft_snapshot_interval", Any, Ignored),
     key("raft_snapshot_threshold", Any, Ignored),
@@ -326,8 +393,6 @@ pub const KEYS: &[Key] = &[
     key("telemetry.disable_compat_1.9", Any, Ignored),
     key("telemetry.disable_per_tenancy_usage_metrics", Any, Ignored),
     key("telemetry.enable_host_metrics", Any, Ignored),
-    key("telemetry.filter_default", Any, Ignored),
-    key("telemetry.prefix_filter", Any, Ignored),
     key("telemetry.prometheus_retention_time", Any, Ignored),
     key("telemetry.retry_failed_connection", Any, Ignored),
     key("tls_prefer_server_cipher_suites", Any, Ignored),
@@ -354,9 +419,16 @@ pub fn find_spelled(path: &str) -> Option<&'static Key> {
 
 /// Finds a group by name, ignoring case: `ports` for `Ports`.
 pub fn find_group(name: &str) -> Option<&'static str> {
-    KEYS.iter()
-        .filter_map(|key| key.path.split_once('.').map(|(group, _)| group))
-        .find(|group| group.eq_ignore_ascii_case(name))
+    groups().find(|group| group.eq_ignore_ascii_case(name))
+}
+
+/// Returns the paths of the groups, such as `acl` and `acl.tokens`, with repetitions.
+pub fn groups() -> impl Iterator<Item = &'static str> {
+    KEYS.iter().flat_map(|key| {
+        let parts = key.path.match_indices('.').map(|(at, _)| key.path.split_at(at));
+        // The dot in `disable_compat_1.9` is part of the name.
+        parts.filter(|(_, rest)| rest[1..].starts_with(char::is_alphabetic)).map(|(group, _)| group)
+    })
 }
 
 /// Formats a path for error messages. The original uses its Go field names for two groups.
@@ -398,11 +470,7 @@ mod tests {
                 assert!(target.into.is_none(), "{}", key.path);
                 assert_eq!(target.effect, key.effect, "{}", key.path);
             }
-            if let Some((group, rest)) = key.path.split_once('.') {
-                // Later releases have one name with a dot in it.
-                let is_one_name = !rest.contains('.') || rest == "disable_compat_1.9";
-                assert!(find(group).is_none() && is_one_name, "{}", key.path);
-            }
+            assert_eq!(find_group(key.path), None);
         }
     }
 

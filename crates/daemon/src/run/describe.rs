@@ -65,6 +65,8 @@ pub(super) fn agent_settings(settings: &Settings) -> agent::Settings {
 
 /// Builds the configuration of the HTTP API.
 pub(super) fn api_config(settings: &Settings) -> api::Config {
+    let embedded =
+        settings.api.ui.then_some(api::UiFiles::Embedded { digest: ui::DIGEST, find: ui::find });
     api::Config {
         acl_datacenter: settings.acl.server.datacenter.as_str().into(),
         acl_token: settings.acl.token.as_str().into(),
@@ -72,6 +74,7 @@ pub(super) fn api_config(settings: &Settings) -> api::Config {
         disable_coordinates: settings.gossip.disable_coordinates,
         translate_wan_addrs: settings.dns.translate_wan_addrs,
         seed: rand::random(),
+        ui: settings.api.ui_dir.clone().map(api::UiFiles::Directory).or(embedded),
         ..api::Config::default()
     }
 }
@@ -92,10 +95,11 @@ fn display_path(path: Option<&Path>) -> String {
 }
 
 pub(super) fn client_addr(settings: &Settings) -> String {
-    match &settings.network.client_addr {
+    let show = |address: &ClientAddr| match address {
         ClientAddr::Ip(ip) => ip.to_string(),
         ClientAddr::Unix(path) => format!("unix://{}", path.display()),
-    }
+    };
+    settings.network.client_addr.iter().map(show).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

@@ -140,6 +140,7 @@ impl<T: Serialize + Send> Rows for std::vec::IntoIter<T> {
 fn list_of(reply: &mut Reply) -> Option<&mut dyn List> {
     match reply.as_mut().ok()? {
         Response::Read(read) => list_of_read(&mut read.response),
+        Response::Write(CommandResponse::CatalogTxn(outcome)) => Some(&mut outcome.results),
         Response::Write(CommandResponse::Txn(outcome)) => Some(&mut outcome.results),
         Response::Write(_) | Response::Operate(_) | Response::Ping => None,
     }
@@ -150,7 +151,12 @@ fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List> {
     match response {
         R::KvList(entries) => Some(entries),
         R::KvKeys(keys) => Some(keys),
+        R::ServiceSummaries(summary) => Some(&mut summary.rows),
+        R::NodeSummaries(summary) => Some(&mut summary.rows),
+        R::FailingChecks(summary) => Some(&mut summary.rows),
+        R::KeySummaries(summary) => Some(&mut summary.rows),
         R::KvChanges(page) => Some(&mut page.entries),
+        R::CatalogTxnRead(outcome) => Some(&mut outcome.results),
         R::TxnRead(outcome) => Some(&mut outcome.results),
         R::CatalogNodes(nodes) => Some(nodes),
         R::CatalogService(instances) | R::HealthService(instances) => Some(instances),
@@ -158,6 +164,10 @@ fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List> {
         R::HealthNode(checks) | R::HealthChecks(checks) | R::HealthState(checks) => Some(checks),
         R::SessionList(sessions) | R::SessionNode(sessions) => Some(sessions),
         R::AclList(tokens) => Some(tokens),
+        R::AclObjects(objects) => Some(objects),
+        R::TokenList(tokens) => Some(tokens),
+        R::PolicyList(policies) => Some(policies),
+        R::RoleList(roles) => Some(roles),
         R::QueryList(queries) => Some(queries),
         R::QueryExecute(result) | R::QueryExecuteRemote(result) => {
             match &mut result.as_mut().ok()?.instances {
@@ -172,6 +182,10 @@ fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List> {
         | R::KvGet(_)
         | R::SessionInfo(_)
         | R::AclInfo(_)
+        | R::TokenGet(_)
+        | R::TokenSelf(_)
+        | R::PolicyGet(_)
+        | R::RoleGet(_)
         | R::QueryGet(_)
         | R::QueryExplain(_)
         | R::NodeLookup(_)

@@ -3,10 +3,12 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod access;
+mod catalog;
 mod datacenters;
 mod events;
 mod failover;
 mod federation;
+mod filtered;
 mod forwarding;
 mod keyring;
 mod kv_replication;
@@ -14,6 +16,7 @@ mod members;
 mod partial_restores;
 mod pipelines;
 mod remote_tokens;
+mod restore_previews;
 mod restores;
 mod rpc_network;
 mod scheduling;
@@ -23,4 +26,5 @@ mod setup;
 mod simulation;
 mod snapshots;
 mod suite;
+mod summary;
 mod wan_pool;

@@ -74,7 +74,11 @@ impl Read for KvKeys {
 }
 
 /// Truncates a key after the first separator that follows the prefix.
-fn truncate_at_separator<'a>(key: &'a [u8], prefix_len: usize, separator: &[u8]) -> &'a [u8] {
+pub(super) fn truncate_at_separator<'a>(
+    key: &'a [u8],
+    prefix_len: usize,
+    separator: &[u8],
+) -> &'a [u8] {
     if separator.is_empty() {
         return key;
     }
@@ -86,7 +90,7 @@ fn truncate_at_separator<'a>(key: &'a [u8], prefix_len: usize, separator: &[u8])
 }
 
 /// Creates the response for all keys with a prefix. `newest` is the index of the last change of the existing ones.
-fn response_for_prefix<A>(
+pub(super) fn response_for_prefix<A>(
     view: &View,
     cx: ReadContext<'_>,
     (path, prefix): (&Text, &Text),

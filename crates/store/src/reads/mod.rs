@@ -11,6 +11,7 @@ use crate::view::{IndexedResponse, View};
 use crate::watch::WatchSet;
 
 mod acl;
+mod acl_token;
 mod catalog;
 mod coordinate;
 mod health;
@@ -22,6 +23,7 @@ mod query;
 mod selection;
 mod session;
 mod shuffle;
+mod summary;
 mod txn;
 
 impl<A> IndexedResponse<A> {

@@ -3,14 +3,17 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use model::{Check, Node, Service, Text};
+use model::{Check, Index, Node, Service, Text};
 
 mod apply;
+mod derived;
+mod failing;
 mod healthy;
 mod instances;
 mod names;
 mod part;
 mod rows;
+mod txn;
 
 pub(crate) use healthy::{AddressKind, HealthyInstance, HealthyInstances};
 use instances::InstanceRow;
@@ -38,6 +41,9 @@ pub(crate) struct Catalog {
     by_status: OrdSet<IndexKey>,
     /// The checks of services by lower-case service name.
     by_service: OrdSet<IndexKey>,
+    /// The index of the last change of status, for failing checks that were written again since. Checkpoints omit it,
+    /// and no command depends on it.
+    status_indexes: OrdMap<Key, Index>,
     /// Whether instances are not updated until [`Catalog::with_instances`] is called. Always false between log entries.
     is_deferred: bool,
 }
@@ -50,8 +56,8 @@ impl Catalog {
 
     /// Rebuilds all instances from the rows.
     pub(crate) fn with_instances(self) -> Self {
-        let rows = CatalogRows::from(self);
-        rows.build()
+        let status_indexes = self.status_indexes.clone();
+        Self { status_indexes, ..CatalogRows::from(self).build() }
     }
 
     /// Inserts or replaces a node.
@@ -88,6 +94,7 @@ impl Catalog {
         let check = Arc::new(check);
         let before = self.checks.insert(key.clone(), Arc::clone(&check));
         self.reindex_check(&key, before.as_deref(), Some(&check));
+        self.track_status(&key, before.as_deref(), Some(&check));
         if let Some(before) = before.filter(|before| before.service_id != check.service_id) {
             self.detach_check(&key, &before);
         }
@@ -120,6 +127,7 @@ impl Catalog {
         let key = (node_lower.clone(), id_lower.clone());
         let check = self.checks.remove(&key)?;
         self.reindex_check(&key, Some(&check), None);
+        self.track_status(&key, Some(&check), None);
         self.detach_check(&key, &check);
         Some(check)
     }

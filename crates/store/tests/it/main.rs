@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod archive;
+mod catalog_txn;
 mod checkpoint;
 mod decode;
 mod kv_replication;
@@ -12,4 +13,5 @@ mod parts;
 mod released;
 mod scale;
 mod script;
+mod summary;
 mod waking;

@@ -56,6 +56,8 @@ fn verb() -> impl Strategy<Value = KvVerb> {
         1 => Just(KvVerb::GetTree),
         1 => index().prop_map(KvVerb::CheckIndex),
         1 => typed_session().prop_map(KvVerb::CheckSession),
+        1 => Just(KvVerb::GetOrEmpty),
+        1 => Just(KvVerb::CheckNotExists),
     ]
 }
 
@@ -303,7 +305,8 @@ fn run_read(view: &View, request: &ReadRequest) -> ReadResult {
         KvGet KvList KvKeys TxnRead CatalogNodes CatalogServices CatalogService CatalogNode
         HealthNode HealthChecks HealthState HealthService SessionInfo SessionList SessionNode
         AclInfo AclList QueryGet QueryList QueryExecute QueryExecuteRemote QueryExplain CoordinateNodes CoordinateLookup
-        NodeLookup AddressLookup ServiceLookup KvChanges
+        NodeLookup AddressLookup ServiceLookup CatalogTxnRead KvChanges ServiceSummaries NodeSummaries FailingChecks KeySummaries
+        TokenGet TokenSelf TokenList PolicyGet PolicyList RoleGet RoleList AclObjects
     );
     let shown = if let ReadResponse::CatalogService(instances) = &response {
         // This response exposes neither the node's index nor its checks.
@@ -352,7 +355,7 @@ fn may_concern(command: &Command, request: &ReadRequest, before: &Naive, after: 
             ReadRequest::AclInfo(info) => info.id == token.id,
             request => matches!(request, ReadRequest::AclList(_)),
         },
-        Command::AclDelete(_) | Command::AclReplicate(_) => {
+        Command::AclDelete(_) | Command::AclReplicate(_) | Command::Acl(_) => {
             matches!(request, ReadRequest::AclInfo(_) | ReadRequest::AclList(_))
         }
         Command::QuerySet(set) => match request {
@@ -395,6 +398,7 @@ fn may_concern(command: &Command, request: &ReadRequest, before: &Naive, after: 
         Command::Deregister(_)
         | Command::TombstoneReap(_)
         | Command::KvReplication(_)
+        | Command::CatalogTxn(_)
         | Command::RestoreBegin(_)
         | Command::RestoreChunk(_)
         | Command::RestoreCommit(_) => true,

@@ -150,6 +150,8 @@ impl Naive {
                 Ok(CommandResponse::Nothing)
             }
             Command::AclReplicate(_)
+            | Command::Acl(_)
+            | Command::CatalogTxn(_)
             | Command::RestoreBegin(_)
             | Command::KvReplication(_)
             | Command::RestoreChunk(_)
@@ -452,6 +454,14 @@ impl Naive {
                 condition(row.is_some())?;
                 Ok(vec![self.result(&op.key, true)])
             }
+            KvVerb::GetOrEmpty => {
+                let empty = KvEntry::new(&KvParts { key: &op.key, ..KvParts::default() });
+                Ok(vec![TxnResult {
+                    entry: self.entry(&op.key).unwrap_or(empty),
+                    with_value: true,
+                }])
+            }
+            KvVerb::CheckNotExists => condition(row.is_none()).map(|()| vec![]),
             KvVerb::GetTree => {
                 Ok(self.under(&op.key).iter().map(|key| self.result(key, true)).collect())
             }
@@ -691,7 +701,13 @@ impl Naive {
             }
             ReadRequest::KvList(it) => under(&it.prefix),
             ReadRequest::KvKeys(it) => under(&it.prefix),
-            ReadRequest::TxnRead(_) | ReadRequest::KvChanges(_) => return Ok(()),
+            ReadRequest::TxnRead(_)
+            | ReadRequest::CatalogTxnRead(_)
+            | ReadRequest::KvChanges(_) | ReadRequest::TokenGet(_) | ReadRequest::TokenSelf(_) | ReadRequest::TokenList(_) | ReadRequest::PolicyGet(_) | ReadRequest::PolicyList(_) | ReadRequest::RoleGet(_) | ReadRequest::RoleList(_) | ReadRequest::AclObjects(_)
+            | ReadRequest::ServiceSummaries(_)
+            | ReadRequest::NodeSummaries(_)
+            | ReadRequest::FailingChecks(_)
+            | ReadRequest::KeySummaries(_) => return Ok(()),
             ReadRequest::CatalogNodes(_)
             | ReadRequest::NodeLookup(_)
             | ReadRequest::AddressLookup(_) => max(&["nodes"]),

@@ -1,6 +1,7 @@
 //! The HTTP API.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use super::values::Values;
 use crate::config::location::{Problem, Step};
@@ -15,18 +16,26 @@ pub struct ApiConfig {
     pub response_headers: BTreeMap<String, String>,
     /// The limit on connections; `None` for as many as the limit on open files allows.
     pub connections_max: Option<usize>,
+    /// Whether to serve the built-in web console.
+    pub ui: bool,
+    /// The directory to serve in its place, regardless of `ui`.
+    pub ui_dir: Option<PathBuf>,
 }
 
-pub(super) fn read(values: Values<'_>) -> Result<ApiConfig, Problem> {
+pub(super) fn read(values: Values<'_>, dev: bool) -> Result<ApiConfig, Problem> {
     Ok(ApiConfig {
         response_headers: response_headers(values)?,
         connections_max: connections_max(values)?,
+        ui: values.boolean("ui").unwrap_or(dev),
+        ui_dir: values.text("ui_dir").map(PathBuf::from),
     })
 }
 
 pub(super) fn compare(old: &ApiConfig, new: &ApiConfig, changes: &mut Changes) {
     changes.live_if(Live::ResponseHeaders, old.response_headers != new.response_headers);
     changes.restart_if(MAX_CONNECTIONS, old.connections_max != new.connections_max);
+    changes.restart_if("ui", old.ui != new.ui);
+    changes.restart_if("ui_dir", old.ui_dir != new.ui_dir);
 }
 
 fn connections_max(values: Values<'_>) -> Result<Option<usize>, Problem> {

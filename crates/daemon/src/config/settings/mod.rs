@@ -5,8 +5,10 @@
 
 mod acl;
 mod api;
+mod client_addresses;
 mod dns;
 mod gossip;
+mod gossip_timing;
 mod kv_replication;
 mod local;
 mod network;
@@ -23,9 +25,10 @@ use model::Text;
 
 pub use self::acl::AclConfig;
 pub use self::api::ApiConfig;
+pub use self::client_addresses::{ClientAddr, Listener};
 pub use self::gossip::{EncryptKey, GossipConfig, Pool};
 pub use self::local::LocalConfig;
-pub use self::network::{ClientAddr, Listener, NetworkConfig, Ports, UnixSockets};
+pub use self::network::{NetworkConfig, Ports, UnixSockets};
 pub use self::node::NodeConfig;
 pub use self::process::{LogLevel, ProcessConfig};
 pub use self::server::ServerConfig;
@@ -94,7 +97,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
     let server = server::read(values, dev, &node.datacenter, &mut warnings)?;
     let network = network::read(values, dev, host, &mut warnings)?;
     let process = process::read(values, dev, server.enabled)?;
-    let acl = acl::read(values, server.enabled, &mut warnings)?;
+    let acl = acl::read(values, &node.datacenter, server.enabled, &mut warnings)?;
     let dns = dns::read(values, &node, &acl.token, &mut warnings)?;
     let has_https = !network.https.is_empty();
     let tls = tls::read(values, &node.datacenter, &dns.domain, server.enabled, has_https)?;
@@ -107,8 +110,8 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
     }
     let local = local::read(values, &mut warnings)?;
     let gossip = gossip::read(values, &network)?;
-    let api = api::read(values)?;
-    let telemetry = telemetry::read(values, host)?;
+    let api = api::read(values, dev)?;
+    let telemetry = telemetry::read(values, host, &mut warnings)?;
     let diagnostics = Diagnostics {
         undefined_services: Vec::new(),
         warnings,

@@ -18,10 +18,7 @@ use crate::metrics::{self, Telemetry};
 fn host() -> Host {
     Host {
         name: "host".to_owned(),
-        interfaces: vec![host::Interface {
-            name: "eth0".to_owned(),
-            address: "10.0.0.1".parse().unwrap(),
-        }],
+        interfaces: vec![host::Interface::new("eth0", "10.0.0.1".parse().unwrap())],
     }
 }
 
@@ -97,7 +94,7 @@ fn addresses_and_sockets() {
         UnixSockets { user: Some(0), group: Some(12), mode: Some(0o600) }
     );
     let settings = server(r#"{"client_addr": "{{ GetPrivateIP }}"}"#).unwrap();
-    assert_eq!(settings.network.client_addr, ClientAddr::Ip("10.0.0.1".parse().unwrap()));
+    assert_eq!(settings.network.client_addr, [ClientAddr::Ip("10.0.0.1".parse().unwrap())]);
     let settings = server(r#"{"bind_addr": "10.9.9.9", "advertise_addr_wan": "8.8.8.8"}"#).unwrap();
     assert_eq!(settings.network.advertise_addr.to_string(), "10.9.9.9");
     assert_eq!(settings.network.advertise_addr_wan.to_string(), "8.8.8.8");
@@ -115,6 +112,8 @@ fn pools() {
             advertise: socket("10.0.0.1:8301"),
             start_join: Vec::new(),
             retry_join: Vec::new(),
+            providers: Vec::new(),
+            timing: gossip::Timing::lan(),
             retry: Retry { interval: Duration::from_secs(30), retries_max: None },
             reconnect_timeout: Duration::from_secs(72 * 3600),
         }
@@ -230,6 +229,7 @@ fn encryption() {
             min_version: tls::MinVersion::Tls13,
             server: true,
             https: true,
+            ..tls::Config::default()
         }
     );
 }
@@ -259,7 +259,7 @@ fn cloud_discovery() {
 fn dns_settings() {
     let settings = server("{}").unwrap();
     let socket = |text: &str| text.parse::<SocketAddr>().unwrap();
-    assert_eq!(settings.network.dns, Some(socket("127.0.0.1:8600")));
+    assert_eq!(settings.network.dns, [socket("127.0.0.1:8600")]);
     let default = dns::Config { node: "host".into(), ..dns::Config::default() };
     assert!(settings.dns == default);
 
@@ -272,7 +272,7 @@ fn dns_settings() {
                 "only_passing": true, "disable_compression": true, "recursor_timeout": "300ms"}}"#,
     )
     .unwrap();
-    assert_eq!(settings.network.dns, Some(socket("[::1]:53")));
+    assert_eq!(settings.network.dns, [socket("[::1]:53")]);
     let second = Duration::from_secs(1);
     let ttls = [("*", 1), ("db", 4), ("web", 3), ("zero", 0)];
     let expected = dns::Config {
@@ -291,7 +291,7 @@ fn dns_settings() {
         only_passing: true,
         disable_compression: true,
         translate_wan_addrs: true,
-        seed: 0,
+        ..dns::Config::default()
     };
     assert!(settings.dns == expected, "{:?}", settings.dns);
 
@@ -306,7 +306,7 @@ fn dns_settings() {
         ["dns_config.udp_answer_limit must be greater than zero; 3 is used"]
     );
     let off = server(r#"{"ports": {"dns": -1}, "client_addr": "unix:///c"}"#).unwrap();
-    assert_eq!((off.network.dns, off.network.ports.dns), (None, None));
+    assert_eq!((off.network.dns, off.network.ports.dns), (vec![], None));
     let reason = server(r#"{"client_addr": "unix:///c"}"#).unwrap_err();
     assert!(reason.starts_with("Invalid DNS bind address: "), "{reason}");
 }
@@ -326,6 +326,13 @@ fn services_and_checks() {
 }
 
 #[test]
+fn the_console_is_on_by_default_only_in_dev_mode() {
+    assert!(parse("{}", true).unwrap().api.ui);
+    assert!(!parse(r#"{"ui": false}"#, true).unwrap().api.ui);
+    assert!(!server("{}").unwrap().api.ui);
+}
+
+#[test]
 fn reports_keys_without_effect() {
     let settings = server(
         r#"{"ui_dir": "/ui", "ports": {"rpc": 1}, "ui": false,
@@ -333,7 +340,7 @@ fn reports_keys_without_effect() {
             "enable_debug": true}"#,
     )
     .unwrap();
-    assert_eq!(settings.diagnostics.no_effect, ["enable_debug", "ui_dir"]);
+    assert_eq!(settings.diagnostics.no_effect, ["enable_debug"]);
     assert_eq!(
         settings.diagnostics.ignored,
         ["atlas_token", "ports.rpc", "telemetry.circonus_api_token"]
@@ -465,7 +472,7 @@ fn rejects_invalid_values() {
         (r#"{"start_join": ["10.0.0.1", "a b"]}"#, "start_join: invalid join address \"a b\""),
         (
             r#"{"retry_join": ["provider=aws tag_key=a secret_access_key=s"]}"#,
-            "retry_join: provider=aws is not supported; use retry_join_ec2 or retry_join_gce",
+            "retry_join: tag key and value are both required for EC2 retry-join",
         ),
         // The original exits too, because the join fails.
         (r#"{"start_join": ["", " "]}"#, "start_join: invalid join address \"\""),
@@ -548,6 +555,7 @@ fn access_control() {
             master_token: "root".to_owned(),
             replication_token: "secret-r".to_owned(),
             enforce_version_8: true,
+            ..server::Acl::default()
         },
         token: "secret-t".to_owned(),
         agent_token: "secret-t".to_owned(),

@@ -44,6 +44,11 @@ impl InstanceRow {
 }
 
 impl Catalog {
+    /// Returns the instances of all services. The modify indexes of their nodes may be outdated.
+    pub(crate) fn all_instances(&self) -> impl Iterator<Item = &Arc<Instance>> {
+        self.instances.values().map(|row| &row.instance)
+    }
+
     /// Returns the instances of the service with a lower-case name, sorted by node and id.
     pub(crate) fn instances_of(&self, name_lower: &Text) -> impl Iterator<Item = InstanceRow> {
         self.instances

@@ -1,0 +1,56 @@
+//! Lists and searches of keys without their values.
+
+use model::{
+    Access, KeyMetadata, KeySummaries, KeySummary, KvEntry, LastChange, Resource, Summary,
+};
+
+use crate::reads::kv::{response_for_prefix, truncate_at_separator};
+use crate::view::{IndexedResponse, Read, ReadContext, View};
+
+/// The bytes that a search compares in the time of visiting one row.
+const SEARCHED_BYTES_PER_ROW: usize = 128;
+
+impl Read for KeySummaries {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let Self { prefix, separator, contains, locked_only, limit } = self;
+        let words: Vec<_> =
+            contains.split(|byte| *byte == b' ').filter(|it| !it.is_empty()).collect();
+        let mut may_read = cx.permissions.allows_in_order(Resource::Key, Access::Read);
+        // Only the rules decide this. If hidden matches did, searches would reveal hidden names letter by letter.
+        let is_filtered = !cx.permissions.allows_prefix(Resource::Key, prefix, Access::Read);
+        let mut summary = Summary { rows: Vec::new(), total: 0, is_filtered };
+        let (mut newest, mut previous) = (None, None);
+        for entry in cx.budget.take(view.state().kv.with_prefix(prefix)) {
+            newest = newest.max(Some(entry.modify_index()));
+            let name = &entry.key()[prefix.len()..];
+            let is_match = (!locked_only || entry.session().is_some())
+                && may_read(entry.key())
+                && cx.budget.spend(name.len() * words.len() / SEARCHED_BYTES_PER_ROW)
+                && words.iter().all(|word| contains_word(name, word));
+            let key = truncate_at_separator(entry.key(), prefix.len(), separator);
+            if !is_match || previous.replace(key) == Some(key) {
+                continue;
+            }
+            summary.total += 1;
+            if summary.rows.len() < *limit {
+                let is_folder = !separator.is_empty() && key[prefix.len()..].ends_with(separator);
+                let metadata = (!is_folder).then(|| metadata(entry));
+                summary.rows.push(KeySummary { key: key.into(), metadata });
+            }
+        }
+        response_for_prefix(view, cx, (prefix, prefix), newest, summary)
+    }
+}
+
+fn contains_word(name: &[u8], word: &[u8]) -> bool {
+    name.windows(word.len()).any(|window| window.eq_ignore_ascii_case(word))
+}
+
+fn metadata(entry: &KvEntry) -> KeyMetadata {
+    KeyMetadata {
+        size: entry.value().len(),
+        flags: entry.flags(),
+        session: entry.session(),
+        modified: LastChange::at(entry.modify_index()),
+    }
+}

@@ -1,0 +1,51 @@
+//! Sample summaries in which every field is set.
+
+use std::sync::Arc;
+
+use model::{
+    ChangeTime, Check, CheckSummary, HealthCounts, KeyMetadata, KeySummary, LastChange, Node,
+    NodeSummary, ReadResponse, Service, ServiceSummary, Summary, Uuid,
+};
+
+/// Returns the sample `services`, `nodes`, `no-nodes`, `problems` or `keys`.
+///
+/// # Panics
+/// For any other name.
+pub fn sample(name: &str) -> ReadResponse {
+    let time = Some(ChangeTime { seconds: 1_480_000_000, is_exact: true });
+    let change = LastChange { index: 7, time };
+    let check = Arc::new(Check { status: "critical".into(), ..Check::default() });
+    let check = CheckSummary { check, status_since: Some(change) };
+    match name {
+        "services" => ReadResponse::ServiceSummaries(summary(vec![ServiceSummary {
+            name: "web".into(),
+            nodes: vec!["a".into(), "b".into(), "c".into()],
+            tags: vec!["v1".into()],
+            checks: HealthCounts { passing: 5, warning: 4, critical: 3 },
+            instances: HealthCounts { passing: 0, warning: 2, critical: 1 },
+            failing_check: Some(check),
+            failing_nodes: vec!["b".into()],
+        }])),
+        "nodes" => ReadResponse::NodeSummaries(summary(vec![NodeSummary {
+            node: Arc::new(Node { name: "b".into(), ..Node::default() }),
+            services: vec![Arc::new(Service { name: "web".into(), ..Service::default() })],
+            checks: vec![check],
+        }])),
+        "no-nodes" => ReadResponse::NodeSummaries(Summary { is_filtered: true, ..summary(vec![]) }),
+        "problems" => ReadResponse::FailingChecks(summary(vec![check])),
+        "keys" => {
+            let session = Some(Uuid::from_u128(3));
+            let metadata = Some(KeyMetadata { size: 1, flags: 2, session, modified: change });
+            let folder = KeySummary { key: "a/".into(), metadata: None };
+            ReadResponse::KeySummaries(summary(vec![
+                folder,
+                KeySummary { key: "b".into(), metadata },
+            ]))
+        }
+        other => panic!("unknown summary {other:?}"),
+    }
+}
+
+fn summary<T>(rows: Vec<T>) -> Summary<T> {
+    Summary { rows, total: 9, is_filtered: false }
+}

@@ -1,0 +1,45 @@
+//! Compresses the files of `web/`, and generates their table and digest.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+
+fn main() -> io::Result<()> {
+    println!("cargo::rerun-if-changed=web");
+    let mut names = Vec::new();
+    list_files("", &mut names)?;
+    names.sort();
+    let mut digest = DefaultHasher::new();
+    let mut table = String::new();
+    for name in names {
+        let content = fs::read(Path::new("web").join(&name))?;
+        (&name, &content).hash(&mut digest);
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+        encoder.write_all(&content)?;
+        table += &format!("({name:?}, b\"{}\"),\n", encoder.finish()?.escape_ascii());
+    }
+    println!("cargo::rustc-env=UI_DIGEST={:016x}", digest.finish());
+    let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));
+    fs::write(out.join("files.rs"), format!("&[\n{table}]"))
+}
+
+/// Adds the paths of the files below a directory of `web/`, except hidden ones.
+fn list_files(directory: &str, names: &mut Vec<String>) -> io::Result<()> {
+    for entry in fs::read_dir(Path::new("web").join(directory))? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.starts_with('.') {
+            continue;
+        }
+        if entry.file_type()?.is_dir() {
+            list_files(&format!("{directory}{name}/"), names)?;
+        } else {
+            names.push(format!("{directory}{name}"));
+        }
+    }
+    Ok(())
+}
