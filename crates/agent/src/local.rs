@@ -230,17 +230,30 @@ impl LocalState {
 
     /// The services by id.
     pub fn services(&self) -> BTreeMap<Text, Arc<Service>> {
+        self.visible_services().0
+    }
+
+    /// The services by id, and whether the authorization hides others.
+    pub fn visible_services(&self) -> (BTreeMap<Text, Arc<Service>>, bool) {
         let mut services = self.shared.state().services();
+        let total = services.len();
         services.retain(|_, service| {
             let name = &service.name;
             self.authorization.allows(Resource::Service, name, Access::Read)
         });
-        services
+        let is_filtered = services.len() < total;
+        (services, is_filtered)
     }
 
     /// The checks by id.
     pub fn checks(&self) -> BTreeMap<Text, Arc<Check>> {
+        self.visible_checks().0
+    }
+
+    /// The checks by id, and whether the authorization hides others.
+    pub fn visible_checks(&self) -> (BTreeMap<Text, Arc<Check>>, bool) {
         let mut checks = self.shared.state().checks();
+        let total = checks.len();
         checks.retain(|_, check| {
             let (resource, name) = if check.service_id.is_empty() {
                 (Resource::Node, &check.node)
@@ -249,7 +262,8 @@ impl LocalState {
             };
             self.authorization.allows(resource, name, Access::Read)
         });
-        checks
+        let is_filtered = checks.len() < total;
+        (checks, is_filtered)
     }
 
     /// The numbers of services and checks.

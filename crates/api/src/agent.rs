@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use model::{Access, Error, Resource};
 
-use crate::call::{Call, ResponseFuture, json, json_list};
+use crate::call::{Call, ResponseFuture, json, json_list, mark_filtered};
 use crate::error::{bad_request, cluster_error, internal_error};
 use crate::http::{Response, StatusCode};
 use crate::json::{Encode, object};
@@ -74,10 +74,12 @@ pub(crate) fn members(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let is_long = count > INLINE_MEMBERS_MAX;
         let list = move || {
             let mut members = pool(&agent, wan).map(Membership::members).unwrap_or_default();
+            let total = members.len();
             members.retain(|member| {
                 authorization.allows(Resource::Node, member.name.as_bytes(), Access::Read)
             });
-            json_list(members, pretty)
+            let is_filtered = members.len() < total;
+            mark_filtered(json_list(members, pretty), is_filtered)
         };
         Ok(if is_long { scheduler::offload(scheduler::Priority::Low, list).await } else { list() })
     }))

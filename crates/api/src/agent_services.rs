@@ -8,7 +8,7 @@ use ::agent::local::{LocalError, LocalState};
 use model::Text;
 
 use crate::agent::permission_denied;
-use crate::call::{Call, ResponseFuture, collect_json, decode_body, json};
+use crate::call::{Call, ResponseFuture, collect_json, decode_body, json, mark_filtered};
 use crate::definition::{read_check, read_service};
 use crate::error::{bad_request, internal_error, not_found};
 use crate::http::{Response, StatusCode};
@@ -28,14 +28,20 @@ impl Call<'_> {
 
 /// Returns the services by id.
 pub(crate) fn services(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let (local, pretty) = (call.local(), call.pretty());
-    Ok(ResponseFuture::new(async move { Ok(json(&local.await?.services(), pretty)) }))
+    let (local, pretty, format) = (call.local(), call.pretty(), call.row_format());
+    Ok(ResponseFuture::new(async move {
+        let (services, is_filtered) = local.await?.visible_services();
+        Ok(mark_filtered(json(&format.show(&services), pretty), is_filtered))
+    }))
 }
 
 /// Returns the checks by id.
 pub(crate) fn checks(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let (local, pretty) = (call.local(), call.pretty());
-    Ok(ResponseFuture::new(async move { Ok(json(&local.await?.checks(), pretty)) }))
+    let (local, pretty, format) = (call.local(), call.pretty(), call.row_format());
+    Ok(ResponseFuture::new(async move {
+        let (checks, is_filtered) = local.await?.visible_checks();
+        Ok(mark_filtered(json(&format.show(&checks), pretty), is_filtered))
+    }))
 }
 
 /// Registers a service, or replaces the definition of an existing one.

@@ -167,6 +167,14 @@ pub(crate) fn json_body(body: ResponseBody) -> Response {
 pub(crate) fn with_meta(mut response: Response, meta: &Meta) -> Response {
     response.set_header("X-Consul-Index", meta.index);
     set_contact_headers(&mut response, meta);
+    mark_filtered(response, meta.is_filtered)
+}
+
+/// Adds the header `X-Consul-Results-Filtered-By-ACLs` if ACLs may have removed results.
+pub(crate) fn mark_filtered(mut response: Response, is_filtered: bool) -> Response {
+    if is_filtered {
+        response.set_header("X-Consul-Results-Filtered-By-ACLs", "true");
+    }
     response
 }
 

@@ -7,7 +7,7 @@ use model::{
 use rpc::OperateOptions;
 use rpc::event::SIZE_MAX;
 
-use crate::call::{Call, ResponseFuture, json};
+use crate::call::{Call, ResponseFuture, json, mark_filtered};
 use crate::error::{body_error, cluster_error, internal_error};
 use crate::http::{BodyError, Response};
 use crate::json::{Base64, Encode, object};
@@ -56,16 +56,17 @@ pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     };
     Ok(ResponseFuture::new(async move {
         let authorization = authorization.await?;
-        let is_wanted = move |event: &UserEvent| {
-            name.as_ref().is_none_or(|name| event.name == *name)
-                && authorization.allows(Resource::Event, &event.name, Access::Read)
-        };
+        let has_name = |event: &UserEvent| name.as_ref().is_none_or(|name| event.name == *name);
+        let is_visible =
+            |event: &UserEvent| authorization.allows(Resource::Event, &event.name, Access::Read);
+        let is_wanted = |event: &UserEvent| has_name(event) && is_visible(event);
         let buffered = if index == 0 {
             events.list(is_wanted)
         } else {
             events.list_after(index, wait, is_wanted).await
         };
-        Ok(to_response(&buffered, pretty))
+        let hidden = events.list(|event| has_name(event) && !is_visible(event));
+        Ok(mark_filtered(to_response(&buffered, pretty), !hidden.events.is_empty()))
     }))
 }
 

@@ -7,7 +7,10 @@ use model::{
 };
 use rpc::{Meta, WithMeta};
 
-use crate::call::{Call, ResponseFuture, collect_json, decode_body, json, json_list, json_rows};
+use crate::call::{
+    Call, ResponseFuture, collect_json, decode_body, json, json_list, json_rows, mark_filtered,
+};
+use crate::catalog::RowFormat;
 use crate::error::{cluster_error, internal_error, not_found};
 use crate::health::instance_encoder;
 use crate::http::{Response, StatusCode};
@@ -70,8 +73,8 @@ pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let cluster = call.api.cluster.clone();
     Ok(ResponseFuture::new(async move {
         let result = cluster.read(QueryList, options).await;
-        let WithMeta { response, .. } = result.map_err(|error| cluster_error(&error))?;
-        Ok(json_list(response, pretty))
+        let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
+        Ok(mark_filtered(json_list(response, pretty), meta.is_filtered))
     }))
 }
 
@@ -129,7 +132,12 @@ fn execute(call: &Call<'_>, query: &[u8]) -> Result<ResponseFuture, Response> {
         let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
         let result = response.map_err(|error| query_error(&error))?;
         let uses_wan_addresses = api.config.translate_wan_addrs && result.datacenter != here;
-        Ok(execute_response(result, &meta, uses_wan_addresses, pretty))
+        let format = RowFormat {
+            is_legacy: api.config.legacy_responses,
+            datacenter: result.datacenter.clone(),
+        };
+        let response = execute_response(result, &meta, format, uses_wan_addresses, pretty);
+        Ok(mark_filtered(response, meta.is_filtered))
     }))
 }
 
@@ -348,6 +356,7 @@ impl Encode for PreparedQuery {
 fn execute_response(
     result: QueryResult,
     meta: &Meta,
+    format: RowFormat,
     uses_wan_addresses: bool,
     pretty: bool,
 ) -> Response {
@@ -368,7 +377,7 @@ fn execute_response(
         // This wasn't requested.
         QueryInstances::Endpoints(_) => Vec::new(),
     };
-    json_rows(envelope, instances, instance_encoder(uses_wan_addresses), pretty)
+    json_rows(envelope, instances, instance_encoder(format, uses_wan_addresses), pretty)
 }
 
 /// The response to an explanation.

@@ -2,7 +2,9 @@
 
 use futures::StreamExt;
 use model::{PartParams, RestorePart};
-use rpc::{ByteSender, RestoreOptions, SaveOptions, StreamError, byte_stream};
+use rpc::{
+    ByteSender, Cluster, RestoreOptions, RestoreSummary, SaveOptions, StreamError, byte_stream,
+};
 
 use crate::call::{Call, ResponseFuture, json, with_meta};
 use crate::error::{bad_request, cluster_error, internal_error};
@@ -31,7 +33,7 @@ pub(crate) fn save(call: Call<'_>) -> Result<ResponseFuture, Response> {
 }
 
 /// The parameters that select a part of a snapshot.
-const PART_PARAMETERS: [&str; 5] = ["only", "skip", "kv-prefix", "into-prefix", "mode"];
+pub(crate) const PART_PARAMETERS: [&str; 5] = ["only", "skip", "kv-prefix", "into-prefix", "mode"];
 
 /// Replaces the state of the cluster by the snapshot in the body.
 pub(crate) fn restore(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -50,6 +52,12 @@ pub(crate) fn restore(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// This has its own path, which the original and older agents reject. With a parameter of [`restore`] they would restore
 /// everything.
 pub(crate) fn restore_part(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let part = part(&call)?;
+    restore_archive(call, Some(part))
+}
+
+/// Parses the [`PART_PARAMETERS`].
+pub(crate) fn part(call: &Call<'_>) -> Result<RestorePart, Response> {
     let prefixes: Vec<&[u8]> = call.query.all("kv-prefix").collect();
     let part = RestorePart::parse(PartParams {
         only: call.query.get("only"),
@@ -58,36 +66,51 @@ pub(crate) fn restore_part(call: Call<'_>) -> Result<ResponseFuture, Response> {
         into_prefix: call.query.get("into-prefix"),
         mode: call.query.get("mode"),
     });
-    let part = part.map_err(|error| bad_request(error.to_string()))?;
-    restore_archive(call, Some(part))
+    part.map_err(|error| bad_request(error.to_string()))
 }
 
 fn restore_archive(call: Call<'_>, part: Option<RestorePart>) -> Result<ResponseFuture, Response> {
-    if call.query.has("stale") {
-        return Err(internal_error("stale not allowed for restore"));
-    }
-    let skip_unknown = call.query.has("skip-unknown");
+    let options = restore_options(&call, part)?;
     // The response to a partial restore has a body, which confirms that only a part was restored.
-    let has_body = skip_unknown || part.is_some();
-    let pretty = call.pretty();
-    let options =
-        RestoreOptions { token: call.token(), datacenter: call.datacenter(), skip_unknown, part };
-    let cluster = call.api.cluster.clone();
+    let has_body = options.skip_unknown || options.part.is_some();
+    let (cluster, pretty) = (call.api.cluster.clone(), call.pretty());
     Ok(ResponseFuture::new(async move {
-        let (sender, archive) = byte_stream();
-        let restore = std::pin::pin!(cluster.restore(options, archive));
-        let pump = std::pin::pin!(forward_body(call.body, sender));
-        // The restore determines the response. It can fail before the whole body is read, or complete long after.
-        let outcome = match futures::future::select(restore, pump).await {
-            futures::future::Either::Left((outcome, _)) => outcome,
-            futures::future::Either::Right(((), restore)) => restore.await,
-        };
-        let restored = outcome.map_err(|error| cluster_error(&error))?;
+        let restored = upload(&cluster, options, call.body).await?;
         if !has_body {
             return Ok(Response::new(StatusCode::OK));
         }
         Ok(json(&Skipped(&restored.skipped), pretty))
     }))
+}
+
+/// Returns the options of a restore.
+pub(crate) fn restore_options(
+    call: &Call<'_>,
+    part: Option<RestorePart>,
+) -> Result<RestoreOptions, Response> {
+    if call.query.has("stale") {
+        return Err(internal_error("stale not allowed for restore"));
+    }
+    let (token, datacenter) = (call.token(), call.datacenter());
+    let skip_unknown = call.query.has("skip-unknown");
+    Ok(RestoreOptions { token, datacenter, skip_unknown, part, dry_run: false })
+}
+
+/// Streams the archive in the body to the servers.
+pub(crate) async fn upload(
+    cluster: &Cluster,
+    options: RestoreOptions,
+    body: Body,
+) -> Result<RestoreSummary, Response> {
+    let (sender, archive) = byte_stream();
+    let restore = std::pin::pin!(cluster.restore(options, archive));
+    let pump = std::pin::pin!(forward_body(body, sender));
+    // The restore determines the response. It can fail before the whole body is read, or complete long after.
+    let outcome = match futures::future::select(restore, pump).await {
+        futures::future::Either::Left((outcome, _)) => outcome,
+        futures::future::Either::Right(((), restore)) => restore.await,
+    };
+    outcome.map_err(|error| cluster_error(&error))
 }
 
 /// The body of the response to a partial restore, or one with `?skip-unknown`: the number of skipped records by type.

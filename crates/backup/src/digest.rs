@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::io::Read;
 
 use store::archive::{ItemVisitor, Loader, is_known};
+use store::diff::Fingerprints;
 use wire::archive::{Contents, Meta};
 use wire::msgpack::RecordReader;
 
-use crate::fingerprints::{DigestBuilder, Fingerprints};
+use crate::fingerprints::{DigestBuilder, digest_of};
 use crate::items::{SnapshotError, for_each_item};
 use crate::pipe::{PipeReader, unpack};
 
@@ -46,7 +47,7 @@ pub struct SnapshotDigest {
 pub fn digest(input: impl Read) -> Result<SnapshotDigest, SnapshotError> {
     let mut prints = Fingerprints::default();
     let Contents { meta, state_size } = for_each_item(input, |item| prints.add(item))?;
-    Ok(SnapshotDigest { meta, state_size, digest: prints.digest() })
+    Ok(SnapshotDigest { meta, state_size, digest: digest_of(prints) })
 }
 
 /// Loads an archive into an empty store, as a restore does, and returns the digest of the result.
@@ -85,7 +86,7 @@ fn load(state: &mut PipeReader) -> Result<Loaded, String> {
                 .map_err(|error| error.to_string())?;
         }
     }
-    let received = received.digest();
+    let received = digest_of(received);
     let mut sum = DigestBuilder::default();
     visitor.visit_view(&loader.into_view(), &mut |item| sum.add(item));
     Ok(Loaded { received, digest: sum.finish() })

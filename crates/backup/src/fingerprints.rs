@@ -1,23 +1,9 @@
-//! Fingerprints of the objects in an archive: compact enough to hold those of two archives with a million objects each in memory.
+//! The names and the digest that accompany the fingerprints of an archive.
 
-use std::cmp::Reverse;
-
-use sha2::{Digest as _, Sha256};
 use store::archive::{Item, ItemKind};
+use store::diff::{Fingerprints, content_hash};
 
 use crate::digest::Digest;
-
-/// The fingerprint of an object.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Fingerprint {
-    /// The hash of its kind and identity.
-    pub(crate) key: u128,
-    /// The hash of its kind, identity and contents.
-    pub(crate) content: u128,
-    /// Its position among the archive's objects.
-    pub(crate) ordinal: u64,
-    pub(crate) subject: ItemKind,
-}
 
 /// The names of objects in the archive's order, as long as all of them fit.
 #[derive(Debug)]
@@ -58,39 +44,13 @@ impl NameBuffer {
     }
 }
 
-/// Collects the fingerprints of an archive while it is read.
-#[derive(Debug, Default)]
-pub(crate) struct Fingerprints(Vec<Fingerprint>);
-
-impl Fingerprints {
-    pub(crate) fn add(&mut self, item: Item<'_>) {
-        let of_key = hash_of_key(item);
-        self.0.push(Fingerprint {
-            key: truncated(of_key.clone()),
-            content: truncated(hash_of_content(of_key, item)),
-            ordinal: self.0.len() as u64,
-            subject: item.kind,
-        });
+/// Returns the digest of all objects.
+pub(crate) fn digest_of(prints: Fingerprints) -> Digest {
+    let mut sum = DigestBuilder::default();
+    for print in prints.into_unique() {
+        sum.add_print(print.subject, print.content);
     }
-
-    /// Returns one fingerprint per object, sorted by key.
-    ///
-    /// A node is repeated with each of its services. The last occurrence wins, as in a restore.
-    pub(crate) fn into_unique(self) -> Vec<Fingerprint> {
-        let Self(mut prints) = self;
-        prints.sort_unstable_by_key(|print| (print.key, Reverse(print.ordinal)));
-        prints.dedup_by_key(|print| print.key);
-        prints
-    }
-
-    /// Returns the digest of all objects.
-    pub(crate) fn digest(self) -> Digest {
-        let mut sum = DigestBuilder::default();
-        for print in self.into_unique() {
-            sum.add_print(print.subject, print.content);
-        }
-        sum.finish()
-    }
+    sum.finish()
 }
 
 /// Computes a digest from objects that occur once each.
@@ -102,7 +62,7 @@ pub(crate) struct DigestBuilder {
 
 impl DigestBuilder {
     pub(crate) fn add(&mut self, item: Item<'_>) {
-        self.add_print(item.kind, truncated(hash_of_content(hash_of_key(item), item)));
+        self.add_print(item.kind, content_hash(item));
     }
 
     fn add_print(&mut self, subject: ItemKind, content: u128) {
@@ -118,19 +78,4 @@ impl DigestBuilder {
             .collect();
         Digest { counts, sum: self.sum.to_be_bytes() }
     }
-}
-
-fn hash_of_key(item: Item<'_>) -> Sha256 {
-    Sha256::new().chain_update(item.kind.plural()).chain_update([0]).chain_update(item.identity)
-}
-
-fn hash_of_content(of_key: Sha256, item: Item<'_>) -> Sha256 {
-    of_key.chain_update((item.identity.len() as u64).to_be_bytes()).chain_update(item.content)
-}
-
-fn truncated(hash: Sha256) -> u128 {
-    let whole: [u8; 32] = hash.finalize().into();
-    let mut first = [0; 16];
-    first.copy_from_slice(&whole[..16]);
-    u128::from_be_bytes(first)
 }

@@ -37,7 +37,7 @@ pub mod seal;
 pub mod stores;
 
 pub use decode::{DecodeError, decode};
-pub use diff::{Change, Difference, LISTED_MAX, diff};
+pub use diff::diff;
 pub use digest::{Digest, SnapshotDigest, digest, verify_restore};
 pub use expiry::{Expiry, predict_expiry};
 pub use inspect::{KeyDetails, Options, Report, Usage, inspect};
@@ -50,4 +50,5 @@ pub use pipe::pipe_to_thread;
 pub use redact::{RedactError, Redacted, redact};
 pub use retention::Retention;
 pub use store::archive::{ItemKind, TypeName};
+pub use store::diff::{Change, Difference, LISTED_MAX};
 pub use wire::archive::{ArchiveError, Meta};

@@ -4,8 +4,8 @@ use std::io::Read;
 
 use model::RestorePart;
 use store::archive::{Loader, UnknownRecords, load};
+use store::diff::{Difference, diff_views};
 
-use crate::diff::{Difference, diff_views};
 use crate::items::SnapshotError;
 use crate::pipe::unpack;
 
@@ -40,9 +40,9 @@ mod tests {
 
     use model::{KvParts, RestoreMode, Section, Session, Text, Uuid};
     use store::archive::{ItemKind, Record};
+    use store::diff::Change;
 
     use super::*;
-    use crate::diff::Change;
     use crate::fixtures::{archive_of, sound};
 
     fn part(sections: &[Section], mode: RestoreMode) -> RestorePart {
@@ -70,7 +70,7 @@ mod tests {
                     let subjects: &[ItemKind] = match section {
                         Section::Catalog => &[ItemKind::Node, ItemKind::Service, ItemKind::Check],
                         Section::Sessions => &[ItemKind::Session],
-                        Section::Acl => &[ItemKind::Token],
+                        Section::Acl => &[ItemKind::Token, ItemKind::Policy, ItemKind::Role],
                         Section::Kv => &[ItemKind::Key],
                         Section::Queries => &[ItemKind::Query],
                     };

@@ -1,15 +1,14 @@
-//! Permissions of ACL tokens: rules by kind of resource and by prefix of its name.
+//! Permissions of ACL tokens: rules by kind of resource and by its name.
 //!
 //! Only the read and write pipelines of `server`, and an agent for requests that it answers itself, create and check
 //! [`Permissions`].
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Text};
+use crate::{Error, Policy};
 
 /// A kind of resource that ACL rules control.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -32,9 +31,36 @@ pub enum Resource {
     Keyring,
     /// Raft and its members; without a name.
     Operator,
+    /// Tokens, policies, roles and snapshots; without a name. The default policy never grants it.
+    Acl,
+    /// The service mesh of later Consul releases; without a name. It protects nothing here.
+    Mesh,
+    /// Their cluster peering; without a name. It protects nothing here.
+    Peering,
 }
 
 impl Resource {
+    /// All kinds.
+    pub const ALL: [Self; 12] = [
+        Self::Key,
+        Self::Service,
+        Self::Event,
+        Self::Query,
+        Self::Node,
+        Self::Session,
+        Self::Agent,
+        Self::Keyring,
+        Self::Operator,
+        Self::Acl,
+        Self::Mesh,
+        Self::Peering,
+    ];
+
+    /// Parses the keyword in ACL rules.
+    pub fn parse(keyword: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|resource| resource.as_str() == keyword)
+    }
+
     /// Returns the keyword in ACL rules.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -47,6 +73,9 @@ impl Resource {
             Self::Agent => "agent",
             Self::Keyring => "keyring",
             Self::Operator => "operator",
+            Self::Acl => "acl",
+            Self::Mesh => "mesh",
+            Self::Peering => "peering",
         }
     }
 
@@ -57,7 +86,7 @@ impl Resource {
 
     /// Returns whether its rules apply to names; the other rules have none.
     pub fn is_named(self) -> bool {
-        !matches!(self, Self::Keyring | Self::Operator)
+        !matches!(self, Self::Keyring | Self::Operator | Self::Acl | Self::Mesh | Self::Peering)
     }
 }
 
@@ -68,6 +97,8 @@ pub enum Access {
     Deny,
     /// Read access.
     Read,
+    /// Read access, and recursive reads of keys under `enable_key_list_policy`.
+    List,
     /// Read and write access.
     Write,
 }
@@ -78,6 +109,7 @@ impl Access {
         match self {
             Self::Deny => "deny",
             Self::Read => "read",
+            Self::List => "list",
             Self::Write => "write",
         }
     }
@@ -87,150 +119,10 @@ impl Access {
         match text {
             b"deny" => Some(Self::Deny),
             b"read" => Some(Self::Read),
+            b"list" => Some(Self::List),
             b"write" => Some(Self::Write),
             _ => None,
         }
-    }
-}
-
-/// The rules for one kind of resource, sorted by prefix.
-///
-/// The longest matching prefix decides. Each rule knows its parent, the rule with the longest prefix of its own prefix,
-/// so a lookup is one binary search and then a walk from parent to parent.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct PrefixRules(Vec<PrefixRule>);
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct PrefixRule {
-    prefix: Text,
-    access: Access,
-    /// The index of the rule with the longest other prefix that `prefix` starts with.
-    parent: Option<usize>,
-}
-
-impl PrefixRules {
-    fn new(rules: BTreeMap<Text, Access>) -> Self {
-        let mut sorted: Vec<PrefixRule> = Vec::with_capacity(rules.len());
-        for (prefix, access) in rules {
-            let mut enclosing = sorted.len().checked_sub(1);
-            while let Some(at) = enclosing
-                && !prefix.starts_with(&sorted[at].prefix)
-            {
-                enclosing = sorted[at].parent;
-            }
-            sorted.push(PrefixRule { prefix, access, parent: enclosing });
-        }
-        Self(sorted)
-    }
-
-    fn longest_match(&self, name: &[u8]) -> Option<Access> {
-        self.longest_match_before(self.upper_bound(name), name)
-    }
-
-    /// Returns the index of the first rule whose prefix sorts after `name`.
-    fn upper_bound(&self, name: &[u8]) -> usize {
-        self.0.partition_point(|rule| *rule.prefix <= *name)
-    }
-
-    /// Returns whether `index` is the [`upper_bound`](Self::upper_bound) of `name`.
-    fn is_upper_bound(&self, index: usize, name: &[u8]) -> bool {
-        let before = index.checked_sub(1).and_then(|at| self.0.get(at));
-        before.is_none_or(|rule| *rule.prefix <= *name)
-            && (self.0.get(index)).is_none_or(|rule| *rule.prefix > *name)
-    }
-
-    fn longest_match_before(&self, behind: usize, name: &[u8]) -> Option<Access> {
-        let mut at = behind.checked_sub(1)?;
-        loop {
-            let rule = &self.0[at];
-            if name.starts_with(&rule.prefix) {
-                return Some(rule.access);
-            }
-            at = rule.parent?;
-        }
-    }
-
-    /// Returns the rules whose prefix starts with `prefix`.
-    fn with_prefix(&self, prefix: &[u8]) -> impl Iterator<Item = &PrefixRule> {
-        let from = self.0.partition_point(|rule| *rule.prefix < *prefix);
-        self.0[from..].iter().take_while(move |rule| rule.prefix.starts_with(prefix))
-    }
-}
-
-/// The rules of one token, and the default access where no rule matches.
-///
-/// It is serialized as the plain list of its rules. The receiver rebuilds the search index.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "SerializedPolicy", into = "SerializedPolicy")]
-pub struct Policy {
-    rules: BTreeMap<Resource, PrefixRules>,
-    default_access: Access,
-}
-
-/// The serialized form of a [`Policy`].
-#[derive(Serialize, Deserialize)]
-struct SerializedPolicy {
-    rules: Vec<(Resource, Text, Access)>,
-    default_access: Access,
-}
-
-impl From<SerializedPolicy> for Policy {
-    fn from(serialized: SerializedPolicy) -> Self {
-        Self::new(serialized.rules, serialized.default_access)
-    }
-}
-
-impl From<Policy> for SerializedPolicy {
-    fn from(policy: Policy) -> Self {
-        let rules = policy.rules.into_iter().flat_map(|(resource, rules)| {
-            let rules = rules.0.into_iter();
-            rules.map(move |rule| (resource, rule.prefix, rule.access))
-        });
-        Self { rules: rules.collect(), default_access: policy.default_access }
-    }
-}
-
-impl Policy {
-    /// Creates a policy of rules with a kind, a name prefix (empty for kinds without names) and the access they grant.
-    pub fn new(
-        rules: impl IntoIterator<Item = (Resource, Text, Access)>,
-        default_access: Access,
-    ) -> Self {
-        let mut sorted: BTreeMap<Resource, BTreeMap<Text, Access>> = BTreeMap::new();
-        for (resource, prefix, access) in rules {
-            // The last of several rules for the same prefix wins, as in the original.
-            sorted.entry(resource).or_default().insert(prefix, access);
-        }
-        Self {
-            rules: sorted
-                .into_iter()
-                .map(|(resource, rules)| (resource, PrefixRules::new(rules)))
-                .collect(),
-            default_access,
-        }
-    }
-
-    /// Returns the access to the resource with this name.
-    pub fn access(&self, resource: Resource, name: &[u8]) -> Access {
-        let rules = self.rules.get(&resource);
-        rules.and_then(|rules| rules.longest_match(name)).unwrap_or(self.default_access)
-    }
-
-    /// Returns whether it grants this access to all names with this prefix.
-    pub fn allows_prefix(&self, resource: Resource, prefix: &[u8], access: Access) -> bool {
-        let mut under =
-            (self.rules.get(&resource).into_iter()).flat_map(|all| all.with_prefix(prefix));
-        self.access(resource, prefix) >= access && under.all(|rule| rule.access >= access)
-    }
-
-    /// Returns the prefixes of the rules that start with `prefix`.
-    pub(crate) fn rule_prefixes(
-        &self,
-        resource: Resource,
-        prefix: &[u8],
-    ) -> impl Iterator<Item = &Text> {
-        let rules = self.rules.get(&resource).into_iter();
-        rules.flat_map(move |all| all.with_prefix(prefix)).map(|rule| &rule.prefix)
     }
 }
 
@@ -313,18 +205,8 @@ impl Permissions {
     pub fn allows_in_order(&self, resource: Resource, access: Access) -> impl FnMut(&[u8]) -> bool {
         let limits = self.0.as_deref();
         let limits = limits.filter(|limits| limits.version_8 || !resource.requires_version_8());
-        let rules = limits.and_then(|limits| limits.policy.rules.get(&resource));
-        let default_access = limits.map_or(Access::Write, |limits| limits.policy.default_access);
-        let mut index = 0;
-        move |name| {
-            let found = rules.and_then(|rules| {
-                if !rules.is_upper_bound(index, name) {
-                    index = rules.upper_bound(name);
-                }
-                rules.longest_match_before(index, name)
-            });
-            found.unwrap_or(default_access) >= access
-        }
+        let mut granted = limits.map(|limits| limits.policy.access_in_order(resource));
+        move |name| granted.as_mut().is_none_or(|granted| granted(name) >= access)
     }
 
     /// Returns whether this access is allowed to all resources with this name prefix.
@@ -363,12 +245,17 @@ impl Permissions {
         Err(self.unresolved_error().unwrap_or_else(|| permission_denied(resource, prefix, access)))
     }
 
-    /// Fails unless everything is allowed, as it is for a management token.
+    /// Returns whether tokens and snapshots may be managed, as with a management token or `acl = "write"`.
+    pub fn is_management(&self) -> bool {
+        self.allows(Resource::Acl, b"", Access::Write)
+    }
+
+    /// Fails unless [`is_management`](Self::is_management) returns true.
     ///
     /// # Errors
     /// [`Error::PermissionDeniedBecause`].
     pub fn require_management(&self) -> Result<(), Error> {
-        if self.is_unlimited() {
+        if self.is_management() {
             return Ok(());
         }
         let denial = || Error::PermissionDeniedBecause("requires a management token".to_owned());
@@ -376,7 +263,7 @@ impl Permissions {
     }
 }
 
-fn permission_denied(resource: Resource, name: &[u8], access: Access) -> Error {
+pub(crate) fn permission_denied(resource: Resource, name: &[u8], access: Access) -> Error {
     let (kind, access) = (resource.as_str(), access.as_str());
     Error::PermissionDeniedBecause(if resource.is_named() {
         let name = String::from_utf8_lossy(name);
@@ -392,6 +279,11 @@ fn permission_denied(resource: Resource, name: &[u8], access: Access) -> Error {
 pub trait Filter {
     /// Removes or redacts in place what `permissions` don't allow to read.
     fn filter(&mut self, permissions: &Permissions);
+
+    /// Returns the length of a list, to detect that filtering has shortened it. Other responses return 0.
+    fn row_count(&self) -> usize {
+        0
+    }
 }
 
 /// An element of a response, which is shown or left out as a whole.
@@ -418,6 +310,10 @@ pub trait Row {
 }
 
 impl<T: Row> Filter for Vec<T> {
+    fn row_count(&self) -> usize {
+        self.len()
+    }
+
     fn filter(&mut self, permissions: &Permissions) {
         if permissions.is_unlimited() {
             return;
@@ -439,6 +335,7 @@ impl<T: Row> Filter for Option<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Text;
 
     fn policy(rules: &[(&str, Access)], default_access: Access) -> Policy {
         let rules = rules.iter().map(|(name, access)| (Resource::Key, Text::from(*name), *access));

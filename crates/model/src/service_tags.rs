@@ -53,6 +53,10 @@ impl ServiceTags {
 }
 
 impl Filter for ServiceTags {
+    fn row_count(&self) -> usize {
+        self.len()
+    }
+
     fn filter(&mut self, permissions: &Permissions) {
         if !permissions.is_unlimited() {
             *self = self.visible_to(permissions);

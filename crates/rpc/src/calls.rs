@@ -47,6 +47,10 @@ pub enum Hop {
     /// A server of another datacenter has sent it. The server may forward it to its leader, but to no further datacenter:
     /// it answers [`ServerError::NotLeader`] unless the request names its own.
     Wan,
+    /// [`Self::First`], from a member that decodes responses of this level.
+    FirstFrom(FeatureLevel),
+    /// [`Self::Forwarded`], from a server that decodes responses of this level.
+    ForwardedFrom(FeatureLevel),
 }
 
 /// A request from one member to another.
@@ -97,6 +101,7 @@ impl Request {
                 | Operation::Keyring(_)
                 | Operation::PoolKeyring { .. }
                 | Operation::ResolveToken
+                | Operation::ResolveRules(_)
                 | Operation::AclVersion(_)
                 | Operation::AclReplication
                 | Operation::AclReplicationAcceptLoss

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use model::{
-    Command, CommandResponse, Error, Index, Operation, OperationResponse, Peers, ReadRequest,
-    ReadResponse, RestorePart, Text, TypedRead,
+    Command, CommandResponse, Error, FeatureLevel, Index, Operation, OperationResponse, Peers,
+    ReadRequest, ReadResponse, RestoreChanges, RestorePart, Text, TypedRead,
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::ByteStream;
 
@@ -61,7 +61,7 @@ pub struct SaveOptions {
 }
 
 /// Options of restoring a snapshot.
-#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Deserialize)]
 pub struct RestoreOptions {
     /// The ACL token.
     pub token: Text,
@@ -70,8 +70,30 @@ pub struct RestoreOptions {
     /// Skip records of types that this program has no table for, instead of failing.
     pub skip_unknown: bool,
     /// The part to restore, and how; `None` restores everything. Servers that don't support partial restores fail to decode a request that has it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub part: Option<RestorePart>,
+    /// Change nothing, and return [`RestoreSummary::preview`]. Servers that don't support it fail to decode the request.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+impl RestoreOptions {
+    /// The level that a server must support to understand these options.
+    pub fn level(&self) -> FeatureLevel {
+        if self.dry_run { FeatureLevel::Three } else { FeatureLevel::One }
+    }
+}
+
+/// Fields are known by position, so unset ones can be left out only at the end.
+impl Serialize for RestoreOptions {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { token, datacenter, skip_unknown, part, dry_run } = self;
+        match (part, dry_run) {
+            (None, false) => (token, datacenter, skip_unknown).serialize(serializer),
+            (Some(_), false) => (token, datacenter, skip_unknown, part).serialize(serializer),
+            (_, true) => (token, datacenter, skip_unknown, part, dry_run).serialize(serializer),
+        }
+    }
 }
 
 /// Metadata of a response, as in the `X-Consul-*` headers.
@@ -83,6 +105,9 @@ pub struct Meta {
     pub last_contact: Duration,
     /// Whether the answering server knows a leader.
     pub known_leader: bool,
+    /// Whether ACLs may have removed results from a list. Only members of level 3 receive it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_filtered: bool,
 }
 
 /// Options of an operation.
@@ -110,6 +135,9 @@ pub struct WithMeta<A> {
 pub struct RestoreSummary {
     /// The types of skipped records, each with its count.
     pub skipped: Vec<(String, u64)>,
+    /// What a dry run would change, by kind of object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preview: Option<Vec<RestoreChanges>>,
 }
 
 /// A snapshot that is being sent.
@@ -139,7 +167,7 @@ shown_without_token! {
     ReadOptions { datacenter, consistency, index, wait }
     WriteOptions { datacenter }
     SaveOptions { datacenter, stale }
-    RestoreOptions { datacenter, skip_unknown, part }
+    RestoreOptions { datacenter, skip_unknown, part, dry_run }
     OperateOptions { datacenter, stale }
 }
 
@@ -218,7 +246,9 @@ impl Cluster {
         command: Command,
         options: WriteOptions,
     ) -> Result<CommandResponse, Error> {
-        self.0.write(command, options).await
+        let feature = command.feature();
+        let result = self.0.write(command, options).await;
+        result.map_err(|error| FeatureLevel::name_feature(error, feature))
     }
 
     /// Takes a snapshot of the whole state.
@@ -288,5 +318,23 @@ mod tests {
         let written = compact::to_vec(&part).unwrap();
         assert!(compact::from_slice::<(Text, Text, bool)>(&written).is_err());
         assert!(compact::from_slice::<RestoreOptions>(&written).unwrap() == part);
+    }
+
+    #[test]
+    fn older_servers_never_decode_a_dry_run_as_a_restore() {
+        #[derive(Debug, Deserialize)]
+        struct Released {
+            _token: Text,
+            _datacenter: Text,
+            _skip_unknown: bool,
+            #[serde(default)]
+            _part: Option<RestorePart>,
+        }
+        for dry_run in [false, true] {
+            let options = RestoreOptions { dry_run, ..RestoreOptions::default() };
+            let written = compact::to_vec(&options).unwrap();
+            assert_eq!(compact::from_slice::<Released>(&written).is_err(), dry_run);
+            assert_eq!(compact::from_slice::<RestoreOptions>(&written).unwrap(), options);
+        }
     }
 }

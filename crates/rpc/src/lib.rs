@@ -18,6 +18,8 @@ mod stream;
 
 mod remote;
 
+mod sender_level;
+
 mod server_list;
 
 mod pool;
@@ -33,6 +35,7 @@ mod limits;
 mod inbound;
 
 mod snapshots;
+mod token_lookup;
 
 mod frame_io;
 
@@ -62,5 +65,6 @@ pub use cluster::{
 pub use listener::{Listener, ListenerConfig};
 pub use pool::{Pool, PoolConfig};
 pub use remote::{RPC_HOLD_TIMEOUT, RemoteBackend};
+pub use sender_level::call_with_level;
 pub use server_list::ServerList;
 pub use stream::{Bodies, ByteSender, ByteStream, CheckedSender, StreamError, byte_stream};

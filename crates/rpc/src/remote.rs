@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use crate::{
     Backend, ByteStream, CallError, Hop, OperateOptions, ReadOptions, Request, Response,
     RestoreOptions, RestoreSummary, RpcClient, SaveOptions, ServerAddress, ServerError, ServerList,
-    SnapshotStream, WithMeta, WriteOptions,
+    SnapshotStream, WithMeta, WriteOptions, call_with_level,
 };
 
 /// How long a request is retried until a server responds. The original holds requests as long while there is no leader.
@@ -103,17 +103,20 @@ impl RemoteBackend {
     /// Sends a request, and retries it at other servers as long as that is safe.
     ///
     /// `request` builds each attempt from the time that has passed since the first.
-    async fn call(&self, request: impl Fn(Duration) -> Request) -> Result<Response, Error> {
+    async fn call(&self, request: impl Fn(Duration) -> Request + Sync) -> Result<Response, Error> {
         let begun = Instant::now();
         let mut failures = FailureStreak::default();
         loop {
             let attempt_start = Instant::now();
-            let request = request(begun.elapsed());
+            let build = || request(begun.elapsed());
+            let request = build();
             let server = self.first(request.datacenter())?;
             let is_foreign = server.is_outside(request.datacenter());
             self.servers().require_level(request.level())?;
             let is_idempotent = request.is_idempotent();
-            let result = self.client.call(&server, Hop::First, request).await;
+            let level = self.servers().level_of(&server);
+            let result =
+                call_with_level(&*self.client, &server, level, Hop::First, request, build).await;
             let error = match result {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
@@ -294,13 +297,15 @@ impl Backend for RemoteBackend {
     ) -> BoxFuture<'static, Result<RestoreSummary, Error>> {
         let backend = self.clone();
         Box::pin(async move {
+            backend.servers().require_level(options.level())?;
+            let dry_run = options.dry_run;
             // The archive can be read only once, so there is no second attempt.
             let datacenter = options.datacenter.clone();
             let server = backend.live_server(&datacenter).await?;
             let calls = Arc::clone(&backend.client);
             let restored = calls.restore(&server, Hop::First, options, archive).await;
             restored.map_err(|mut error| {
-                if let CallError::OutcomeUnknown(reason) = &mut error {
+                if !dry_run && let CallError::OutcomeUnknown(reason) = &mut error {
                     *reason = format!(
                         "lost the connection to the server during the restore ({reason}): it was applied completely or not at all; it is safe to retry"
                     );

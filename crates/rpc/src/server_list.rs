@@ -76,6 +76,11 @@ impl ServerList {
         level.require(levels.map(|(name, level)| (name.as_str(), Some(*level))))
     }
 
+    /// Returns a server's level, if gossip has reported it.
+    pub(crate) fn level_of(&self, server: &ServerAddress) -> Option<FeatureLevel> {
+        self.levels.iter().find(|(node, _)| *node == server.node).map(|(_, level)| *level)
+    }
+
     /// The server to call; `None` if no server is known.
     pub fn first(&self) -> Option<&ServerAddress> {
         self.list.first()
@@ -84,10 +89,8 @@ impl ServerList {
     /// The server to call for this datacenter. Servers of releases that reach no other datacenter move to the end, if there is a newer one.
     pub(crate) fn first_for(&mut self, datacenter: &[u8]) -> Option<&ServerAddress> {
         if self.first()?.is_outside(datacenter) {
-            let has_wan = |server: &ServerAddress| {
-                let mut levels = self.levels.iter();
-                levels.any(|(node, level)| *node == server.node && *level >= FeatureLevel::Three)
-            };
+            let has_wan =
+                |server: &ServerAddress| self.level_of(server) >= Some(FeatureLevel::Three);
             let position = self.list.iter().position(has_wan).unwrap_or(0);
             self.list.rotate_left(position);
         }

@@ -19,6 +19,7 @@ use wire::compact;
 use crate::dialer::MaybeTlsStream;
 use crate::frame::{self, Frame, HEADER_SIZE, Kind, PAYLOAD_MAX};
 use crate::frame_io::FrameIo;
+use crate::message::Message;
 use crate::outbound::Connection;
 use crate::pool::Pool;
 use crate::protocol::{PROGRESS_INTERVAL, Protocol};
@@ -38,6 +39,9 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How long to wait for the peer to close the connection, so that it receives the last frames.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The largest response. Only that to a dry run takes more than one frame.
+const RESPONSE_MAX: usize = 16 << 20;
 
 /// The first message on a snapshot connection.
 #[derive(Debug, Serialize, Deserialize)]
@@ -84,6 +88,21 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
+    /// Reads and decodes a response.
+    async fn response<V: DeserializeOwned + Send + 'static>(&mut self) -> Result<V, String> {
+        let mut message = Message::default();
+        while message.len() < RESPONSE_MAX {
+            let (kind, payload) = self.next(READ_TIMEOUT).await?;
+            message.append(&payload, PAYLOAD_MAX);
+            match kind {
+                Kind::ResponsePart => {}
+                Kind::Response => return message.decode().await.map_err(|error| error.to_string()),
+                _ => return Err(format!("unexpected frame of kind {kind:?} from the server")),
+            }
+        }
+        Err(format!("the server's response exceeds {RESPONSE_MAX} bytes"))
+    }
+
     /// Discards all input until the peer closes the connection.
     async fn drain(&mut self) {
         while std::future::poll_fn(|cx| {
@@ -110,10 +129,16 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
 
     async fn send_value<V: Serialize>(&mut self, kind: Kind, value: &V) -> Result<(), String> {
         let payload = compact::to_vec(value).map_err(|error| error.to_string())?;
+        let mut payload = &payload[..];
+        while kind == Kind::Response && payload.len() > PAYLOAD_MAX {
+            let (part, rest) = payload.split_at(PAYLOAD_MAX);
+            self.send(Kind::ResponsePart, part).await?;
+            payload = rest;
+        }
         if payload.len() > PAYLOAD_MAX {
             return Err(format!("message of {} bytes is too long for a frame", payload.len()));
         }
-        self.send(kind, &payload).await
+        self.send(kind, payload).await
     }
 
     async fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
@@ -184,13 +209,6 @@ async fn receive<R: AsyncRead + Unpin>(incoming: &mut FrameReader<R>, sender: &C
     }
 }
 
-fn decode<V: DeserializeOwned>((kind, payload): (Kind, Bytes)) -> Result<V, String> {
-    if kind != Kind::Response {
-        return Err(format!("unexpected frame of kind {kind:?} from the server"));
-    }
-    compact::from_slice(&payload).map_err(|error| error.to_string())
-}
-
 type FramedHalves = (FrameReader<ReadHalf<MaybeTlsStream>>, FrameWriter<WriteHalf<MaybeTlsStream>>);
 
 /// Connects to a server and sends the request.
@@ -221,7 +239,7 @@ pub(crate) async fn save(
 ) -> Result<SnapshotStream, CallError> {
     let request = SnapshotRequest::Save(hop, options);
     let (mut incoming, outgoing) = open(&pool, &server, &request).await?;
-    let response = incoming.next(READ_TIMEOUT).await.and_then(decode);
+    let response = incoming.response().await;
     let answer: Result<Meta, ServerError> = response.map_err(CallError::OutcomeUnknown)?;
     let meta = answer?;
     let (sender, archive) = byte_stream();
@@ -252,7 +270,7 @@ pub(crate) async fn restore(
     let (mut incoming, mut outgoing) = open(&pool, &server, &request).await?;
     let mut is_sent = false;
     let response = {
-        let mut response = pin!(incoming.next(READ_TIMEOUT));
+        let mut response = pin!(incoming.response());
         tokio::select! {
             biased;
             // The response may come before all is sent, as when the beginning is invalid.
@@ -267,7 +285,7 @@ pub(crate) async fn restore(
             }
         }
     };
-    let answer: Result<RestoreSummary, ServerError> = match response.and_then(decode) {
+    let answer: Result<RestoreSummary, ServerError> = match response {
         Ok(answer) => answer,
         Err(error) if is_sent => return Err(CallError::OutcomeUnknown(error)),
         Err(error) => {

@@ -162,6 +162,13 @@ pub(crate) fn require_level(core: &Core, level: FeatureLevel) -> Result<(), Erro
     level.require(members.chain(peers))
 }
 
+/// Returns the level of the server with this name, if gossip knows it.
+pub(crate) fn level_of(core: &Core, name: &str) -> Option<FeatureLevel> {
+    let servers = core.gossip.as_ref()?.members_tagged(ROLE, SERVER);
+    let server = servers.iter().find(|server| server.name == name)?;
+    Some(FeatureLevel::from_tag(server.tags.get(FeatureLevel::TAG).map(String::as_str)))
+}
+
 /// Whether this member is a server or client agent of the datacenter.
 pub(crate) fn is_agent_of(member: &Member, datacenter: &str) -> bool {
     let tag = |name: &str| member.tags.get(name).map(String::as_str);

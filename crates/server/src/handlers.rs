@@ -14,7 +14,7 @@ use rpc::{
 };
 
 use crate::core::Core;
-use crate::{datacenters, operate, read, restore, save, write};
+use crate::{datacenters, downgrade, operate, read, restore, save, write};
 
 /// Serves in-process requests.
 pub(crate) struct LocalBackend(pub(crate) Arc<Core>);
@@ -78,7 +78,7 @@ impl Backend for LocalBackend {
 }
 
 /// Converts an error for the original caller, to whom forwarding is invisible.
-fn caller_error(error: ServerError) -> Error {
+pub(crate) fn caller_error(error: ServerError) -> Error {
     match error {
         ServerError::NotLeader => Error::NoLeader,
         ServerError::Failed(error) => error,
@@ -95,22 +95,23 @@ impl RpcHandler for MemberHandler {
         request: Request,
     ) -> BoxFuture<'static, Result<Response, ServerError>> {
         let core = Arc::clone(&self.0);
+        let level = hop.sender_level();
         let hop = match datacenters::admit(&core, hop, request.datacenter()) {
             Ok(hop) => hop,
             Err(error) => return Box::pin(std::future::ready(Err(error))),
         };
         match request {
             Request::Read(request, options) => Box::pin(async move {
-                let result = read::read(&core, hop, &request, &options).await;
-                result.map(Response::Read)
+                let result = read::read(&core, hop, &request, &options).await?;
+                Ok(downgrade::for_level(Response::Read(result), level).await)
             }),
             Request::Write(command, options) => Box::pin(async move {
-                let reply = write::write(&core, hop, command, options).await;
-                reply.map(Response::Write)
+                let reply = write::write(&core, hop, command, options).await?;
+                Ok(downgrade::for_level(Response::Write(reply), level).await)
             }),
             Request::Operate(operation, options) => Box::pin(async move {
-                let outcome = operate::operate(&core, hop, operation, options).await;
-                outcome.map(Response::Operate)
+                let outcome = operate::operate(&core, hop, operation, options).await?;
+                Ok(downgrade::for_level(Response::Operate(outcome), level).await)
             }),
             Request::Ping => Box::pin(std::future::ready(Ok(Response::Ping))),
         }

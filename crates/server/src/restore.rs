@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::{
-    Command, Error, Index, RestoreBegin, RestoreChunk, RestoreCommit, RestorePart, TokenCheck,
+    Command, Error, FeatureLevel, Index, RestoreBegin, RestoreChunk, RestoreCommit, RestorePart,
+    TokenCheck,
 };
 use rpc::{ByteStream, CallError, Hop, RestoreOptions, RestoreSummary, ServerError};
 use store::archive::{
@@ -21,12 +22,14 @@ use crate::access::{self, authorize};
 use crate::config::SnapshotExecution;
 use crate::core::Core;
 use crate::datacenters;
+use crate::directory;
 use crate::leader;
+use crate::restore_preview;
 use crate::route::{self, Target};
 use crate::write::propose;
 
 /// How much of the state is read from its file at a time.
-const READ_SIZE: usize = 256 * 1024;
+pub(crate) const READ_SIZE: usize = 256 * 1024;
 
 /// Restores all or part of the state from `archive`, forwarding to the leader if necessary.
 ///
@@ -44,15 +47,19 @@ pub(crate) async fn restore(
     match route::target_without_hold(core, hop).await? {
         Target::Local => restore_local(core, options, archive).await.map_err(ServerError::Failed),
         Target::Remote(leader) => {
+            directory::require_level(core, options.level()).map_err(ServerError::Failed)?;
+            let dry_run = options.dry_run;
             let restored = core.rpc.restore(&leader.server, Hop::Forwarded, options, archive).await;
             restored.map_err(|error| match error {
-                CallError::OutcomeUnknown(reason) => {
+                CallError::OutcomeUnknown(reason) if !dry_run => {
                     tracing::warn!("lost the connection to the leader during a restore: {reason}");
                     ServerError::Failed(unknown_outcome())
                 }
-                CallError::NotSent(reason) => ServerError::Failed(
-                    Error::Unavailable(format!("{reason}; nothing was changed")).into_remote(),
-                ),
+                CallError::NotSent(reason) | CallError::OutcomeUnknown(reason) => {
+                    ServerError::Failed(
+                        Error::Unavailable(format!("{reason}; nothing was changed")).into_remote(),
+                    )
+                }
                 CallError::Server(_) => route::snapshot_error(error),
             })
         }
@@ -69,26 +76,20 @@ async fn restore_local(
     let authorized = authorize(core, &view, &options.token, TokenCheck::Management).await;
     drop(view);
     access::log_denial(authorized, "Restore")?;
+    if options.dry_run {
+        return restore_preview::preview(core, options, archive).await;
+    }
     let Ok(_slot) = core.uploads.try_acquire() else {
         return Err(Error::Unavailable(
             "too many snapshots are being uploaded at the same time; try again later".to_owned(),
         ));
     };
 
-    let scratch = core.config.scratch_dir.clone();
-    let unknown = if options.skip_unknown { UnknownRecords::Skip } else { UnknownRecords::Refuse };
-    let upload = UploadReader { archive, rest: Bytes::new() };
-    let part = options.part;
-    let checked = match core.config.snapshot_execution {
-        SnapshotExecution::OnAThread => {
-            let checked =
-                tokio::task::spawn_blocking(move || verify(&scratch, upload, unknown, part)).await;
-            checked.map_err(|_| {
-                Error::Internal("snapshot verification panicked; nothing was changed".to_owned())
-            })??
-        }
-        SnapshotExecution::InPlace => verify(&scratch, upload.whole().await?, unknown, part)?,
-    };
+    let checked = verify_upload(core, options, archive).await?;
+    if let feature @ Some(_) = checked.verified.feature {
+        crate::directory::require_level(core, FeatureLevel::Three)
+            .map_err(|error| FeatureLevel::name_feature(error, feature))?;
+    }
     for (kind, tally) in &checked.verified.skipped {
         tracing::warn!(
             "not restored: {} records of unsupported type {}",
@@ -104,7 +105,7 @@ async fn restore_local(
     };
     let skipped = &checked.verified.skipped;
     let skipped = skipped.iter().map(|(kind, tally)| (TypeName(*kind).to_string(), tally.count));
-    let restored = RestoreSummary { skipped: skipped.collect() };
+    let restored = RestoreSummary { skipped: skipped.collect(), preview: None };
     let id = core.generate_id();
     let mut open = OpenRestore { core, is_closed: false };
     let sent = send(core, id, checked).await;
@@ -116,6 +117,28 @@ async fn restore_local(
         tracing::warn!("cannot create the built-in ACL tokens after a restore: {error}");
     }
     sent.map(|()| restored)
+}
+
+/// Receives and verifies an archive, off the event loop.
+pub(crate) async fn verify_upload(
+    core: &Core,
+    options: RestoreOptions,
+    archive: ByteStream,
+) -> Result<VerifiedArchive, Error> {
+    let scratch = core.config.scratch_dir.clone();
+    let unknown = if options.skip_unknown { UnknownRecords::Skip } else { UnknownRecords::Refuse };
+    let upload = UploadReader { archive, rest: Bytes::new() };
+    let part = options.part;
+    match core.config.snapshot_execution {
+        SnapshotExecution::OnAThread => {
+            let checked =
+                tokio::task::spawn_blocking(move || verify(&scratch, upload, unknown, part)).await;
+            checked.map_err(|_| {
+                Error::Internal("snapshot verification panicked; nothing was changed".to_owned())
+            })?
+        }
+        SnapshotExecution::InPlace => verify(&scratch, upload.whole().await?, unknown, part),
+    }
 }
 
 /// Guards a restore in progress. If dropped while open, it wakes [`abort_abandoned`].
@@ -224,12 +247,12 @@ fn interrupted(error: Error) -> Error {
 }
 
 /// A fully read and verified archive.
-struct VerifiedArchive {
-    state: File,
+pub(crate) struct VerifiedArchive {
+    pub(crate) state: File,
     snapshot_index: Index,
-    verified: Verified,
+    pub(crate) verified: Verified,
     /// The part to restore; `None` for everything.
-    part: Option<RestorePart>,
+    pub(crate) part: Option<RestorePart>,
 }
 
 /// Unpacks the archive into an unlinked file and decodes every record. Blocks for a time

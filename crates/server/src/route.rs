@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{Leadership, NodeId};
+use futures::future::BoxFuture;
 use model::Error;
 use rpc::{CallError, Hop, Request, Response, ServerAddress, ServerError};
 use tokio::time::Instant;
@@ -94,8 +95,10 @@ impl<'a> LeaderRequest<'a> {
             let now = Instant::now();
             if now >= deadline {
                 return Err(match self.hop {
-                    Hop::First | Hop::Wan => ServerError::Failed(Error::NoLeader),
-                    Hop::Forwarded => ServerError::NotLeader,
+                    Hop::First | Hop::FirstFrom(_) | Hop::Wan => {
+                        ServerError::Failed(Error::NoLeader)
+                    }
+                    Hop::Forwarded | Hop::ForwardedFrom(_) => ServerError::NotLeader,
                 });
             }
             let mut until = deadline;
@@ -121,9 +124,9 @@ impl<'a> LeaderRequest<'a> {
             return Ok(Some(Target::Local));
         }
         match self.hop {
-            Hop::First | Hop::Wan => Ok(self.core.leader().map(Target::Remote)),
-            Hop::Forwarded if self.core.is_elected() => Ok(None),
-            Hop::Forwarded => Err(ServerError::NotLeader),
+            Hop::First | Hop::FirstFrom(_) | Hop::Wan => Ok(self.core.leader().map(Target::Remote)),
+            Hop::Forwarded | Hop::ForwardedFrom(_) if self.core.is_elected() => Ok(None),
+            Hop::Forwarded | Hop::ForwardedFrom(_) => Err(ServerError::NotLeader),
         }
     }
 
@@ -169,9 +172,11 @@ pub(crate) async fn target_without_hold(core: &Core, hop: Hop) -> Result<Target,
         return LeaderRequest::new(core, Hop::Forwarded).target().await;
     }
     match (hop, core.leader()) {
-        (Hop::First | Hop::Wan, Some(leader)) if core.knows_leader() => Ok(Target::Remote(leader)),
-        (Hop::First | Hop::Wan, _) => Err(ServerError::Failed(Error::NoLeader)),
-        (Hop::Forwarded, _) => Err(ServerError::NotLeader),
+        (Hop::First | Hop::FirstFrom(_) | Hop::Wan, Some(leader)) if core.knows_leader() => {
+            Ok(Target::Remote(leader))
+        }
+        (Hop::First | Hop::FirstFrom(_) | Hop::Wan, _) => Err(ServerError::Failed(Error::NoLeader)),
+        (Hop::Forwarded | Hop::ForwardedFrom(_), _) => Err(ServerError::NotLeader),
     }
 }
 
@@ -192,7 +197,7 @@ pub(crate) async fn forward_read(
     request: Request,
 ) -> Result<ForwardOutcome, ServerError> {
     directory::require_level(core, request.level()).map_err(ServerError::Failed)?;
-    let call = core.rpc.call(&leader.server, Hop::Forwarded, request);
+    let call = call_leader(core, leader, request);
     tokio::select! {
         biased;
         result = call => outcome(leader, result),
@@ -208,7 +213,7 @@ pub(crate) async fn forward_write(
     request: Request,
 ) -> Result<ForwardOutcome, ServerError> {
     directory::require_level(core, request.level()).map_err(ServerError::Failed)?;
-    let mut call = core.rpc.call(&leader.server, Hop::Forwarded, request);
+    let mut call = call_leader(core, leader, request);
     let too_late = async {
         core.deposed(leader).await;
         tokio::time::sleep(core.config.rpc_hold_timeout).await;
@@ -218,6 +223,17 @@ pub(crate) async fn forward_write(
         result = &mut call => outcome(leader, result),
         () = too_late => Ok(ForwardOutcome::Unknown),
     }
+}
+
+/// Sends a request to the leader, with this server's feature level.
+pub(crate) fn call_leader<'a>(
+    core: &'a Core,
+    leader: &'a Leader,
+    request: Request,
+) -> BoxFuture<'a, Result<Response, CallError>> {
+    let (server, first) = (&leader.server, request.clone());
+    let level = directory::level_of(core, &server.node);
+    Box::pin(rpc::call_with_level(&*core.rpc, server, level, Hop::Forwarded, first, || request))
 }
 
 fn outcome(

@@ -35,8 +35,8 @@ pub(crate) async fn save(
     if !options.stale {
         match route::target_without_hold(core, hop).await? {
             Target::Local => core.consensus.read_barrier().await.map_err(|_| match hop {
-                Hop::First | Hop::Wan => ServerError::Failed(Error::NoLeader),
-                Hop::Forwarded => ServerError::NotLeader,
+                Hop::First | Hop::FirstFrom(_) | Hop::Wan => ServerError::Failed(Error::NoLeader),
+                Hop::Forwarded | Hop::ForwardedFrom(_) => ServerError::NotLeader,
             })?,
             Target::Remote(leader) => {
                 let save = core.rpc.save(&leader.server, Hop::Forwarded, options).await;

@@ -50,6 +50,7 @@ mod watch;
 
 pub mod archive;
 pub mod checkpoint;
+pub mod diff;
 pub mod kv_replication;
 mod template;
 
@@ -57,6 +58,7 @@ pub use apply::Effect;
 pub use budget::RowBudget;
 pub use checkpoint::LoadError;
 pub use store::{Applied, Store};
+pub use tables::acl_policy::AclDefinitions;
 pub use tables::acl_replica::AclReplica;
 pub use template::check_template_size;
 pub use view::{IndexedResponse, Read, ReadContext, StoreReader, View};

@@ -82,6 +82,13 @@ async fn lists_are_filtered_by_read_access() {
         ("disabled", vec![web], vec!["mem", "service:w"]),
     ] {
         let node = node(grant, ApiScripts::Allowed).await;
+        for (line, is_filtered) in
+            [("GET services", services.is_empty()), ("GET checks", checks.len() < 2)]
+        {
+            let response = node.response(line, "", &[]).await;
+            let has_header = response.headers().any(|(name, _)| name.ends_with("Filtered-By-ACLs"));
+            assert_eq!(has_header, is_filtered, "{grant}: {line}");
+        }
         let shown = node.request("GET services", "").await.1;
         assert_eq!(shown != "{}", !services.is_empty(), "{grant}: {shown}");
         assert!(services.iter().all(|it| shown.contains(it)), "{grant}: {shown}");

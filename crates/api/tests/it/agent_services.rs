@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use agent::local::{ApiScripts, Definitions, LocalConfig, LocalState};
-use api::http::{Method, Request, ResponseBody, Service, ServiceResponse};
+use api::http::{Method, Request, Response, ResponseBody, Service, ServiceResponse};
 use model::{Command, CommandResponse, Error, ReadResponse, Text};
 use rpc::Meta;
 use serde_json::{Value, json};
@@ -77,22 +77,31 @@ impl TestAgent {
         body: &str,
         headers: &[(&str, &str)],
     ) -> (u16, String) {
-        let (method, path) = line.split_once(' ').unwrap();
-        let target = format!("/v1/agent/{path}");
-        let method: Method = method.parse().unwrap();
-        let request =
-            Request::new(&method, &target, headers, body.as_bytes().to_vec().into()).unwrap();
-        let response = match self.api.call(request) {
-            ServiceResponse::Ready(response) => response,
-            ServiceResponse::Deferred(response) | ServiceResponse::LongPoll(response) => {
-                response.await
-            }
-        };
+        let response = self.response(line, body, headers).await;
         let ResponseBody::Full(body) = response.body else {
             panic!("these responses are not streamed");
         };
         let text = String::from_utf8(body.to_vec()).unwrap();
         (response.status.as_u16(), text)
+    }
+
+    pub(crate) async fn response(
+        &self,
+        line: &str,
+        body: &str,
+        headers: &[(&str, &str)],
+    ) -> Response {
+        let (method, path) = line.split_once(' ').unwrap();
+        let target = format!("/v1/agent/{path}");
+        let method: Method = method.parse().unwrap();
+        let request =
+            Request::new(&method, &target, headers, body.as_bytes().to_vec().into()).unwrap();
+        match self.api.call(request) {
+            ServiceResponse::Ready(response) => response,
+            ServiceResponse::Deferred(response) | ServiceResponse::LongPoll(response) => {
+                response.await
+            }
+        }
     }
 
     /// Sends a PUT request that must succeed.

@@ -5,6 +5,7 @@
 //! ```text
 //! # a comment
 //! set acl_datacenter dc1      a setting, for the rest of the file
+//! set legacy_responses off    the fields of a current Consul; a file begins with those of 0.7.1
 //! set judged agent:n1=read    the permissions of all tokens, which the agent then enforces
 //! given reply true            the next response of the fake cluster; see `fixtures::response`
 //! > PUT /v1/kv/a?cas=7
@@ -60,7 +61,7 @@ fn transcripts() {
 
 /// Sends the requests of a transcript and returns it with the actual results.
 fn run_script(script: &str) -> String {
-    let mut config = Config { seed: 1, ..Config::default() };
+    let mut config = Config { seed: 1, legacy_responses: true, ..Config::default() };
     let mut meta = Meta { index: 12, known_leader: true, ..Meta::default() };
     let mut peers = Peers::default();
     let mut grants = None;
@@ -140,6 +141,7 @@ fn set(config: &mut Config, meta: &mut Meta, peers: &mut Peers, rest: &str) {
     match name {
         "acl_datacenter" => config.acl_datacenter = Text::from(value),
         "acl_token" => config.acl_token = Text::from(value),
+        "legacy_responses" => config.legacy_responses = value == "on",
         "pretty" => config.pretty = value == "on",
         "disable_coordinates" => config.disable_coordinates = value == "on",
         "translate_wan_addrs" => config.translate_wan_addrs = value == "on",
@@ -154,6 +156,7 @@ fn set(config: &mut Config, meta: &mut Meta, peers: &mut Peers, rest: &str) {
             meta.known_leader = parts[1] == "leader";
             meta.last_contact = std::time::Duration::from_micros(parts[2].parse().unwrap());
         }
+        "filtered" => meta.is_filtered = value == "on",
         "peers" => {
             peers.servers = value.split(' ').map(str::to_owned).collect();
             peers.leader = peers.servers[0].clone();
@@ -229,7 +232,10 @@ fn describe_request(received: &ReceivedRequest) -> String {
             let text = match command {
                 // Its `Debug` output omits the id, too.
                 Command::AclDelete(TokenId(id)) => format!("AclDelete({id:?})"),
-                command => format!("{command:?}"),
+                // Fields that Consul 0.7.1 lacks appear only if they are set.
+                command => format!("{command:?}")
+                    .replace(", details: None", "")
+                    .replace(", service_checks: None", ""),
             };
             let text = if text.len() > 2_000 { format!("{}…", &text[..200]) } else { text };
             text + &from(token, datacenter)
@@ -245,10 +251,11 @@ fn describe_request(received: &ReceivedRequest) -> String {
             from(&options.token, &options.datacenter)
         ),
         ReceivedRequest::Restore(options, archive) => format!(
-            "RestoreOptions {{ token: \"{}\", datacenter: \"{}\", skip_unknown: {}{} }} {archive:?}",
+            "RestoreOptions {{ token: \"{}\", datacenter: \"{}\", skip_unknown: {}{}{} }} {archive:?}",
             options.token,
             options.datacenter,
             options.skip_unknown,
+            if options.dry_run { ", dry_run: true" } else { "" },
             match &options.part {
                 None => String::new(),
                 Some(part) => format!(", part: {part:?}"),

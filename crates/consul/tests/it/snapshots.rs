@@ -309,3 +309,28 @@ fn a_dry_run_predicts_the_restore() {
     assert_eq!(agent.request_ok("GET", "/v1/kv/old/x?raw", b""), b"1");
     assert_eq!(agent.request_ok("GET", "/v1/kv/db/x?raw", b""), b"2");
 }
+
+#[test]
+fn compare_responds_with_the_json_of_a_dry_run() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    agent.request_ok("PUT", "/v1/kv/locks/held", b"changed");
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/snapshots/full-0.7.1.snap");
+    let archive = std::fs::read(file).unwrap();
+    for (query, flags) in
+        [("", &[][..]), ("?kv-prefix=locks/&mode=merge", &["-kv-prefix=locks/", "-merge"])]
+    {
+        let compare =
+            || agent.request("PUT", &format!("/v1/snapshot/compare{query}"), &archive).json();
+        let before = compare();
+        let (_, text) =
+            snapshot(&agent, &[&["restore", "-dry-run", "-format=json"], flags, &[file]].concat());
+        let expected: serde_json::Value = serde_json::from_str(&text).unwrap();
+        assert_eq!(before["Keys"]["Changed"], serde_json::json!(["locks/held"]));
+        // The agent may register its node or its coordinate in between.
+        let after = compare();
+        for (name, section) in expected.as_object().unwrap() {
+            assert!([&before[name], &after[name]].contains(&section), "{name}: {before} {text}");
+        }
+    }
+}

@@ -102,7 +102,7 @@ impl Catalog {
             port,
             ..Service::default()
         };
-        let placement = Endpoint { node: on.unwrap(), service: Arc::new(service) };
+        let placement = Endpoint::new(on.unwrap(), Arc::new(service), true);
         state.instances.push((placement, status));
         drop(state);
         self
@@ -244,6 +244,7 @@ impl Backend for Catalog {
                 index: 1,
                 last_contact: if is_stale { state.last_contact } else { Duration::ZERO },
                 known_leader: true,
+                is_filtered: false,
             };
             state.requests.push((question, options));
             answer.map(|answer| WithMeta { response: answer, meta })

@@ -13,6 +13,7 @@ struct ScriptedClient(Arc<Mutex<State>>);
 struct State {
     ends: VecDeque<(Duration, Outcome)>,
     asked: Vec<(String, Option<Duration>)>,
+    hops: Vec<Hop>,
 }
 
 enum Outcome {
@@ -37,7 +38,7 @@ impl RpcClient for ScriptedClient {
     fn call(
         &self,
         server: &ServerAddress,
-        _: Hop,
+        hop: Hop,
         request: Request,
     ) -> BoxFuture<'static, Result<Response, CallError>> {
         let wait = match &request {
@@ -46,6 +47,7 @@ impl RpcClient for ScriptedClient {
         };
         let mut state = self.0.lock().unwrap();
         state.asked.push((server.node.clone(), wait));
+        state.hops.push(hop);
         let end = state.ends.pop_front();
         Box::pin(async move {
             let (after, end) = end.unwrap_or((Duration::ZERO, Outcome::NotSent));
@@ -228,4 +230,37 @@ async fn requests_unsupported_by_older_servers_are_not_sent() {
     assert!(script.asked().is_empty());
     remote.servers().set_levels(levels(FeatureLevel::Two));
     assert_eq!(transfer().await, Ok(OperationResponse::Nothing));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_level_is_announced_to_servers_that_decode_it() {
+    let announced = Hop::FirstFrom(FeatureLevel::NEWEST);
+    let failed = |text: &str| Outcome::Failed(Error::Internal(text.to_owned()));
+    let (old, new) = (Some(FeatureLevel::Two), Some(FeatureLevel::Three));
+    for (level, first, hops) in [
+        (old, Outcome::Done, &[Hop::First][..]),
+        (new, Outcome::Done, &[announced]),
+        (None, Outcome::Done, &[announced]),
+        (new, failed("cannot decode the request: x"), &[announced, Hop::First]),
+        (None, failed("this server does not understand the request: x"), &[announced, Hop::First]),
+        (new, failed("the disk is full"), &[announced]),
+    ] {
+        let succeeds = matches!(first, Outcome::Done) || hops.len() == 2;
+        let script = ScriptedClient::default()
+            .then(Duration::ZERO, first)
+            .then(Duration::ZERO, Outcome::Done);
+        let remote = remote(&script, &["a"]);
+        remote.servers().set_levels(Vec::from_iter(level.map(|level| ("a".to_owned(), level))));
+        let result = remote.write(Command::Txn(Vec::new()), WriteOptions::default()).await;
+        assert_eq!((result.is_ok(), &script.0.lock().unwrap().hops[..]), (succeeds, hops));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dry_run_is_not_sent_to_older_servers() {
+    let remote = remote(&ScriptedClient::default(), &["a"]);
+    remote.servers().set_levels(vec![("a".to_owned(), FeatureLevel::Two)]);
+    let options = RestoreOptions { dry_run: true, ..RestoreOptions::default() };
+    let refused = remote.restore(options, crate::byte_stream().1).await.unwrap_err();
+    assert!(FeatureLevel::is_refusal(&refused), "{refused}");
 }

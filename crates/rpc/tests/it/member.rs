@@ -86,6 +86,7 @@ impl RpcHandler for Member {
                         meta: Meta {
                             index: options.index + 1,
                             known_leader: true,
+                            is_filtered: false,
                             last_contact: Duration::from_millis(3),
                         },
                     }))
@@ -158,7 +159,8 @@ impl RpcHandler for Member {
                     return Err(ServerError::Failed(Error::invalid("no archive at all")));
                 }
             }
-            Ok(RestoreSummary { skipped: vec![("bytes".to_owned(), size)] })
+            let preview = options.dry_run.then(|| vec![model::RestoreChanges::default(); 20_000]);
+            Ok(RestoreSummary { skipped: vec![("bytes".to_owned(), size)], preview })
         })
     }
 

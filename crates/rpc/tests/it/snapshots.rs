@@ -201,3 +201,11 @@ async fn a_connection_that_is_cut_is_never_taken_for_the_end() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_preview_may_be_longer_than_a_frame() {
+    let (listening, pool) = (Listening::start().await, pool());
+    let options = RestoreOptions { dry_run: true, ..RestoreOptions::default() };
+    let restore = pool.restore(&listening.server, Hop::First, options, byte_stream().1);
+    assert_eq!(restore.await.unwrap().preview.unwrap().len(), 20_000);
+}

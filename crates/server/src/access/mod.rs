@@ -4,41 +4,46 @@
 //! soon as it is applied; the original's followers use a cache instead. Servers elsewhere ask the
 //! ACL datacenter: `remote.rs` is their side, and `source.rs` the other.
 
-use std::sync::Arc;
-
 use model::{
-    ANONYMOUS, Access, AclToken, DefaultPolicy, Error, Grant, MANAGEMENT, Operation,
-    OperationResponse, Permissions, Policy, ResolvedToken, Text, TokenCheck,
+    Access, Error, Grant, MANAGEMENT, Permissions, Policy, ReadRequest, ResolvedToken, Resource,
+    Text, TokenCheck,
 };
-use rpc::{CallError, Hop, OperateOptions, Request, Response, ServerError};
+use rpc::Hop;
+use scheduler::Priority;
 use store::View;
-use tokio::time::{Duration, Instant};
 
 use crate::core::Core;
-use crate::metrics;
-use crate::route::{Leader, LeaderRequest};
 
-mod hcl;
+mod generations;
 mod policy_cache;
+mod policy_rules;
+mod privileges;
+mod privileges_cache;
 mod remote;
+mod resolve;
 mod rules;
 pub(crate) mod source;
 mod token_cache;
 
 use policy_cache::PolicyCache;
+pub(crate) use policy_rules::parse as parse_policy;
+pub(crate) use privileges::RuleSources;
+use privileges_cache::PrivilegesCache;
 use remote::RemoteTokens;
-pub(crate) use remote::{ask_source, refresh_tokens, within};
+pub(crate) use remote::{ask_source, has_replica, reaches_source, refresh_tokens, within};
+use resolve::{Resolved, resolve};
 
 /// Ids that name built-in policies of the original and can't be used as tokens.
 pub(crate) const ROOT_IDS: [&str; 3] = ["allow", "deny", "manage"];
 
-/// The timeout for asking the leader about a token that is unknown locally.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most bytes of policies that are parsed on the event loop.
+const INLINE_RULES_MAX: usize = 16 << 10;
 
 /// The caches used to resolve tokens.
 #[derive(Default)]
 pub(crate) struct Resolver {
     policies: PolicyCache,
+    privileges: PrivilegesCache,
     remote: RemoteTokens,
 }
 
@@ -59,26 +64,53 @@ pub(crate) async fn authorize(
         TokenCheck::ExistsIfVersion8 if !acl.enforce_version_8 => {
             Ok(Permissions::limited(Policy::new([], Access::Write), false))
         }
-        TokenCheck::ExistsIfVersion8 | TokenCheck::Exists => {
-            resolve(core, Hop::First, view, token).await.map(|(permissions, _)| permissions)
-        }
-        TokenCheck::Management => {
-            let (permissions, _) = resolve(core, Hop::First, view, token).await?;
-            permissions.require_management()?;
+        TokenCheck::ExistsIfVersion8 | TokenCheck::Exists | TokenCheck::Management => {
+            let datacenter = core.config.datacenter.as_bytes();
+            let permissions = resolve(core, Hop::First, view, token, datacenter).await?.permissions;
+            if check == TokenCheck::Management {
+                permissions.require_management()?;
+            }
             Ok(permissions)
         }
     }
 }
 
-/// Resolves `token` for an agent that enforces ACLs itself.
-pub(crate) async fn grant(core: &Core, hop: Hop, token: &Text) -> Result<ResolvedToken, Error> {
+/// Checks a recursive read of keys under `enable_key_list_policy`.
+pub(crate) fn authorize_listing(
+    core: &Core,
+    view: &View,
+    request: &ReadRequest,
+    permissions: &Permissions,
+) -> Result<(), Error> {
+    if !core.config.acl.enable_key_list_policy {
+        return Ok(());
+    }
+    let require = |prefix: &Text| permissions.require(Resource::Key, prefix, Access::List);
+    let checked = match request {
+        ReadRequest::KvList(read) => require(&view.resolve_prefix(&read.prefix)),
+        ReadRequest::KvKeys(read) => require(&view.resolve_prefix(&read.prefix)),
+        ReadRequest::KeySummaries(read) => require(&read.prefix),
+        ReadRequest::KvChanges(read) => require(&read.source.prefix),
+        _ => Ok(()),
+    };
+    log_denial(checked, request.name())
+}
+
+/// Resolves `token` for a member of `datacenter` that enforces ACLs itself.
+pub(crate) async fn grant(
+    core: &Core,
+    hop: Hop,
+    token: &Text,
+    datacenter: &[u8],
+) -> Result<ResolvedToken, Error> {
     let acl = &core.config.acl;
     if !acl.is_enabled() {
-        return Ok(ResolvedToken { grant: Grant::Disabled, ttl: acl.ttl });
+        return Ok(ResolvedToken { grant: Grant::Disabled, ttl: acl.ttl, expires_in: None });
     }
-    let (permissions, ttl) = match resolve(core, hop, &core.state.view(), token).await {
+    let resolved = resolve(core, hop, &core.state.view(), token, datacenter).await;
+    let Resolved { permissions, ttl, expires_in } = match resolved {
         Err(error) if *error.kind() == Error::AclNotFound => {
-            return Ok(ResolvedToken { grant: Grant::Unknown, ttl: acl.ttl });
+            return Ok(ResolvedToken { grant: Grant::Unknown, ttl: acl.ttl, expires_in: None });
         }
         resolved => resolved?,
     };
@@ -87,7 +119,7 @@ pub(crate) async fn grant(core: &Core, hop: Hop, token: &Text) -> Result<Resolve
         return Err(error);
     }
     let grant = permissions.policy().cloned().map_or(Grant::Everything, Grant::Rules);
-    Ok(ResolvedToken { grant, ttl })
+    Ok(ResolvedToken { grant, ttl, expires_in })
 }
 
 /// Returns the result of an ACL check unchanged, logging it if it is an error.
@@ -121,96 +153,23 @@ pub(crate) fn check_new_rules(text: &Text, view: &View) -> Result<(), Error> {
 
 pub(crate) fn fuzz(text: &[u8]) {
     rules::fuzz(text);
-}
-
-/// Returns a token's permissions, and how long they may be cached.
-async fn resolve(
-    core: &Core,
-    hop: Hop,
-    view: &View,
-    token: &Text,
-) -> Result<(Permissions, Duration), Error> {
-    if ROOT_IDS.iter().any(|id| *token == *id) {
-        return Err(Error::invalid("Cannot resolve root ACL"));
-    }
-    let started = Instant::now();
-    let resolved = if core.config.is_acl_datacenter() {
-        let permissions = resolve_locally(core, hop, view, token).await;
-        permissions.map(|permissions| (permissions, core.config.acl.ttl))
-    } else {
-        remote::resolve(core, token).await
-    };
-    metrics::record(&metrics::TOKENS, started);
-    resolved
-}
-
-/// Resolves a token in the ACL datacenter.
-async fn resolve_locally(
-    core: &Core,
-    hop: Hop,
-    view: &View,
-    token: &Text,
-) -> Result<Permissions, Error> {
-    let acl = &core.config.acl;
-    let id = if token.is_empty() { ANONYMOUS.as_bytes() } else { token };
-    if let Some(permissions) = known(core, view, id) {
-        return permissions;
-    }
-    if token.is_empty() {
-        // Until the leader creates the anonymous token, treat it as having no rules.
-        return Ok(Permissions::limited(
-            Policy::new([], acl.default_policy.access()),
-            acl.enforce_version_8,
-        ));
-    }
-    if core.is_elected() && !core.leads() {
-        // A new leader creates the master token before it becomes ready.
-        let ready = LeaderRequest::new(core, Hop::Forwarded).target().await;
-        ready.map_err(|_| Error::AclNotFound)?;
-        return known(core, &core.state.view(), id).unwrap_or(Err(Error::AclNotFound));
-    }
-    // The token may be committed and acknowledged but not yet applied on this follower.
-    match core.leader() {
-        Some(leader) if hop == Hop::First && core.knows_leader() => {
-            resolve_on_leader(core, &leader, token).await
+    if let Ok(parsed) = parse_policy(text) {
+        let policy = Policy::merge(parsed.rules.clone(), Access::Write);
+        let older = policy.as_prefixes();
+        for rule in parsed.rules.iter().filter(|rule| rule.resource.is_named()) {
+            assert!(
+                older.access(rule.resource, &rule.name) <= policy.access(rule.resource, &rule.name)
+            );
         }
-        _ => Err(Error::AclNotFound),
     }
 }
 
-/// Returns the token's permissions if it is in the local state.
-fn known(core: &Core, view: &View, id: &[u8]) -> Option<Result<Permissions, Error>> {
-    Some(permissions_of(core, view.token(id)?, core.config.acl.default_policy))
-}
-
-fn permissions_of(
-    core: &Core,
-    row: &Arc<AclToken>,
-    default_policy: DefaultPolicy,
-) -> Result<Permissions, Error> {
-    if row.kind == MANAGEMENT {
-        Ok(Permissions::unlimited())
-    } else {
-        core.resolver.policies.get_with_default(row, default_policy, &core.config.acl)
-    }
-}
-
-/// Asks the leader to resolve a token that is unknown locally.
-async fn resolve_on_leader(
-    core: &Core,
-    leader: &Leader,
-    token: &Text,
-) -> Result<Permissions, Error> {
-    let options = OperateOptions { token: token.clone(), ..OperateOptions::default() };
-    let request = Request::Operate(Operation::ResolveToken, options);
-    let call = core.rpc.call(&leader.server, Hop::Forwarded, request);
-    match tokio::time::timeout(LEADER_TIMEOUT, call).await {
-        Ok(Ok(Response::Operate(OperationResponse::Policy(resolved)))) => {
-            resolved.grant.permissions(core.config.acl.enforce_version_8)
-        }
-        Ok(Err(CallError::Server(ServerError::Failed(error)))) => Err(error.into_remote()),
-        Ok(Ok(_) | Err(_)) | Err(_) => Err(Error::AclNotFound),
-    }
+/// Runs work that parses `size` bytes of rules; off the event loop if they are many.
+pub(crate) async fn parsing<T: Send + 'static>(
+    size: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    if size <= INLINE_RULES_MAX { work() } else { scheduler::offload(Priority::Normal, work).await }
 }
 
 /// Compiles the rules of all tokens, which logs the invalid ones, and returns their number.

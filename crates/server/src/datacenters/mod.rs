@@ -66,7 +66,8 @@ pub(crate) fn known(core: &Core) -> Vec<Text> {
 /// has taken over the address of another one.
 pub(crate) fn admit(core: &Core, hop: Hop, datacenter: &[u8]) -> Result<Hop, ServerError> {
     match hop {
-        Hop::First | Hop::Forwarded => Ok(hop),
+        Hop::First | Hop::FirstFrom(_) => Ok(Hop::First),
+        Hop::Forwarded | Hop::ForwardedFrom(_) => Ok(Hop::Forwarded),
         Hop::Wan if datacenter == core.config.datacenter.as_bytes() => Ok(Hop::First),
         Hop::Wan => Err(ServerError::NotLeader),
     }

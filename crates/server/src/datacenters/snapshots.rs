@@ -62,13 +62,14 @@ pub(crate) async fn restore(
     archive: ByteStream,
 ) -> Result<RestoreSummary, ServerError> {
     let mut routing = WanRequest::new(core, hop, &options.datacenter, true)?;
-    let (path, _demand) = routing.next_path(FeatureLevel::One).await.map_err(snapshot_error)?;
+    let (path, _demand) = routing.next_path(options.level()).await.map_err(snapshot_error)?;
     let call = core.rpc.restore(&path.server, Hop::Wan, options.clone(), archive);
     path.unless_silent(call).await.map_err(|error| {
         let error = match error {
             CallError::Server(ServerError::Failed(error)) => error,
             CallError::Server(ServerError::NotLeader) => Error::NoLeader,
             CallError::NotSent(reason) => Error::Unavailable(format!("{reason}; nothing was changed")),
+            CallError::OutcomeUnknown(reason) if options.dry_run => Error::Unavailable(reason),
             CallError::OutcomeUnknown(reason) => Error::Unavailable(format!(
                 "lost the connection to the datacenter during the restore ({reason}): it was applied completely or not at all; it is safe to retry"
             )),

@@ -1,0 +1,48 @@
+//! The dry run of a restore: compares an uploaded snapshot with the leader's state.
+
+use std::io::BufReader;
+use std::sync::Arc;
+
+use model::Error;
+use rpc::{ByteStream, Consistency, RestoreOptions, RestoreSummary};
+use store::diff::{PreviewLimits, preview_part, preview_whole};
+
+use crate::config::SnapshotExecution;
+use crate::core::Core;
+use crate::read::ensure_consistency;
+use crate::restore::{READ_SIZE, VerifiedArchive, verify_upload};
+
+/// Verifies the archive like a restore, and returns what that would change. The caller has checked the token.
+pub(crate) async fn preview(
+    core: &Core,
+    options: RestoreOptions,
+    archive: ByteStream,
+) -> Result<RestoreSummary, Error> {
+    let Ok(permit) = Arc::clone(&core.previews).try_acquire_owned() else {
+        return Err(Error::Unavailable(
+            "too many snapshots are being compared at the same time; try again later".to_owned(),
+        ));
+    };
+    let VerifiedArchive { state, verified, part, .. } =
+        verify_upload(core, options, archive).await?;
+    // The upload may have outlasted this server's leadership.
+    ensure_consistency(core, Consistency::Consistent).await?;
+    let live = core.state.view();
+    let compare = move || {
+        // The work holds the permit, because it goes on when the request is cancelled.
+        let _permit = permit;
+        let (state, limits) =
+            (BufReader::with_capacity(READ_SIZE, state), PreviewLimits::default());
+        match &part {
+            None => preview_whole(&live, state, limits),
+            Some(part) => preview_part(&live, state, part, &verified, limits),
+        }
+    };
+    let changes = match core.config.snapshot_execution {
+        SnapshotExecution::OnAThread => tokio::task::spawn_blocking(compare)
+            .await
+            .map_err(|_| Error::Internal("the comparison of the snapshot panicked".to_owned()))?,
+        SnapshotExecution::InPlace => compare(),
+    };
+    Ok(RestoreSummary { skipped: Vec::new(), preview: Some(changes?) })
+}

@@ -1,0 +1,78 @@
+//! The flag of responses that ACLs have filtered, for new and old members.
+
+use model::{
+    AclToken, CatalogNode, CatalogNodes, CatalogServices, Command, DefaultPolicy, FeatureLevel,
+    KvGet, KvKeys, KvList, KvOp, KvVerb, ReadRequest, SessionList, TxnRead,
+};
+use rpc::{Hop, ReadOptions, Request, Response, RpcClient, WriteOptions};
+
+use crate::federation::{Federation, server_address};
+use crate::servers::{address, peer};
+
+/// Starts default-deny datacenters. The token `app` reads all nodes, and the keys below `app/`.
+async fn start(sizes: &[u64]) -> Federation {
+    let env = Federation::start_with(sizes, |config| {
+        config.acl.datacenter = "dc1".to_owned();
+        config.acl.master_token = "root".to_owned();
+        config.acl.default_policy = DefaultPolicy::Deny;
+        config.acl.enforce_version_8 = true;
+    })
+    .await;
+    // The leader creates the master token and registers the servers.
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    let rules = "key \"app/\" { policy = \"read\" }\nnode \"\" { policy = \"read\" }".into();
+    let token = AclToken { id: "app".into(), kind: "client".into(), rules, ..AclToken::default() };
+    let root = WriteOptions { token: "root".into(), ..WriteOptions::default() };
+    env.cluster(11).write(Command::AclSet(Box::new(token)), root).await.unwrap();
+    env
+}
+
+async fn is_filtered(env: &Federation, id: u64, hop: Hop, token: &str, read: ReadRequest) -> bool {
+    let options =
+        ReadOptions { token: token.into(), datacenter: "dc1".into(), ..ReadOptions::default() };
+    let client = env.rpc_network.client(address(10));
+    match client.call(&server_address(id), hop, Request::Read(read, options)).await {
+        Ok(Response::Read(result)) => result.meta.is_filtered,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lists_that_may_lack_results_are_flagged() {
+    let env = start(&[1]).await;
+    let tree =
+        KvOp { verb: KvVerb::GetTree, key: "app/".into(), value: Default::default(), flags: 0 };
+    let cases: [(ReadRequest, &[&str]); 8] = [
+        (CatalogNodes.into(), &[""]),
+        (CatalogServices.into(), &["", "app"]),
+        (CatalogNode { node: peer(11).name.as_str().into() }.into(), &["", "app"]),
+        (SessionList.into(), &[]),
+        (KvGet { key: "db".into() }.into(), &[]),
+        // There are no keys: the flag doesn't reveal whether hidden ones exist.
+        (KvList { prefix: "app/".into() }.into(), &[""]),
+        (KvKeys { prefix: "a".into(), separator: "".into() }.into(), &["", "app"]),
+        (TxnRead { ops: vec![tree] }.into(), &[""]),
+    ];
+    for (read, flagged) in cases {
+        for token in ["", "app", "root"] {
+            let hop = Hop::FirstFrom(FeatureLevel::Three);
+            let found = is_filtered(&env, 11, hop, token, read.clone()).await;
+            assert_eq!(found, flagged.contains(&token), "{read:?} with {token:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_new_members_receive_the_flag() {
+    let env = start(&[3, 1]).await;
+    let (leader, follower) = (env.dc(1).leader().await, env.dc(1).follower().await);
+    for cluster in [env.cluster(follower), env.client_agent(1), env.client_agent(2)] {
+        let options = ReadOptions { datacenter: "dc1".into(), ..ReadOptions::default() };
+        assert!(cluster.read(CatalogNodes, options).await.unwrap().meta.is_filtered);
+    }
+    for (id, hop) in
+        [(leader, Hop::First), (leader, Hop::Forwarded), (follower, Hop::First), (21, Hop::First)]
+    {
+        assert!(!is_filtered(&env, id, hop, "", CatalogNodes.into()).await, "{id} {hop:?}");
+    }
+}
