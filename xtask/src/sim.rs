@@ -25,6 +25,8 @@ pub(crate) enum Kind {
     Locks,
     /// Clusters with snapshot agents.
     Backups,
+    /// Three datacenters that forward requests and replicate tokens and keys.
+    Datacenters,
     /// Large clusters of agents with few faults, in which delays are measured.
     Crowd,
 }
@@ -37,6 +39,7 @@ impl Kind {
             Self::Agents => Some("tests/sim/ledger-agents.txt"),
             Self::Locks => Some("tests/sim/ledger-locks.txt"),
             Self::Backups => Some("tests/sim/ledger-backups.txt"),
+            Self::Datacenters => Some("tests/sim/ledger-datacenters.txt"),
             Self::Crowd => None,
         }
     }
@@ -48,6 +51,7 @@ impl Kind {
             Self::Agents => &["--agents"],
             Self::Locks => &["--locks"],
             Self::Backups => &["--backups"],
+            Self::Datacenters => &["--datacenters"],
             Self::Crowd => &["--crowd", "200"],
         }
     }
@@ -55,7 +59,7 @@ impl Kind {
     /// The default number of seeds: as many as take three minutes on two cores.
     fn seeds(self) -> u64 {
         match self {
-            Self::Keys | Self::Locks => 200,
+            Self::Keys | Self::Locks | Self::Datacenters => 200,
             Self::Agents | Self::Backups => 100,
             Self::Crowd => 2,
         }
@@ -64,7 +68,7 @@ impl Kind {
     /// The simulated seconds per seed. Snapshots and failovers between snapshot agents take longer than anything else.
     pub(crate) fn seconds(self) -> u64 {
         match self {
-            Self::Keys | Self::Agents | Self::Locks | Self::Crowd => 120,
+            Self::Keys | Self::Agents | Self::Locks | Self::Datacenters | Self::Crowd => 120,
             Self::Backups => 400,
         }
     }
@@ -92,6 +96,8 @@ pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
         Kind::Locks
     } else if arguments.switch("--backups") {
         Kind::Backups
+    } else if arguments.switch("--datacenters") {
+        Kind::Datacenters
     } else {
         Kind::Keys
     };
@@ -211,7 +217,9 @@ fn batch(
         println!("  to print its trace: cargo xtask sim SEED {flags}");
     }
     let is_summary = |line: &&str| {
-        ["catalogs ", "crowd: ", "locks: ", "snapshots: "].iter().any(|word| line.starts_with(word))
+        ["catalogs ", "crowd: ", "locks: ", "snapshots: ", "datacenters: "]
+            .iter()
+            .any(|word| line.starts_with(word))
     };
     for line in text.lines().filter(is_summary) {
         println!("{line}");

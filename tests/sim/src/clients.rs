@@ -40,12 +40,7 @@ pub(crate) fn spawn(
     let mut number = 0;
     let mut client = || {
         number += 1;
-        Client {
-            number,
-            world: world.clone(),
-            rng: ChaCha8Rng::seed_from_u64(rng.random()),
-            seen: BTreeMap::new(),
-        }
+        Client::new(number, world.clone(), ChaCha8Rng::seed_from_u64(rng.random()))
     };
     for _ in 0..4 {
         tasks.spawn(client().use_keys());
@@ -68,19 +63,30 @@ pub(crate) fn spawn(
     }
 }
 
-struct Client {
+/// A client that records its requests in the history of `world`.
+pub(crate) struct Client {
     number: u64,
     world: World,
     rng: ChaCha8Rng,
     /// The row last read for each key, which supplies the index for check-and-set.
     seen: BTreeMap<u32, Option<Row>>,
+    /// The token and the datacenter of its requests on keys.
+    options: WriteOptions,
 }
 
-fn kv(verb: KvVerb, key: &str, value: &str) -> Command {
+pub(crate) fn kv(verb: KvVerb, key: &str, value: &str) -> Command {
     Command::Kv(KvOp { verb, key: Text::from(key), value: Text::from(value), flags: 0 })
 }
 
 impl Client {
+    pub(crate) fn new(number: u64, world: World, rng: ChaCha8Rng) -> Self {
+        Self { number, world, rng, seen: BTreeMap::new(), options: WriteOptions::default() }
+    }
+
+    pub(crate) fn with_options(self, options: WriteOptions) -> Self {
+        Self { options, ..self }
+    }
+
     async fn pause(&mut self, from_ms: u64, to_ms: u64) {
         let pause = self.rng.random_range(from_ms..to_ms);
         sleep(Duration::from_millis(pause)).await;
@@ -100,20 +106,25 @@ impl Client {
         while !self.world.is_stopping() {
             self.pause(100, 700).await;
             let key = self.rng.random_range(0..KEYS - 2);
-            let seen = self.seen.get(&key).copied().flatten();
-            let action = match self.rng.random_range(0..10) {
-                0..=3 => Action::Get,
-                4..=5 => Action::Put(self.world.value()),
-                6..=7 => Action::Cas {
-                    expected: seen.map_or(0, |row| row.modify),
-                    seen: seen.map(|row| row.value),
-                    value: self.world.value(),
-                },
-                8 => Action::Delete,
-                _ => Action::DeleteCas { expected: seen.map_or(7, |row| row.modify) },
-            };
+            let action = self.draw_action(key);
             let Some(handle) = self.handle() else { continue };
             self.perform(&handle, key, action).await;
+        }
+    }
+
+    /// Draws a read, write or deletion of a key.
+    pub(crate) fn draw_action(&mut self, key: u32) -> Action {
+        let seen = self.seen.get(&key).copied().flatten();
+        match self.rng.random_range(0..10) {
+            0..=3 => Action::Get,
+            4..=5 => Action::Put(self.world.value()),
+            6..=7 => Action::Cas {
+                expected: seen.map_or(0, |row| row.modify),
+                seen: seen.map(|row| row.value),
+                value: self.world.value(),
+            },
+            8 => Action::Delete,
+            _ => Action::DeleteCas { expected: seen.map_or(7, |row| row.modify) },
         }
     }
 
@@ -218,12 +229,17 @@ impl Client {
         command: Command,
     ) -> CallOutcome<CommandResponse> {
         let time_limit = Duration::from_millis(self.rng.random_range(1_500..12_000));
-        let call = handle.cluster.write(command, WriteOptions::default());
+        let call = handle.cluster.write(command, self.options.clone());
         self.world.call(handle, time_limit, call).await
     }
 
     /// Performs one operation on a key and records its outcome.
-    async fn perform(&mut self, handle: &ServerHandle, key: u32, action: Action) -> Outcome {
+    pub(crate) async fn perform(
+        &mut self,
+        handle: &ServerHandle,
+        key: u32,
+        action: Action,
+    ) -> Outcome {
         let called = self.world.now();
         let outcome = match &action {
             Action::Get => self.get(handle, key).await,
@@ -252,7 +268,10 @@ impl Client {
     }
 
     async fn get(&mut self, handle: &ServerHandle, key: u32) -> Option<Outcome> {
+        let WriteOptions { token, datacenter } = self.options.clone();
         let options = ReadOptions {
+            token,
+            datacenter,
             consistency: if self.rng.random_bool(0.4) {
                 Consistency::Consistent
             } else {
@@ -299,7 +318,11 @@ impl Client {
         match self.write(handle, command).await {
             CallOutcome::Answer(CommandResponse::Applied(done)) => Some(Outcome::Applied(done)),
             CallOutcome::Answer(
-                CommandResponse::Nothing | CommandResponse::Id(_) | CommandResponse::Txn(_),
+                CommandResponse::Nothing
+                | CommandResponse::Id(_)
+                | CommandResponse::Txn(_)
+                | CommandResponse::Acl(_)
+                | CommandResponse::CatalogTxn(_),
             ) => {
                 self.world.report_violation(Violation::new(
                     "a response matches its command",
@@ -416,7 +439,7 @@ impl Client {
     fn fork(&self) -> Self {
         let mut rng = self.rng.clone();
         rng.set_stream(1);
-        Self { number: self.number + 1000, world: self.world.clone(), rng, seen: BTreeMap::new() }
+        Self::new(self.number + 1000, self.world.clone(), rng)
     }
 
     /// Periodically restores a snapshot: all of it, or only the client keys and the markers.
@@ -481,17 +504,7 @@ impl Client {
             let stale = self.rng.random_bool(0.5);
             let Some(handle) = self.handle() else { continue };
             let options = SaveOptions { stale, ..SaveOptions::default() };
-            let call = async {
-                let mut save = handle.cluster.save(options).await?;
-                let mut bytes = Vec::new();
-                while let Some(chunk) = save.archive.next().await {
-                    match chunk {
-                        Ok(chunk) => bytes.extend_from_slice(&chunk),
-                        Err(error) => return Err(Error::Internal(error.to_string())),
-                    }
-                }
-                Ok(bytes)
-            };
+            let call = download(&handle.cluster, options);
             if let CallOutcome::Answer(bytes) = self.world.call(&handle, TIMEOUT, call).await {
                 self.world.record("saved", || format!("{} bytes", bytes.len()));
                 self.world.with(|state| state.saves += 1);
@@ -520,6 +533,19 @@ const READ_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Probability that a client picks a random server instead of the leader.
 const RANDOM_SERVER_PROBABILITY: f64 = 0.6;
+
+/// Saves a snapshot and returns its archive.
+pub(crate) async fn download(
+    cluster: &rpc::Cluster,
+    options: SaveOptions,
+) -> Result<Vec<u8>, Error> {
+    let mut save = cluster.save(options).await?;
+    let mut bytes = Vec::new();
+    while let Some(chunk) = save.archive.next().await {
+        bytes.extend_from_slice(&chunk.map_err(|error| Error::Internal(error.to_string()))?);
+    }
+    Ok(bytes)
+}
 
 /// Turns chunks into a byte stream.
 pub(crate) fn stream(chunks: Vec<Bytes>) -> ByteStream {

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::check::Violation;
 use crate::history::Start;
 use crate::network::{Network, address, pool_address};
+use crate::site::Site;
 use crate::world::{ExitSignal, ServerHandle, World};
 
 /// Raft heartbeat interval. The bounds of the election timeout follow.
@@ -78,6 +79,8 @@ pub(crate) struct Cluster {
     pub(crate) world: World,
     pub(crate) network: Network,
     pub(crate) counts: Counts,
+    /// Its place among several datacenters, if there are others.
+    pub(crate) site: Option<Site>,
     /// Whether the servers discover each other by gossip and manage Raft membership themselves.
     has_gossip: bool,
     /// Whether the voters are exactly the current servers, with no membership change in progress.
@@ -142,6 +145,7 @@ impl Cluster {
             network: world.network.clone(),
             world,
             counts: Counts::default(),
+            site: None,
             has_gossip: rng.random_bool(0.7),
             is_settled: false,
             pending_change: None,
@@ -155,6 +159,11 @@ impl Cluster {
     /// Enables gossip, whatever the seed chose.
     pub(crate) fn with_gossip(self) -> Self {
         Self { has_gossip: true, ..self }
+    }
+
+    /// Makes the cluster one of several datacenters.
+    pub(crate) fn at(self, site: Site) -> Self {
+        Self { site: Some(site), ..self.with_gossip() }
     }
 
     /// Whether the servers discover each other by gossip.
@@ -219,16 +228,23 @@ impl Cluster {
         Ok(())
     }
 
+    /// Returns the factor of the Raft and gossip intervals. Runs with several datacenters save
+    /// processor time with longer ones.
+    fn slowdown(&self) -> u32 {
+        if self.site.is_some() { 2 } else { 1 }
+    }
+
     /// Builds the Raft configuration. Timeouts are scaled to simulate drift of the monotonic clock.
     fn log_config(&mut self, slot: usize) -> consensus::Config {
         let Slot { number, drift, id, .. } = self.slots[slot];
+        let rate = drift / f64::from(self.slowdown());
         consensus::Config {
             id,
             address: address(number),
             name: format!("server-{number}"),
-            heartbeat_interval: HEARTBEAT.div_f64(drift),
-            election_timeout_min: ELECTION_MIN.div_f64(drift),
-            election_timeout_max: ELECTION_MAX.div_f64(drift),
+            heartbeat_interval: HEARTBEAT.div_f64(rate),
+            election_timeout_min: ELECTION_MIN.div_f64(rate),
+            election_timeout_max: ELECTION_MAX.div_f64(rate),
             checkpoint_entries: self.checkpoint_entries,
             trailing_entries: self.trailing_entries,
             first_segment_bytes: 8 << 10,
@@ -251,6 +267,7 @@ impl Cluster {
             session_ttl_min: Duration::from_secs(1),
             rpc_hold_timeout: server::Config::RPC_HOLD_TIMEOUT,
             scratch_dir: std::env::temp_dir(),
+            kv_replication: Vec::new(),
             compress_threads: 1,
             snapshot_execution: SnapshotExecution::InPlace,
             step_rows_max: step_rows_max(slot),
@@ -271,7 +288,7 @@ impl Cluster {
         self.slots[slot].storage.set_sync_delay_max(Duration::from_millis(3));
         for _ in 0..2 {
             let log = self.log_config(slot);
-            let config = self.server_config(slot);
+            let mut config = self.server_config(slot);
             let gossip = match self.start_gossip(slot).await {
                 Ok(gossip) => gossip,
                 Err(violation) => return self.world.report_violation(violation),
@@ -282,13 +299,19 @@ impl Cluster {
                 server::BootstrapMode::Join
             };
             let host = &self.slots[slot];
-            let dependencies = Dependencies {
+            let mut dependencies = Dependencies {
                 disk: Arc::new(host.storage.attach()),
                 transport: self.network.transport(slot),
                 calls: self.network.calls(slot),
                 clock: host.wall.clone(),
                 gossip,
+                wan: None,
             };
+            if let Some(site) = &mut self.site
+                && let Err(violation) = site.prepare(slot, &mut config, &mut dependencies).await
+            {
+                return self.world.report_violation(violation);
+            }
             match Server::start(config, log, dependencies, start).await {
                 Ok(server) => return self.started(slot, server),
                 Err(StartError::Log(LogError::Damaged { file, offset, .. }))
@@ -325,6 +348,8 @@ impl Cluster {
         let name = format!("server-{slot}");
         let mut config = gossip::Config::new(name, pool_address(slot), "lan:dc1");
         config.seed = self.rng.random();
+        config.timing.probe_interval *= self.slowdown();
+        config.timing.gossip_interval *= self.slowdown();
         let gossip =
             Gossip::start(config, self.network.pool_endpoint(slot)).await.map_err(|error| {
                 Violation::new("a server can start", format!("server {slot}: {error}"))
@@ -369,6 +394,9 @@ impl Cluster {
         };
         host.handle = Some(handle.clone());
         self.network.connect(slot, server.serve());
+        if let Some(site) = &self.site {
+            site.connect(&handle);
+        }
         let start = Start {
             server: slot,
             at: self.world.now(),
@@ -413,6 +441,9 @@ impl Cluster {
         self.counts.crashes += 1;
         host.gossip = None;
         self.network.disconnect(slot);
+        if let Some(site) = &mut self.site {
+            site.disconnect(slot);
+        }
         self.world.with(|state| state.handles.remove(&slot));
         handle.exit.fire();
         handle.server.shutdown().await;
@@ -421,6 +452,9 @@ impl Cluster {
     /// Replaces a slot's disk with an empty one. The next server there is a new Raft member.
     pub(crate) fn wipe(&mut self, slot: usize) {
         self.counts.wipes += 1;
+        if let Some(site) = &mut self.site {
+            site.wipe(slot);
+        }
         let seed = self.rng.random();
         let id = self.rng.random();
         let host = &mut self.slots[slot];
@@ -561,7 +595,7 @@ impl Cluster {
     }
 
     /// Returns the last log index if every server is up, is a voter and has applied it.
-    fn converged_index(&self) -> Option<u64> {
+    pub(crate) fn converged_index(&self) -> Option<u64> {
         let leader = self.world.leader()?;
         let leader_status = leader.server.status().log;
         let mut ids: Vec<NodeId> = leader_status.voters.iter().map(|peer| peer.id).collect();
@@ -658,6 +692,9 @@ impl Cluster {
     pub(crate) async fn end(&mut self) {
         for host in &mut self.slots {
             self.network.disconnect(host.number);
+            if let Some(site) = &mut self.site {
+                site.disconnect(host.number);
+            }
             self.world.with(|state| state.handles.remove(&host.number));
             if let Some(handle) = host.handle.take() {
                 handle.exit.fire();

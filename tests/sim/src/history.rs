@@ -4,6 +4,7 @@
 //! directly.
 
 pub mod backups;
+pub mod datacenters;
 pub mod locks;
 
 use std::fmt;

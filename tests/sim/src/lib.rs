@@ -10,8 +10,8 @@
 //!
 //! Each scenario has an entry point: [`run`] for the key/value store, [`run_agents`] for
 //! anti-entropy, [`run_crowd`] for a large pool, [`run_locks`] for sessions, locks and semaphores,
-//! and [`run_backups`] for snapshot agents. A new fault goes into `faults.rs`; a new property is a
-//! function in [`check`].
+//! [`run_backups`] for snapshot agents, and [`run_datacenters`] for several datacenters. A new fault
+//! goes into `faults.rs`; a new property is a function in [`check`].
 //!
 //! HTTP parsing, sockets, threads and processes are left out on purpose; `crates/consul/tests`
 //! covers them.
@@ -24,14 +24,17 @@ pub mod archive;
 mod backups;
 mod clients;
 mod cluster;
+mod datacenters;
 mod faults;
 mod locks;
 mod network;
 mod scenario;
+mod site;
 mod world;
 
 pub use agents::{AgentsReport, CrowdReport, run_agents, run_crowd};
 pub use backups::{BackupsReport, run_backups};
 pub use cluster::Counts;
+pub use datacenters::{DatacentersReport, run_datacenters};
 pub use locks::{LocksReport, run_locks};
 pub use scenario::{Failure, Plan, Report, RunSummary, run};

@@ -12,9 +12,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use simulation::{Failure, Plan, run, run_agents, run_backups, run_crowd, run_locks};
+use simulation::{
+    Failure, Plan, run, run_agents, run_backups, run_crowd, run_datacenters, run_locks,
+};
 
-const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
+const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
 
 /// The scenario to run. Each has independent seeds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,6 +29,8 @@ enum Kind {
     Locks,
     /// The clients are snapshot agents.
     Backups,
+    /// Three datacenters forward requests and replicate tokens and keys.
+    Datacenters,
     /// A large pool of this many agents, with few faults.
     Crowd(usize),
 }
@@ -61,6 +65,7 @@ fn parse_arguments() -> Option<Arguments> {
             "--agents" => arguments.kind = Kind::Agents,
             "--locks" => arguments.kind = Kind::Locks,
             "--backups" => arguments.kind = Kind::Backups,
+            "--datacenters" => arguments.kind = Kind::Datacenters,
             "--crowd" => arguments.kind = Kind::Crowd(args.next()?.parse().ok()?),
             "--trace" => arguments.trace = true,
             _ => return None,
@@ -100,30 +105,7 @@ fn main() -> ExitCode {
     });
     let total = total.into_inner().expect("all threads are done");
     let wall = started_at.elapsed().as_secs_f64();
-    if arguments.kind == Kind::Agents {
-        println!(
-            "catalogs converged at most {:.1} s after the last fault",
-            total.converged.as_secs_f64()
-        );
-    }
-    if arguments.kind == Kind::Locks {
-        let locks = &total.locks;
-        println!(
-            "locks: {} sessions, {} renewals, {} found gone, {} locks and {} semaphore slots acquired",
-            locks.sessions, locks.renewals, locks.gone, locks.acquired, locks.entered
-        );
-    }
-    if arguments.kind == Kind::Backups {
-        let backups = &total.backups;
-        println!(
-            "snapshots: {} published, {} removed, the lock taken {} times, {} restores; at most {:.1} s after the last fault there was a new one",
-            backups.published,
-            backups.removed,
-            backups.acquired,
-            backups.restores,
-            total.converged.as_secs_f64()
-        );
-    }
+    print_summary(arguments.kind, &total);
     println!(
         "done seeds={} failures={} simulated={:.0} wall={wall:.1} hash={:016x}",
         total.seeds,
@@ -132,6 +114,41 @@ fn main() -> ExitCode {
         total.hash
     );
     if total.failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Prints the figures that only this kind of scenario has.
+fn print_summary(kind: Kind, total: &Total) {
+    match kind {
+        Kind::Keys | Kind::Crowd(_) => {}
+        Kind::Agents => {
+            println!(
+                "catalogs converged at most {:.1} s after the last fault",
+                total.converged.as_secs_f64()
+            );
+        }
+        Kind::Locks => {
+            let locks = &total.locks;
+            println!(
+                "locks: {} sessions, {} renewals, {} found gone, {} locks and {} semaphore slots acquired",
+                locks.sessions, locks.renewals, locks.gone, locks.acquired, locks.entered
+            );
+        }
+        Kind::Backups => {
+            let backups = &total.backups;
+            println!(
+                "snapshots: {} published, {} removed, the lock taken {} times, {} restores; at most {:.1} s after the last fault there was a new one",
+                backups.published,
+                backups.removed,
+                backups.acquired,
+                backups.restores,
+                total.converged.as_secs_f64()
+            );
+        }
+        Kind::Datacenters => println!(
+            "datacenters: all servers saw all of them at most {:.1} s after the last fault",
+            total.converged.as_secs_f64()
+        ),
+    }
 }
 
 /// The accumulated results of one or more seeds.
@@ -244,6 +261,13 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
                     restores: report.restores,
                 },
                 ..result(format!("{report:?}"), report.summary.simulated, report.summary.hash)
+            }
+        }
+        Kind::Datacenters => {
+            let report = run_datacenters(plan)?;
+            RunResult {
+                converged: report.recovered,
+                ..result(format!("{report:?}"), report.simulated, report.hash)
             }
         }
         Kind::Crowd(size) => {

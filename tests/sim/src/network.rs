@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -27,6 +27,9 @@ use tokio::time::{Instant, sleep, timeout};
 /// Timeout of an RPC.
 const DEADLINE: Duration = Duration::from_secs(4);
 
+/// How long a request for the next version of the tokens blocks.
+const ACL_VERSION_WAIT: Duration = Duration::from_secs(5);
+
 /// How long a connection may be silent before it counts as broken.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
@@ -45,11 +48,27 @@ pub(crate) fn pool_address(slot: usize) -> SocketAddr {
     SocketAddr::from(([10, 0, high, low], 8301))
 }
 
+/// Returns the servers in the first `count` slots, for a client agent without gossip.
+pub(crate) fn server_addresses(count: usize, datacenter: &str) -> Vec<ServerAddress> {
+    let server = |slot| {
+        Some(ServerAddress {
+            address: address(slot).parse().ok()?,
+            node: format!("server-{slot}"),
+            datacenter: datacenter.to_owned(),
+        })
+    };
+    (0..count).filter_map(server).collect()
+}
+
 /// Returns the slot that has this address.
 fn slot_of(address: &str) -> Option<usize> {
-    let [10, 0, high, low] = address.parse::<SocketAddrV4>().ok()?.ip().octets() else {
-        return None;
-    };
+    slot_at(address.parse().ok()?)
+}
+
+/// Like [`slot_of`], for a parsed address.
+pub(crate) fn slot_at(address: SocketAddr) -> Option<usize> {
+    let SocketAddr::V4(address) = address else { return None };
+    let [10, 0, high, low] = address.ip().octets() else { return None };
     usize::from(u16::from_be_bytes([high, low])).checked_sub(1)
 }
 
@@ -85,10 +104,14 @@ struct Links {
     servers: BTreeMap<usize, Arc<dyn RpcHandler>>,
     /// Links that are cut, as `(from, to)`.
     cut: BTreeSet<(usize, usize)>,
+    /// Slots whose calls arrive at another slot.
+    redirected: BTreeMap<usize, usize>,
     /// Slots whose messages are held back, with the start of the pause.
     paused: BTreeMap<usize, Instant>,
     /// Finished pauses, as `(slot, start, end)`.
     pauses: Vec<(usize, Instant, Instant)>,
+    /// The probability that the sender of a lost message gets an error.
+    reset: f64,
     loss: f64,
     duplication: f64,
     delay_max_ms: u64,
@@ -112,8 +135,10 @@ impl Network {
             trace,
             servers: BTreeMap::new(),
             cut: BTreeSet::new(),
+            redirected: BTreeMap::new(),
             paused: BTreeMap::new(),
             pauses: Vec::new(),
+            reset: 0.2,
             loss: 0.0,
             duplication: 0.0,
             delay_max_ms: DELAY_MAX_MS,
@@ -180,9 +205,20 @@ impl Network {
         self.pool.cut(&[pool_address(from)], &[pool_address(to)]);
     }
 
+    /// Delivers the calls for a slot to another one, until [`Network::heal`].
+    pub(crate) fn redirect(&self, slot: usize, to: usize) {
+        self.links().redirected.insert(slot, to);
+    }
+
+    /// Makes every lost message vanish without an error, for the rest of the run.
+    pub(crate) fn disable_resets(&self) {
+        self.links().reset = 0.0;
+    }
+
     /// Restores all links.
     pub(crate) fn heal(&self) {
         self.links().cut.clear();
+        self.links().redirected.clear();
         self.pool.heal();
     }
 
@@ -247,7 +283,7 @@ impl Network {
             let is_lost = links.loss > 0.0 && links.rng.random_bool(links.loss);
             let outcome = if !is_lost && !links.cut.contains(&(from, to)) {
                 Delivery::Delivered
-            } else if links.rng.random_bool(0.2) {
+            } else if links.rng.random_bool(links.reset) {
                 Delivery::Reset
             } else {
                 Delivery::Dropped
@@ -270,7 +306,8 @@ impl Network {
     }
 
     fn server(&self, slot: usize) -> Option<Arc<dyn RpcHandler>> {
-        self.links().servers.get(&slot).cloned()
+        let links = self.links();
+        links.servers.get(links.redirected.get(&slot).unwrap_or(&slot)).cloned()
     }
 
     /// Draws whether a stopped server refuses the connection, as a host does when only the process
@@ -345,8 +382,8 @@ impl Endpoint {
             + 'static,
     {
         let Self { network, from } = self;
-        let address = server.address.to_string();
-        let Some(to) = slot_of(&address) else {
+        let address = server.address;
+        let Some(to) = slot_at(address) else {
             return Err(CallError::NotSent(format!("no route to {address}")));
         };
         let (answer, answered) = oneshot::channel();
@@ -421,6 +458,7 @@ impl RpcClient for Endpoint {
         self.network.count_call(self.from, &request);
         let waits = match &request {
             Request::Read(_, options) if options.index > 0 => options.wait,
+            Request::Operate(model::Operation::AclVersion(Some(_)), _) => ACL_VERSION_WAIT,
             Request::Read(..) | Request::Write(..) | Request::Operate(..) | Request::Ping => {
                 Duration::ZERO
             }

@@ -73,6 +73,8 @@ pub(crate) struct World {
     pub(crate) trace: Trace,
     started_at: Instant,
     prints_trace: bool,
+    /// Printed before each event, to tell datacenters apart.
+    label: Arc<str>,
 }
 
 #[derive(Default)]
@@ -94,7 +96,13 @@ pub(crate) struct State {
 
 impl World {
     pub(crate) fn new(network: Network, trace: Trace, prints_trace: bool) -> Self {
-        Self { state: Arc::default(), network, trace, started_at: Instant::now(), prints_trace }
+        let (state, label) = Default::default();
+        Self { state, network, trace, started_at: Instant::now(), prints_trace, label }
+    }
+
+    /// Sets the label of printed events.
+    pub(crate) fn labelled(self, label: &str) -> Self {
+        Self { label: format!("{label} ").into(), ..self }
     }
 
     pub(crate) fn with<T>(&self, access: impl FnOnce(&mut State) -> T) -> T {
@@ -135,9 +143,10 @@ impl World {
             let mut line = String::new();
             let _ = write!(
                 line,
-                "{:>12.6} {:08x} {kind}: {what}",
+                "{:>12.6} {:08x} {}{kind}: {what}",
                 self.started_at.elapsed().as_secs_f64(),
-                self.trace.hash().0 >> 32
+                self.trace.hash().0 >> 32,
+                self.label
             );
             eprintln!("{line}");
         } else {

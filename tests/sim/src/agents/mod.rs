@@ -22,7 +22,7 @@ use gossip::Gossip;
 use model::{NodeServices, Service, Text, TextMap};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use rpc::{Cluster, RemoteBackend, ServerAddress, ServerList};
+use rpc::{Cluster, RemoteBackend, ServerList};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -32,7 +32,7 @@ pub use scenario::{AgentsReport, run_agents};
 
 use crate::check::Violation;
 use crate::check::catalog::{self, Expected};
-use crate::network::{Network, address, pool_address};
+use crate::network::{Network, pool_address, server_addresses};
 use crate::world::World;
 use oracle::{EXPIRED, Oracle};
 
@@ -104,14 +104,7 @@ impl Machine {
             self.spawn_gossip_tasks(&gossip, &servers, &local, &mut tasks, rng);
             Some(gossip)
         } else {
-            let known = (0..self.servers).filter_map(|slot| {
-                Some(ServerAddress {
-                    address: address(slot).parse().ok()?,
-                    node: format!("server-{slot}"),
-                    datacenter: "dc1".to_owned(),
-                })
-            });
-            servers.servers().set(known.collect());
+            servers.servers().set(server_addresses(self.servers, "dc1"));
             None
         };
         let started =

@@ -1,22 +1,26 @@
 //! The properties that every history must satisfy under any fault.
 //!
 //! [`check`] verifies the key/value properties. The other scenarios use [`catalog`],
-//! [`check_locks`] and [`check_backups`]. To add a property, write a function from [`History`] to
-//! [`Violation`] and list it in `PROPERTIES`.
+//! [`check_locks`], [`check_backups`], [`check_tokens`] and [`check_copies`]. To add a property,
+//! write a function from [`History`] to [`Violation`] and list it in `PROPERTIES`.
 
 mod backups;
 mod blocking;
 pub mod catalog;
+mod copies;
 mod durability;
 mod linear;
 mod locks;
 mod order;
+mod tokens;
 
 use std::fmt;
 
 pub use backups::check_backups;
+pub use copies::{check_copies, copies_difference};
 pub use linear::{Checked, Verdict, check_key};
 pub use locks::check_locks;
+pub use tokens::check_tokens;
 
 use crate::history::{Generation, History, Row};
 
