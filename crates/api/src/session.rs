@@ -1,5 +1,6 @@
 //! `/v1/session/`: sessions, the holders of locks.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::{
@@ -9,6 +10,7 @@ use model::{
 use rpc::OperateOptions;
 
 use crate::call::{Call, ResponseFuture, collect_json, decode_optional_body, json};
+use crate::catalog::{EncodeRow, RowFormat, skip_or_refuse};
 use crate::error::{cluster_error, internal_error, not_found};
 use crate::http::Response;
 use crate::json::{DecodeError, Encode, Object, Reader, decode, object};
@@ -31,9 +33,9 @@ pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
             return Err(internal_error(format!("Invalid Behavior setting '{}'", request.behavior)));
         };
         let session = Session {
+            checks: request.all_checks(),
             name: request.name,
             node: request.node.unwrap_or_else(|| Text::from(api.agent.node())),
-            checks: request.checks.unwrap_or_else(|| vec![Text::from(SERF_HEALTH)]),
             lock_delay: request.lock_delay.unwrap_or(LOCK_DELAY_DEFAULT).0,
             behavior,
             ttl: request.ttl,
@@ -64,12 +66,12 @@ pub(crate) fn renew(call: Call<'_>) -> Result<ResponseFuture, Response> {
         OperateOptions { token: call.token(), datacenter: call.datacenter(), stale: false };
     let id = session_id(&call)?;
     let typed = String::from_utf8_lossy(call.path_param).into_owned();
-    let pretty = call.pretty();
+    let (pretty, format) = (call.pretty(), call.row_format());
     let cluster = call.api.cluster.clone();
     Ok(ResponseFuture::new(async move {
         let result = cluster.operate(Operation::SessionRenew(id), options).await;
         match result.map_err(|error| cluster_error(&error))? {
-            OperationResponse::Session(Some(session)) => Ok(json(&[session], pretty)),
+            OperationResponse::Session(Some(session)) => Ok(format.list(vec![session], pretty)),
             OperationResponse::Session(None) => {
                 Err(not_found(format!("Session id '{typed}' not found")))
             }
@@ -82,21 +84,23 @@ pub(crate) fn renew(call: Call<'_>) -> Result<ResponseFuture, Response> {
 pub(crate) fn info(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let id = session_id(&call)?;
-    let pretty = call.pretty();
-    Ok(call.read(SessionInfo { id }, options, move |session| json(session.as_slice(), pretty)))
+    let (pretty, format) = (call.pretty(), call.row_format());
+    Ok(call.read(SessionInfo { id }, options, move |session| {
+        format.list(Vec::from_iter(session), pretty)
+    }))
 }
 
 /// Returns the sessions of a node.
 pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let node = Text::from(call.required_path_param("Missing node name")?);
-    Ok(call.read_json(SessionNode { node }, options))
+    Ok(call.read_rows(SessionNode { node }, options))
 }
 
 /// Returns all sessions.
 pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    Ok(call.read_json(SessionList, options))
+    Ok(call.read_rows(SessionList, options))
 }
 
 /// Parses the path parameter as an id. As in the original, an invalid id is a 500.
@@ -114,12 +118,24 @@ struct SessionBody {
     name: Text,
     node: Option<Text>,
     checks: Option<Vec<Text>>,
+    node_checks: Option<Vec<Text>>,
+    service_checks: Vec<Text>,
     lock_delay: Option<GoDuration>,
     behavior: Text,
     ttl: Text,
 }
 
 impl SessionBody {
+    /// Merges the three lists. `serfHealth` is the default unless `Checks` or `NodeChecks` is given.
+    fn all_checks(&self) -> Vec<Text> {
+        let default = self.node_checks.is_none().then(|| Text::from(SERF_HEALTH));
+        let mut checks = self.checks.clone().unwrap_or_else(|| Vec::from_iter(default));
+        let mut seen = BTreeSet::from_iter(checks.clone());
+        let further = self.node_checks.iter().flatten().chain(&self.service_checks);
+        checks.extend(further.filter(|id| seen.insert(Text::clone(id))).cloned());
+        checks
+    }
+
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut request = Self::default();
         reader.object(|reader, name| {
@@ -127,15 +143,31 @@ impl SessionBody {
                 b"name" => request.name = reader.text()?.unwrap_or_default(),
                 b"node" => request.node = reader.text()?,
                 b"checks" => request.checks = reader.texts()?,
+                b"nodechecks" => request.node_checks = reader.texts()?,
+                b"servicechecks" => request.service_checks = read_service_checks(reader)?,
                 b"lockdelay" => request.lock_delay = reader.duration()?.map(seconds_if_small),
                 b"behavior" => request.behavior = reader.text()?.unwrap_or_default(),
                 b"ttl" => request.ttl = reader.text()?.unwrap_or_default(),
-                _ => reader.skip()?,
+                _ => skip_or_refuse(reader, name)?,
             }
             Ok(())
         })?;
         Ok(request)
     }
+}
+
+fn read_service_checks(reader: &mut Reader<'_>) -> Result<Vec<Text>, DecodeError> {
+    let mut ids = Vec::new();
+    reader.list(|reader| {
+        let mut id = None;
+        reader.object(|reader, name| match name {
+            b"id" => reader.text().map(|text| id = text),
+            _ => skip_or_refuse(reader, name),
+        })?;
+        ids.push(id.unwrap_or_default());
+        Ok(())
+    })?;
+    Ok(ids)
 }
 
 /// Converts a delay below 1000 ns: as in the original, such a number is in seconds.
@@ -151,9 +183,11 @@ impl Encode for CreatedId<'_> {
         let none = Text::default();
         let id = match self.0 {
             CommandResponse::Id(id) => id,
-            CommandResponse::Nothing | CommandResponse::Applied(_) | CommandResponse::Txn(_) => {
-                &none
-            }
+            CommandResponse::Nothing
+            | CommandResponse::Applied(_)
+            | CommandResponse::Txn(_)
+            | CommandResponse::Acl(_)
+            | CommandResponse::CatalogTxn(_) => &none,
         };
         object(out, |o| {
             o.field("ID", id);
@@ -161,37 +195,47 @@ impl Encode for CreatedId<'_> {
     }
 }
 
-impl Encode for Session {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| write_fields(self, o));
+impl EncodeRow for Session {
+    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
+        o.field("ID", &self.id)
+            .field("Name", &self.name)
+            .field("Node", &self.node)
+            .field("Checks", &self.checks);
+        if !format.is_legacy {
+            let of_services: BTreeSet<&Text> =
+                self.service_checks.as_deref().into_iter().flatten().collect();
+            let of_node = self.checks.iter().filter(|id| !of_services.contains(id));
+            o.field("NodeChecks", &Vec::from_iter(of_node));
+            o.field("ServiceChecks", &Vec::from_iter(of_services.into_iter().map(ServiceCheck)));
+        }
+        o.field("LockDelay", &self.lock_delay)
+            .field("Behavior", self.behavior.as_str())
+            .field("TTL", &self.ttl)
+            .field("CreateIndex", &self.create_index)
+            .field("ModifyIndex", &self.modify_index);
     }
 }
 
-/// Adds `TTLLeft` to the fields of the original, if the server knows the remaining time.
-impl Encode for SessionStatus {
+struct ServiceCheck<'a>(&'a Text);
+
+impl Encode for ServiceCheck<'_> {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
-            write_fields(&self.session, o);
-            if let Some(left) = self.expires_in {
-                // Milliseconds are enough: the response takes about as long to arrive.
-                let left =
-                    Duration::from_millis(u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
-                o.field("TTLLeft", GoDuration::from(left).to_string().as_str());
-            }
+            o.field("ID", self.0).field("Namespace", "");
         });
     }
 }
 
-fn write_fields(session: &Session, o: &mut Object<'_>) {
-    o.field("ID", &session.id)
-        .field("Name", &session.name)
-        .field("Node", &session.node)
-        .field("Checks", &session.checks)
-        .field("LockDelay", &session.lock_delay)
-        .field("Behavior", session.behavior.as_str())
-        .field("TTL", &session.ttl)
-        .field("CreateIndex", &session.create_index)
-        .field("ModifyIndex", &session.modify_index);
+/// Adds `TTLLeft` to the fields of the original, if the server knows the remaining time.
+impl EncodeRow for SessionStatus {
+    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
+        self.session.write_fields(o, format);
+        if let Some(left) = self.expires_in {
+            // Milliseconds are enough: the response takes about as long to arrive.
+            let left = Duration::from_millis(u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
+            o.field("TTLLeft", GoDuration::from(left).to_string().as_str());
+        }
+    }
 }
 
 pub(crate) fn fuzz(bytes: &[u8]) {

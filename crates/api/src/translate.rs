@@ -1,8 +1,8 @@
-//! The WAN addresses of nodes in other datacenters (`translate_wan_addrs`).
+//! The WAN addresses of nodes and services in other datacenters (`translate_wan_addrs`).
 
 use std::sync::Arc;
 
-use model::{Instance, Node, Text};
+use model::{Instance, Node, Service, Text};
 
 use crate::call::Call;
 
@@ -21,13 +21,26 @@ pub(crate) fn node(node: &mut Arc<Node>) {
     }
 }
 
-/// Replaces the address of a service instance's node. The address of the service stays.
-pub(crate) fn instance(instance: &mut Arc<Instance>) {
-    if wan(&instance.node).is_some() {
-        let mut translated = Arc::clone(&instance.node);
-        node(&mut translated);
-        *instance = instance.with_node(&translated);
+/// Replaces address and port of a service by those that are tagged `wan`, if it has them.
+pub(crate) fn service(service: &mut Arc<Service>) {
+    if has_wan_address(service) {
+        let (address, port) = service.address_and_port(true);
+        *service = Arc::new(Service { address: address.clone(), port, ..Service::clone(service) });
     }
+}
+
+/// Replaces the addresses of an instance's node and service.
+pub(crate) fn instance(instance: &mut Arc<Instance>) {
+    if wan(&instance.node).is_some() || has_wan_address(&instance.service) {
+        let mut translated = instance.copy();
+        node(&mut translated.node);
+        service(&mut translated.service);
+        *instance = Arc::new(translated);
+    }
+}
+
+fn has_wan_address(service: &Service) -> bool {
+    service.address_and_port(true) != service.address_and_port(false)
 }
 
 fn wan(node: &Node) -> Option<Text> {

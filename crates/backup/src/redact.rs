@@ -4,8 +4,8 @@
 //! | --- | --- |
 //! | names of nodes, services, checks, keys, sessions, queries and tokens; addresses, ports, ids of sessions and queries | |
 //! | keys, their flags, locks and indexes | values: as many `x` as there were bytes |
-//! | status of checks | output and notes of checks: as many `x` |
-//! | tokens: name, type, rules | secret ids, also in queries: replaced by the same random id everywhere; `anonymous` is kept |
+//! | status of checks | output, notes and the strings in definitions of checks: as many `x` |
+//! | policies and roles; of tokens all but the secret | secret ids, also in queries: replaced by the same random id everywhere; `anonymous` is kept |
 //! | tags; of a tag such as `version=2` the part before the `=` | the part after it, and metadata values: a short hash, the same for equal values |
 //! | metadata of the snapshot, coordinates, tombstones | records of types that this release doesn't know, since they may contain secrets |
 //!
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Read, Seek, Write};
 use std::time::SystemTime;
 
-use model::{ANONYMOUS, Check, KvParts, Text, TextMap, Uuid};
+use model::{ANONYMOUS, Check, DefinitionValue, KvParts, Text, TextMap, Uuid};
 use rand::Rng;
 use sha2::{Digest, Sha256};
 use store::archive::{Record, RecordValidator, is_known};
@@ -125,10 +125,7 @@ impl Redactor {
                     self.redact_values(&mut service.meta);
                     self.redact_tags(service.tags.as_deref_mut());
                 }
-                for Check { notes, output, .. } in &mut registration.checks {
-                    *notes = Text::from(self.filler(notes.len()));
-                    *output = Text::from(self.filler(output.len()));
-                }
+                registration.checks.iter_mut().for_each(|check| self.redact_check(check));
             }
             Record::Kv(entry) => {
                 let covered = KvParts { value: self.filler(entry.value.len()), ..*entry };
@@ -141,11 +138,34 @@ impl Redactor {
                 self.redact_values(&mut row.service.node_meta);
             }
             Record::Session(_)
+            | Record::AclPolicy(_)
+            | Record::AclRole(_)
             | Record::Tombstone(..)
             | Record::Coordinates(_)
             | Record::ReplicatedKey(_) => {}
         }
         record.encode(out);
+    }
+
+    /// URLs, headers, bodies and arguments in a definition may contain credentials.
+    fn redact_check(&mut self, check: &mut Check) {
+        let mut cover = |text: &mut Text| *text = Text::from(self.filler(text.len()));
+        cover(&mut check.notes);
+        cover(&mut check.output);
+        let mut definition = check.definition().clone();
+        for value in definition.values_mut() {
+            match value {
+                DefinitionValue::Text(text) => cover(text),
+                DefinitionValue::List(list) => list.iter_mut().for_each(&mut cover),
+                DefinitionValue::Header(header) => {
+                    header.values_mut().flatten().for_each(&mut cover)
+                }
+                DefinitionValue::Flag(_)
+                | DefinitionValue::Size(_)
+                | DefinitionValue::Duration(_) => {}
+            }
+        }
+        check.set_definition(definition);
     }
 
     /// Returns the replacement for the secret id of a token.
@@ -259,6 +279,17 @@ mod tests {
 
     fn holds(state: &[u8], text: &[u8]) -> bool {
         memchr::memmem::find(state, text).is_some()
+    }
+
+    #[test]
+    fn check_definitions_lose_their_strings() {
+        let checks = vec![testkit::catalog::defined_check(Check::default())];
+        let registration = model::Registration { checks, ..Default::default() };
+        let mut bytes = Vec::new();
+        Redactor::new().redact_record(&mut Record::Register(registration), &mut bytes);
+        let text = String::from_utf8_lossy(&bytes);
+        let kept = ["X-Key", "s3cret", "db.example", "ping"].map(|word| text.contains(word));
+        assert_eq!(kept, [true, false, false, false]);
     }
 
     #[test]

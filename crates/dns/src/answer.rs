@@ -254,7 +254,8 @@ impl Zone {
         source: AnswerSource<'_>,
         chains: &CnameChains,
     ) -> Option<Entry> {
-        let Endpoint { node, service } = endpoint;
+        let Endpoint { node, service, weight } = endpoint;
+        let (_, port) = service.address_and_port(source.prefer_wan);
         let address = service.address_on(node, source.prefer_wan);
         let is_node_address = *address == node.address;
         let target = match parse_address(address) {
@@ -278,7 +279,8 @@ impl Zone {
                 ttl,
                 data: RecordData::Srv {
                     // Larger numbers can be registered; like the original, send the lower 16 bits.
-                    port: u16::try_from(service.port & 0xffff).unwrap_or(0),
+                    port: u16::try_from(port & 0xffff).unwrap_or(0),
+                    weight: weight.unwrap_or(1),
                     target,
                 },
             },

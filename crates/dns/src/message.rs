@@ -260,9 +260,10 @@ pub(crate) enum RecordData {
     Cname(Name),
     Ptr(Name),
     Ns(Name),
-    /// Priority and weight are 1 in all of them.
+    /// The priority is 1 in all of them.
     Srv {
         port: u16,
+        weight: u16,
         target: Name,
     },
     Soa(Arc<Soa>),
@@ -572,10 +573,10 @@ impl Encoder {
             RecordData::Cname(name) | RecordData::Ptr(name) | RecordData::Ns(name) => {
                 self.name(name);
             }
-            RecordData::Srv { port, target } => {
-                // Priority and weight.
+            RecordData::Srv { port, weight, target } => {
+                // The priority.
                 self.u16(1);
-                self.u16(1);
+                self.u16(*weight);
                 self.u16(*port);
                 // The target must not be compressed (RFC 2782), but later names may point to it.
                 self.uncompressed_name(target);

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Check, Index, Text};
+use crate::{Check, Index, ServiceDetails, Text};
 
 /// The name of the service that all servers are instances of.
 pub const CONSUL: &str = "consul";
@@ -53,6 +53,9 @@ pub struct Service {
     pub create_index: Index,
     /// The index at which it was last modified.
     pub modify_index: Index,
+    /// Weights and tagged addresses; `None` if they have their defaults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<Arc<ServiceDetails>>,
 }
 
 /// A service instance with its node and all checks that determine its health.
@@ -74,12 +77,17 @@ pub struct Instance {
 impl Instance {
     /// Returns a copy with an updated node.
     pub fn with_node(&self, node: &Arc<Node>) -> Arc<Self> {
-        Arc::new(Self {
-            node: Arc::clone(node),
+        Arc::new(Self { node: Arc::clone(node), ..self.copy() })
+    }
+
+    /// Returns a copy without the cached JSON, which may therefore be changed.
+    pub fn copy(&self) -> Self {
+        Self {
+            node: Arc::clone(&self.node),
             service: Arc::clone(&self.service),
             checks: self.checks.clone(),
             rendered: OnceLock::new(),
-        })
+        }
     }
 }
 
@@ -91,7 +99,19 @@ pub struct Registration {
     /// A service on the node. Its indexes are ignored.
     pub service: Option<Service>,
     /// Checks on the node. The store sets their indexes and service names.
+    #[serde(with = "crate::check_details::in_registration")]
     pub checks: Vec<Check>,
+}
+
+/// How a [`Registration`] treats the rows that exist.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RegistrationMode {
+    /// It replaces them.
+    Write,
+    /// The leader may drop it if it changes none of them, so that no blocking query wakes.
+    SkipUnchanged,
+    /// It leaves an existing node as it is (`SkipNodeUpdate`).
+    KeepNode,
 }
 
 impl Registration {
@@ -100,6 +120,36 @@ impl Registration {
     /// Release 0.0.0 ignores this index, but stops at an unknown field. With a field of its own, no server could be
     /// downgraded after the first registration.
     const KEEP_UNCHANGED_NODE: Index = Index::MAX;
+
+    // The values of the node's create index that encode the mode, for the same reason.
+    const SKIP_UNCHANGED: Index = Index::MAX;
+    const KEEP_NODE: Index = Index::MAX - 1;
+
+    /// Returns the mode.
+    pub fn mode(&self) -> RegistrationMode {
+        match self.node.create_index {
+            Self::SKIP_UNCHANGED => RegistrationMode::SkipUnchanged,
+            Self::KEEP_NODE => RegistrationMode::KeepNode,
+            _ => RegistrationMode::Write,
+        }
+    }
+
+    /// Sets the mode.
+    pub fn set_mode(&mut self, mode: RegistrationMode) {
+        self.node.create_index = match mode {
+            RegistrationMode::Write => 0,
+            RegistrationMode::SkipUnchanged => Self::SKIP_UNCHANGED,
+            RegistrationMode::KeepNode => Self::KEEP_NODE,
+        };
+    }
+
+    /// Returns the name of a feature in use that servers below level 3 lack.
+    pub fn feature(&self) -> Option<&'static str> {
+        let keeps_node = self.mode() == RegistrationMode::KeepNode;
+        (self.service.as_ref().and_then(Service::feature))
+            .or_else(|| self.checks.iter().find_map(Check::feature))
+            .or(keeps_node.then_some("registrations with SkipNodeUpdate"))
+    }
 
     /// Returns whether an unchanged node keeps its modify index, so that watchers of its other services don't wake.
     pub fn keeps_unchanged_node(&self) -> bool {

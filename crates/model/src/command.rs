@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    AclReplicate, AclToken, CONSUL, Deregistration, Error, Index, KvOp, KvReplicationOp,
-    NodeCoordinate, QuerySet, Registration, RestoreBegin, RestoreChunk, RestoreCommit, Session,
-    Text, TokenCheck, TokenId, TxnOutcome,
+    AclOp, AclReplicate, AclToken, AclWritten, CONSUL, CatalogTxnOutcome, Deregistration, Error,
+    Index, KvOp, KvReplicationOp, NodeCoordinate, QuerySet, Registration, RestoreBegin,
+    RestoreChunk, RestoreCommit, Session, Text, TokenCheck, TokenId, TxnOp, TxnOutcome,
 };
 
 /// A change of the replicated state. The variant's name is its tag in the log and must never change.
@@ -20,6 +20,8 @@ pub enum Command {
     Kv(KvOp),
     /// Executes several operations on keys atomically. Returns [`CommandResponse::Txn`].
     Txn(Vec<KvOp>),
+    /// Executes operations on the catalog and on keys atomically. Returns [`CommandResponse::CatalogTxn`].
+    CatalogTxn(Vec<TxnOp>),
     /// Creates a session. Returns [`CommandResponse::Id`].
     SessionCreate(Box<Session>),
     /// Destroys a session. Returns [`CommandResponse::Nothing`], even if there is no such session.
@@ -57,13 +59,17 @@ pub enum Command {
     RestoreCommit(RestoreCommit),
     /// Changes the keys that are copied from another datacenter. Returns [`CommandResponse::Applied`].
     KvReplication(KvReplicationOp),
+    /// Changes a token, policy or role. Returns [`CommandResponse::Acl`], or nothing for a deletion.
+    Acl(Box<AclOp>),
 }
 
 impl Command {
     /// Returns how the sender's token is checked before the command is proposed.
     pub fn token_check(&self) -> TokenCheck {
         match self {
-            Self::AclSet(_)
+            Self::Acl(op) if op.is_bootstrap() => TokenCheck::Skip,
+            Self::Acl(_)
+            | Self::AclSet(_)
             | Self::AclDelete(_)
             | Self::AclReplicate(_)
             | Self::RestoreBegin(_)
@@ -78,6 +84,7 @@ impl Command {
             Self::Register(_)
             | Self::Kv(_)
             | Self::Txn(_)
+            | Self::CatalogTxn(_)
             | Self::KvReplication(_)
             | Self::QuerySet(_)
             | Self::QueryDelete(_) => TokenCheck::Exists,
@@ -116,6 +123,10 @@ pub enum CommandResponse {
     Id(Text),
     /// The outcome of the transaction.
     Txn(TxnOutcome),
+    /// The token, policy or role that was written.
+    Acl(AclWritten),
+    /// The outcome of the transaction on the catalog.
+    CatalogTxn(CatalogTxnOutcome),
 }
 
 impl std::fmt::Debug for CommandResponse {
@@ -123,8 +134,10 @@ impl std::fmt::Debug for CommandResponse {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Nothing => f.write_str("Nothing"),
+            Self::Acl(written) => f.debug_tuple("Acl").field(written).finish(),
             Self::Applied(done) => f.debug_tuple("Applied").field(done).finish(),
             Self::Id(_) => f.debug_tuple("Id").finish_non_exhaustive(),
+            Self::CatalogTxn(outcome) => f.debug_tuple("CatalogTxn").field(outcome).finish(),
             Self::Txn(outcome) => f.debug_tuple("Txn").field(outcome).finish(),
         }
     }

@@ -1,8 +1,10 @@
 //! Health checks of nodes and services.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
-use crate::{Index, Text};
+use crate::{CheckDetails, Index, Text};
 
 /// The id of the check that the leader maintains for every member of the gossip pool.
 pub const SERF_HEALTH: &str = "serfHealth";
@@ -36,6 +38,9 @@ pub struct Check {
     pub create_index: Index,
     /// The index at which it was last modified.
     pub modify_index: Index,
+    /// Type, definition and service tags; `None` if all are empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<Arc<CheckDetails>>,
 }
 
 impl Check {

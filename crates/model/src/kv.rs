@@ -240,6 +240,10 @@ pub enum KvVerb {
     CheckIndex(Index),
     /// Fails unless this session holds the key's lock; transactions only.
     CheckSession(Text),
+    /// Reads the key, or an entry without a value if it doesn't exist; transactions only.
+    GetOrEmpty,
+    /// Fails if the key exists; transactions only.
+    CheckNotExists,
 }
 
 impl KvVerb {
@@ -253,7 +257,12 @@ impl KvVerb {
             | Self::Delete
             | Self::DeleteTree
             | Self::DeleteCas(_) => true,
-            Self::Get | Self::GetTree | Self::CheckIndex(_) | Self::CheckSession(_) => false,
+            Self::Get
+            | Self::GetTree
+            | Self::CheckIndex(_)
+            | Self::CheckSession(_)
+            | Self::GetOrEmpty
+            | Self::CheckNotExists => false,
         }
     }
 }

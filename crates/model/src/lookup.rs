@@ -88,6 +88,18 @@ pub struct Endpoint {
     pub node: Arc<Node>,
     /// The service itself.
     pub service: Arc<Service>,
+    /// The weight of its SRV record at its present health; `None` for the default of 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub weight: Option<u16>,
+}
+
+impl Endpoint {
+    /// Creates the endpoint of an instance without critical checks.
+    pub fn new(node: Arc<Node>, service: Arc<Service>, is_passing: bool) -> Self {
+        let weights = service.weights();
+        let weight = if is_passing { weights.passing } else { weights.warning };
+        Self { node, service, weight: (weight != 1).then_some(weight) }
+    }
 }
 
 impl Node {
@@ -103,7 +115,8 @@ impl Node {
 impl Service {
     /// Returns the service's own address, or else the address of its node.
     pub fn address_on<'a>(&'a self, node: &'a Node, prefer_wan: bool) -> &'a Text {
-        if self.address.is_empty() { node.address(prefer_wan) } else { &self.address }
+        let (own, _) = self.address_and_port(prefer_wan);
+        if own.is_empty() { node.address(prefer_wan) } else { own }
     }
 }
 

@@ -1,4 +1,6 @@
-//! The rules for node metadata, shared by the agent's configuration and the filters of prepared queries.
+//! The rules for the metadata of nodes and services, and for the filters of prepared queries.
+
+use crate::TextMap;
 
 const PAIRS_MAX: usize = 64;
 const KEY_LENGTH_MAX: usize = 128;
@@ -34,4 +36,19 @@ pub fn validate_pair(key: &[u8], value: &[u8]) -> Result<(), String> {
     } else {
         Ok(())
     }
+}
+
+/// Validates the metadata of a service.
+///
+/// # Errors
+/// The first rule that it violates.
+pub fn validate_service(meta: &TextMap) -> Result<(), String> {
+    if meta.len() > PAIRS_MAX {
+        return Err(format!(
+            "Service metadata cannot contain more than {PAIRS_MAX} key/value pairs"
+        ));
+    }
+    meta.iter().try_for_each(|(key, value)| {
+        validate_pair(key, value).map_err(|cause| format!("Invalid Service Meta {key:?}: {cause}"))
+    })
 }

@@ -61,6 +61,9 @@ pub struct Session {
     pub create_index: Index,
     /// The index at which it was last modified.
     pub modify_index: Index,
+    /// Those of its checks that belong to a service, if any. Only responses have them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_checks: Option<Arc<Vec<Text>>>,
 }
 
 /// A session and the time until it expires.

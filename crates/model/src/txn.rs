@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{KvEntry, KvOp};
 
 /// The maximum number of operations in a transaction.
-pub const TXN_OPS_MAX: usize = 64;
+pub const TXN_OPS_MAX: usize = 128;
 
 /// A read-only transaction, which needs no log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,12 +17,18 @@ pub struct TxnRead {
 /// The outcome of a transaction.
 ///
 /// If there are errors, nothing was changed and there are no results.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct TxnOutcome {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TxnOutcome<R = TxnResult> {
     /// The results in the order of the operations. A deletion has none, an operation on a tree may have many.
-    pub results: Vec<TxnResult>,
+    pub results: Vec<R>,
     /// The errors of the failed operations.
     pub errors: Vec<TxnError>,
+}
+
+impl<R> Default for TxnOutcome<R> {
+    fn default() -> Self {
+        Self { results: Vec::new(), errors: Vec::new() }
+    }
 }
 
 /// An entry that a transaction wrote or read.

@@ -97,9 +97,9 @@ pub(crate) fn record(timing: &Histogram, started: Instant) {
 pub(crate) fn write_timer(command: &Command) -> Option<&'static Histogram> {
     Some(match command {
         Command::Kv(_) => &KVS,
-        Command::Txn(_) => &TXN,
+        Command::Txn(_) | Command::CatalogTxn(_) => &TXN,
         Command::SessionCreate(_) | Command::SessionDestroy(_) => &SESSION,
-        Command::AclSet(_) | Command::AclDelete(_) => &ACL,
+        Command::Acl(_) | Command::AclSet(_) | Command::AclDelete(_) => &ACL,
         Command::QuerySet(_) | Command::QueryDelete(_) => &QUERY,
         Command::Register(_) => &REGISTER,
         Command::Deregister(_) => &DEREGISTER,
@@ -129,16 +129,19 @@ pub(crate) fn apply_timer(command: &Command) -> &'static Histogram {
             KvVerb::DeleteTree => &FSM_TREE,
             KvVerb::DeleteCas(_) => &FSM_DELETE_CAS,
             // These verbs occur only in transactions.
-            KvVerb::Get | KvVerb::GetTree | KvVerb::CheckIndex(_) | KvVerb::CheckSession(_) => {
-                &FSM_TXN
-            }
+            KvVerb::Get
+            | KvVerb::GetTree
+            | KvVerb::CheckIndex(_)
+            | KvVerb::CheckSession(_)
+            | KvVerb::GetOrEmpty
+            | KvVerb::CheckNotExists => &FSM_TXN,
         },
-        Command::Txn(_) => &FSM_TXN,
+        Command::Txn(_) | Command::CatalogTxn(_) => &FSM_TXN,
         Command::KvReplication(_) => &FSM_KV_REPLICATION,
         Command::SessionCreate(_) => &FSM_CREATE,
         Command::SessionDestroy(_) | Command::SessionExpire { .. } => &FSM_DESTROY,
         Command::LockDelaysBegin(_) => &FSM_DELAYS,
-        Command::AclSet(_) => &FSM_ACL_SET,
+        Command::Acl(_) | Command::AclSet(_) => &FSM_ACL_SET,
         Command::AclDelete(_) => &FSM_ACL_DELETE,
         Command::AclReplicate(_) => &FSM_ACL_REPLICATE,
         Command::QuerySet(set) if set.create => &FSM_QUERY_CREATE,
@@ -155,7 +158,7 @@ pub(crate) fn apply_timer(command: &Command) -> &'static Histogram {
 /// Records the timers and per-service counters of a completed read.
 pub(crate) fn record_read(request: &ReadRequest, response: &ReadResponse, started: Instant) {
     match (request, response) {
-        (ReadRequest::TxnRead(_), _) => record(&TXN_READ, started),
+        (ReadRequest::TxnRead(_) | ReadRequest::CatalogTxnRead(_), _) => record(&TXN_READ, started),
         (ReadRequest::QueryExecute(_), _) => record(&QUERY_EXECUTE, started),
         (ReadRequest::QueryExecuteRemote(_), _) => record(&QUERY_EXECUTE_REMOTE, started),
         (ReadRequest::QueryExplain(_), _) => record(&QUERY_EXPLAIN, started),

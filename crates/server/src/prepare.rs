@@ -5,8 +5,8 @@
 
 use model::{
     AclToken, CLIENT, CRITICAL, Command, Deregistration, Error, GoDuration, KvOp, KvReplicationOp,
-    KvVerb, MANAGEMENT, NodeCoordinate, PreparedQuery, REDACTED_TOKEN, Registration, Session, Text,
-    go_quoted, parse_typed_uuid, parse_uuid,
+    KvVerb, MANAGEMENT, NodeCoordinate, PreparedQuery, REDACTED_TOKEN, RULES_ELSEWHERE,
+    Registration, Session, Text, TxnOp, go_quoted, parse_typed_uuid, parse_uuid,
 };
 
 use store::{View, check_template_size};
@@ -67,6 +67,14 @@ pub(crate) fn prepare(core: &Core, command: &mut Command) -> Result<(), Error> {
             normalize_session(op);
             check_lock(op)
         }
+        Command::CatalogTxn(ops) => {
+            for op in ops {
+                if let TxnOp::Kv(op) = op {
+                    normalize_session(op);
+                }
+            }
+            Ok(())
+        }
         Command::Txn(ops) => {
             ops.iter_mut().for_each(normalize_session);
             Ok(())
@@ -77,6 +85,7 @@ pub(crate) fn prepare(core: &Core, command: &mut Command) -> Result<(), Error> {
         Command::KvReplication(_)
         | Command::SessionDestroy(_)
         | Command::AclDelete(_)
+        | Command::Acl(_)
         | Command::QueryDelete(_) => Ok(()),
         Command::Coordinates(batch) => check_coordinates(batch),
         Command::AclReplicate(_) => {
@@ -175,6 +184,11 @@ fn check_session(session: &Session, ttl_min: GoDuration) -> Result<(), Error> {
 }
 
 fn check_token(token: &mut AclToken) -> Result<(), Error> {
+    if token.details.is_some() || token.rules == RULES_ELSEWHERE {
+        return Err(Error::invalid(
+            "Cannot use legacy endpoint to copy or modify a non-legacy token; use /v1/acl/token",
+        ));
+    }
     if token.kind.is_empty() {
         token.kind = Text::from(CLIENT);
     }

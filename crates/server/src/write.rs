@@ -2,16 +2,18 @@
 
 use bytes::Bytes;
 use consensus::ProposeError;
-use model::{ApplyResult, Command, CommandResponse, Error, FeatureLevel, Filter, LogEntry};
+use model::{ApplyResult, Command, CommandResponse, Error, Filter, LogEntry};
 use rpc::{Hop, Request, Response, ServerError, WriteOptions};
 use tokio::time::Instant;
 
 use crate::access::{self, authorize};
+use crate::acl;
 use crate::core::Core;
 use crate::datacenters;
 use crate::directory;
 use crate::metrics;
 use crate::prepare;
+use crate::registration;
 use crate::route::{self, ForwardOutcome, LeaderRequest, Target};
 
 /// Executes a command. On success, its effect is durable.
@@ -55,16 +57,26 @@ async fn write_local(
     mut command: Command,
     options: &WriteOptions,
 ) -> Result<CommandResponse, Error> {
+    if acl::is_global_write(core, &command) {
+        return Box::pin(acl::forward_write(core, &command, options)).await;
+    }
     let started = Instant::now();
     let view = core.state.view();
     prepare::resolve_key_path(&view, &mut command);
+    registration::resolve_kept_node(&view, &mut command);
     let permissions = authorize(core, &view, &options.token, command.token_check()).await?;
     let checked = command.authorize(&permissions, &view);
     drop(view);
     if let Some(reply) = access::log_denial(checked, command.name())? {
         return Ok(reply);
     }
+    if let Command::Acl(op) = command {
+        command = Box::pin(acl::prepare(core, op, &options.token)).await?;
+    }
     prepare::prepare(core, &mut command)?;
+    if registration::is_redundant(core, &command).await? {
+        return Ok(CommandResponse::Nothing);
+    }
     let is_catalog_write = matches!(command, Command::Register(_) | Command::Deregister(_));
     let timing = metrics::write_timer(&command);
     let committed = commit(core, command).await;
@@ -98,9 +110,7 @@ async fn commit(core: &Core, mut command: Command) -> Result<ApplyResult, Error>
     // An older server stops at a log entry that it cannot decode.
     directory::require_level(core, command.level())?;
     if let Command::Register(registration) = &mut command {
-        // An older server would write the node anyway, and its indexes would differ from ours.
-        registration
-            .set_keeps_unchanged_node(directory::require_level(core, FeatureLevel::Two).is_ok());
+        registration::adapt_to_servers(core, registration);
     }
     let entry = LogEntry { at_ms: core.now_ms(), command };
     let bytes = wire::compact::to_vec(&entry)

@@ -71,6 +71,7 @@ impl Applier<'_> {
             Command::Kv(op) => self.kv(&op),
             Command::KvReplication(op) => self.kv_replication(op),
             Command::Txn(ops) => Ok(CommandResponse::Txn(self.txn(&ops))),
+            Command::CatalogTxn(ops) => Ok(CommandResponse::CatalogTxn(self.catalog_txn(&ops))),
             Command::SessionCreate(session) => self.create_session(*session),
             Command::SessionDestroy(id) => {
                 self.destroy_session(id);
@@ -85,6 +86,7 @@ impl Applier<'_> {
                 self.state.lock_delays.start(upto, now_ms);
                 Ok(CommandResponse::Nothing)
             }
+            Command::Acl(op) => self.acl(*op),
             Command::AclSet(token) => self.set_token(*token),
             Command::AclDelete(id) => self.delete_token(&id.0),
             Command::AclReplicate(batch) => self.replicate_acls(batch),

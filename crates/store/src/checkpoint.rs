@@ -11,7 +11,8 @@
 use std::io::{self, BufReader, Read, Write};
 
 use model::{
-    AclToken, Check, Index, KvEntry, Node, NodeCoordinate, PreparedQuery, Service, Session, Text,
+    AclPolicy, AclRole, AclToken, Check, Index, KvEntry, Node, NodeCoordinate, PreparedQuery,
+    Service, Session, Text,
 };
 use serde::{Deserialize, Serialize};
 use wire::compact;
@@ -24,6 +25,8 @@ use crate::tables::Table;
 use crate::tables::catalog::CatalogRows;
 use crate::tables::lock_delay::Delay;
 use crate::view::View;
+
+mod check_kinds;
 
 /// The name of the format, at the start of the header.
 const NAME: &str = "consul checkpoint";
@@ -51,6 +54,8 @@ mod kind {
     pub(super) const LOCK_DELAY_WAITING: u8 = 12;
     pub(super) const ACL_REPLICA: u8 = 13;
     pub(super) const ACL_RETAINED: u8 = 14;
+    pub(super) const ACL_POLICY: u8 = 15;
+    pub(super) const ACL_ROLE: u8 = 16;
     pub(super) const KV_REPLICA: u8 = 20;
     pub(super) const REPLICATED_KEY: u8 = 21;
     pub(super) const END: u8 = 255;
@@ -152,7 +157,7 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
         out.record(kind::SERVICE, &(node, &**row))?;
     }
     for row in state.catalog.checks() {
-        out.record(kind::CHECK, &**row)?;
+        check_kinds::write_check(row, &mut out)?;
     }
     for row in state.kv.iter() {
         out.record(kind::KV, row)?;
@@ -163,15 +168,7 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     for row in state.sessions.iter() {
         out.record(kind::SESSION, &**row)?;
     }
-    for row in state.acls.iter() {
-        out.record(kind::ACL, &**row)?;
-    }
-    if state.acl_replica.modify_index > 0 {
-        out.record(kind::ACL_REPLICA, &state.acl_replica)?;
-    }
-    for row in &state.acl_replica.retained {
-        out.record(kind::ACL_RETAINED, &row)?;
-    }
+    write_acls(state, &mut out)?;
     for row in state.coordinates.iter() {
         out.record(kind::COORDINATE, row)?;
     }
@@ -191,6 +188,21 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     }
     write_kv_replicas(state, &mut out)?;
     out.end()
+}
+
+fn write_acls(state: &State, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
+    for row in state.acls.iter() {
+        out.record(kind::ACL, &**row)?;
+    }
+    if state.acl_replica.modify_index > 0 {
+        out.record(kind::ACL_REPLICA, &state.acl_replica)?;
+    }
+    for row in &state.acl_replica.retained {
+        out.record(kind::ACL_RETAINED, &row)?;
+    }
+    let definitions = &state.acl_definitions;
+    definitions.policies.stored().try_for_each(|row| out.record(kind::ACL_POLICY, row))?;
+    definitions.roles.stored().try_for_each(|row| out.record(kind::ACL_ROLE, row))
 }
 
 fn write_kv_replicas(state: &State, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
@@ -327,6 +339,8 @@ fn insert(
         }
         kind::SESSION => state.sessions.insert(row::<Session>(record)?),
         kind::ACL => state.acls.insert(row::<AclToken>(record)?),
+        kind::ACL_POLICY => state.acl_definitions.insert(row::<AclPolicy>(record)?),
+        kind::ACL_ROLE => state.acl_definitions.insert(row::<AclRole>(record)?),
         kind::ACL_REPLICA => state.acl_replica = row(record)?,
         kind::ACL_RETAINED => {
             let (key, retention) = row(record)?;
@@ -335,8 +349,10 @@ fn insert(
         kind::COORDINATE => state.coordinates.insert(row::<NodeCoordinate>(record)?),
         kind::QUERY => state.queries.insert(row::<PreparedQuery>(record)?),
         kind::CHANGE => {
-            let (subject, index) = row(record)?;
-            state.changes.insert(ChangeKey::from_text(subject), index);
+            let (subject, index): (Text, Index) = row(record)?;
+            if !check_kinds::load(&subject, catalog) {
+                state.changes.insert(ChangeKey::from_text(subject), index);
+            }
         }
         kind::LOCK_DELAY => {
             let (key, until_ms) = row(record)?;

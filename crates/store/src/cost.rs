@@ -2,10 +2,14 @@
 //!
 //! An estimate only decides which thread applies the command. It never affects the result.
 
-use model::{AclChange, Command, DeregisterTarget, KvOp, KvVerb, Registration, Text, Uuid};
+use model::{
+    AclChange, AclOp, Command, DeregisterTarget, KvOp, KvVerb, Registration, Text, TxnOp, Uuid,
+};
 
 use crate::budget::RowBudget;
 use crate::state::State;
+use crate::tables::acl_accessor::create_index_in;
+use crate::tables::acl_token::EXPIRED_MAX;
 
 /// The cost of writing a key, relative to reading a row.
 const KEY: usize = 2;
@@ -20,6 +24,7 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
         Command::Kv(op) => estimate.kv(op),
         Command::KvReplication(op) => estimate.add(INDEXED_ROW * state.kv_replicas.rows_of(op)),
         Command::Txn(ops) => ops.iter().for_each(|op| estimate.kv(op)),
+        Command::CatalogTxn(ops) => ops.iter().for_each(|op| estimate.txn_op(op)),
         Command::Register(registration) => estimate.register(registration),
         Command::Deregister(deregistration) => {
             estimate.deregister(&deregistration.node.to_lowercase(), &deregistration.target);
@@ -29,6 +34,7 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
         }
         Command::LockDelaysBegin(_) => estimate.each(state.lock_delays.iter(), KEY),
         Command::Coordinates(batch) => estimate.each(batch.iter(), KEY),
+        Command::Acl(op) => estimate.acl(op),
         Command::AclReplicate(batch) => {
             estimate.each(batch.changes.iter(), INDEXED_ROW);
             if batch.changes.contains(&AclChange::DeleteRetained) {
@@ -65,10 +71,34 @@ impl Estimate<'_> {
         while rows.next().is_some() && self.budget.spend(cost) {}
     }
 
+    fn acl(&self, op: &AclOp) {
+        self.add(INDEXED_ROW);
+        let accessor = match op {
+            AclOp::TokenUpdate(token) => token.details.accessor,
+            AclOp::TokenClone { source: id, .. } | AclOp::TokenDelete(id) => *id,
+            AclOp::TokensExpire { .. } => return self.add(INDEXED_ROW * EXPIRED_MAX),
+            _ => return,
+        };
+        self.each(self.state.acls.group_members(create_index_in(accessor)), INDEXED_ROW);
+    }
+
     fn kv(&self, op: &KvOp) {
         self.add(KEY);
         if matches!(op.verb, KvVerb::DeleteTree | KvVerb::GetTree) {
             self.each(self.state.kv.with_prefix(&op.key), KEY);
+        }
+    }
+
+    fn txn_op(&self, op: &TxnOp) {
+        match op {
+            TxnOp::Kv(op) => self.kv(op),
+            TxnOp::Catalog(_, row) if row.node().is_empty() => {
+                self.each(self.state.catalog.nodes(), 1)
+            }
+            // No operation costs more than the removal of its node.
+            TxnOp::Catalog(_, row) => {
+                self.deregister(&row.node().to_lowercase(), &DeregisterTarget::Node)
+            }
         }
     }
 

@@ -25,14 +25,21 @@ pub(super) fn registration(node: &str, service: &str, output: &str) -> String {
 }
 
 pub(super) fn health(setup: &Setup) -> Result<Vec<Measure>> {
+    let fields = r#""Meta":{"v":"2"},"Weights":{"Passing":10,"Warning":1},"#;
+    Ok(vec![
+        list_instances(setup, "GET /v1/health/service/web?passing, 100 instances: CPU", "")?,
+        list_instances(setup, "100 instances with Meta and Weights: CPU", fields)?,
+    ])
+}
+
+/// Measures the list of a service whose instances have these further JSON fields.
+fn list_instances(setup: &Setup, name: &'static str, fields: &str) -> Result<Measure> {
     let agent = setup.agent()?;
     for at in 0..100 {
-        register(
-            agent.address,
-            &format!("node-{at:03}"),
-            "web",
-            "HTTP GET http://10.1.2.3:8080/health: 200 OK",
-        )?;
+        let output = "HTTP GET http://10.1.2.3:8080/health: 200 OK";
+        let body = registration(&format!("node-{at:03}"), "web", output);
+        let body = body.replace(r#""Port""#, &format!(r#"{fields}"Port""#));
+        succeed(agent.address, "PUT", "/v1/catalog/register", body.as_bytes())?;
     }
     let path = "/v1/health/service/web?passing";
     let size = succeed(agent.address, "GET", path, b"")?.body().len();
@@ -43,8 +50,5 @@ pub(super) fn health(setup: &Setup) -> Result<Vec<Measure>> {
     let before = agent.cpu()?;
     let report = load(setup.time)?;
     let cpu = (agent.cpu()? - before).as_secs_f64() * 1e6 / report.requests as f64;
-    Ok(vec![
-        Measure::at_most("GET /v1/health/service/web?passing, 100 instances: CPU", "µs", cpu, 50.0)
-            .with_ceiling(ceiling),
-    ])
+    Ok(Measure::at_most(name, "µs", cpu, 50.0).with_ceiling(ceiling))
 }

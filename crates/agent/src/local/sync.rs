@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use model::{
     Check, Command, DeregisterTarget, Deregistration, Error, Node, NodeServices, Registration,
-    SERF_HEALTH, Service, Text,
+    RegistrationMode, SERF_HEALTH, Service, Text,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -373,7 +373,8 @@ impl State {
         if let Some(position) = self.queue.remove(&Item::Node) {
             covers.push((position, Item::Node));
         }
-        let registration = Registration { node: self.node.clone(), service, checks };
+        let mut registration = Registration { node: self.node.clone(), service, checks };
+        registration.set_mode(RegistrationMode::SkipUnchanged);
         Push { command: Command::Register(Box::new(registration)), token, covers }
     }
 

@@ -5,6 +5,7 @@
 //! If a field occurs more than once, the last value wins, even if it is `null`.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt;
 
 use model::{GoDuration, Text, TextMap};
@@ -254,10 +255,17 @@ impl<'a> Reader<'a> {
 
     /// Decodes an object whose values are strings. The names keep their case.
     pub(crate) fn pairs(&mut self) -> Result<Option<TextMap>, DecodeError> {
-        let mut pairs = TextMap::new();
+        self.map(|reader| Ok(reader.text()?.unwrap_or_default()))
+    }
+
+    /// Decodes an object whose values have one type. The names keep their case.
+    pub(crate) fn map<T>(
+        &mut self,
+        read: impl Fn(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Option<BTreeMap<Text, T>>, DecodeError> {
+        let mut pairs = BTreeMap::new();
         let is_present = self.members(|reader, name| {
-            let value = reader.text()?.unwrap_or_default();
-            pairs.insert(Text::from(&**name), value);
+            pairs.insert(Text::from(&**name), read(reader)?);
             Ok(())
         })?;
         Ok(is_present.then_some(pairs))
@@ -332,6 +340,16 @@ impl<'a> Reader<'a> {
             [Some(b'{'), second] => second != Some(b'}'),
             _ => !matches!(value, b"null" | b"false" | b"0"),
         })
+    }
+
+    /// Like [`skip_is_set`](Self::skip_is_set), but down to `depth` an object is set only if one of its members is.
+    pub(crate) fn skip_has_set_member(&mut self, depth: usize) -> Result<bool, DecodeError> {
+        if depth == 0 || self.peek()? != b'{' {
+            return self.skip_is_set();
+        }
+        let mut is_set = false;
+        self.members(|reader, _| reader.skip_has_set_member(depth - 1).map(|it| is_set |= it))?;
+        Ok(is_set)
     }
 
     /// Decodes an object. `each` gets the original names of its fields.

@@ -31,7 +31,7 @@ fn message(records: usize) -> Message {
         message.answers.push(Record {
             name: name("web.service.consul".to_owned()),
             ttl: 5,
-            data: RecordData::Srv { port: 80, target: target.clone() },
+            data: RecordData::Srv { port: 80, weight: 1, target: target.clone() },
         });
         message.additional.push(Record {
             name: target,

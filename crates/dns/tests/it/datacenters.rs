@@ -1,9 +1,11 @@
 //! Names in other datacenters.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dns::Config;
 use futures::future::join_all;
+use model::{Endpoint, Service, ServiceAddress, Weights};
 
 use crate::catalog::Catalog;
 use crate::client::TestServer;
@@ -27,6 +29,28 @@ async fn only_reads_that_may_leave_the_datacenter_have_a_deadline() {
     let answers = join_all(cases.map(|(question, _)| server.ask(question))).await;
     for ((question, code), answer) in cases.iter().zip(answers) {
         assert!(answer.starts_with(code), "{question}: {answer}");
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn services_have_their_weight_and_wan_address() {
+    let catalog = Catalog::default();
+    let node = Arc::clone(&catalog.node("n", "10.0.0.1").state().nodes[0]);
+    let mut service = Service { name: "web".into(), port: 80, ..Service::default() };
+    let wan = ServiceAddress { address: "198.51.100.7".into(), port: 443 };
+    service.set_weights(Weights { passing: 10, warning: 3 });
+    service.set_tagged_addresses([("wan".into(), wan)].into());
+    catalog.state().instances.push((Endpoint::new(node, Arc::new(service), true), "passing"));
+    let server =
+        TestServer::new(&catalog, Config { translate_wan_addrs: true, ..Config::default() });
+    for (question, record) in [
+        ("web.service.consul SRV", "SRV 1 10 80 n.node.dc1.consul."),
+        ("web.service.dc2.consul SRV", "SRV 1 10 443 c6336407.addr.dc2.consul."),
+        ("web.service.dc2.consul A", "A 198.51.100.7"),
+    ] {
+        let answer = server.ask(question).await;
+        assert!(answer.contains(record), "{question}: {answer}");
     }
     server.stop().await;
 }

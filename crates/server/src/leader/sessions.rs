@@ -469,10 +469,11 @@ pub(crate) async fn renew(
         // Confirm the lease before resetting the timer: the next leader's timers start after this
         // lease ends.
         ensure_consistency(core, Consistency::Default).await?;
-        let Some(session) = core.state.view().session(id).cloned() else {
+        let Some(mut session) = core.state.view().session(id).cloned() else {
             return Ok(None);
         };
         access::log_denial(authorize_session(&session, permissions), "SessionRenew")?;
+        core.state.view().add_service_checks(&mut session);
         if session.lifetime().is_some() {
             match core.timers.renew(id) {
                 Renewal::Renewed => {}

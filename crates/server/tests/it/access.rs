@@ -36,11 +36,11 @@ fn settings(default_policy: DefaultPolicy, enforce_version_8: bool) -> Config {
 }
 
 /// A server with ACLs enabled. Each request takes a token.
-struct AclServer(SingleServer);
+pub(crate) struct AclServer(SingleServer);
 
 impl AclServer {
     /// Starts a default-deny server with these `(id, rules)` tokens.
-    async fn start(enforce_version_8: bool, tokens: &[(&str, &str)]) -> Self {
+    pub(crate) async fn start(enforce_version_8: bool, tokens: &[(&str, &str)]) -> Self {
         Self::start_as(settings(DefaultPolicy::Deny, enforce_version_8), tokens).await
     }
 
@@ -55,12 +55,16 @@ impl AclServer {
         acl_server
     }
 
-    async fn write(&self, token: &str, command: Command) -> Result<CommandResponse, Error> {
+    pub(crate) async fn write(
+        &self,
+        token: &str,
+        command: Command,
+    ) -> Result<CommandResponse, Error> {
         let options = WriteOptions { token: Text::from(token), ..WriteOptions::default() };
         self.0.cluster.write(command, options).await
     }
 
-    async fn read<Q: model::TypedRead>(
+    pub(crate) async fn read<Q: model::TypedRead>(
         &self,
         token: &str,
         request: Q,

@@ -746,7 +746,7 @@ async fn assert_has_key(env: &TestServers, id: NodeId, consistency: Consistency)
 }
 
 /// Makes a server advertise another feature level, as a different release would.
-async fn advertise_level(env: &TestServers, id: NodeId, level: Option<&str>) {
+pub(crate) async fn advertise_level(env: &TestServers, id: NodeId, level: Option<&str>) {
     let gossip = &env.pool[&id];
     let mut tags = gossip.local().tags;
     tags.remove(FeatureLevel::TAG);

@@ -1,11 +1,11 @@
 //! Records of nodes, services and checks (type 0). The original writes one record for each, which also contains the node.
 
-use model::{Check, Node, Registration, Service};
+use model::{Check, Node, Registration, Service, Weights};
 use wire::msgpack::{Decoder, Encoder};
 
 use super::fields::{list, pairs, put_pairs, put_texts, text, texts};
-use super::health;
 use super::invalid_record::{InvalidRecord, RowError};
+use super::{catalog_details, health};
 
 /// The fields, in the order of the original's declaration, then those of newer releases.
 const FIELDS: [&str; 10] = [
@@ -20,7 +20,7 @@ const FIELDS: [&str; 10] = [
     "ID",
     "NodeMeta",
 ];
-const SERVICE_FIELDS: [&str; 9] = [
+const SERVICE_FIELDS: [&str; 11] = [
     "ID",
     "Service",
     "Tags",
@@ -30,6 +30,8 @@ const SERVICE_FIELDS: [&str; 9] = [
     "CreateIndex",
     "ModifyIndex",
     "Meta",
+    "TaggedAddresses",
+    "Weights",
 ];
 
 /// Encodes a node, alone or with a service or a check.
@@ -76,7 +78,9 @@ pub(super) fn encode(
 
 fn put_service(out: &mut Encoder<'_>, service: &Service) {
     let meta = !service.meta.is_empty();
-    out.map_len(8 + usize::from(meta));
+    let addresses = !service.tagged_addresses().is_empty();
+    let weights = service.weights() != Weights::default();
+    out.map_len(8 + usize::from(meta) + usize::from(addresses) + usize::from(weights));
     out.raw(b"Address").raw(&service.address);
     out.raw(b"CreateIndex").uint(service.create_index);
     out.raw(b"EnableTagOverride").bool(service.enable_tag_override);
@@ -88,8 +92,14 @@ fn put_service(out: &mut Encoder<'_>, service: &Service) {
     out.raw(b"ModifyIndex").uint(service.modify_index);
     out.raw(b"Port").int(service.port);
     out.raw(b"Service").raw(&service.name);
+    if addresses {
+        catalog_details::put_addresses(out.raw(b"TaggedAddresses"), service.tagged_addresses());
+    }
     out.raw(b"Tags");
     put_texts(out, service.tags.as_deref());
+    if weights {
+        catalog_details::put_weights(out.raw(b"Weights"), service.weights());
+    }
 }
 
 /// Decodes a node with its service and checks. The caller validates references to earlier records.
@@ -145,7 +155,9 @@ fn decode_service(value: &mut Decoder<'_>) -> Result<Option<Service>, InvalidRec
             5 => service.enable_tag_override = value.bool()?,
             6 => service.create_index = value.uint()?,
             7 => service.modify_index = value.uint()?,
-            _ => service.meta = pairs(value, "Meta")?.unwrap_or_default(),
+            8 => service.meta = pairs(value, "Meta")?.unwrap_or_default(),
+            9 => service.set_tagged_addresses(catalog_details::addresses(value)?),
+            _ => service.set_weights(catalog_details::weights(value)?),
         }
         Ok::<_, InvalidRecord>(())
     })?;

@@ -1,5 +1,7 @@
 //! Field types that several records share: strings, lists, maps and ids.
 
+use std::collections::BTreeMap;
+
 use model::{Text, TextMap, Uuid};
 use wire::msgpack::{Decoder, Encoder};
 
@@ -40,16 +42,25 @@ pub(super) fn pairs(
     value: &mut Decoder<'_>,
     what: &'static str,
 ) -> Result<Option<TextMap>, InvalidRecord> {
+    map(value, what, text)
+}
+
+/// Decodes a map with string keys, which may be nil.
+pub(super) fn map<T>(
+    value: &mut Decoder<'_>,
+    what: &'static str,
+    mut item: impl FnMut(&mut Decoder<'_>) -> Result<T, InvalidRecord>,
+) -> Result<Option<BTreeMap<Text, T>>, InvalidRecord> {
     let Some(len) = value.map()? else {
         return Ok(None);
     };
     if len > ITEMS_MAX {
         return Err(InvalidRecord::TooMany(what));
     }
-    let mut pairs = TextMap::new();
+    let mut pairs = BTreeMap::new();
     for _ in 0..len {
         let name = text(value)?;
-        pairs.insert(name, text(value)?);
+        pairs.insert(name, item(value)?);
     }
     Ok(Some(pairs))
 }

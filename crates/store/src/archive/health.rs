@@ -3,11 +3,12 @@
 use model::{CRITICAL, Check, Text};
 use wire::msgpack::{Decoder, Encoder};
 
+use super::catalog_details::{definition, put_definition};
 use super::fields::text;
 use super::invalid_record::{InvalidRecord, RowError};
 
-/// The fields, in the order of the original's declaration.
-const FIELDS: [&str; 10] = [
+/// The fields, in the order of the original's declaration, then those of newer releases.
+const FIELDS: [&str; 12] = [
     "Node",
     "CheckID",
     "Name",
@@ -18,6 +19,8 @@ const FIELDS: [&str; 10] = [
     "ServiceName",
     "CreateIndex",
     "ModifyIndex",
+    "Type",
+    "Definition",
 ];
 
 /// The error of a check without an id.
@@ -25,9 +28,13 @@ pub(super) const NO_CHECK: InvalidRecord =
     InvalidRecord::Row { step: "failed inserting check", fault: RowError::NoKey };
 
 pub(super) fn put_check(out: &mut Encoder<'_>, check: &Check) {
-    out.map_len(10);
+    let (has_kind, has_definition) = (!check.kind().is_empty(), !check.definition().is_empty());
+    out.map_len(10 + usize::from(has_kind) + usize::from(has_definition));
     out.raw(b"CheckID").raw(&check.check_id);
     out.raw(b"CreateIndex").uint(check.create_index);
+    if has_definition {
+        put_definition(out.raw(b"Definition"), check.definition());
+    }
     out.raw(b"ModifyIndex").uint(check.modify_index);
     out.raw(b"Name").raw(&check.name);
     out.raw(b"Node").raw(&check.node);
@@ -36,6 +43,9 @@ pub(super) fn put_check(out: &mut Encoder<'_>, check: &Check) {
     out.raw(b"ServiceID").raw(&check.service_id);
     out.raw(b"ServiceName").raw(&check.service_name);
     out.raw(b"Status").raw(&check.status);
+    if has_kind {
+        out.raw(b"Type").raw(check.kind());
+    }
 }
 
 pub(super) fn decode_check(value: &mut Decoder<'_>) -> Result<Option<Check>, InvalidRecord> {
@@ -51,7 +61,9 @@ pub(super) fn decode_check(value: &mut Decoder<'_>) -> Result<Option<Check>, Inv
             6 => check.service_id = text(value)?,
             7 => check.service_name = text(value)?,
             8 => check.create_index = value.uint()?,
-            _ => check.modify_index = value.uint()?,
+            9 => check.modify_index = value.uint()?,
+            10 => check.set_kind(text(value)?),
+            _ => check.set_definition(definition(value)?),
         }
         Ok::<_, InvalidRecord>(())
     })?;

@@ -1,7 +1,7 @@
 //! The state in the original's snapshot format.
 //!
 //! It consists of a header object and records, each a type byte and an object in the old MessagePack dialect.
-//! The original can restore these snapshots, unless they have records of replicated keys. They don't contain data that only this program keeps: deadlines, last changes, and indexes of the catalog.
+//! The original can restore these snapshots, unless they have records of replicated keys or of the current ACL API. They don't contain data that only this program keeps: deadlines, last changes, and indexes of the catalog.
 //! The exact state is in a [checkpoint](crate::checkpoint).
 //!
 //! To save a snapshot, call [`size`], then [`write()`], with the same view.
@@ -19,7 +19,11 @@ use crate::tables::Table;
 use crate::view::View;
 
 mod acl;
+mod acl_fields;
+mod acl_policy;
+mod acl_token;
 mod catalog;
+mod catalog_details;
 mod coordinate;
 mod error;
 mod fields;
@@ -115,7 +119,13 @@ fn for_each_record<E>(
         emit(&|out| session::encode(begin(out, RecordKind::Session), row))?;
     }
     for row in state.acls.iter() {
-        emit(&|out| acl::encode(begin(out, RecordKind::Acl), row))?;
+        emit(&|out| acl_token::encode_record(out, row))?;
+    }
+    for row in state.acl_definitions.policies.stored() {
+        emit(&|out| acl_policy::encode_policy(begin(out, RecordKind::AclPolicy), row))?;
+    }
+    for row in state.acl_definitions.roles.stored() {
+        emit(&|out| acl_policy::encode_role(begin(out, RecordKind::AclRole), row))?;
     }
     for row in state.kv.iter() {
         emit(&|out| kv::encode(begin(out, RecordKind::Kvs), &row.parts()))?;

@@ -3,12 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    AclToken, Index, KvParts, NodeCoordinate, PreparedQuery, Registration, Session, Text, Uuid,
+    AclPolicy, AclRole, AclToken, Index, KvParts, NodeCoordinate, PreparedQuery, Registration,
+    Session, Text, Uuid,
 };
 
 use super::invalid_record::{InvalidRecord, RowError};
 use super::kind::RecordKind;
-use super::{ReplicatedKey, acl, begin, catalog, coordinate, kv, kv_replication, query, session};
+use super::{
+    ReplicatedKey, acl, acl_policy, acl_token, begin, catalog, coordinate, kv, kv_replication,
+    query, session,
+};
 
 /// The maximum valid index. It is far beyond any real index, and leaves room for the log to continue from it.
 pub(crate) const INDEX_MAX: Index = 1 << 62;
@@ -22,8 +26,12 @@ pub enum Record<'a> {
     Kv(KvParts<'a>),
     /// A session.
     Session(Session),
-    /// A legacy ACL token.
+    /// An ACL token of either record type.
     Acl(AclToken),
+    /// An ACL policy.
+    AclPolicy(AclPolicy),
+    /// An ACL role.
+    AclRole(AclRole),
     /// A deleted key and the index of its deletion.
     Tombstone(&'a [u8], Index),
     /// Network coordinates of nodes.
@@ -35,6 +43,17 @@ pub enum Record<'a> {
 }
 
 impl Record<'_> {
+    /// Returns the name of a feature in the record that servers below level 3 would not restore.
+    pub fn feature(&self) -> Option<&'static str> {
+        match self {
+            Self::Register(registration) => registration.feature(),
+            Self::Acl(token) if token.details.is_some() => Some("tokens with accessors"),
+            Self::AclPolicy(_) => Some("policies"),
+            Self::AclRole(_) => Some("roles"),
+            _ => None,
+        }
+    }
+
     /// Appends the record with its type byte to `out`.
     ///
     /// The result may be several records, since the original writes one for each service and check of a node.
@@ -50,7 +69,11 @@ impl Record<'_> {
             }
             Self::Kv(entry) => kv::encode(begin(out, RecordKind::Kvs), entry),
             Self::Session(row) => session::encode(begin(out, RecordKind::Session), row),
-            Self::Acl(row) => acl::encode(begin(out, RecordKind::Acl), row),
+            Self::Acl(row) => acl_token::encode_record(out, row),
+            Self::AclPolicy(row) => {
+                acl_policy::encode_policy(begin(out, RecordKind::AclPolicy), row)
+            }
+            Self::AclRole(row) => acl_policy::encode_role(begin(out, RecordKind::AclRole), row),
             Self::Tombstone(key, index) => {
                 kv::encode_tombstone(begin(out, RecordKind::Tombstone), key, *index);
             }
@@ -104,8 +127,11 @@ impl RecordValidator {
                 check_index("failed inserting session", session.modify_index)?;
                 Record::Session(session)
             }
-            RecordKind::Acl => {
-                let token = acl::decode(object)?;
+            RecordKind::AclPolicy => Record::AclPolicy(acl_policy::decode_policy(object)?),
+            RecordKind::AclRole => Record::AclRole(acl_policy::decode_role(object)?),
+            RecordKind::Acl | RecordKind::AclToken => {
+                let decode = if kind == RecordKind::Acl { acl::decode } else { acl_token::decode };
+                let token = decode(object)?;
                 check_index("failed restoring acl", token.modify_index)?;
                 Record::Acl(token)
             }

@@ -55,6 +55,8 @@ pub struct Verified {
     pub chunks: u32,
     /// The SHA-256 hash of the records of all chunks.
     pub hash: [u8; 32],
+    /// The first [feature](super::Record::feature) among the records that will be restored.
+    pub feature: Option<&'static str>,
 }
 
 /// Validates all records like a [`Loader`](super::Loader).
@@ -85,6 +87,7 @@ pub fn verify_part(
         skipped: BTreeMap::new(),
         chunks: 0,
         hash: [0; 32],
+        feature: None,
     };
     if verified.last_index > INDEX_MAX {
         let index = verified.last_index;
@@ -106,7 +109,8 @@ pub fn verify_part(
         if len > RESTORE_RECORD_MAX {
             return Err(refused(&record, InvalidRecord::TooLarge(len)));
         }
-        rules.validate(record.kind, record.bytes).map_err(|refusal| refused(&record, refusal))?;
+        let validated = rules.validate(record.kind, record.bytes);
+        let feature = validated.map_err(|refusal| refused(&record, refusal))?.feature();
         let Some(object) = (match part {
             None => Some(record.bytes),
             Some(part) => convert_record(part, kind, record.bytes, &mut room)
@@ -118,6 +122,7 @@ pub fn verify_part(
         if len > RESTORE_RECORD_MAX {
             return Err(refused(&record, InvalidRecord::TooLarge(len)));
         }
+        verified.feature = verified.feature.or(feature);
         verified.records.entry(kind).or_default().add(len);
         hash.update([record.kind]);
         hash.update(object);

@@ -92,9 +92,9 @@ pub(super) fn select_endpoints<'a>(
         }
         let (node, service) = (catalog.node_of(candidate), &candidate.instance.service);
         if filter.dedup_key(node, service).is_some_and(|key| seen.insert(key)) {
-            response
-                .endpoints
-                .push(Endpoint { node: Arc::clone(node), service: Arc::clone(service) });
+            let endpoint =
+                Endpoint::new(Arc::clone(node), Arc::clone(service), candidate.is_passing);
+            response.endpoints.push(endpoint);
         }
     }
     response
@@ -115,7 +115,8 @@ impl EndpointFilter {
         service: &'a Service,
     ) -> Option<(&'a [u8], &'a [u8], i64)> {
         if self.record_type == RecordType::Srv {
-            return Some((&node.name, &service.address, service.port));
+            let (address, port) = service.address_and_port(self.prefer_wan);
+            return Some((&node.name, address, port));
         }
         let address = service.address_on(node, self.prefer_wan);
         let kinds = AddressKind::answering(self.record_type)?;

@@ -11,9 +11,12 @@ use crate::budget::RowBudget;
 use crate::state::State;
 use crate::tables::Table;
 
+use reads::read_in_txn;
+pub(crate) use reads::read_only_txn;
 use rows::Rows;
 
 mod part;
+mod reads;
 mod rows;
 
 /// The entries by key, and the locked keys by session.
@@ -227,9 +230,12 @@ impl Applier<'_> {
                 Ok(OpOutcome::Applied(None))
             }
             // The callers handle reads separately.
-            KvVerb::Get | KvVerb::GetTree | KvVerb::CheckIndex(_) | KvVerb::CheckSession(_) => {
-                Ok(OpOutcome::ConditionFailed)
-            }
+            KvVerb::Get
+            | KvVerb::GetTree
+            | KvVerb::CheckIndex(_)
+            | KvVerb::CheckSession(_)
+            | KvVerb::GetOrEmpty
+            | KvVerb::CheckNotExists => Ok(OpOutcome::ConditionFailed),
         }
     }
 
@@ -318,14 +324,19 @@ fn lacks_key(op: &KvOp) -> bool {
 /// Returns whether the operation can fail in a transaction.
 fn can_fail(verb: &KvVerb) -> bool {
     match verb {
-        KvVerb::Set | KvVerb::Delete | KvVerb::DeleteTree | KvVerb::GetTree => false,
+        KvVerb::Set
+        | KvVerb::Delete
+        | KvVerb::DeleteTree
+        | KvVerb::GetTree
+        | KvVerb::GetOrEmpty => false,
         KvVerb::Cas(_)
         | KvVerb::Lock(_)
         | KvVerb::Unlock(_)
         | KvVerb::DeleteCas(_)
         | KvVerb::Get
         | KvVerb::CheckIndex(_)
-        | KvVerb::CheckSession(_) => true,
+        | KvVerb::CheckSession(_)
+        | KvVerb::CheckNotExists => true,
     }
 }
 
@@ -345,83 +356,8 @@ fn condition_error(op: &KvOp) -> String {
         | KvVerb::Get
         | KvVerb::GetTree
         | KvVerb::CheckIndex(_)
-        | KvVerb::CheckSession(_) => format!("failed to write key {key}"),
+        | KvVerb::CheckSession(_)
+        | KvVerb::GetOrEmpty
+        | KvVerb::CheckNotExists => format!("failed to write key {key}"),
     }
-}
-
-/// Executes a read-only transaction.
-pub(crate) fn read_only_txn(kv: &Kv, ops: &[KvOp], budget: &RowBudget) -> TxnOutcome {
-    let mut outcome = TxnOutcome::default();
-    for (op_index, op) in ops.iter().enumerate() {
-        if lacks_key(op) {
-            push_error(&mut outcome, op_index, "Must provide key".to_owned());
-        }
-    }
-    if !outcome.errors.is_empty() {
-        return outcome;
-    }
-    for (op_index, op) in ops.iter().enumerate() {
-        match read_in_txn(kv, op, budget) {
-            Ok(results) => outcome.results.extend(results),
-            Err(what) => push_error(&mut outcome, op_index, what),
-        }
-    }
-    if !outcome.errors.is_empty() {
-        outcome.results.clear();
-    }
-    outcome
-}
-
-/// Executes a read operation of a transaction.
-fn read_in_txn(kv: &Kv, op: &KvOp, budget: &RowBudget) -> Result<Vec<TxnResult>, String> {
-    let key = || go_quoted(&op.key);
-    let entry = kv.get(&op.key);
-    let (entry, with_value) = match &op.verb {
-        KvVerb::GetTree => {
-            return Ok(budget
-                .take(kv.with_prefix(&op.key))
-                .map(|entry| TxnResult { entry: entry.clone(), with_value: true })
-                .collect());
-        }
-        KvVerb::Get => {
-            let entry = entry.ok_or_else(|| format!("key {} doesn't exist", key()))?;
-            (entry, true)
-        }
-        KvVerb::CheckIndex(index) => {
-            let entry = entry
-                .ok_or_else(|| format!("failed to check index, key {} doesn't exist", key()))?;
-            let current = entry.modify_index();
-            if current != *index {
-                return Err(format!(
-                    "failed index check for key {}, current modify index {current} != {index}",
-                    key()
-                ));
-            }
-            (entry, false)
-        }
-        KvVerb::CheckSession(session) => {
-            let entry = entry
-                .ok_or_else(|| format!("failed to check session, key {} doesn't exist", key()))?;
-            let current = entry.session().map(|id| id.to_string()).unwrap_or_default();
-            if *session != *current.as_str() {
-                return Err(format!(
-                    "failed session check for key {}, current session {} != {}",
-                    key(),
-                    go_quoted(current.as_bytes()),
-                    go_quoted(session)
-                ));
-            }
-            (entry, false)
-        }
-        KvVerb::Set
-        | KvVerb::Cas(_)
-        | KvVerb::Lock(_)
-        | KvVerb::Unlock(_)
-        | KvVerb::Delete
-        | KvVerb::DeleteTree
-        | KvVerb::DeleteCas(_) => {
-            return Err(format!("write operation on key {} in a read-only transaction", key()));
-        }
-    };
-    Ok(vec![TxnResult { entry: entry.clone(), with_value }])
 }

@@ -149,7 +149,8 @@ fn register_after_restore(row: &mut Map<String, Value>, last_index: u64) {
             "Service",
             "Tags",
         ];
-        keep(service, &fields, &["Meta"]);
+        service.retain(|_, value| *value != json!({"Passing": 1, "Warning": 1}));
+        keep(service, &fields, &["Meta", "Weights"]);
     }
     if let Some(check) = row["Check"].as_object_mut() {
         let fields = [

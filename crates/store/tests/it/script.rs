@@ -241,6 +241,8 @@ impl Runner {
                 let id = parse_uuid(&id).map_or(id.to_string(), |id| self.name(id));
                 writeln!(out, "{id}").unwrap();
             }
+            Ok(CommandResponse::Acl(written)) => writeln!(out, "{written:?}").unwrap(),
+            Ok(CommandResponse::CatalogTxn(outcome)) => writeln!(out, "{outcome:?}").unwrap(),
             Ok(CommandResponse::Txn(outcome)) => {
                 writeln!(out, "txn").unwrap();
                 self.show_txn(&outcome, out);

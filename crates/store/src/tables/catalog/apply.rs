@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use model::{
-    CRITICAL, Check, DeregisterTarget, Deregistration, Error, Node, Registration, Service, Text,
+    CRITICAL, Check, DeregisterTarget, Deregistration, Error, Node, Registration, RegistrationMode,
+    Service, Text,
 };
 
 use crate::apply::Applier;
@@ -14,12 +15,16 @@ impl Applier<'_> {
     /// Registers a node, and with it a service and checks, atomically.
     pub(crate) fn register(&mut self, registration: &Registration) -> Result<(), Error> {
         self.check_registration(registration)?;
-        if !(registration.keeps_unchanged_node()
-            && self.state.catalog.has_equal_node(&registration.node))
-        {
+        let node = registration.node.name.to_lowercase();
+        let keeps_node = if registration.mode() == RegistrationMode::KeepNode {
+            self.state.catalog.node(&node).is_some()
+        } else {
+            registration.keeps_unchanged_node()
+                && self.state.catalog.has_equal_node(&registration.node)
+        };
+        if !keeps_node {
             self.write_node(&registration.node);
         }
-        let node = registration.node.name.to_lowercase();
         if let Some(service) = &registration.service {
             self.write_service(&node, service);
         }

@@ -52,6 +52,11 @@ impl CatalogRows {
         self.services.get(&(node_lower.clone(), id_lower.clone()))
     }
 
+    /// Returns the check with this node name and id.
+    pub(crate) fn check_mut(&mut self, node: &Text, id: &Text) -> Option<&mut Check> {
+        self.checks.get_mut(&(node.to_lowercase(), id.to_lowercase())).map(Arc::make_mut)
+    }
+
     /// Builds the catalog. The result is the same as if the rows were inserted one by one.
     pub(crate) fn build(self) -> Catalog {
         let mut catalog = Catalog::default();

@@ -1,0 +1,128 @@
+//! Decoders for the fields of services and checks that Consul added after 0.7.1.
+
+use std::collections::BTreeMap;
+
+use model::{
+    DEFINITION_FIELDS, DefinitionType, DefinitionValue, Service, ServiceAddress, StoredDefinition,
+    Text, Weights, node_meta,
+};
+
+use crate::json::{DecodeError, Reader};
+
+const NO_MESH: &str = "the service mesh is not supported; remove this field";
+
+/// Decodes a field of a service that all endpoints share, refuses it, or skips it.
+pub(crate) fn read_service_field(
+    reader: &mut Reader<'_>,
+    name: &[u8],
+    service: &mut Service,
+) -> Result<(), DecodeError> {
+    match name {
+        b"meta" => {
+            service.meta = reader.pairs()?.unwrap_or_default();
+            node_meta::validate_service(&service.meta).map_err(DecodeError::Value)?;
+        }
+        b"weights" => service.set_weights(read_weights(reader)?),
+        b"taggedaddresses" | b"tagged_addresses" => {
+            service.set_tagged_addresses(reader.map(read_address)?.unwrap_or_default());
+        }
+        b"kind" => refuse_unless(reader, "typical", NO_MESH)?,
+        b"proxy" | b"proxydestination" => refuse_if_set(reader, NO_MESH)?,
+        b"connect" => {
+            reader.object(|reader, name| match name {
+                // Even an empty object asks for a sidecar.
+                b"sidecarservice" | b"sidecar_service" => {
+                    refuse_if(reader.object(|reader, _| reader.skip())?, NO_MESH)
+                }
+                _ => refuse_if_set(reader, NO_MESH),
+            })?;
+        }
+        b"socketpath" | b"socket_path" | b"ports" => {
+            refuse_if_set(reader, "not supported; use Address and Port")?;
+        }
+        _ => skip_or_refuse(reader, name)?,
+    }
+    Ok(())
+}
+
+/// Skips an unknown field, unless it places the object in a namespace, partition, peer or locality.
+pub(crate) fn skip_or_refuse(reader: &mut Reader<'_>, name: &[u8]) -> Result<(), DecodeError> {
+    match name {
+        b"namespace" | b"partition" => {
+            refuse_unless(reader, "default", "only \"default\" is supported")
+        }
+        b"peername" | b"locality" => refuse_if_set(reader, NO_MESH),
+        _ => reader.skip(),
+    }
+}
+
+fn refuse_if(is_refused: bool, reason: &str) -> Result<(), DecodeError> {
+    if is_refused { Err(DecodeError::Value(reason.to_owned())) } else { Ok(()) }
+}
+
+/// Go clients send unset structs as objects with zero values, so those pass.
+fn refuse_if_set(reader: &mut Reader<'_>, reason: &str) -> Result<(), DecodeError> {
+    const DEPTH_MAX: usize = 4;
+    refuse_if(reader.skip_has_set_member(DEPTH_MAX)?, reason)
+}
+
+fn refuse_unless(reader: &mut Reader<'_>, default: &str, reason: &str) -> Result<(), DecodeError> {
+    refuse_if(reader.string()?.is_some_and(|text| !text.is_empty() && text != default), reason)
+}
+
+fn read_weights(reader: &mut Reader<'_>) -> Result<Weights, DecodeError> {
+    let (mut passing, mut warning) = (None, None);
+    reader.object(|reader, name| match name {
+        b"passing" => reader.i64().map(|weight| passing = weight),
+        b"warning" => reader.i64().map(|weight| warning = weight),
+        _ => reader.skip(),
+    })?;
+    Weights::new(passing.unwrap_or(0), warning.unwrap_or(0)).map_err(DecodeError::Value)
+}
+
+fn read_address(reader: &mut Reader<'_>) -> Result<ServiceAddress, DecodeError> {
+    let (mut address, mut port) = (None, None);
+    reader.object(|reader, name| match name {
+        b"address" => reader.text().map(|text| address = text),
+        b"port" => reader.i64().map(|number| port = number),
+        _ => reader.skip(),
+    })?;
+    Ok(ServiceAddress { address: address.unwrap_or_default(), port: port.unwrap_or(0) })
+}
+
+/// Decodes HTTP header values by name.
+pub(crate) fn read_header(
+    reader: &mut Reader<'_>,
+) -> Result<BTreeMap<Text, Vec<Text>>, DecodeError> {
+    Ok(reader.map(|reader| Ok(reader.texts()?.unwrap_or_default()))?.unwrap_or_default())
+}
+
+/// Decodes the definition of a check in the catalog.
+pub(super) fn read_definition(reader: &mut Reader<'_>) -> Result<StoredDefinition, DecodeError> {
+    let mut definition = StoredDefinition::new();
+    reader.object(|reader, name| {
+        if name == b"sessionname" {
+            return refuse_if_set(reader, "checks that follow a session are not supported");
+        }
+        // Some clients send `IntervalDuration` and the like, often beside a zero `Interval`.
+        let name = name.strip_suffix(b"duration").unwrap_or(name);
+        let mut fields = DEFINITION_FIELDS.into_iter();
+        let Some((name, kind)) = fields.find(|(it, _)| it.as_bytes().eq_ignore_ascii_case(name))
+        else {
+            return reader.skip();
+        };
+        let value = match kind {
+            DefinitionType::Text => reader.text()?.map(DefinitionValue::Text),
+            DefinitionType::Flag => reader.bool()?.map(DefinitionValue::Flag),
+            DefinitionType::Size => reader.u64()?.map(DefinitionValue::Size),
+            DefinitionType::Duration => {
+                reader.duration()?.map(|it| DefinitionValue::Duration(it.0))
+            }
+            DefinitionType::List => reader.texts()?.map(DefinitionValue::List),
+            DefinitionType::Header => Some(DefinitionValue::Header(read_header(reader)?)),
+        };
+        definition.extend(value.filter(DefinitionValue::is_set).map(|it| (Text::from(name), it)));
+        Ok(())
+    })?;
+    Ok(definition)
+}

@@ -1,0 +1,82 @@
+//! Check definitions in the catalog, for programs that monitor nodes without an agent. Servers never run them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Text;
+
+/// The fields of a definition that are set, by their name in [`DEFINITION_FIELDS`].
+pub type StoredDefinition = BTreeMap<Text, DefinitionValue>;
+
+/// The value of a field of a [`StoredDefinition`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DefinitionValue {
+    /// A string.
+    Text(Text),
+    /// A boolean.
+    Flag(bool),
+    /// A size in bytes.
+    Size(u64),
+    /// A duration in nanoseconds.
+    Duration(i64),
+    /// A list of strings.
+    List(Vec<Text>),
+    /// HTTP header values by name.
+    Header(BTreeMap<Text, Vec<Text>>),
+}
+
+impl DefinitionValue {
+    /// Returns whether it differs from the zero value of its type.
+    pub fn is_set(&self) -> bool {
+        match self {
+            Self::Text(text) => !text.is_empty(),
+            Self::Flag(flag) => *flag,
+            Self::Size(size) => *size != 0,
+            Self::Duration(nanos) => *nanos != 0,
+            Self::List(list) => !list.is_empty(),
+            Self::Header(header) => !header.is_empty(),
+        }
+    }
+}
+
+/// The type of a [`DefinitionValue`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the values carry the documentation")]
+pub enum DefinitionType {
+    Text,
+    Flag,
+    Size,
+    Duration,
+    List,
+    Header,
+}
+
+/// The fields of a definition. JSON and snapshots use the same names.
+pub const DEFINITION_FIELDS: [(&str, DefinitionType); 25] = [
+    ("HTTP", DefinitionType::Text),
+    ("Header", DefinitionType::Header),
+    ("Method", DefinitionType::Text),
+    ("Body", DefinitionType::Text),
+    ("DisableRedirects", DefinitionType::Flag),
+    ("TLSServerName", DefinitionType::Text),
+    ("TLSSkipVerify", DefinitionType::Flag),
+    ("TCP", DefinitionType::Text),
+    ("TCPUseTLS", DefinitionType::Flag),
+    ("UDP", DefinitionType::Text),
+    ("GRPC", DefinitionType::Text),
+    ("GRPCUseTLS", DefinitionType::Flag),
+    ("H2PING", DefinitionType::Text),
+    ("H2PingUseTLS", DefinitionType::Flag),
+    ("OSService", DefinitionType::Text),
+    ("ScriptArgs", DefinitionType::List),
+    ("DockerContainerID", DefinitionType::Text),
+    ("Shell", DefinitionType::Text),
+    ("AliasNode", DefinitionType::Text),
+    ("AliasService", DefinitionType::Text),
+    ("OutputMaxSize", DefinitionType::Size),
+    ("TTL", DefinitionType::Duration),
+    ("Interval", DefinitionType::Duration),
+    ("Timeout", DefinitionType::Duration),
+    ("DeregisterCriticalServiceAfter", DefinitionType::Duration),
+];

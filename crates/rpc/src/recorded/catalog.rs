@@ -1,0 +1,49 @@
+//! Samples of the catalog's messages of level 3.
+
+use std::sync::Arc;
+
+use model::*;
+use testkit::catalog::{defined_check, weighted_service};
+
+use super::{Messages, check, encoded, entry, node, service, session};
+
+pub(super) fn ops() -> Vec<TxnOp> {
+    let ops = [
+        (CatalogVerb::Get, CatalogRow::Node(node())),
+        (CatalogVerb::Set, CatalogRow::Service("web1".into(), weighted_service(service()))),
+        (CatalogVerb::Cas(1), CatalogRow::Check(defined_check(check()))),
+        (CatalogVerb::Delete, CatalogRow::Node(Node::default())),
+        (CatalogVerb::DeleteCas(2), CatalogRow::Node(Node::default())),
+    ];
+    ops.map(|(verb, row)| TxnOp::Catalog(verb, Box::new(row))).to_vec()
+}
+
+pub(super) fn outcome() -> CatalogTxnOutcome {
+    let mut tagged = check();
+    tagged.set_service_tags(&["blue".into()]);
+    let results = vec![
+        TxnRow::Kv(TxnResult { entry: entry(), with_value: true }),
+        TxnRow::Node(Arc::new(node())),
+        TxnRow::Service(Arc::new(service())),
+        TxnRow::Check(Arc::new(tagged)),
+    ];
+    TxnOutcome { results, errors: Vec::new() }
+}
+
+/// New fields of released messages.
+pub(super) fn fields() -> Messages {
+    let registrations = [RegistrationMode::SkipUnchanged, RegistrationMode::KeepNode].map(|mode| {
+        let mut registration = Registration { checks: vec![check()], ..Registration::default() };
+        registration.checks[0].set_kind("ttl".into());
+        registration.set_mode(mode);
+        (format!("Registration.{mode:?}"), registration)
+    });
+    let bound = Session { service_checks: Some(Arc::new(vec!["c".into()])), ..session() };
+    let endpoint = Endpoint::new(Arc::default(), Arc::new(weighted_service(service())), true);
+    [
+        encoded(registrations.to_vec()),
+        encoded(vec![("Session.service_checks".to_owned(), bound)]),
+        encoded(vec![("Endpoint.weight".to_owned(), endpoint)]),
+    ]
+    .concat()
+}

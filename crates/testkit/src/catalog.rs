@@ -1,0 +1,26 @@
+//! Services and checks with the fields of a current Consul.
+
+use model::{Check, DefinitionValue, Service, ServiceAddress, Weights};
+
+/// Adds the weights 10 and 3, and the WAN address `198.51.100.7:443`.
+pub fn weighted_service(mut service: Service) -> Service {
+    let wan = ServiceAddress { address: "198.51.100.7".into(), port: 443 };
+    service.set_weights(Weights { passing: 10, warning: 3 });
+    service.set_tagged_addresses([("wan".into(), wan)].into());
+    service
+}
+
+/// Adds the type `http` and a definition with a value of every type.
+pub fn defined_check(mut check: Check) -> Check {
+    let fields = [
+        ("HTTP", DefinitionValue::Text("https://db.example/health".into())),
+        ("Header", DefinitionValue::Header([("X-Key".into(), vec!["s3cret".into()])].into())),
+        ("TLSSkipVerify", DefinitionValue::Flag(true)),
+        ("Interval", DefinitionValue::Duration(90_000_000_000)),
+        ("OutputMaxSize", DefinitionValue::Size(512)),
+        ("ScriptArgs", DefinitionValue::List(vec!["ping".into()])),
+    ];
+    check.set_kind("http".into());
+    check.set_definition(fields.map(|(name, value)| (name.into(), value)).into());
+    check
+}
