@@ -44,9 +44,14 @@ pub(super) const BENCHMARKS: &[Benchmark] = &[
         measure: kill,
     },
     Benchmark { name: "cluster-client", about: "memory of a client agent", measure: client },
+    Benchmark {
+        name: "datacenters",
+        about: "datacenters of three servers: remote reads, failover, 100,000 copied keys",
+        measure: super::wan::datacenters,
+    },
 ];
 
-const KEYS: u64 = 1000;
+pub(super) const KEYS: u64 = 1000;
 const CONNECTIONS: usize = 64;
 const WARM_UP: Duration = Duration::from_millis(500);
 
@@ -55,20 +60,29 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A cluster of three servers.
 pub(super) struct Cluster {
-    servers: Vec<Agent>,
+    pub(super) servers: Vec<Agent>,
 }
 
-/// The configuration that all agents of the cluster share.
-fn settings(all: &[Ports]) -> Value {
-    let join: Vec<String> = all.iter().map(|ports| ports.serf()).collect();
-    json!({"retry_join": join, "retry_interval": "300ms", "performance": {"raft_multiplier": 1}})
+/// Adds the configuration that all agents of the cluster share.
+fn settings(all: &[Ports], mut settings: Value) -> Value {
+    settings["retry_join"] = all.iter().map(|ports| ports.serf()).collect();
+    settings["retry_interval"] = json!("300ms");
+    settings["performance"] = json!({"raft_multiplier": 1});
+    settings
 }
 
 impl Cluster {
     fn start(setup: &Setup) -> Result<Self> {
+        let cluster = Self::start_with(setup, json!({}))?;
+        cluster.servers.iter().try_for_each(Agent::settle)?;
+        Ok(cluster)
+    }
+
+    /// Starts three servers with these further settings, without waiting until they are idle.
+    pub(super) fn start_with(setup: &Setup, further: Value) -> Result<Self> {
         let all = Ports::free::<3>()?;
         let start = Instant::now();
-        let mut settings = settings(&all);
+        let mut settings = settings(&all, further);
         settings["server"] = json!(true);
         settings["bootstrap_expect"] = json!(all.len());
         let mut servers = Vec::new();
@@ -80,7 +94,7 @@ impl Cluster {
             server.wait_until_ready(start)?;
         }
         let cluster = Self { servers };
-        cluster.wait_until_settled()?;
+        cluster.wait_until_joined()?;
         Ok(cluster)
     }
 
@@ -89,7 +103,7 @@ impl Cluster {
         /// The new servers may have to replay a long log.
         const CATCH_UP_MAX: Duration = Duration::from_secs(300);
         first.put("/v1/kv/replicated", b"")?;
-        let mut settings = settings(&[first.ports]);
+        let mut settings = settings(&[first.ports], json!({}));
         settings["server"] = json!(true);
         let mut servers = vec![first];
         for (at, ports) in Ports::free::<2>()?.into_iter().enumerate() {
@@ -127,8 +141,8 @@ impl Cluster {
         Ok(&self.servers[self.leader()?])
     }
 
-    /// Waits until all servers know each other and are idle.
-    fn wait_until_settled(&self) -> Result<()> {
+    /// Waits until all servers know each other.
+    fn wait_until_joined(&self) -> Result<()> {
         let start = Instant::now();
         loop {
             let counts = self.servers.iter().map(|server| -> Result<usize> {
@@ -147,9 +161,6 @@ impl Cluster {
                 );
             }
             std::thread::sleep(Duration::from_millis(20));
-        }
-        for server in &self.servers {
-            server.settle()?;
         }
         Ok(())
     }
@@ -171,32 +182,24 @@ impl Cluster {
     }
 
     /// Returns the HTTP address of the leader or of a follower.
-    fn address(&self, leads: bool) -> Result<SocketAddr> {
+    pub(super) fn address(&self, leads: bool) -> Result<SocketAddr> {
         let leader = self.leader()?;
         let at = if leads { leader } else { (leader + 1) % 3 };
         Ok(self.servers[at].address)
     }
 
-    /// Returns the user and system time of all servers so far.
-    fn cpu(&self) -> Result<Duration> {
-        self.servers.iter().map(|server| server.cpu()).sum()
+    /// Starts a client agent, and waits until it is idle.
+    pub(super) fn client_agent(&self, setup: &Setup) -> Result<Agent> {
+        let [ports] = Ports::free()?;
+        let all: Vec<Ports> = self.servers.iter().map(|server| server.ports).collect();
+        let start = Instant::now();
+        let mut client = Agent::launch(setup, "bench-client", ports, &settings(&all, json!({})))?;
+        client.wait_until_ready(start)?;
+        client.settle()?;
+        Ok(client)
     }
 
-    /// Measures the CPU time per request on all servers, in microseconds, and the requests per second.
-    fn cost(
-        &self,
-        address: SocketAddr,
-        time: Duration,
-        mut build: impl FnMut(u64, &mut Vec<u8>),
-    ) -> Result<(f64, f64)> {
-        run(address, CONNECTIONS, Until::Time(WARM_UP), &mut build)?;
-        let before = self.cpu()?;
-        let report = run(address, CONNECTIONS, Until::Time(time), build)?;
-        let cpu = (self.cpu()? - before).as_secs_f64() * 1e6 / report.requests as f64;
-        Ok((cpu, report.per_second()))
-    }
-
-    fn fill(&self) -> Result<()> {
+    pub(super) fn fill(&self) -> Result<()> {
         let address = self.address(true)?;
         let mut rng = Rng::new(5);
         for key in 0..KEYS {
@@ -206,7 +209,22 @@ impl Cluster {
     }
 }
 
-fn get_json(address: SocketAddr, path: &str) -> Result<Value> {
+/// Measures the CPU time per request on all `agents`, in microseconds, and the requests per second.
+pub(super) fn cost<'a>(
+    agents: impl Iterator<Item = &'a Agent> + Clone,
+    address: SocketAddr,
+    time: Duration,
+    mut build: impl FnMut(u64, &mut Vec<u8>),
+) -> Result<(f64, f64)> {
+    let used = || agents.clone().map(Agent::cpu).sum::<Result<Duration>>();
+    run(address, CONNECTIONS, Until::Time(WARM_UP), &mut build)?;
+    let before = used()?;
+    let report = run(address, CONNECTIONS, Until::Time(time), build)?;
+    let cpu = (used()? - before).as_secs_f64() * 1e6 / report.requests as f64;
+    Ok((cpu, report.per_second()))
+}
+
+pub(super) fn get_json(address: SocketAddr, path: &str) -> Result<Value> {
     let body = succeed(address, "GET", path, b"")?.into_body()?;
     serde_json::from_slice(&body).with_context(|| format!("JSON of {path}"))
 }
@@ -214,7 +232,7 @@ fn get_json(address: SocketAddr, path: &str) -> Result<Value> {
 fn put(setup: &Setup, leads: bool) -> Result<(f64, f64)> {
     let cluster = Cluster::start(setup)?;
     let mut rng = Rng::new(6);
-    cluster.cost(cluster.address(leads)?, setup.time, |_, out| {
+    cost(cluster.servers.iter(), cluster.address(leads)?, setup.time, |_, out| {
         let key = format!("/v1/kv/bench/{}", rng.below(KEYS));
         request(out, "PUT", &key, &rng.value(64));
     })
@@ -247,7 +265,7 @@ fn filled(setup: &Setup) -> Result<Cluster> {
 
 fn get(setup: &Setup, cluster: &Cluster, leads: bool, query: &str) -> Result<(f64, f64)> {
     let mut rng = Rng::new(7);
-    cluster.cost(cluster.address(leads)?, setup.time, |_, out| {
+    cost(cluster.servers.iter(), cluster.address(leads)?, setup.time, |_, out| {
         let key = format!("/v1/kv/bench/{}{query}", rng.below(KEYS));
         request(out, "GET", &key, b"");
     })
@@ -394,12 +412,7 @@ fn record(report: &mut Report, response: Result<Response>, is_write_after_kill: 
 
 fn client(setup: &Setup) -> Result<Vec<Measure>> {
     let cluster = Cluster::start(setup)?;
-    let [ports] = Ports::free()?;
-    let all: Vec<Ports> = cluster.servers.iter().map(|server| server.ports).collect();
-    let start = Instant::now();
-    let mut client = Agent::launch(setup, "bench-client", ports, &settings(&all))?;
-    client.wait_until_ready(start)?;
-    client.settle()?;
+    let client = cluster.client_agent(setup)?;
     Ok(vec![Measure::at_most(
         "3 servers: idle client agent: memory",
         "MB",

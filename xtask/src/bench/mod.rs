@@ -11,6 +11,7 @@ mod checkpoints;
 mod cluster;
 pub(crate) mod connection;
 mod connection_limit;
+mod console;
 mod datacenter;
 mod dns;
 mod event_loop;
@@ -28,6 +29,7 @@ mod s3;
 mod services;
 mod snapshots;
 mod table;
+mod wan;
 mod watchers;
 
 use std::path::PathBuf;
@@ -142,6 +144,7 @@ const BENCHMARKS: &[Benchmark] = &[
         about: "blocking queries up to the limit of open files",
         measure: connection_limit::connections,
     },
+    Benchmark { name: "console", about: "the web console in Chromium", measure: console::console },
 ];
 
 /// What every benchmark uses.

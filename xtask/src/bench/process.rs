@@ -59,6 +59,11 @@ impl Ports {
         format!("{}:{}", Ipv4Addr::LOCALHOST, self.serf)
     }
 
+    /// Returns the address of WAN gossip.
+    pub(super) fn wan(self) -> String {
+        format!("{}:{}", Ipv4Addr::LOCALHOST, self.wan)
+    }
+
     /// Returns the address of server RPC, as `/v1/status/leader` shows it.
     pub(crate) fn server(self) -> String {
         format!("{}:{}", Ipv4Addr::LOCALHOST, self.server)
