@@ -2,22 +2,23 @@
 //! downgrades a server and a client agent. Meanwhile a client writes, and the responses of every endpoint are compared
 //! between old and new agents.
 
+mod agent;
+mod datacenters;
 mod requests;
 
-use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use self::agent::Agent;
 use self::requests::{Exchange, send_all};
 use crate::arguments::{Arguments, UsageError};
 use crate::bench::connection::{once, succeed};
@@ -36,14 +37,15 @@ const INSIDE: &str = "ROLLING_INSIDE";
 
 /// Runs `cargo xtask rolling OLD_BINARY`.
 pub(crate) fn rolling(mut arguments: Arguments) -> Result<()> {
-    let builds = !arguments.switch("--no-build");
+    let binary = arguments.path("--binary")?;
+    let builds = !arguments.switch("--no-build") && binary.is_none();
     let is_release = arguments.switch("--release");
     let operands = arguments.operands()?;
     let [old] = &operands[..] else {
         return Err(UsageError::new("exactly one older binary is required").into());
     };
     let folder = if is_release { "release" } else { "debug" };
-    let new = root().join("target").join(folder).join("consul");
+    let new = binary.unwrap_or_else(|| root().join("target").join(folder).join("consul"));
     if std::env::var_os(INSIDE).is_some() {
         run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
         return upgrade(Path::new(old), &new);
@@ -56,75 +58,8 @@ pub(crate) fn rolling(mut arguments: Arguments) -> Result<()> {
     let this = std::env::current_exe().context("finding this program")?;
     let mut inside = Command::new("unshare");
     inside.args(["--map-root-user", "--net"]).arg(this).arg("rolling");
-    inside.args(is_release.then_some("--release")).arg(old);
+    inside.arg("--binary").arg(new).arg(old);
     run(inside.env(INSIDE, "1"))
-}
-
-/// An agent process that can be stopped and restarted.
-struct Agent {
-    name: String,
-    is_server: bool,
-    ip: Ipv4Addr,
-    folder: PathBuf,
-    process: Option<Child>,
-    is_new: bool,
-}
-
-impl Agent {
-    fn http(&self) -> SocketAddr {
-        (self.ip, 8500).into()
-    }
-
-    fn start(&mut self, program: &Path, is_new: bool) -> Result<()> {
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.folder.join(format!("{}.log", self.name)))?;
-        // The agent is killed when this program ends, even if that is killed.
-        let child = Command::new("setpriv")
-            .args(["--pdeathsig", "KILL", "--"])
-            .arg(program)
-            .arg("agent")
-            .arg("-config-file")
-            .arg(self.folder.join(format!("{}.json", self.name)))
-            .stdin(Stdio::null())
-            .stderr(log.try_clone()?)
-            .stdout(log)
-            .spawn()
-            .with_context(|| format!("starting {}", program.display()))?;
-        self.process = Some(child);
-        self.is_new = is_new;
-        Ok(())
-    }
-
-    /// Stops the agent with SIGTERM, as a service manager does.
-    fn stop(&mut self) -> Result<()> {
-        let Some(mut child) = self.process.take() else {
-            return Ok(());
-        };
-        let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-        kill_process(pid.context("converting the process id")?, Signal::TERM)?;
-        let start = Instant::now();
-        while child.try_wait()?.is_none() {
-            if start.elapsed() > TIMEOUT {
-                child.kill()?;
-                child.wait()?;
-                bail!("{} did not stop within {TIMEOUT:?}", self.name);
-            }
-            thread::sleep(RETRY_INTERVAL);
-        }
-        Ok(())
-    }
-}
-
-impl Drop for Agent {
-    fn drop(&mut self) {
-        if let Some(mut child) = self.process.take() {
-            // The process may have exited already.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
 }
 
 /// Three servers and two client agents.
@@ -138,35 +73,16 @@ impl<'a> Cluster<'a> {
     fn start(old: &'a Path, new: &'a Path, folder: &Path) -> Result<Self> {
         let mut agents = Vec::new();
         for number in 2..=6 {
-            let ip = Ipv4Addr::new(127, 0, 0, number);
-            let is_server = number <= 4;
-            let kind = if is_server { "server" } else { "client" };
-            let name = format!("{kind}-{number}");
             let mut settings = json!({
-                "node_name": name,
-                "data_dir": folder.join(&name),
-                "bind_addr": ip,
-                "client_addr": ip,
-                "performance": {"raft_multiplier": 1},
                 "retry_join": ["127.0.0.2", "127.0.0.3", "127.0.0.4"],
                 "retry_interval": "1s",
-                "encrypt": "pUqJrVyVRj5jsiYEkM/tFQ==",
-                "acl_datacenter": "dc1",
             });
-            if is_server {
+            if number <= 4 {
                 settings["server"] = json!(true);
                 settings["bootstrap_expect"] = json!(3);
                 settings["acl_master_token"] = json!("root");
             }
-            std::fs::write(folder.join(format!("{name}.json")), settings.to_string())?;
-            let mut agent = Agent {
-                name,
-                is_server,
-                ip,
-                folder: folder.to_owned(),
-                process: None,
-                is_new: false,
-            };
+            let mut agent = Agent::new(folder, number, settings)?;
             agent.start(old, false)?;
             agents.push(agent);
         }
@@ -386,16 +302,20 @@ fn upgrade_in(old: &Path, new: &Path, folder: &Path) -> Result<()> {
         cluster.depose(first)?;
     }
     let mut differences = compare(&cluster, &before)?;
+    datacenters::federate(&cluster, folder, 7)?;
     transfer(&cluster)?;
 
-    // The same requests with a new leader.
+    // The same requests with a new leader. The transfer has succeeded if the old program knows it.
     let leader = cluster.leader()?;
-    cluster.replace(leader, true)?;
+    let second = cluster
+        .find(|at, agent| agent.is_server && !agent.is_new && (at == leader || leader == first))?;
+    cluster.replace(second, true)?;
     let leader = cluster.leader()?;
     if !cluster.agents[leader].is_new {
         cluster.depose(leader)?;
     }
     differences.extend(compare(&cluster, &before)?);
+    datacenters::federate(&cluster, folder, 8)?;
     transfer(&cluster)?;
 
     while let Ok(at) = cluster.find(|_, agent| !agent.is_new) {

@@ -198,7 +198,14 @@ fn normalize_response(status: u16, body: &[u8]) -> String {
 
 fn normalize(value: Value) -> Value {
     match value {
-        Value::Object(fields) => {
+        Value::Object(mut fields) => {
+            // The WAN pool grows with each upgraded server, so what counts is whether all its members have a key.
+            if fields.get("WAN") == Some(&Value::Bool(true))
+                && let Some(members) = fields.remove("NumNodes")
+                && let Some(Value::Object(keys)) = fields.get_mut("Keys")
+            {
+                keys.values_mut().for_each(|count| *count = Value::Bool(*count == members));
+            }
             // Nodes send their coordinates at different times.
             let is_coordinate = fields.contains_key("Coord");
             let fields = fields.into_iter().map(|(key, value)| {

@@ -1,0 +1,62 @@
+//! Requests between a cluster that is partly upgraded and another datacenter.
+
+use std::path::Path;
+use std::thread;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use serde_json::json;
+
+use super::{Agent, Cluster, RETRY_INTERVAL, TIMEOUT, get_json};
+use crate::bench::connection::succeed;
+
+/// Joins a datacenter of one new server at 127.0.0.`number`, writes and reads in both directions, and lets it leave.
+pub(super) fn federate(cluster: &Cluster<'_>, folder: &Path, number: u8) -> Result<()> {
+    let datacenter = format!("dc{number}");
+    println!("writing and reading between the new agents and {datacenter}");
+    let upgraded = || cluster.agents.iter().filter(|agent| agent.is_new);
+    let servers = || upgraded().filter(|agent| agent.is_server);
+    let settings = json!({
+        "server": true,
+        "bootstrap": true,
+        "datacenter": datacenter,
+        "start_join_wan": Vec::from_iter(servers().map(|server| server.ip)),
+        "leave_on_terminate": true,
+    });
+    let mut remote = Agent::new(folder, number, settings)?;
+    remote.start(cluster.new, true)?;
+    wait_for_datacenters(&remote, 2)?;
+    servers().try_for_each(|server| wait_for_datacenters(server, 2))?;
+    write_and_read(&remote, "dc1")?;
+    upgraded().try_for_each(|agent| write_and_read(agent, &datacenter))?;
+    remote.stop()?;
+    servers().try_for_each(|server| wait_for_datacenters(server, 1))
+}
+
+fn wait_for_datacenters(server: &Agent, count: usize) -> Result<()> {
+    let start = Instant::now();
+    loop {
+        let listed = get_json(server, "/v1/catalog/datacenters").unwrap_or_default();
+        if listed.as_array().is_some_and(|names| names.len() == count) {
+            return Ok(());
+        }
+        ensure!(
+            start.elapsed() < TIMEOUT,
+            "{} lists {listed}, not {count} datacenters",
+            server.name
+        );
+        thread::sleep(RETRY_INTERVAL);
+    }
+}
+
+fn write_and_read(agent: &Agent, datacenter: &str) -> Result<()> {
+    let path = format!("/v1/kv/remote?raw&dc={datacenter}");
+    succeed(agent.http(), "PUT", &path, agent.name.as_bytes())?;
+    let value = succeed(agent.http(), "GET", &path, b"")?.into_body()?;
+    ensure!(
+        value == agent.name.as_bytes(),
+        "{} doesn't read its write to {datacenter}",
+        agent.name
+    );
+    Ok(())
+}
