@@ -40,6 +40,8 @@ libfuzzer_sys::fuzz_target!(|state: &[u8]| {
             assert!(token.is_empty() || token == model::ANONYMOUS || !contains(state, &token));
         }
         Record::Session(_)
+        | Record::AclPolicy(_)
+        | Record::AclRole(_)
         | Record::Tombstone(..)
         | Record::Coordinates(_)
         | Record::ReplicatedKey(_) => {}

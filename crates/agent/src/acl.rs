@@ -10,14 +10,11 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use model::{
-    Access, DownPolicy, Error, Grant, Operation, OperationResponse, Permissions, Policy,
-    ResolvedToken, Resource, Text,
-};
+use model::{Access, DownPolicy, Error, Grant, Permissions, Policy, ResolvedToken, Resource, Text};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ring::hmac;
-use rpc::{Cluster, OperateOptions};
+use rpc::Cluster;
 use tokio::time::Instant;
 
 /// The number of cached tokens. The least recently used one is evicted.
@@ -132,7 +129,15 @@ struct Cache {
 struct CachedToken {
     permissions: Permissions,
     expires: Instant,
+    /// When the token itself expires. No outage extends this.
+    valid_until: Option<Instant>,
     last_used: u64,
+}
+
+impl CachedToken {
+    fn is_valid(&self, now: Instant) -> bool {
+        self.valid_until.is_none_or(|until| now < until)
+    }
 }
 
 impl AclResolver {
@@ -172,14 +177,8 @@ impl AclResolver {
         if let Some(authorization) = inner.cached(&digest, token) {
             return Ok(authorization);
         }
-        let options = OperateOptions { token: token.clone(), ..OperateOptions::default() };
-        let response = inner.cluster.operate(Operation::ResolveToken, options);
-        match response.await {
-            Ok(OperationResponse::Policy(resolved)) => inner.store(digest, *resolved),
-            Ok(_) => inner.fallback(
-                &digest,
-                &Error::Internal("unexpected response to a token lookup".to_owned()),
-            ),
+        match inner.cluster.resolve_token(token.clone()).await {
+            Ok(resolved) => inner.store(digest, resolved),
             Err(error) => match error.kind() {
                 // A definite response of the servers.
                 Error::PermissionDenied
@@ -239,7 +238,8 @@ impl Inner {
         let used = cache.uses;
         let known = cache.tokens.get_mut(digest)?;
         known.last_used = used;
-        (now < known.expires).then(|| Authorization::Enforced(known.permissions.clone()))
+        (now < known.expires && known.is_valid(now))
+            .then(|| Authorization::Enforced(known.permissions.clone()))
     }
 
     /// Caches the response of the servers, and converts it to an authorization.
@@ -263,6 +263,7 @@ impl Inner {
         let known = CachedToken {
             permissions: authority.clone(),
             expires: now + resolved.ttl.min(TTL_MAX),
+            valid_until: resolved.expires_in.and_then(|rest| now.checked_add(rest)),
             last_used: cache.uses,
         };
         cache.tokens.insert(digest, known);
@@ -273,6 +274,9 @@ impl Inner {
     fn fallback(&self, digest: &TokenDigest, error: &Error) -> Result<Authorization, Error> {
         let now = Instant::now();
         let mut cache = self.cache();
+        if cache.tokens.get(digest).is_some_and(|known| !known.is_valid(now)) {
+            return Err(Error::AclNotFound);
+        }
         if cache.is_warning_due(now) {
             tracing::warn!(
                 "cannot resolve an ACL token, applying acl_down_policy = \"{}\": {error}",

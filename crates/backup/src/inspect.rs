@@ -290,7 +290,7 @@ mod tests {
             assert_eq!(total, report.state_size, "{name}");
         }
         let newer = inspect(&fixture("from-1.4.0.snap")[..], &Options::default()).unwrap();
-        assert!(newer.skipped.iter().any(|tally| tally.name == "ACLToken"), "{newer:?}");
+        assert!(newer.types.iter().any(|tally| tally.name == "ACLToken"), "{newer:?}");
     }
 
     #[test]

@@ -114,7 +114,7 @@ mod tests {
                         && section != Section::Catalog
                     {
                         let removed = ItemKind::ALL.map(|it| merged.count(it, Change::Removed));
-                        assert_eq!(removed, [0; 8], "{name} {other} {section}");
+                        assert_eq!(removed, [0; ItemKind::ALL.len()], "{name} {other} {section}");
                     }
                 }
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Access, Error, Index, Permissions, Policy, Text};
+use crate::{Access, Error, Index, Permissions, Policy, Text, TokenDetails};
 
 /// The id of the token that applies to requests without one.
 pub const ANONYMOUS: &str = "anonymous";
@@ -22,7 +22,7 @@ pub struct AclToken {
     pub id: Text,
     /// A human-readable name.
     pub name: Text,
-    /// `client` or `management`.
+    /// `client` or `management` for a legacy token; empty for one with privileges.
     pub kind: Text,
     /// The rules, in HCL or JSON.
     pub rules: Text,
@@ -30,6 +30,9 @@ pub struct AclToken {
     pub create_index: Index,
     /// The index at which it was last modified.
     pub modify_index: Index,
+    /// The fields of the current API; `None` for a token that releases before 0.2.0 can read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<Box<TokenDetails>>,
 }
 
 impl std::fmt::Debug for AclToken {
@@ -44,7 +47,7 @@ impl std::fmt::Debug for AclToken {
 }
 
 /// The id of a token, which is a secret. It is serialized as plain text, but hidden from debug output.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TokenId(pub Text);
 
@@ -149,6 +152,21 @@ pub struct ResolvedToken {
     pub grant: Grant,
     /// How long the response may be cached.
     pub ttl: Duration,
+    /// The rest of the token's life, after which no cache may honor it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_in: Option<Duration>,
+}
+
+impl ResolvedToken {
+    /// Returns the form that releases before 0.2.0 can decode. It never grants more.
+    #[must_use]
+    pub fn for_older_members(mut self) -> Self {
+        if let Grant::Rules(policy) = &mut self.grant {
+            *policy = policy.as_prefixes();
+        }
+        self.ttl = self.ttl.min(self.expires_in.take().unwrap_or(Duration::MAX));
+        self
+    }
 }
 
 /// The permissions that a token grants, in serializable form.
@@ -187,6 +205,6 @@ pub enum TokenCheck {
     ExistsIfVersion8,
     /// The token must exist, as in the original for all requests that rules apply to.
     Exists,
-    /// The token must be a management token, unless ACLs are disabled.
+    /// The token must be a management token or have `acl = "write"`, unless ACLs are disabled.
     Management,
 }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{AclToken, DefaultPolicy, Index, Text, TokenId};
+use crate::{
+    AclPolicy, AclRole, AclToken, DefaultPolicy, Index, Permissions, Row, Text, TokenId, Uuid,
+};
 
 /// A version of the source's ACLs.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -53,6 +55,20 @@ pub enum AclChange {
 pub enum AclObject {
     /// A token.
     Token(Arc<AclToken>),
+    /// A policy.
+    Policy(Arc<AclPolicy>),
+    /// A role.
+    Role(Arc<AclRole>),
+}
+
+/// Lists the policies, roles and global tokens, in this order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AclObjects;
+
+impl Row for AclObject {
+    fn is_visible(&self, permissions: &Permissions) -> bool {
+        permissions.is_management()
+    }
 }
 
 /// The identity of an [`AclObject`].
@@ -60,6 +76,10 @@ pub enum AclObject {
 pub enum AclKey {
     /// A token's id.
     Token(TokenId),
+    /// A policy's id.
+    Policy(Uuid),
+    /// A role's id.
+    Role(Uuid),
 }
 
 impl AclKey {
@@ -74,14 +94,29 @@ impl AclObject {
     pub fn key(&self) -> AclKey {
         match self {
             Self::Token(token) => AclKey::token(&token.id),
+            Self::Policy(policy) => AclKey::Policy(policy.id),
+            Self::Role(role) => AclKey::Role(role.id),
         }
     }
 
     /// Returns whether both are equal apart from their indexes, which differ between datacenters.
     pub fn has_same_content(&self, other: &Self) -> bool {
-        let (Self::Token(ours), Self::Token(theirs)) = (self, other);
-        let AclToken { create_index, modify_index, .. } = **ours;
-        **ours == AclToken { create_index, modify_index, ..(**theirs).clone() }
+        self.without_indexes() == other.without_indexes()
+    }
+
+    fn without_indexes(&self) -> Self {
+        let (create_index, modify_index) = (0, 0);
+        match self {
+            Self::Token(row) => {
+                Self::Token(Arc::new(AclToken { create_index, modify_index, ..(**row).clone() }))
+            }
+            Self::Policy(row) => {
+                Self::Policy(Arc::new(AclPolicy { create_index, modify_index, ..(**row).clone() }))
+            }
+            Self::Role(row) => {
+                Self::Role(Arc::new(AclRole { create_index, modify_index, ..(**row).clone() }))
+            }
+        }
     }
 }
 
@@ -111,6 +146,6 @@ pub struct AclReplicationStatus {
     pub last_error_ms: Option<u64>,
     /// Why the last attempt failed; empty if it succeeded.
     pub last_error_message: String,
-    /// The number of tokens that the replica keeps although the source has lost them.
+    /// The number of tokens, policies and roles that the replica keeps although the source has lost them.
     pub retained_tokens: u64,
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::permissions::permission_denied;
 use crate::{Access, Error, Filter, Index, KvEntry, Permissions, Resource, Text};
 
 /// The keys that are replicated.
@@ -28,10 +29,9 @@ impl KvSource {
     /// Requires read access to all replicated keys. In a filtered response, hidden keys would look deleted.
     pub(crate) fn authorize(&self, permissions: &Permissions) -> Result<(), Error> {
         let policy = permissions.policy().into_iter();
-        let rules = policy.flat_map(|policy| policy.rule_prefixes(Resource::Key, &self.prefix));
-        std::iter::once(&self.prefix)
-            .chain(rules.filter(|prefix| !self.excludes(prefix)))
-            .try_for_each(|prefix| permissions.require(Resource::Key, prefix, Access::Read))
+        let mut rules = policy.flat_map(|policy| policy.rules_under(Resource::Key, &self.prefix));
+        let hidden = rules.find(|(name, access)| *access < Access::Read && !self.excludes(name));
+        hidden.map_or(Ok(()), |(name, _)| Err(permission_denied(Resource::Key, name, Access::Read)))
     }
 }
 

@@ -23,7 +23,10 @@ pub enum Operation {
     /// Lists or changes the gossip encryption keys of all pools. Returns [`OperationResponse::Keyring`].
     Keyring(KeyringVerb),
     /// Returns the permissions of the token in the request's options, as [`OperationResponse::Policy`].
+    /// They are reduced to what releases before 0.2.0 understand.
     ResolveToken,
+    /// Like [`Operation::ResolveToken`], with all rules. A server of another datacenter names its own; agents name none.
+    ResolveRules(Text),
     /// Returns the version of the ACL datacenter's ACLs, as [`OperationResponse::AclVersion`]. Blocks for some seconds
     /// while it equals the given one.
     AclVersion(Option<Box<AclVersion>>),
@@ -108,6 +111,7 @@ impl Operation {
             | Self::DatacenterCoordinates
             | Self::Probe
             | Self::ResolveToken
+            | Self::ResolveRules(_)
             | Self::BootstrapPromise { .. }
             | Self::AclVersion(_)
             | Self::AclReplication => TokenCheck::Skip,
@@ -141,6 +145,7 @@ impl Operation {
             | Self::Keyring(_)
             | Self::PoolKeyring { .. }
             | Self::ResolveToken
+            | Self::ResolveRules(_)
             | Self::FireEvent(_)
             | Self::UpdateCoordinate(_)
             | Self::BootstrapPromise { .. } => false,

@@ -58,6 +58,10 @@ pub struct Acl {
     pub replication_token: String,
     /// Whether node, session and agent rules are enforced. Default: false.
     pub enforce_version_8: bool,
+    /// Whether recursive reads of keys need `list` access to their prefix. Default: false.
+    pub enable_key_list_policy: bool,
+    /// The file that allows another bootstrap; `None` without a data directory.
+    pub bootstrap_reset_file: Option<PathBuf>,
 }
 
 impl Default for Acl {
@@ -70,6 +74,8 @@ impl Default for Acl {
             master_token: String::new(),
             replication_token: String::new(),
             enforce_version_8: false,
+            enable_key_list_policy: false,
+            bootstrap_reset_file: None,
         }
     }
 }
@@ -128,9 +134,9 @@ impl Config {
         self.acl.is_enabled() && self.acl.datacenter == self.datacenter
     }
 
-    /// Whether this server's datacenter keeps a replica of the ACL datacenter's tokens.
-    pub(crate) fn replicates_acls(&self) -> bool {
-        self.acl.is_enabled() && !self.is_acl_datacenter() && !self.acl.replication_token.is_empty()
+    /// Whether ACLs are enabled and another datacenter manages them.
+    pub(crate) fn is_acl_secondary(&self) -> bool {
+        self.acl.is_enabled() && !self.is_acl_datacenter()
     }
 
     /// This server's address in the Raft configuration, as `ip:port`.

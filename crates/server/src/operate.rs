@@ -102,12 +102,14 @@ async fn operate_local(
         Operation::KvReplication => {
             Ok(OperationResponse::KvReplication(leader::kv_replication::status(core, &permissions)))
         }
-        Operation::ResolveToken => {
+        Operation::ResolveToken | Operation::ResolveRules(_) => {
             let resolved = if source::is_remote_lookup(operation, options) {
-                source::grant(core, &options.token).await?
+                source::grant(core, operation, &options.token).await?
             } else {
-                access::grant(core, hop, &options.token).await?
+                access::grant(core, hop, &options.token, core.config.datacenter.as_bytes()).await?
             };
+            let is_older = matches!(operation, Operation::ResolveToken);
+            let resolved = if is_older { resolved.for_older_members() } else { resolved };
             Ok(OperationResponse::Policy(Box::new(resolved)))
         }
         Operation::AclVersion(known) => {

@@ -1,10 +1,13 @@
 //! The replicated state at one position of the log.
 
+use std::sync::Arc;
+
 use model::Index;
 
 use crate::changes::Changes;
 use crate::tables::Indexes;
 use crate::tables::acl::Acls;
+use crate::tables::acl_policy::AclDefinitions;
 use crate::tables::acl_replica::AclReplica;
 use crate::tables::catalog::Catalog;
 use crate::tables::coordinate::Coordinates;
@@ -43,6 +46,7 @@ pub(crate) struct State {
     pub(crate) catalog: Catalog,
     pub(crate) sessions: Sessions,
     pub(crate) acls: Acls,
+    pub(crate) acl_definitions: Arc<AclDefinitions>,
     pub(crate) acl_replica: AclReplica,
     pub(crate) coordinates: Coordinates,
     pub(crate) queries: Queries,

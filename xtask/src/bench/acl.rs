@@ -1,4 +1,4 @@
-//! The cost of ACL rules: reads with a policy of 1,000 rules, compared with the same reads without ACLs.
+//! The cost of ACL rules: reads with 1,000 rules, in a legacy token or in 20 policies, compared with the same reads without ACLs.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -14,6 +14,9 @@ use super::process::Agent;
 use super::table::Measure;
 
 const RULES: usize = 1_000;
+const POLICIES: usize = 20;
+/// The secret of the token with policies.
+const SECRET: &str = "5f0c1c0e-7a54-4b0e-9d55-3f1f4f6f2020";
 /// A multiple of the keys per transaction. The listed prefix has the first 10,000 of them.
 const KEYS: u64 = 20_032;
 const LISTED: &str = "/v1/kv/load/0000?recurse&token=limited";
@@ -44,6 +47,7 @@ impl Servers {
         let token = json!({"ID": "limited", "Rules": rules}).to_string();
         let path = "/v1/acl/create?token=root";
         succeed(with_rules.address, "PUT", path, token.as_bytes())?;
+        create_token_with_policies(&with_rules)?;
         for agent in [&plain, &with_rules] {
             agent.settle()?;
         }
@@ -75,13 +79,36 @@ impl Servers {
     }
 }
 
+/// Spreads [`RULES`] exact and prefix rules over [`POLICIES`] policies, and links [`SECRET`] to them.
+fn create_token_with_policies(agent: &Agent) -> Result<()> {
+    let mut links = Vec::new();
+    for policy in 0..POLICIES {
+        let kind = ["key", "key_prefix"][policy % 2];
+        let mut rules = String::new();
+        for key in (policy..RULES).step_by(POLICIES).map(|number| number * 20) {
+            writeln!(rules, "{kind} \"load/{key:08}\" {{ policy = \"read\" }}")?;
+        }
+        let name = format!("policy-{policy}");
+        let body = json!({"Name": name, "Rules": rules}).to_string();
+        succeed(agent.address, "PUT", "/v1/acl/policy?token=root", body.as_bytes())?;
+        links.push(json!({"Name": name}));
+    }
+    let body = json!({"SecretID": SECRET, "Policies": links}).to_string();
+    succeed(agent.address, "PUT", "/v1/acl/token?token=root", body.as_bytes())?;
+    Ok(())
+}
+
 pub(super) fn rules(setup: &Setup) -> Result<Vec<Measure>> {
     let servers = Servers::start(setup)?;
     let time = setup.time * 2;
-    let [plain, with_rules] = servers.costs(64, time, |number, out| {
-        let path = format!("/v1/kv/load/{:08}?token=limited", number * 7 % KEYS);
-        request(out, "GET", &path, b"");
-    })?;
+    let gets = |token: &str| {
+        servers.costs(64, time, |number, out| {
+            let path = format!("/v1/kv/load/{:08}?token={token}", number * 7 % KEYS);
+            request(out, "GET", &path, b"");
+        })
+    };
+    let [plain, with_rules] = gets("limited")?;
+    let [without_policies, with_policies] = gets(SECRET)?;
     let [plain_list, ruled_list] =
         servers.costs(4, time, |_, out| request(out, "GET", LISTED, b""))?;
     Ok(vec![
@@ -90,6 +117,12 @@ pub(super) fn rules(setup: &Setup) -> Result<Vec<Measure>> {
             "GET with a policy of 1,000 rules: CPU above that without",
             "µs",
             with_rules - plain,
+            2.0,
+        ),
+        Measure::at_most(
+            "GET with 20 policies: CPU above that without",
+            "µs",
+            with_policies - without_policies,
             2.0,
         ),
         Measure::info("list of 10,000 keys without ACLs: CPU", "µs", plain_list),

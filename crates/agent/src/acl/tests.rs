@@ -1,8 +1,10 @@
 use futures::future::BoxFuture;
-use model::{Command, CommandResponse, ReadRequest, ReadResponse};
+use model::{
+    Command, CommandResponse, FeatureLevel, Operation, OperationResponse, ReadRequest, ReadResponse,
+};
 use rpc::{
-    Backend, ByteStream, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions, SnapshotStream,
-    WithMeta, WriteOptions,
+    Backend, ByteStream, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions,
+    SnapshotStream, WithMeta, WriteOptions,
 };
 
 use super::*;
@@ -17,6 +19,8 @@ struct Servers(Arc<Mutex<State>>);
 struct State {
     response: Option<Result<Grant, Error>>,
     requests: Vec<Text>,
+    expires_in: Option<Duration>,
+    are_older: bool,
 }
 
 impl Servers {
@@ -50,13 +54,19 @@ impl Backend for Servers {
         operation: Operation,
         options: OperateOptions,
     ) -> BoxFuture<'static, Result<OperationResponse, Error>> {
-        assert_eq!(operation, Operation::ResolveToken);
         let mut state = self.state();
+        let level = if state.are_older { FeatureLevel::Two } else { FeatureLevel::NEWEST };
+        if let Err(refusal) = operation.level().require([("s1", Some(level))]) {
+            return Box::pin(async { Err(refusal) });
+        }
+        assert_eq!(operation.name(), if state.are_older { "ResolveToken" } else { "ResolveRules" });
+        let expires_in = state.expires_in;
         state.requests.push(options.token);
         let response = state.response.clone().unwrap();
         Box::pin(async move {
-            response
-                .map(|grant| OperationResponse::Policy(Box::new(ResolvedToken { grant, ttl: TTL })))
+            response.map(|grant| {
+                OperationResponse::Policy(Box::new(ResolvedToken { grant, ttl: TTL, expires_in }))
+            })
         })
     }
 
@@ -242,4 +252,29 @@ async fn denials_during_an_outage_name_its_cause() {
 fn debug_output_hides_tokens() {
     let config = Config { agent_master_token: "secret".into(), ..Config::default() };
     assert!(!format!("{config:?}").contains("secret"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn neither_the_cache_nor_an_outage_extends_the_life_of_a_token() {
+    for life in [TTL / 2, TTL * 2] {
+        let (servers, token) = (Servers::default(), Text::from("t"));
+        let resolver = servers.tokens(DownPolicy::ExtendCache);
+        servers.respond_with(Grant::Everything);
+        servers.state().expires_in = Some(life);
+        resolver.resolve(&token).await.unwrap();
+        servers.fail(Error::NoServers);
+        tokio::time::advance(life - Duration::from_secs(1)).await;
+        assert!(resolver.resolve(&token).await.unwrap().allows(Resource::Key, b"k", Access::Write));
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(resolver.resolve(&token).await.unwrap_err(), Error::AclNotFound);
+    }
+}
+
+#[tokio::test]
+async fn older_servers_are_asked_in_their_own_way() {
+    let servers = Servers::default();
+    servers.state().are_older = true;
+    servers.respond_with(Grant::Unknown);
+    let result = servers.tokens(DownPolicy::Allow).resolve(&"t".into()).await;
+    assert_eq!(result.unwrap_err(), Error::AclNotFound);
 }

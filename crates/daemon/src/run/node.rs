@@ -273,7 +273,9 @@ async fn start_server(
         }
         None => (Arc::new(MemoryDisk::new()), std::env::temp_dir()),
     };
-    let config = server_config(settings, scratch_dir);
+    let mut config = server_config(settings, scratch_dir);
+    config.acl.bootstrap_reset_file =
+        settings.node.data_dir.as_ref().map(|dir| dir.join("acl-bootstrap-reset"));
     if settings.network.rpc_advertise.ip() != config.advertise_address {
         tracing::warn!(
             "advertise_addrs.rpc changes only the port: other members reach this server at its gossip IP address, {}",

@@ -1,41 +1,23 @@
-//! A cache of compiled token rules, so that requests do not parse them again.
+//! A cache of the compiled rules of legacy tokens, so that requests do not parse them again.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use model::{AclToken, DefaultPolicy, Error, Permissions};
 
+use super::generations::Generations;
 use super::rules;
 use crate::config::Acl;
 
-/// The maximum bytes of rule text per generation. A compiled policy is a few times larger.
-const GENERATION_MAX: usize = 16 * 1024 * 1024;
-
-/// The bytes charged per entry in addition to its rule text.
-const ENTRY_OVERHEAD: usize = 256;
-
-/// A two-generation cache of recently used policies.
-///
-/// When the young generation is full, it replaces the old one. A hit in the old generation moves
-/// the entry to the young one. This approximates LRU without reordering on each request.
+/// The policies of recently used tokens.
 #[derive(Default)]
-pub(crate) struct PolicyCache(Mutex<Generations>);
-
-#[derive(Default)]
-struct Generations {
-    young: BTreeMap<RowAddress, CachedPolicy>,
-    old: BTreeMap<RowAddress, CachedPolicy>,
-    /// The size of the young generation, in bytes.
-    size: usize,
-}
+pub(crate) struct PolicyCache(Mutex<Generations<RowAddress, CachedPolicy>>);
 
 /// The cache key: the memory address of a token's row. Rows are immutable and each entry keeps its
 /// row alive, so an updated or restored token always has a different address.
 type RowAddress = usize;
 
-#[derive(Clone)]
 struct CachedPolicy {
-    row: Arc<AclToken>,
+    _row: Arc<AclToken>,
     /// The default policy of a replica can change while its rows stay.
     default_policy: DefaultPolicy,
     permissions: Result<Permissions, Error>,
@@ -54,49 +36,25 @@ impl PolicyCache {
         default_policy: DefaultPolicy,
         config: &Acl,
     ) -> Result<Permissions, Error> {
-        if let Some(cached) = self.generations().find(row, default_policy) {
+        let if_current = |cached: &CachedPolicy| {
+            (cached.default_policy == default_policy).then(|| cached.permissions.clone())
+        };
+        if let Some(cached) = self.generations().find(&row_address(row), if_current) {
             return cached;
         }
         // Compile outside the lock, so that cache hits are not blocked.
         let permissions = compile(row, default_policy, config);
-        self.generations().insert(CachedPolicy {
-            row: Arc::clone(row),
+        let cached = CachedPolicy {
+            _row: Arc::clone(row),
             default_policy,
             permissions: permissions.clone(),
-        });
+        };
+        self.generations().insert(row_address(row), cached, row.rules.len());
         permissions
     }
 
-    fn generations(&self) -> std::sync::MutexGuard<'_, Generations> {
+    fn generations(&self) -> std::sync::MutexGuard<'_, Generations<RowAddress, CachedPolicy>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Generations {
-    fn find(
-        &mut self,
-        row: &Arc<AclToken>,
-        default_policy: DefaultPolicy,
-    ) -> Option<Result<Permissions, Error>> {
-        let row_address = row_address(row);
-        if let Some(cached) = self.young.get(&row_address) {
-            return (cached.default_policy == default_policy).then(|| cached.permissions.clone());
-        }
-        let cached =
-            self.old.remove(&row_address).filter(|old| old.default_policy == default_policy)?;
-        let permissions = cached.permissions.clone();
-        self.insert(cached);
-        Some(permissions)
-    }
-
-    fn insert(&mut self, cached: CachedPolicy) {
-        let size = cached.row.rules.len() + ENTRY_OVERHEAD;
-        if self.size + size > GENERATION_MAX {
-            self.old = std::mem::take(&mut self.young);
-            self.size = 0;
-        }
-        self.size += size;
-        self.young.insert(row_address(&cached.row), cached);
     }
 }
 
@@ -133,6 +91,7 @@ mod tests {
     use model::{Access, CLIENT, Resource, Text};
 
     use super::*;
+    use crate::access::generations::GENERATION_MAX;
 
     fn token(rules: &str) -> Arc<AclToken> {
         Arc::new(AclToken {

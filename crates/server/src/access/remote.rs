@@ -8,13 +8,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::future::join_all;
 use model::{
-    ANONYMOUS, Access, AclKey, DefaultPolicy, DownPolicy, Error, Grant, Operation,
-    OperationResponse, Permissions, Retention, Text,
+    Access, AclKey, DownPolicy, Error, FeatureLevel, Grant, Operation, OperationResponse,
+    Permissions, Retention, Text,
 };
 use rpc::{Hop, OperateOptions, ServerError};
 use store::View;
 use tokio::time::{Duration, Instant};
 
+use super::privileges_cache::Scope;
+use super::resolve::{Resolved, evaluate, find};
 use super::token_cache::{Answer, TokenCache};
 use crate::core::Core;
 use crate::{metrics, operate};
@@ -70,15 +72,20 @@ impl RemoteTokens {
     }
 }
 
-/// Returns a token's permissions, and how long an agent may cache them.
-pub(super) async fn resolve(core: &Core, token: &Text) -> Result<(Permissions, Duration), Error> {
+/// Whether the last lookup in the ACL datacenter got an answer.
+pub(crate) fn reaches_source(core: &Core) -> bool {
+    core.resolver.remote.is_reachable()
+}
+
+/// Returns a global token's permissions, and how long an agent may cache them.
+pub(super) async fn resolve(core: &Core, token: &Text) -> Result<Resolved, Error> {
     let remote = &core.resolver.remote;
     let now = Instant::now();
     if let Some(answer) = remote.cache.get(token, now) {
-        let remaining = answer.remaining(now);
-        if !remaining.is_zero() || (answer.is_within_grace(now) && remote.is_reachable()) {
+        let resolved = answer.at(now)?;
+        if !resolved.ttl.is_zero() || (answer.is_within_grace(now) && remote.is_reachable()) {
             metrics::TOKEN_HITS.increment(1);
-            return Ok((answer.permissions, remaining));
+            return Ok(resolved);
         }
     }
     metrics::TOKEN_MISSES.increment(1);
@@ -88,10 +95,10 @@ pub(super) async fn resolve(core: &Core, token: &Text) -> Result<(Permissions, D
         None => Box::pin(look_up(core, token)).await,
     };
     match result {
-        Ok(answer) => Ok((answer.permissions.clone(), answer.remaining(Instant::now()))),
+        Ok(answer) => answer.at(Instant::now()),
         Err(LookupError::Rejected(error)) => Err(error),
         Err(LookupError::Unreachable(cause)) => {
-            Ok((apply_down_policy(core, token, &cause)?, INTERVAL))
+            Ok(Resolved { ttl: INTERVAL, ..apply_down_policy(core, token, &cause).await? })
         }
     }
 }
@@ -146,11 +153,17 @@ pub(crate) async fn within<T>(
 async fn look_up(core: &Core, token: &Text) -> Result<Answer, LookupError> {
     let (acl, remote) = (&core.config.acl, &core.resolver.remote);
     let (asked_at, replica_index) = (Instant::now(), core.state.view().acl_replica().modify_index);
-    let answered = match ask_source(core, Operation::ResolveToken, token.clone()).await {
+    let lookup = Operation::ResolveRules(Text::from(core.config.datacenter.as_str()));
+    let mut response = ask_source(core, lookup, token.clone()).await;
+    if response.as_ref().is_err_and(FeatureLevel::is_refusal) {
+        response = ask_source(core, Operation::ResolveToken, token.clone()).await;
+    }
+    let answered = match response {
         Ok(OperationResponse::Policy(resolved)) if resolved.grant != Grant::Disabled => {
-            let ttl = resolved.ttl;
-            let permissions = resolved.grant.permissions(acl.enforce_version_8);
-            permissions.map(|permissions| Answer { permissions, ttl, asked_at, replica_index })
+            Resolved::from_response(core, *resolved).map(|resolved| {
+                let Resolved { permissions, ttl, expires_in } = resolved;
+                Answer { permissions, ttl, expires_in, asked_at, replica_index }
+            })
         }
         Ok(_) => return Err(record_outage(core, super::source::not_the_source(&acl.datacenter))),
         Err(error) if matches!(error.kind(), Error::Invalid(_)) => Err(error),
@@ -192,42 +205,52 @@ fn describe_outage(core: &Core, cause: &Error) -> String {
 }
 
 /// Returns the permissions that apply while the ACL datacenter is unreachable.
-fn apply_down_policy(core: &Core, token: &Text, cause: &Error) -> Result<Permissions, Error> {
+async fn apply_down_policy(core: &Core, token: &Text, cause: &Error) -> Result<Resolved, Error> {
     let acl = &core.config.acl;
     let uniform = |access| {
-        Ok(Permissions::unresolved(access, acl.enforce_version_8, describe_outage(core, cause)))
+        let reason = describe_outage(core, cause);
+        let permissions = Permissions::unresolved(access, acl.enforce_version_8, reason);
+        Ok(Resolved::without_expiry(permissions, INTERVAL))
     };
     match acl.down_policy {
         DownPolicy::Allow => uniform(Access::Write),
         DownPolicy::Deny => uniform(Access::Deny),
-        DownPolicy::ExtendCache => last_known(core, token).unwrap_or_else(|| uniform(Access::Deny)),
+        DownPolicy::ExtendCache => {
+            last_known(core, token).await.unwrap_or_else(|| uniform(Access::Deny))
+        }
     }
 }
 
 /// Returns a token's permissions from the cache or from the replica, whichever was updated last.
-fn last_known(core: &Core, token: &Text) -> Option<Result<Permissions, Error>> {
+async fn last_known(core: &Core, token: &Text) -> Option<Result<Resolved, Error>> {
     let view = core.state.view();
     let replica = view.acl_replica();
-    let default_policy = replica_default_policy(core, &view);
+    let scope = replica_scope(core, &view);
     if let Some(answer) = core.resolver.remote.cache.get(token, Instant::now())
-        && (default_policy.is_none() || answer.replica_index == replica.modify_index)
+        && (scope.is_none() || answer.replica_index == replica.modify_index)
     {
-        return Some(Ok(answer.permissions));
+        return Some(answer.at(Instant::now()));
     }
-    let default_policy = default_policy?;
-    let row = view.token(if token.is_empty() { ANONYMOUS.as_bytes() } else { token })?;
+    let (scope, row) = (scope?, find(&view, token)?);
     if replica.retention(&AclKey::token(&row.id)) == Some(Retention::Inactive) {
         return None;
     }
     metrics::REPLICA_HITS.increment(1);
-    Some(super::permissions_of(core, row, default_policy))
+    Some(evaluate(core, &view, row, &scope).await)
 }
 
-/// Returns the source's default policy; `None` if there is no usable replica.
-fn replica_default_policy(core: &Core, view: &View) -> Option<DefaultPolicy> {
+/// Whether there is a usable replica.
+pub(crate) fn has_replica(core: &Core, view: &View) -> bool {
+    replica_scope(core, view).is_some()
+}
+
+/// Returns this datacenter with the source's default policy; `None` if there is no usable replica.
+pub(super) fn replica_scope(core: &Core, view: &View) -> Option<Scope> {
     let replica = view.acl_replica();
     let version = replica.version.as_ref()?;
-    let is_maintained =
-        core.config.replicates_acls() && version.datacenter == core.config.acl.datacenter;
-    (is_maintained && !replica.is_suspended).then_some(version.default_policy)
+    let is_maintained = core.replicates_acls() && version.datacenter == core.config.acl.datacenter;
+    (is_maintained && !replica.is_suspended).then(|| Scope {
+        datacenter: Text::from(core.config.datacenter.as_str()),
+        default_policy: version.default_policy,
+    })
 }

@@ -1,4 +1,4 @@
-//! Compiles a token's rule text into a policy.
+//! Compiles a legacy token's rule text into a policy.
 //!
 //! ```text
 //! key "app/" { policy = "write" }     # also service, event, query, node, session, agent
@@ -11,8 +11,7 @@
 use std::fmt;
 
 use model::{Access, DefaultPolicy, Policy, Resource, Text, go_quoted};
-
-use super::hcl::{self, Item, Malformed, Value};
+use wire::hcl::{self, Item, Malformed, Value};
 
 /// The resource kinds in the original's validation order, which decides the error reported first.
 const KINDS: [Resource; 9] = [
@@ -58,7 +57,11 @@ impl fmt::Display for RulesError {
                     Resource::Node => ("NodePolicy", "Name"),
                     Resource::Session => ("SessionPolicy", "Node"),
                     Resource::Agent => ("AgentPolicy", "Node"),
-                    Resource::Keyring | Resource::Operator => return f.write_str(&policy),
+                    Resource::Keyring
+                    | Resource::Operator
+                    | Resource::Acl
+                    | Resource::Mesh
+                    | Resource::Peering => return f.write_str(&policy),
                 };
                 let name = go_quoted(name);
                 write!(f, "acl.{rule}{{{field}:{name}, Policy:{policy}}}")
@@ -93,7 +96,7 @@ pub(super) fn read(text: &[u8]) -> Result<Vec<(Resource, Text, Access)>, RulesEr
         }
     }
     let checked = written.into_iter().map(|(kind, name, policy)| {
-        let access = Access::parse(&policy);
+        let access = Access::parse(&policy).filter(|access| *access != Access::List);
         access.map(|access| (kind, name.clone(), access)).ok_or(RulesError::Policy {
             kind,
             name,
@@ -145,7 +148,7 @@ fn unknown(kind: &[u8], name: Option<&Vec<u8>>) -> String {
 /// Whether `value` contains an item called `name`, at any depth.
 fn has(value: &Value, name: &[u8]) -> bool {
     match value {
-        Value::Literal(_) | Value::Null => false,
+        Value::Literal(_) | Value::Bare(_) | Value::Null => false,
         Value::List(values) => values.iter().any(|value| has(value, name)),
         Value::Object(items) => items.iter().any(|item| {
             let is_it = (item.names.iter()).any(|written| written.eq_ignore_ascii_case(name));
@@ -171,7 +174,7 @@ impl RuleCollector<'_> {
     fn setting(&mut self, item: &Item) -> Result<(), RulesError> {
         match &item.value {
             Value::Null => {}
-            Value::Literal(policy) if item.names.len() == 1 => {
+            Value::Literal(policy) | Value::Bare(policy) if item.names.len() == 1 => {
                 if !policy.is_empty() {
                     self.write(b"", policy);
                 }
@@ -189,7 +192,7 @@ impl RuleCollector<'_> {
                 items.iter().try_for_each(|inner| self.rule(&inner.names, inner))
             }
             Value::List(values) => values.iter().try_for_each(|value| self.block(item, value)),
-            Value::Literal(_) => Err(self.malformed(item, "must be a block")),
+            Value::Literal(_) | Value::Bare(_) => Err(self.malformed(item, "must be a block")),
         }
     }
 
@@ -210,7 +213,9 @@ impl RuleCollector<'_> {
                 let mut policy = &b""[..];
                 for inner in items.iter().filter(|inner| is_named(inner, "policy")) {
                     match &inner.value {
-                        Value::Literal(body) if inner.names.len() == 1 => policy = body,
+                        Value::Literal(body) | Value::Bare(body) if inner.names.len() == 1 => {
+                            policy = body
+                        }
                         Value::Null => {}
                         _ => return Err(self.malformed(inner, "must have a string as its policy")),
                     }
@@ -220,11 +225,11 @@ impl RuleCollector<'_> {
             }
             Value::List(values) => values.iter().try_for_each(|value| self.body(name, value)),
             // `key { policy = "read" }`: the original takes that for a rule about names that begin with "policy".
-            Value::Literal(body) if name.eq_ignore_ascii_case(b"policy") => {
+            Value::Literal(body) | Value::Bare(body) if name.eq_ignore_ascii_case(b"policy") => {
                 self.write(name, body);
                 Ok(())
             }
-            Value::Literal(_) | Value::Null => {
+            Value::Literal(_) | Value::Bare(_) | Value::Null => {
                 self.write(name, b"");
                 Ok(())
             }

@@ -7,6 +7,7 @@ use rpc::{Consistency, Hop, OperateOptions};
 use store::{View, WatchSet};
 use tokio::time::{Duration, Instant};
 
+use super::resolve::find;
 use crate::core::Core;
 use crate::read::ensure_consistency;
 
@@ -15,13 +16,28 @@ const VERSION_WAIT: Duration = Duration::from_secs(5);
 
 /// Whether this is a token lookup by a server of another datacenter. Agents name no datacenter in theirs.
 pub(crate) fn is_remote_lookup(operation: &Operation, options: &OperateOptions) -> bool {
-    matches!(operation, Operation::ResolveToken) && !options.datacenter.is_empty()
+    matches!(operation, Operation::ResolveToken | Operation::ResolveRules(_))
+        && !options.datacenter.is_empty()
 }
 
 /// Resolves a token. [`Error::Invalid`] concerns this token; other errors mean that no token can be resolved.
-pub(crate) async fn grant(core: &Core, token: &Text) -> Result<ResolvedToken, Error> {
+pub(crate) async fn grant(
+    core: &Core,
+    lookup: &Operation,
+    token: &Text,
+) -> Result<ResolvedToken, Error> {
     ensure_authoritative(core).await?;
-    let resolved = super::grant(core, Hop::Forwarded, token).await;
+    let datacenter = match lookup {
+        Operation::ResolveRules(datacenter) if !datacenter.is_empty() => datacenter.as_bytes(),
+        // Without the caller's datacenter, a `deny` that is limited to it would be missed.
+        _ if find(&core.state.view(), token).is_some_and(|row| !row.fits_original()) => {
+            return Err(Error::invalid(
+                "tokens with policies need all servers of the ACL datacenter on this release",
+            ));
+        }
+        _ => &[],
+    };
+    let resolved = super::grant(core, Hop::Forwarded, token, datacenter).await;
     resolved.map_err(|error| Error::Invalid(error.to_string()))
 }
 

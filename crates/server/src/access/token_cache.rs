@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use model::{Index, Permissions, Text};
+use model::{Error, Index, Permissions, Text};
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Duration, Instant};
+
+use super::resolve::Resolved;
 
 /// The cache capacity. The least recently used token is evicted.
 const TOKENS_MAX: usize = 4096;
@@ -37,6 +39,8 @@ pub(super) struct Answer {
     pub(super) permissions: Permissions,
     /// The `acl_ttl` of the ACL datacenter.
     pub(super) ttl: Duration,
+    /// The rest of the token's life at the lookup.
+    pub(super) expires_in: Option<Duration>,
     /// When the lookup started.
     pub(super) asked_at: Instant,
     /// The modify index of the local replica at that time.
@@ -44,6 +48,15 @@ pub(super) struct Answer {
 }
 
 impl Answer {
+    /// Returns the answer as of `now`. Fails once the token itself has expired.
+    pub(super) fn at(&self, now: Instant) -> Result<Resolved, Error> {
+        let expires_in = self.expires_in.map(|life| life.saturating_sub(now - self.asked_at));
+        if expires_in == Some(Duration::ZERO) {
+            return Err(Error::AclNotFound);
+        }
+        Ok(Resolved { permissions: self.permissions.clone(), ttl: self.remaining(now), expires_in })
+    }
+
     /// Returns the rest of the TTL; zero once the answer has expired.
     pub(super) fn remaining(&self, now: Instant) -> Duration {
         self.ttl.saturating_sub(now - self.asked_at)
@@ -122,6 +135,7 @@ mod tests {
         Answer {
             permissions: Permissions::unlimited(),
             ttl: 30 * SECOND,
+            expires_in: None,
             asked_at,
             replica_index: 0,
         }

@@ -7,6 +7,7 @@ mod lock_delays;
 mod peers;
 mod reconcile;
 mod sessions;
+mod token_expiry;
 mod tombstones;
 
 use std::pin::pin;
@@ -123,6 +124,7 @@ async fn run_restartable_duties(core: &Core) {
             () = restore::abort_abandoned(core) => {}
             () = reconcile_peers(core) => {}
             () = reconcile_catalog(core) => {}
+            () = token_expiry::run(core) => {}
             () = acl_replication::run(core) => {}
             () = kv_replication::run(core) => {}
         }

@@ -15,6 +15,7 @@ mod kv_replication;
 mod members;
 mod partial_restores;
 mod pipelines;
+mod policies;
 mod remote_tokens;
 mod restore_previews;
 mod restores;

@@ -139,8 +139,8 @@ async fn records_of_later_releases_are_skipped_only_on_request() {
     let skip = rpc::RestoreOptions { skip_unknown: true, ..rpc::RestoreOptions::default() };
     let archive = crate::setup::stream(archive);
     let restored = server.cluster.restore(skip, archive).await.unwrap();
-    let tokens = ("ACLToken".to_owned(), 4);
-    assert!(restored.skipped.contains(&tokens), "{restored:?}");
+    let intentions = ("Intention".to_owned(), 1);
+    assert!(restored.skipped.contains(&intentions), "{restored:?}");
     assert!(server.read(key("was-here")).await.response.is_none());
     assert!(server.read(CatalogNodes).await.response.iter().any(|node| node.name == "v14"));
 }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use crate::setup::{SingleServer, config};
 
 /// A wall clock that starts in 1970 and follows Tokio's time.
-struct PausedClock(Instant);
+pub(crate) struct PausedClock(pub(crate) Instant);
 
 impl WallClock for PausedClock {
     fn now_ms(&self) -> u64 {

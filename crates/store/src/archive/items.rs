@@ -1,14 +1,15 @@
 //! The items of a snapshot, one by one, for comparing and verifying snapshots.
 
 use model::{
-    AclToken, Check, KvParts, Node, NodeCoordinate, PreparedQuery, Registration, Service, Session,
-    Text,
+    AclPolicy, AclRole, AclToken, Check, KvParts, Node, NodeCoordinate, PreparedQuery,
+    Registration, Service, Session, Text,
 };
 
 use super::invalid_record::InvalidRecord;
 use super::kind::RecordKind;
 use super::validator::{Record, RecordValidator};
-use super::{acl, catalog, coordinate, query, session};
+use super::{acl, acl_policy, acl_token, catalog, coordinate, query, session};
+use crate::tables::acl_policy::Definition;
 use crate::view::View;
 
 /// The kind of an item. Tombstones are not items.
@@ -26,6 +27,10 @@ pub enum ItemKind {
     Session,
     /// A token.
     Token,
+    /// An ACL policy.
+    Policy,
+    /// An ACL role.
+    Role,
     /// A prepared query.
     Query,
     /// The network coordinate of a node.
@@ -34,13 +39,15 @@ pub enum ItemKind {
 
 impl ItemKind {
     /// All kinds, in the order in which they are shown.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 10] = [
         Self::Node,
         Self::Service,
         Self::Check,
         Self::Key,
         Self::Session,
         Self::Token,
+        Self::Policy,
+        Self::Role,
         Self::Query,
         Self::Coordinate,
     ];
@@ -54,6 +61,8 @@ impl ItemKind {
             Self::Key => "keys",
             Self::Session => "sessions",
             Self::Token => "tokens",
+            Self::Policy => "policies",
+            Self::Role => "roles",
             Self::Query => "queries",
             Self::Coordinate => "coordinates",
         }
@@ -123,6 +132,8 @@ impl ItemVisitor {
             Record::Kv(entry) => self.key(entry, each),
             Record::Session(row) => self.session(row, each),
             Record::Acl(row) => self.token(row, each),
+            Record::AclPolicy(row) => self.policy(row, each),
+            Record::AclRole(row) => self.role(row, each),
             Record::Query(row) => self.query(row, each),
             Record::Coordinates(batch) => {
                 for row in batch {
@@ -155,6 +166,8 @@ impl ItemVisitor {
         for row in state.acls.iter() {
             self.token(row, each);
         }
+        state.acl_definitions.policies.stored().for_each(|row| self.policy(row, each));
+        state.acl_definitions.roles.stored().for_each(|row| self.role(row, each));
         for row in state.kv.iter() {
             self.key(&row.parts(), each);
         }
@@ -234,13 +247,35 @@ impl ItemVisitor {
 
     fn token(&mut self, row: &AclToken, each: &mut impl FnMut(Item<'_>)) {
         let without_indexes = AclToken { create_index: 0, modify_index: 0, ..row.clone() };
-        let content = self.content(|out| acl::encode(out, &without_indexes));
+        let content = self.content(|out| {
+            if row.fits_original() {
+                // The accessor of a legacy token derives from its index, even if it is stored.
+                acl::encode(out, &AclToken { details: None, ..without_indexes });
+            } else {
+                acl_token::encode_record(out, &without_indexes);
+            }
+        });
         each(Item {
             kind: ItemKind::Token,
             identity: &row.id,
             name: name_or(&row.name, b"(no name)"),
             content,
         });
+    }
+
+    fn policy(&mut self, row: &AclPolicy, each: &mut impl FnMut(Item<'_>)) {
+        let content = self.content(|out| acl_policy::encode_policy(out, &row.with_indexes(0, 0)));
+        each(Item {
+            kind: ItemKind::Policy,
+            identity: row.id.as_bytes(),
+            name: &row.name,
+            content,
+        });
+    }
+
+    fn role(&mut self, row: &AclRole, each: &mut impl FnMut(Item<'_>)) {
+        let content = self.content(|out| acl_policy::encode_role(out, &row.with_indexes(0, 0)));
+        each(Item { kind: ItemKind::Role, identity: row.id.as_bytes(), name: &row.name, content });
     }
 
     fn query(&mut self, row: &PreparedQuery, each: &mut impl FnMut(Item<'_>)) {

@@ -19,6 +19,12 @@ pub enum RecordKind {
     Coordinates,
     /// A prepared query.
     Query,
+    /// A token with an accessor.
+    AclToken,
+    /// An ACL policy.
+    AclPolicy,
+    /// An ACL role.
+    AclRole,
     /// The record of a key that was copied from another datacenter. The original doesn't have this type.
     ReplicatedKey,
 }
@@ -34,6 +40,9 @@ impl RecordKind {
             Self::Tombstone => 5,
             Self::Coordinates => 6,
             Self::Query => 7,
+            Self::AclToken => 17,
+            Self::AclPolicy => 19,
+            Self::AclRole => 23,
             Self::ReplicatedKey => 100,
         }
     }
@@ -48,6 +57,9 @@ impl RecordKind {
             5 => Some(Self::Tombstone),
             6 => Some(Self::Coordinates),
             7 => Some(Self::Query),
+            17 => Some(Self::AclToken),
+            19 => Some(Self::AclPolicy),
+            23 => Some(Self::AclRole),
             100 => Some(Self::ReplicatedKey),
             _ => None,
         }

@@ -111,6 +111,14 @@ impl Loader {
                 state.indexes.raise(Table::Acls, token.modify_index);
                 state.acls.insert(token);
             }
+            Record::AclPolicy(policy) => {
+                state.indexes.raise(Table::Acls, policy.modify_index);
+                state.acl_definitions.insert(policy);
+            }
+            Record::AclRole(role) => {
+                state.indexes.raise(Table::Acls, role.modify_index);
+                state.acl_definitions.insert(role);
+            }
             Record::Tombstone(key, index) => {
                 state.indexes.raise(Table::Tombstones, index);
                 state.tombstones.insert(Text::from(key), index);

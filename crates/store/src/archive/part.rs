@@ -12,7 +12,9 @@ fn section(kind: RecordKind) -> Option<Section> {
     match kind {
         RecordKind::Register | RecordKind::Coordinates => Some(Section::Catalog),
         RecordKind::Session => Some(Section::Sessions),
-        RecordKind::Acl => Some(Section::Acl),
+        RecordKind::Acl | RecordKind::AclToken | RecordKind::AclPolicy | RecordKind::AclRole => {
+            Some(Section::Acl)
+        }
         RecordKind::Kvs => Some(Section::Kv),
         RecordKind::Query => Some(Section::Queries),
         RecordKind::Tombstone | RecordKind::ReplicatedKey => None,

@@ -23,7 +23,11 @@ impl Applier<'_> {
                     self.restore_coordinates(&loaded.coordinates, mode);
                 }
                 Section::Sessions => self.restore_sessions(&loaded.sessions, mode)?,
-                Section::Acl => self.restore_tokens(&loaded.acls, mode),
+                Section::Acl => {
+                    self.restore_definitions(&loaded.acl_definitions.policies, mode)?;
+                    self.restore_definitions(&loaded.acl_definitions.roles, mode)?;
+                    self.restore_tokens(&loaded.acls, mode)?;
+                }
                 Section::Kv => self.restore_keys(&loaded.kv, part),
                 Section::Queries => self.restore_queries(&loaded.queries, mode)?,
             }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use model::{
-    ANONYMOUS, AclToken, ApplyResult, CLIENT, CommandResponse, Error, MANAGEMENT, RestoreMode, Text,
+    ANONYMOUS, AclToken, ApplyResult, CLIENT, CommandResponse, Error, Index, MANAGEMENT,
+    RestoreMode, Text, Uuid,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -12,6 +13,7 @@ use crate::apply::Applier;
 use crate::changes::ChangeKind;
 use crate::restore::deletes_missing;
 use crate::tables::Table;
+use crate::tables::acl_accessor::{Accessors, stored_accessor};
 use crate::tables::acl_replica::AclReplica;
 
 /// The tokens, by id.
@@ -21,10 +23,13 @@ pub(crate) struct Acls {
     /// The tokens by the hash of their id, for all lookups of ids from requests. The time of a lookup by the id itself would
     /// reveal how much of a secret was guessed correctly.
     by_digest: OrdMap<Digest, Arc<AclToken>>,
+    accessors: Accessors,
+    /// The tokens that expire, by whether they are local and by time.
+    expiring: OrdMap<(bool, u64, Digest), Arc<AclToken>>,
 }
 
 /// The SHA-256 hash of a token's id.
-type Digest = [u8; 32];
+pub(super) type Digest = [u8; 32];
 
 fn digest(id: &[u8]) -> Digest {
     Sha256::digest(id).into()
@@ -33,14 +38,24 @@ fn digest(id: &[u8]) -> Digest {
 impl Acls {
     /// Inserts or replaces a token.
     pub(crate) fn insert(&mut self, token: AclToken) {
-        let token = Arc::new(token);
-        self.by_digest.insert(digest(&token.id), Arc::clone(&token));
+        self.remove(&token.id);
+        let (digest, token) = (digest(&token.id), Arc::new(token));
+        self.by_digest.insert(digest, Arc::clone(&token));
+        self.accessors.insert(&token, digest);
+        if let Some(at_ms) = token.expires_ms() {
+            self.expiring.insert((token.is_local(), at_ms, digest), Arc::clone(&token));
+        }
         self.rows.insert(token.id.clone(), token);
     }
 
     /// Removes a token.
     pub(crate) fn remove(&mut self, id: &[u8]) -> Option<Arc<AclToken>> {
-        self.by_digest.remove(&digest(id))?;
+        let digest = digest(id);
+        let token = self.by_digest.remove(&digest)?;
+        self.accessors.remove(&token, digest);
+        if let Some(at_ms) = token.expires_ms() {
+            self.expiring.remove(&(token.is_local(), at_ms, digest));
+        }
         self.rows.remove(id)
     }
 
@@ -53,13 +68,52 @@ impl Acls {
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<AclToken>> {
         self.rows.values()
     }
+
+    /// Returns the token with this accessor.
+    pub(crate) fn by_accessor(&self, accessor: Uuid) -> Option<&Arc<AclToken>> {
+        self.by_digest.get(self.accessors.find(accessor)?)
+    }
+
+    /// Returns the accessor of a token of this table.
+    pub(crate) fn accessor(&self, token: &AclToken) -> Option<Uuid> {
+        stored_accessor(token).or_else(|| {
+            let (own, mut group) = (digest(&token.id), self.accessors.group(token.create_index));
+            group.find(|(_, digest)| **digest == own).map(|(accessor, _)| accessor)
+        })
+    }
+
+    /// Returns all tokens with their accessors.
+    pub(crate) fn with_accessors(&self) -> impl Iterator<Item = (Uuid, &Arc<AclToken>)> {
+        self.accessors.iter().filter_map(|(id, digest)| Some((id, self.by_digest.get(digest)?)))
+    }
+
+    /// Returns an item for each token that derives its accessor from this create index.
+    pub(crate) fn group_members(&self, index: Index) -> impl Iterator<Item = ()> {
+        self.accessors.members(index).map(|_| ())
+    }
+
+    /// Stores the accessors of those tokens, so that they survive the removal of one from the group.
+    pub(super) fn store_accessors(&mut self, index: Index) {
+        let with_accessor =
+            |(id, digest): (Uuid, &Digest)| Some(self.by_digest.get(digest)?.with_accessor(id));
+        let tokens: Vec<AclToken> = self.accessors.group(index).filter_map(with_accessor).collect();
+        for token in tokens {
+            self.insert(token);
+        }
+    }
+
+    /// Returns the local or global tokens that expire, with their times, earliest first.
+    pub(crate) fn expiring(&self, is_local: bool) -> impl Iterator<Item = (u64, &Arc<AclToken>)> {
+        let range = (is_local, 0_u64, [0_u8; 32])..=(is_local, u64::MAX, [u8::MAX; 32]);
+        self.expiring.range(range).map(|((_, at_ms, _), token)| (*at_ms, token))
+    }
 }
 
 /// Reserved ids, which stand for built-in policies.
 const ROOTS: [&str; 3] = ["allow", "deny", "manage"];
 
 impl Applier<'_> {
-    /// Creates or replaces a token.
+    /// Creates or replaces a legacy token.
     pub(crate) fn set_token(&mut self, mut token: AclToken) -> ApplyResult {
         if token.id.is_empty() {
             return Err(Error::invalid("ACL ID must be set"));
@@ -71,6 +125,12 @@ impl Applier<'_> {
             return Err(Error::PermissionDeniedBecause("Cannot modify root ACL".to_owned()));
         }
         let before = self.state.acls.get(&token.id);
+        if before.and_then(|token| token.privileges()).is_some_and(|it| !it.is_empty()) {
+            return Err(Error::invalid(
+                "Cannot use legacy endpoint to modify a non-legacy token; use /v1/acl/token",
+            ));
+        }
+        token.details = before.and_then(|token| token.details.clone());
         token.create_index = before.map_or(self.index, |token| token.create_index);
         let id = token.id.clone();
         self.put_token(token);
@@ -80,7 +140,7 @@ impl Applier<'_> {
     /// Writes the tokens of a snapshot. With [`RestoreMode::Replace`], deletes the others.
     ///
     /// The anonymous token can't be deleted, so it always stays.
-    pub(crate) fn restore_tokens(&mut self, loaded: &Acls, mode: RestoreMode) {
+    pub(crate) fn restore_tokens(&mut self, loaded: &Acls, mode: RestoreMode) -> Result<(), Error> {
         if deletes_missing(mode) {
             let rows = self.state.acls.iter().map(|token| token.id.clone());
             let removed: Vec<Text> =
@@ -90,30 +150,54 @@ impl Applier<'_> {
             }
         }
         for token in loaded.iter() {
-            let before = self.state.acls.get(&token.id);
+            // A legacy record keeps the stored accessor of a legacy token, and recreates any other.
+            let before = (self.state.acls.get(&token.id))
+                .filter(|before| before.fits_original() || token.details.is_some());
+            let stored = before.and_then(|before| before.details.as_ref());
+            let token =
+                stored.map_or_else(|| (**token).clone(), |it| token.with_accessor(it.accessor));
             let wanted = AclToken {
                 create_index: before.map_or(self.index, |before| before.create_index),
                 modify_index: before.map_or(self.index, |before| before.modify_index),
-                ..(**token).clone()
+                ..token
             };
             if before.is_none_or(|before| **before != wanted) {
                 self.put_token(wanted);
             }
         }
+        loaded.iter().try_for_each(|token| self.make_accessor_unique(&token.id))
+    }
+
+    /// Handles a restored token whose accessor another token has. Only a legacy token can get a new one.
+    fn make_accessor_unique(&mut self, id: &Text) -> Result<(), Error> {
+        let acls = &self.state.acls;
+        let Some(token) = acls.get(id).filter(|_| *id != ANONYMOUS) else { return Ok(()) };
+        let is_shared = |accessor: &Uuid| acls.accessors.holders(*accessor).nth(1).is_some();
+        let Some(accessor) = stored_accessor(token).filter(is_shared) else { return Ok(()) };
+        if !token.fits_original() {
+            return Err(Error::Invalid(format!(
+                "two tokens would have the accessor {accessor}; delete one of them first"
+            )));
+        }
+        self.put_token(AclToken { details: None, create_index: self.index, ..(**token).clone() });
+        Ok(())
     }
 
     pub(super) fn put_token(&mut self, mut token: AclToken) {
         token.modify_index = self.index;
         let id = token.id.clone();
+        let is_local = token.is_local() && self.state.acls.get(&id).is_none_or(|it| it.is_local());
         self.state.acls.insert(token);
-        self.touch_acls();
+        self.touch_acls(is_local);
         self.notify(ChangeKind::Acl, &id);
     }
 
-    /// Records a write to the table, after which it is no replica any more.
-    fn touch_acls(&mut self) {
+    /// Records a write to the ACL tables. Unless it concerns a local token, they are no replica any more.
+    pub(super) fn touch_acls(&mut self, is_local: bool) {
         self.touch_table(Table::Acls);
-        self.state.acl_replica = AclReplica::default();
+        if !is_local {
+            self.state.acl_replica = AclReplica::default();
+        }
     }
 
     /// Deletes a token if it exists.
@@ -126,8 +210,8 @@ impl Applier<'_> {
     }
 
     pub(super) fn remove_token(&mut self, id: &Text) {
-        if self.state.acls.remove(id).is_some() {
-            self.touch_acls();
+        if let Some(token) = self.state.acls.remove(id) {
+            self.touch_acls(token.is_local());
             self.record_change(ChangeKind::Acl, id);
             self.record_deletion();
         }

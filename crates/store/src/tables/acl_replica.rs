@@ -1,12 +1,12 @@
 //! The record that marks the ACL tables as a replica of another datacenter's.
 //!
-//! Snapshots contain the replicated tokens but not this record, so the original can restore them. Any write to the ACL
-//! tables other than replication resets the record, because they may no longer match the source.
+//! Snapshots contain the replicated tokens but not this record, so the original can restore them. Any write of a global
+//! object other than by replication resets the record, because the tables may no longer match the source.
 
 use imbl::OrdMap;
 use model::{
-    AclChange, AclKey, AclObject, AclReplicate, AclToken, AclVersion, ApplyResult, CommandResponse,
-    Error, Index, Retention,
+    AclChange, AclKey, AclObject, AclPolicy, AclReplicate, AclRole, AclToken, AclVersion,
+    ApplyResult, CommandResponse, Error, Index, Retention,
 };
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +45,7 @@ impl AclReplica {
 /// The tables that are replicated.
 const TABLES: [Table; 1] = [Table::Acls];
 
-fn acl_index(state: &State) -> Index {
+pub(super) fn acl_index(state: &State) -> Index {
     state.indexes.max(&TABLES).max(state.restore_index)
 }
 
@@ -57,7 +57,15 @@ impl View {
 
     /// Returns the objects that are subject to replication.
     pub fn acl_objects(&self) -> impl Iterator<Item = AclObject> {
-        self.tokens().cloned().map(AclObject::Token)
+        let global = self.tokens().filter(|token| !token.is_local());
+        self.stored_acl_definitions().chain(global.cloned().map(AclObject::Token))
+    }
+
+    /// Returns the stored policies and roles.
+    pub fn stored_acl_definitions(&self) -> impl Iterator<Item = AclObject> {
+        let all = self.acl_definitions();
+        let policies = all.policies.stored().cloned().map(AclObject::Policy);
+        policies.chain(all.roles.stored().cloned().map(AclObject::Role))
     }
 
     /// Returns the index of the last change of those objects, and adds them to `watch`.
@@ -72,7 +80,7 @@ impl View {
 impl Applier<'_> {
     /// Applies a batch of changes to the replica.
     pub(crate) fn replicate_acls(&mut self, batch: AclReplicate) -> ApplyResult {
-        let follows_batch = self.state.acl_replica.modify_index > batch.compared_at;
+        let follows_batch = self.state.acl_replica.modify_index > 0;
         if acl_index(self.state) > batch.compared_at && !follows_batch {
             return Err(Error::Unavailable("the local ACLs changed during replication".to_owned()));
         }
@@ -117,11 +125,15 @@ impl Applier<'_> {
     fn has_acl_object(&self, key: &AclKey) -> bool {
         match key {
             AclKey::Token(id) => self.state.acls.get(&id.0).is_some(),
+            AclKey::Policy(id) => self.state.acl_definitions.policy(*id).is_some(),
+            AclKey::Role(id) => self.state.acl_definitions.role(*id).is_some(),
         }
     }
 
     fn put_acl_object(&mut self, object: &AclObject) {
         match object {
+            AclObject::Policy(policy) => drop(self.put_definition(&**policy)),
+            AclObject::Role(role) => drop(self.put_definition(&**role)),
             AclObject::Token(token) => {
                 let before = self.state.acls.get(&token.id);
                 let create_index = before.map_or(self.index, |before| before.create_index);
@@ -133,6 +145,8 @@ impl Applier<'_> {
     fn delete_acl_object(&mut self, key: &AclKey) {
         match key {
             AclKey::Token(id) => self.remove_token(&id.0),
+            AclKey::Policy(id) => self.remove_definition::<AclPolicy>(*id),
+            AclKey::Role(id) => self.remove_definition::<AclRole>(*id),
         }
     }
 }

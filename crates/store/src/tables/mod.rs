@@ -6,7 +6,10 @@
 use model::Index;
 
 pub(crate) mod acl;
+pub(crate) mod acl_accessor;
+pub(crate) mod acl_policy;
 pub(crate) mod acl_replica;
+pub(crate) mod acl_token;
 pub(crate) mod catalog;
 pub(crate) mod coordinate;
 pub(crate) mod kv;

@@ -198,7 +198,10 @@ fn real_snapshots_round_trip() {
         // The header holds the highest table index, which a restore may lower.
         assert!(header["LastIndex"].as_u64().unwrap() <= last_index, "{name}");
         assert_eq!(records.len(), expected.len(), "{name}");
-        for (ours, theirs) in records.iter().zip(&expected) {
+        // `acl.rs` compares the tokens and policies of later releases.
+        for (ours, theirs) in
+            records.iter().zip(&expected).filter(|(_, it)| !matches!(it.kind, 17 | 19))
+        {
             assert_eq!(ours, theirs, "{name}");
         }
         // A second round trip changes nothing.
@@ -266,7 +269,7 @@ fn later_types_are_refused_or_skipped_and_counted() {
     let error = archive::verify(&state[..], UnknownRecords::Refuse).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "Unrecognized msg type: [17] (record 12, type ACLToken, at byte 4641)"
+        "Unrecognized msg type: [9] (record 23, type Autopilot, at byte 7079)"
     );
     let verified = archive::verify(&state[..], UnknownRecords::Skip).unwrap();
     let skipped: BTreeMap<String, u64> = verified
@@ -275,8 +278,6 @@ fn later_types_are_refused_or_skipped_and_counted() {
         .map(|(byte, tally)| (archive::TypeName(*byte).to_string(), tally.count))
         .collect();
     let expected = [
-        ("ACLPolicy", 2),
-        ("ACLToken", 4),
         ("Autopilot", 1),
         ("ConnectCA", 1),
         ("ConnectCAConfig", 1),

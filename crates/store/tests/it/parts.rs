@@ -157,13 +157,16 @@ fn held(state: &[u8], section: Section) -> SectionRows {
             0 | 6 => (Section::Catalog, object["Node"].to_string()),
             2 => (Section::Kv, object["Key"].to_string()),
             3 => (Section::Sessions, object["ID"].to_string()),
-            4 => (Section::Acl, object["ID"].to_string()),
+            4 | 19 | 23 => (Section::Acl, object["ID"].to_string()),
+            17 => (Section::Acl, object["SecretID"].to_string()),
             7 => (Section::Queries, object["ID"].to_string()),
             _ => continue,
         };
         if of != section {
             continue;
         }
+        // Both types of tokens share a table.
+        let kind = if kind == 17 { 4 } else { kind };
         let name =
             format!("{kind} {name} {} {}", object["Service"]["ID"], object["Check"]["CheckID"]);
         forget_indexes(&mut object);
@@ -252,7 +255,7 @@ fn check_section_restore(
         }
     }
     if section == Section::Acl {
-        let is_anonymous = |row: &Value| row["ID"] == "anonymous";
+        let is_anonymous = |row: &Value| row["ID"] == "anonymous" || row["SecretID"] == "anonymous";
         let anonymous = had.iter().find(|(_, row)| is_anonymous(row));
         if let Some((name, row)) = anonymous
             && !requested.contains_key(name)

@@ -284,7 +284,7 @@ fn inspects_without_an_agent() {
     let printed = consul(&["snapshot", "inspect", "-"], &archive, &[]);
     assert_eq!(printed.status, 0);
     let (_, skipped) = printed.stdout.split_once("\nSkipped: ").unwrap();
-    assert!(skipped.contains("\nACLToken "), "{}", printed.stdout);
+    assert!(skipped.contains("\nIntention "), "{}", printed.stdout);
 }
 
 #[test]

@@ -41,6 +41,7 @@ impl fmt::Debug for AclConfig {
 
 pub(super) fn read(
     values: Values<'_>,
+    own_datacenter: &str,
     server: bool,
     warnings: &mut Vec<String>,
 ) -> Result<AclConfig, Problem> {
@@ -52,6 +53,7 @@ pub(super) fn read(
     };
     let down_policy = match values.text("acl_down_policy") {
         None => DownPolicy::default(),
+        Some("async-cache") => DownPolicy::ExtendCache,
         Some(policy) => DownPolicy::parse(policy)
             .ok_or_else(|| format!("Unsupported down ACL policy: {policy}"))
             .in_key("acl_down_policy")?,
@@ -63,18 +65,19 @@ pub(super) fn read(
     };
     let defaults = server::Acl::default();
     let config = server::Acl {
-        datacenter: match values.text("acl_datacenter") {
-            Some(datacenter) => {
-                datacenter_name(datacenter, "ACL datacenter").in_key("acl_datacenter")?
-            }
-            None => defaults.datacenter,
-        },
+        datacenter: datacenter(values, own_datacenter)?,
         default_policy,
         down_policy,
-        ttl: values.duration("acl_ttl").unwrap_or(defaults.ttl),
+        // One cache holds a token with its policies and roles.
+        ttl: ["acl.policy_ttl", "acl.role_ttl"]
+            .iter()
+            .filter_map(|path| values.duration(path))
+            .fold(values.duration("acl_ttl").unwrap_or(defaults.ttl), Ord::min),
         master_token: token("acl_master_token"),
         replication_token: token("acl_replication_token"),
-        enforce_version_8: values.is_true("acl_enforce_version_8"),
+        enforce_version_8: values.is_true("acl_enforce_version_8") || values.is_true("acl.enabled"),
+        enable_key_list_policy: values.is_true("acl.enable_key_list_policy"),
+        bootstrap_reset_file: None,
     };
     // Client agents get their policies from the servers, so only servers need `acl_datacenter`.
     if server && !config.is_enabled() {
@@ -96,11 +99,24 @@ pub(super) fn read(
     })
 }
 
+/// Returns the datacenter that manages tokens; empty if ACLs are disabled.
+fn datacenter(values: Values<'_>, own: &str) -> Result<String, Problem> {
+    let is_enabled = values.is_true("acl.enabled");
+    let has_primary = is_enabled && values.text("primary_datacenter").is_some();
+    let key = if has_primary { "primary_datacenter" } else { "acl_datacenter" };
+    let name = values.text(key).unwrap_or(if is_enabled { own } else { "" });
+    datacenter_name(name, "ACL datacenter").in_key(key)
+}
+
 pub(super) fn compare(old: &AclConfig, new: &AclConfig, changes: &mut Changes) {
     changes.restart_if("acl_datacenter", old.server.datacenter != new.server.datacenter);
     changes
         .restart_if("acl_default_policy", old.server.default_policy != new.server.default_policy);
     changes.restart_if("acl_down_policy", old.server.down_policy != new.server.down_policy);
+    changes.restart_if(
+        "acl.enable_key_list_policy",
+        old.server.enable_key_list_policy != new.server.enable_key_list_policy,
+    );
     changes.restart_if("acl_ttl", old.server.ttl != new.server.ttl);
     changes.restart_if(
         "acl_enforce_version_8",

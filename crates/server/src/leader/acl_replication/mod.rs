@@ -3,17 +3,18 @@
 //! Each pass waits for a new version of the source, fetches its objects, and writes the difference. Objects are compared
 //! by content, since a restore at the source brings back old indexes.
 //!
-//! A new kind of object is a variant of [`AclObject`], a read in [`fetch`], and a line in `View::acl_objects`. Objects
-//! that both of these leave out stay local.
+//! A new kind of object is a variant of [`AclObject`], with a line in the read [`AclObjects`] and in `View::acl_objects`.
+//! Both leave out local tokens.
 
 mod plan;
 mod status;
+mod token;
 
 use std::time::Duration;
 
 use model::{
-    AclChange, AclList, AclObject, AclReplicate, AclVersion, Command, Error, FeatureLevel, Index,
-    Operation, OperationResponse, ReadRequest, Text, TypedRead,
+    AclChange, AclObject, AclObjects, AclReplicate, AclVersion, Command, Error, FeatureLevel,
+    Index, Operation, OperationResponse, ReadRequest, Text, TypedRead,
 };
 use rpc::{Hop, ReadOptions};
 use scheduler::Priority;
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 use self::plan::History;
 use self::status::Reporter;
 pub(crate) use self::status::{Progress, status};
+pub use self::token::ReplicationToken;
 use crate::access::{ask_source, within};
 use crate::core::Core;
 use crate::write::propose;
@@ -38,12 +40,15 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Replicates while this server leads. Never returns.
 pub(super) async fn run(core: &Core) {
-    if !core.config.replicates_acls() {
+    if !core.config.is_acl_secondary() {
         return std::future::pending().await;
     }
     let mut reporter = Reporter::new(core);
     let mut known = None;
     loop {
+        while !core.replicates_acls() {
+            tokio::time::sleep(RETRY).await;
+        }
         let result = Box::pin(pass(core, known.take())).await;
         reporter.report(&result);
         known = result.ok();
@@ -53,7 +58,7 @@ pub(super) async fn run(core: &Core) {
 
 /// Deletes the objects that the replica has retained, if there are any.
 pub(crate) async fn accept_loss(core: &Core) -> Result<(), Error> {
-    if !core.config.replicates_acls() {
+    if !core.replicates_acls() {
         return Err(Error::invalid(format!(
             "datacenter {:?} does not replicate ACLs; send the request to one that does",
             core.config.datacenter
@@ -87,7 +92,7 @@ async fn pass(core: &Core, known: Option<AclVersion>) -> Result<AclVersion, Erro
     }
     let view = core.state.view();
     let compared_at = view.index();
-    let (target, token) = (version.clone(), core.config.acl.replication_token.clone());
+    let (target, token) = (version.clone(), core.replication_token.get().to_string());
     let compare = move || plan::batches(plan::changes(&view, target, objects, &token));
     for changes in scheduler::offload(Priority::Normal, compare).await {
         write(core, compared_at, changes).await?;
@@ -106,14 +111,13 @@ async fn next_version(core: &Core, known: Option<AclVersion>) -> Result<AclVersi
 /// Reads all objects from the source's leader.
 async fn fetch(core: &Core) -> Result<Vec<AclObject>, Error> {
     let options = ReadOptions {
-        token: Text::from(core.config.acl.replication_token.as_str()),
+        token: core.replication_token.get(),
         datacenter: Text::from(core.config.acl.datacenter.as_str()),
         ..ReadOptions::default()
     };
-    let request = ReadRequest::from(AclList);
+    let request = ReadRequest::from(AclObjects);
     let listed = within(FETCH_TIMEOUT, read::read(core, Hop::First, &request, &options)).await?;
-    let tokens = AclList::from_response(listed.response).ok_or_else(unexpected_response)?;
-    Ok(tokens.into_iter().map(AclObject::Token).collect())
+    AclObjects::from_response(listed.response).ok_or_else(unexpected_response)
 }
 
 /// Suspends the replica if the source refuses to show changes, which may be revocations. Returns the error to report.

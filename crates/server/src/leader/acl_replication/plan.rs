@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use model::{ANONYMOUS, AclChange, AclKey, AclObject, AclVersion, MANAGEMENT, Retention};
+use model::{
+    ANONYMOUS, AclChange, AclKey, AclObject, AclPolicy, AclVersion, MANAGEMENT, Retention,
+};
 use store::View;
 
+use crate::acl::BOOTSTRAP_TOKEN_NAME;
 use crate::leader::acl::MASTER_TOKEN_NAME;
 
 /// The most changes in a log entry.
@@ -76,8 +79,11 @@ pub(super) fn changes(
         }
         _ => Some(AclChange::Delete(key)),
     };
-    // Revocations go first, in case the pass is interrupted.
-    let mut changes: Vec<AclChange> = missing.into_keys().filter_map(resolve).chain(puts).collect();
+    // In case the pass is interrupted, revoked tokens go first. Policies and roles go last, since they may deny something.
+    let (tokens, definitions): (Vec<_>, Vec<_>) =
+        missing.into_keys().partition(|key| matches!(key, AclKey::Token(_)));
+    let mut changes: Vec<AclChange> = tokens.into_iter().filter_map(resolve).chain(puts).collect();
+    changes.extend(definitions.into_iter().filter_map(resolve));
     if replica.is_suspended || replica.version.as_ref() != Some(&version) {
         changes.push(AclChange::Complete(version));
     }
@@ -89,8 +95,11 @@ fn is_built_in(object: &AclObject, replication_token: &str) -> bool {
     match object {
         AclObject::Token(token) => {
             let is_master = token.kind == MANAGEMENT && token.name == MASTER_TOKEN_NAME;
-            is_master || token.id == ANONYMOUS || token.id == replication_token
+            let is_first = is_master || token.name == BOOTSTRAP_TOKEN_NAME;
+            is_first || token.id == ANONYMOUS || token.id == replication_token
         }
+        AclObject::Policy(policy) => AclPolicy::find_built_in(policy.id).is_some(),
+        AclObject::Role(_) => false,
     }
 }
 

@@ -27,7 +27,7 @@ impl Progress {
 
 /// Returns the status of replication on this server.
 pub(crate) fn status(core: &Core) -> AclReplicationStatus {
-    if !core.config.replicates_acls() {
+    if !core.replicates_acls() {
         return AclReplicationStatus::default();
     }
     AclReplicationStatus {

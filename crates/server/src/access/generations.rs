@@ -1,0 +1,48 @@
+//! A bounded cache with two generations.
+
+use std::collections::BTreeMap;
+
+/// The maximum bytes of rule text per generation. A compiled policy is a few times larger.
+pub(super) const GENERATION_MAX: usize = 16 * 1024 * 1024;
+
+/// The bytes charged per entry in addition to its rule text.
+const ENTRY_OVERHEAD: usize = 256;
+
+/// Recently used values with their sizes.
+///
+/// When the young generation is full, it replaces the old one. A hit in the old generation moves
+/// the entry to the young one. This approximates LRU without reordering on each request.
+pub(super) struct Generations<K, V> {
+    pub(super) young: BTreeMap<K, (V, usize)>,
+    pub(super) old: BTreeMap<K, (V, usize)>,
+    /// The size of the young generation, in bytes.
+    pub(super) size: usize,
+}
+
+impl<K, V> Default for Generations<K, V> {
+    fn default() -> Self {
+        Self { young: BTreeMap::new(), old: BTreeMap::new(), size: 0 }
+    }
+}
+
+impl<K: Ord, V> Generations<K, V> {
+    /// Returns what `read` takes from a value. It returns `None` for an outdated one.
+    pub(super) fn find<T>(&mut self, key: &K, read: impl FnOnce(&V) -> Option<T>) -> Option<T> {
+        if let Some((value, _)) = self.young.get(key) {
+            return read(value);
+        }
+        let (key, (value, size)) = self.old.remove_entry(key)?;
+        let found = read(&value)?;
+        self.insert(key, value, size);
+        Some(found)
+    }
+
+    pub(super) fn insert(&mut self, key: K, value: V, size: usize) {
+        if self.size + size + ENTRY_OVERHEAD > GENERATION_MAX {
+            self.old = std::mem::take(&mut self.young);
+            self.size = 0;
+        }
+        self.size += size + ENTRY_OVERHEAD;
+        self.young.insert(key, (value, size));
+    }
+}

@@ -1,0 +1,176 @@
+//! Parses the rules of a policy, in which names are exact unless the kind ends in `_prefix`.
+
+use model::{Access, Resource, Rule, Text, go_quoted};
+use wire::hcl::{self, Item, Value};
+
+/// Keywords of Consul Enterprise. They may restrict a token, so a policy with one can't be used.
+const ENTERPRISE: [&str; 3] = ["namespace", "partition", "sentinel"];
+
+/// The rules of a policy.
+#[derive(Debug, Default)]
+pub(crate) struct Parsed {
+    pub(crate) rules: Vec<Rule>,
+    /// Describes the first unknown keyword. New policies must have none, but those of a snapshot may.
+    pub(crate) unknown: Option<String>,
+}
+
+/// Parses rules in HCL or JSON. The error has the line and column.
+pub(crate) fn parse(text: &[u8]) -> Result<Parsed, String> {
+    let mut parser = Parser { text, parsed: Parsed::default() };
+    for item in hcl::read(text).map_err(|error| error.to_string())? {
+        parser.item(&item)?;
+    }
+    Ok(parser.parsed)
+}
+
+struct Parser<'a> {
+    text: &'a [u8],
+    parsed: Parsed,
+}
+
+fn keyword(item: &Item) -> String {
+    String::from_utf8_lossy(item.names.first().map_or(&[], |name| name)).to_ascii_lowercase()
+}
+
+impl Parser<'_> {
+    fn item(&mut self, item: &Item) -> Result<(), String> {
+        let keyword = keyword(item);
+        let stem = keyword.strip_suffix("_prefix");
+        let resource = Resource::parse(stem.unwrap_or(&keyword));
+        let Some(resource) = resource.filter(|it| it.is_named() || stem.is_none()) else {
+            return self.unknown(item);
+        };
+        let rule = Rule::prefix(resource, "", Access::Deny);
+        if resource.is_named() {
+            let rule = Rule { is_prefix: stem.is_some(), ..rule };
+            return self.block(&rule, item, &item.names[1..], &item.value);
+        }
+        let access = self.access(item, false)?;
+        self.parsed.rules.extend(access.map(|access| Rule { access, ..rule }));
+        Ok(())
+    }
+
+    /// Parses `key "a" { … }`, `key { "a" { … } }`, and lists of these. `kind` lacks name and access.
+    fn block(
+        &mut self,
+        kind: &Rule,
+        item: &Item,
+        labels: &[Vec<u8>],
+        value: &Value,
+    ) -> Result<(), String> {
+        match (labels, value) {
+            ([], Value::Null) => Ok(()),
+            (_, Value::List(values)) => {
+                values.iter().try_for_each(|value| self.block(kind, item, labels, value))
+            }
+            ([], Value::Object(items)) => {
+                items.iter().try_for_each(|item| self.block(kind, item, &item.names, &item.value))
+            }
+            ([name], Value::Object(fields)) => {
+                self.body(&Rule { name: Text::from(&name[..]), ..kind.clone() }, item, fields)
+            }
+            _ => {
+                let kind = kind.resource.as_str();
+                Err(self.error(item, format!("write {kind} \"NAME\" {{ policy = \"...\" }}")))
+            }
+        }
+    }
+
+    fn body(&mut self, rule: &Rule, item: &Item, fields: &[Item]) -> Result<(), String> {
+        let count = self.parsed.rules.len();
+        for field in fields {
+            match keyword(field).as_str() {
+                "policy" => {
+                    let access = self.access(field, rule.resource == Resource::Key)?;
+                    self.parsed.rules.extend(access.map(|access| Rule { access, ..rule.clone() }));
+                }
+                // There are no intentions to protect.
+                "intentions" if rule.resource == Resource::Service => {
+                    self.access(field, false)?;
+                }
+                _ => self.unknown(field)?,
+            }
+        }
+        if self.parsed.rules.len() == count {
+            return Err(self.error(item, format!("the rule for {:?} has no policy", rule.name)));
+        }
+        Ok(())
+    }
+
+    /// Parses the value of an attribute; `None` if it is empty.
+    fn access(&self, item: &Item, allows_list: bool) -> Result<Option<Access>, String> {
+        let word = match &item.value {
+            Value::Null => return Ok(None),
+            Value::Literal(word) if item.names.len() == 1 => word,
+            _ => return Err(self.error(item, format!("{} must be a string", keyword(item)))),
+        };
+        let access = Access::parse(&word.to_ascii_lowercase());
+        match access.filter(|access| allows_list || *access != Access::List) {
+            None if !word.is_empty() => {
+                let (word, list) = (go_quoted(word), if allows_list { ", list" } else { "" });
+                Err(self
+                    .error(item, format!("invalid policy {word}; use deny, read{list} or write")))
+            }
+            access => Ok(access),
+        }
+    }
+
+    fn unknown(&mut self, item: &Item) -> Result<(), String> {
+        let keyword = keyword(item);
+        if ENTERPRISE.iter().any(|name| keyword.starts_with(name)) {
+            return Err(self.error(item, format!("{keyword:?} needs Consul Enterprise")));
+        }
+        if self.parsed.unknown.is_none() {
+            self.parsed.unknown = Some(self.error(item, format!("unknown keyword {keyword:?}")));
+        }
+        Ok(())
+    }
+
+    fn error(&self, item: &Item, what: String) -> String {
+        hcl::malformed(self.text, item.offset, what).to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_notations_give_the_same_rules() {
+        let expected = [
+            Rule::prefix(Resource::Key, "a", Access::List),
+            Rule::exact(Resource::Service, "sentinel", Access::Deny),
+            Rule::prefix(Resource::Acl, "", Access::Read),
+        ];
+        for text in [
+            r#"key_prefix "a" { policy = "list" } service "sentinel" { policy = "deny" } acl = "read""#,
+            r#"KEY_PREFIX { "a" { Policy = "LIST" } } mesh = ""
+               service "sentinel" { policy = "deny" intentions = "write" } acl = "read""#,
+            r#"{"key_prefix": {"a": {"policy": "list"}}, "node": null,
+                "service": [{"sentinel": [{"policy": "deny"}]}], "acl": "read"}"#,
+        ] {
+            let parsed = parse(text.as_bytes()).unwrap();
+            assert_eq!((&parsed.rules[..], parsed.unknown), (&expected[..], None), "{text}");
+        }
+    }
+
+    #[test]
+    fn nothing_is_ignored_silently() {
+        for (text, is_fatal, expected) in [
+            (r#"node "a" { policy = "list" }"#, true, "At 1:12: invalid policy \"list\""),
+            (r#"key "a" { polcy = "deny" }"#, true, "has no policy"),
+            (r#"key { policy = "deny" }"#, true, "write key \"NAME\""),
+            (r#"key "a" "b" { policy = "deny" }"#, true, "write key \"NAME\""),
+            (r#"acl "" { policy = "deny" }"#, true, "acl must be a string"),
+            (r#"namespace_prefix "" { acl = "deny" }"#, true, "Enterprise"),
+            (r#"key "a" { policy = "write" sentinel { code = "" } }"#, true, "Enterprise"),
+            (r#"acl_prefix = "deny""#, false, "unknown keyword \"acl_prefix\""),
+            (r#"keys "a" { policy = "deny" }"#, false, "unknown keyword \"keys\""),
+        ] {
+            let parsed = parse(text.as_bytes());
+            assert_eq!(parsed.is_err(), is_fatal, "{text}");
+            let message = parsed.map_or_else(Some, |parsed| parsed.unknown).unwrap();
+            assert!(message.contains(expected), "{text}: {message}");
+        }
+    }
+}

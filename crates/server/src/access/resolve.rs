@@ -1,0 +1,176 @@
+//! Finds a token, in the local state or elsewhere, and evaluates it.
+
+use std::sync::Arc;
+
+use model::{
+    ANONYMOUS, Access, AclToken, Error, FeatureLevel, Grant, MANAGEMENT, Operation,
+    OperationResponse, Permissions, Policy, ResolvedToken, Text,
+};
+use rpc::{CallError, Hop, OperateOptions, Request, Response, ServerError};
+use store::View;
+use tokio::time::{Duration, Instant};
+
+use super::privileges_cache::Scope;
+use super::{ROOT_IDS, remote};
+use crate::core::Core;
+use crate::route::{LeaderRequest, call_leader};
+use crate::{directory, metrics};
+
+/// The timeout for asking the leader about a token that is unknown locally.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The permissions of a token, and how long they hold.
+pub(super) struct Resolved {
+    pub(super) permissions: Permissions,
+    /// How long an agent may cache them.
+    pub(super) ttl: Duration,
+    /// The rest of the token's life.
+    pub(super) expires_in: Option<Duration>,
+}
+
+impl Resolved {
+    pub(super) fn without_expiry(permissions: Permissions, ttl: Duration) -> Self {
+        Self { permissions, ttl, expires_in: None }
+    }
+
+    /// Converts the response of another server.
+    pub(super) fn from_response(core: &Core, response: ResolvedToken) -> Result<Self, Error> {
+        let ResolvedToken { grant, ttl, expires_in } = response;
+        // This server enforces ACLs even if the other one doesn't.
+        if grant == Grant::Disabled {
+            return Err(Error::AclNotFound);
+        }
+        let permissions = grant.permissions(core.config.acl.enforce_version_8)?;
+        Ok(Self { permissions, ttl, expires_in })
+    }
+}
+
+/// Returns the row of a token; an empty one stands for the anonymous token.
+pub(super) fn find<'a>(view: &'a View, token: &Text) -> Option<&'a Arc<AclToken>> {
+    view.token(if token.is_empty() { ANONYMOUS.as_bytes() } else { token })
+}
+
+/// Resolves a token for requests in `datacenter`. Only the ACL datacenter does so for other datacenters.
+pub(super) async fn resolve(
+    core: &Core,
+    hop: Hop,
+    view: &View,
+    token: &Text,
+    datacenter: &[u8],
+) -> Result<Resolved, Error> {
+    if ROOT_IDS.iter().any(|id| *token == *id) {
+        return Err(Error::invalid("Cannot resolve root ACL"));
+    }
+    let started = Instant::now();
+    // The boxes keep the rarer cases out of the future of every request.
+    let resolved = if core.config.is_acl_datacenter() {
+        let default_policy = core.config.acl.default_policy;
+        let scope = Scope { datacenter: Text::from(datacenter), default_policy };
+        match find(view, token) {
+            Some(row) => evaluate(core, view, row, &scope).await,
+            None => Box::pin(resolve_missing(core, hop, token, &scope)).await,
+        }
+    } else {
+        Box::pin(resolve_in_secondary(core, hop, view, token)).await
+    };
+    metrics::record(&metrics::TOKENS, started);
+    resolved
+}
+
+/// Returns the permissions of a stored token.
+pub(super) async fn evaluate(
+    core: &Core,
+    view: &View,
+    row: &Arc<AclToken>,
+    scope: &Scope,
+) -> Result<Resolved, Error> {
+    let (acl, cache) = (&core.config.acl, &core.resolver.privileges);
+    let remaining = |at_ms: u64| Duration::from_millis(at_ms.saturating_sub(core.clock.now_ms()));
+    let expires_in = row.expires_ms().map(remaining);
+    let is_foreign = row.is_local() && scope.datacenter != *core.config.datacenter;
+    if is_foreign || expires_in == Some(Duration::ZERO) {
+        return Err(Error::AclNotFound);
+    }
+    let permissions = match row.privileges() {
+        None if row.kind == MANAGEMENT => Permissions::unlimited(),
+        None => core.resolver.policies.get_with_default(row, scope.default_policy, acl)?,
+        Some(privileges) => match cache.get(view, row, scope) {
+            Some(cached) => cached?,
+            None => {
+                Box::pin(cache.load(view, row, privileges, scope, acl.enforce_version_8)).await?
+            }
+        },
+    };
+    Ok(Resolved { permissions, ttl: acl.ttl, expires_in })
+}
+
+/// Resolves a token that this server of the ACL datacenter doesn't have.
+async fn resolve_missing(
+    core: &Core,
+    hop: Hop,
+    token: &Text,
+    scope: &Scope,
+) -> Result<Resolved, Error> {
+    let acl = &core.config.acl;
+    if token.is_empty() {
+        // Until the leader creates the anonymous token, treat it as having no rules.
+        let policy = Policy::new([], acl.default_policy.access());
+        let permissions = Permissions::limited(policy, acl.enforce_version_8);
+        return Ok(Resolved::without_expiry(permissions, acl.ttl));
+    }
+    if core.is_elected() && !core.leads() {
+        // A new leader creates the master token before it becomes ready.
+        let ready = LeaderRequest::new(core, Hop::Forwarded).target().await;
+        ready.map_err(|_| Error::AclNotFound)?;
+        let view = core.state.view();
+        return evaluate(core, &view, find(&view, token).ok_or(Error::AclNotFound)?, scope).await;
+    }
+    resolve_on_leader(core, hop, token).await
+}
+
+/// Resolves a token outside the ACL datacenter. Local tokens use the replica's policies.
+async fn resolve_in_secondary(
+    core: &Core,
+    hop: Hop,
+    view: &View,
+    token: &Text,
+) -> Result<Resolved, Error> {
+    let Some(row) = find(view, token).filter(|row| row.is_local()) else {
+        // A follower asks only about local tokens. The cache must not revive one that it knows to be revoked.
+        if hop == Hop::Forwarded {
+            return Err(Error::AclNotFound);
+        }
+        return match remote::resolve(core, token).await {
+            Err(Error::AclNotFound) if remote::has_replica(core, view) => {
+                resolve_on_leader(core, hop, token).await
+            }
+            resolved => resolved,
+        };
+    };
+    let Some(scope) = remote::replica_scope(core, view) else {
+        let reason = "local tokens need a current ACL replica; check `consul acl replication`";
+        let version_8 = core.config.acl.enforce_version_8;
+        let permissions = Permissions::unresolved(Access::Deny, version_8, reason.to_owned());
+        return Ok(Resolved::without_expiry(permissions, Duration::ZERO));
+    };
+    evaluate(core, view, row, &scope).await
+}
+
+/// Asks the leader about a token, which may be committed and acknowledged but not yet applied on this follower.
+async fn resolve_on_leader(core: &Core, hop: Hop, token: &Text) -> Result<Resolved, Error> {
+    let leader = core.leader().filter(|_| hop == Hop::First && core.knows_leader());
+    let leader = leader.ok_or(Error::AclNotFound)?;
+    let operation = match directory::require_level(core, FeatureLevel::Three) {
+        Ok(()) => Operation::ResolveRules(Text::default()),
+        Err(_) => Operation::ResolveToken,
+    };
+    let options = OperateOptions { token: token.clone(), ..OperateOptions::default() };
+    let call = call_leader(core, &leader, Request::Operate(operation, options));
+    match tokio::time::timeout(LEADER_TIMEOUT, call).await {
+        Ok(Ok(Response::Operate(OperationResponse::Policy(resolved)))) => {
+            Resolved::from_response(core, *resolved)
+        }
+        Ok(Err(CallError::Server(ServerError::Failed(error)))) => Err(error.into_remote()),
+        Ok(Ok(_) | Err(_)) | Err(_) => Err(Error::AclNotFound),
+    }
+}

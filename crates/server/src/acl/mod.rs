@@ -1,0 +1,11 @@
+//! The management of tokens, policies and roles. `access/` evaluates them.
+
+mod bootstrap;
+mod prepare;
+mod route;
+
+pub(crate) use self::prepare::prepare;
+pub(crate) use self::route::{forward_read, forward_write, is_global_read, is_global_write};
+
+/// The description of the token that a bootstrap creates.
+pub(crate) const BOOTSTRAP_TOKEN_NAME: &str = "Bootstrap Token (Global Management)";

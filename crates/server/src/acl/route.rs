@@ -1,0 +1,96 @@
+//! Sends requests about global objects to the ACL datacenter. Local tokens stay in their own.
+
+use model::{
+    AclOp, Command, CommandResponse, Error, Operation, ReadRequest, ReadResponse, Text, Uuid,
+};
+use rpc::{Hop, ReadOptions, WithMeta, WriteOptions};
+use store::View;
+
+use crate::core::Core;
+use crate::handlers::caller_error;
+use crate::{access, datacenters};
+
+fn is_local_token(view: &View, accessor: Uuid) -> bool {
+    view.token_by_accessor(accessor).is_some_and(|token| token.is_local())
+}
+
+/// Whether this server must leave a command to the ACL datacenter.
+pub(crate) fn is_global_write(core: &Core, command: &Command) -> bool {
+    let Command::Acl(op) = command else { return false };
+    if core.config.is_acl_datacenter() {
+        return false;
+    }
+    let view = core.state.view();
+    let is_local = match &**op {
+        AclOp::TokenCreate { token, .. } => token.details.is_local,
+        AclOp::TokenUpdate(token) => is_local_token(&view, token.details.accessor),
+        AclOp::TokenClone { source: id, .. } | AclOp::TokenDelete(id) => is_local_token(&view, *id),
+        AclOp::Bootstrap { .. }
+        | AclOp::TokensExpire { .. }
+        | AclOp::PolicyCreate(_)
+        | AclOp::PolicyUpdate(_)
+        | AclOp::PolicyDelete(_)
+        | AclOp::RoleCreate(_)
+        | AclOp::RoleUpdate(_)
+        | AclOp::RoleDelete(_) => false,
+    };
+    !(is_local && core.config.acl.is_enabled())
+}
+
+/// Whether this server must leave a read to the ACL datacenter.
+///
+/// A replica lags, so it answers only what involves local tokens, and while the source is away.
+pub(crate) fn is_global_read(
+    core: &Core,
+    view: &View,
+    request: &ReadRequest,
+    token: &Text,
+) -> bool {
+    if core.config.is_acl_datacenter() {
+        return false;
+    }
+    let involves_local_tokens = match request {
+        ReadRequest::TokenGet(request) => is_local_token(view, request.0),
+        ReadRequest::TokenList(_) => access::has_replica(core, view),
+        ReadRequest::TokenSelf(_)
+        | ReadRequest::PolicyGet(_)
+        | ReadRequest::PolicyList(_)
+        | ReadRequest::RoleGet(_)
+        | ReadRequest::RoleList(_) => false,
+        _ => return false,
+    };
+    let is_local = involves_local_tokens
+        || view.token(token).is_some_and(|caller| caller.is_local())
+        || (access::has_replica(core, view) && !access::reaches_source(core));
+    !(is_local && core.config.acl.is_enabled())
+}
+
+/// Returns the ACL datacenter once it has confirmed its role. Two datacenters that name each other would otherwise pass
+/// a request back and forth.
+async fn source(core: &Core) -> Result<Text, Error> {
+    if !core.config.acl.is_enabled() {
+        return Err(Error::invalid("ACL support disabled"));
+    }
+    access::ask_source(core, Operation::AclVersion(None), Text::default()).await?;
+    Ok(Text::from(core.config.acl.datacenter.as_str()))
+}
+
+/// Executes a command in the ACL datacenter.
+pub(crate) async fn forward_write(
+    core: &Core,
+    command: &Command,
+    options: &WriteOptions,
+) -> Result<CommandResponse, Error> {
+    let options = WriteOptions { datacenter: source(core).await?, ..options.clone() };
+    datacenters::write(core, Hop::First, command, &options).await.map_err(caller_error)
+}
+
+/// Reads in the ACL datacenter.
+pub(crate) async fn forward_read(
+    core: &Core,
+    request: &ReadRequest,
+    options: &ReadOptions,
+) -> Result<WithMeta<ReadResponse>, Error> {
+    let options = ReadOptions { datacenter: source(core).await?, ..options.clone() };
+    datacenters::read(core, Hop::First, request, &options).await.map_err(caller_error)
+}

@@ -1,0 +1,135 @@
+//! Reads of the current ACL API: tokens by accessor, policies and roles.
+
+use std::sync::Arc;
+
+use model::{
+    ANONYMOUS, AclObject, AclObjects, AclRole, AclToken, OwnToken, PolicyGet, PolicyList, RoleGet,
+    RoleList, TokenGet, TokenList, TokenSelf, Uuid,
+};
+
+use crate::AclDefinitions;
+use crate::tables::Table;
+use crate::tables::acl_accessor::create_index_in;
+use crate::tables::acl_token::describe;
+use crate::view::{IndexedResponse, Read, ReadContext, View};
+
+/// The cost of copying an object and resolving its links, relative to reading a row.
+const OBJECT: usize = 8;
+
+impl View {
+    /// Returns the policies and roles.
+    pub fn acl_definitions(&self) -> &Arc<AclDefinitions> {
+        &self.state().acl_definitions
+    }
+
+    /// Returns copies of all tokens that contain their accessors.
+    pub fn acl_tokens(&self) -> impl Iterator<Item = AclToken> {
+        self.state().acls.with_accessors().map(|(accessor, row)| row.with_accessor(accessor))
+    }
+
+    /// Returns the token with this accessor.
+    pub fn token_by_accessor(&self, accessor: Uuid) -> Option<&Arc<AclToken>> {
+        self.state().acls.by_accessor(accessor)
+    }
+
+    /// Returns whether the legacy command deletes this token without changing the accessors of others.
+    pub fn is_plain_token(&self, token: &AclToken) -> bool {
+        let mut group = self.state().acls.group_members(token.create_index);
+        token.details.is_none() && token.id != ANONYMOUS && group.nth(1).is_none()
+    }
+
+    /// Returns when the next local or global token expires, in milliseconds since 1970.
+    pub fn next_token_expiry(&self, is_local: bool) -> Option<u64> {
+        self.state().acls.expiring(is_local).next().map(|(at_ms, _)| at_ms)
+    }
+}
+
+/// Charges the rows that `read` visits, and runs it if they are within the budget.
+fn respond<T: Default>(
+    view: &View,
+    cx: ReadContext<'_>,
+    mut rows: impl Iterator,
+    read: impl FnOnce() -> T,
+) -> IndexedResponse<T> {
+    let response = if rows.all(|_| cx.budget.spend(OBJECT)) { read() } else { T::default() };
+    IndexedResponse::for_tables(view, cx.watch, &[Table::Acls], response)
+}
+
+impl Read for TokenGet {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let state = view.state();
+        respond(view, cx, state.acls.group_members(create_index_in(self.0)), || {
+            Some(describe(state, self.0, state.acls.by_accessor(self.0)?))
+        })
+    }
+}
+
+impl Read for TokenSelf {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let (state, secret) = (view.state(), &self.0.0);
+        let row = view.token(if secret.is_empty() { ANONYMOUS.as_bytes() } else { secret });
+        let group = row.into_iter().flat_map(|row| state.acls.group_members(row.create_index));
+        respond(view, cx, group, || {
+            Some(OwnToken(describe(state, state.acls.accessor(row?)?, row?)))
+        })
+    }
+}
+
+impl Read for TokenList {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let state = view.state();
+        respond(view, cx, view.tokens(), || {
+            let rows = state.acls.with_accessors();
+            let mut tokens: Vec<_> = rows.map(|(id, row)| describe(state, id, row)).collect();
+            tokens.sort_by_key(|token| (token.create_index, token.details.accessor));
+            tokens
+        })
+    }
+}
+
+impl Read for PolicyGet {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let policy = view.acl_definitions().policies.find(&self.0);
+        respond(view, cx, policy.iter(), || policy.cloned())
+    }
+}
+
+impl Read for PolicyList {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let policies = &view.acl_definitions().policies;
+        respond(view, cx, policies.iter(), || policies.iter().cloned().collect())
+    }
+}
+
+fn describe_role(view: &View, role: &AclRole) -> Arc<AclRole> {
+    let privileges = view.acl_definitions().with_current_links(&role.privileges);
+    Arc::new(AclRole { privileges, ..role.clone() })
+}
+
+impl Read for RoleGet {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let role = view.acl_definitions().roles.find(&self.0);
+        respond(view, cx, role.iter(), || Some(describe_role(view, role?)))
+    }
+}
+
+impl Read for RoleList {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let roles = &view.acl_definitions().roles;
+        respond(view, cx, roles.iter(), || {
+            roles.iter().map(|row| describe_role(view, row)).collect()
+        })
+    }
+}
+
+impl Read for AclObjects {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let rows = view.tokens().map(drop).chain(view.stored_acl_definitions().map(drop));
+        respond(view, cx, rows, || {
+            // A replica has other create indexes, so it stores the accessors.
+            let global = view.acl_tokens().filter(|token| !token.is_local());
+            let tokens = global.map(|token| AclObject::Token(Arc::new(token)));
+            view.stored_acl_definitions().chain(tokens).collect()
+        })
+    }
+}
