@@ -1,0 +1,44 @@
+/**
+ * A list with a search box and a filter by status, worst first.
+ * @typedef {{ key: string, status: import("../lib/health.js").Status, searchText: string }} StatusRow
+ */
+
+import { h } from "../lib/dom.js";
+import { matcher, number } from "../lib/format.js";
+import { STATUSES } from "../lib/health.js";
+import { noMatches, searchBox } from "./controls.js";
+import { StableList } from "./stable-list.js";
+import { badge } from "./status.js";
+
+/** @type {import("./table.js").Column<Pick<StatusRow, "status">>} */
+export const STATUS_COLUMN = { title: "Status", width: "104px", slot: "icon", cell: (row) => badge(row.status) };
+
+/**
+ * @template {StatusRow} T
+ * @param {import("../lib/page.js").Page} page @param {{ things: string, placeholder: string }} labels
+ * @param {(rows: (T & { isGone?: boolean })[]) => import("../lib/dom.js").Child} draw
+ */
+export function statusList(page, { things, placeholder }, draw) {
+  /** @type {StableList<T>} */
+  const list = new StableList();
+  return (/** @type {T[]} */ all) => {
+    const { filter, status: chosen } = page.route.query;
+    const matches = matcher(filter);
+    const groups = Map.groupBy(filter ? all.filter((row) => matches(row.searchText)) : all, (row) => row.status);
+    const rows = STATUSES.flatMap((status) => (!chosen || chosen === status ? (groups.get(status) ?? []) : []));
+    const toggles = STATUSES.map((status) => {
+      const count = groups.get(status)?.length ?? 0;
+      const onclick = () => page.setQuery({ status: chosen === status ? "" : status });
+      return h(
+        "button",
+        { key: status, class: count ? null : "zero", "aria-pressed": String(chosen === status), onclick },
+        badge(status),
+        number(count),
+      );
+    });
+    return [
+      h("div", "toolbar", searchBox(page, placeholder), h("div", "toggles", toggles)),
+      list.view(rows, (shown) => (shown.length ? draw(shown) : noMatches(page, things)), `${chosen} ${filter}`),
+    ];
+  };
+}

@@ -1,0 +1,91 @@
+/**
+ * Statuses, tags and checks.
+ *
+ * @import { ChangeTime, Check, Status } from "../lib/health.js"
+ * @import { Page } from "../lib/page.js"
+ * @typedef {(service: string) => Status | undefined} StatusLookup
+ */
+
+import { h } from "../lib/dom.js";
+import { clock, duration } from "../lib/format.js";
+import { outputOf, reasonOf, splitAtServices, statusOf } from "../lib/health.js";
+import { codeBlock } from "./controls.js";
+
+const SHAPES = {
+  critical: ["M5 1h6l4 4v6l-4 4H5l-4-4V5z", "M5.5 5.5l5 5m0-5l-5 5"],
+  warning: ["M8 1.5 15 14.5H1z", "M8 6.5v3.2m0 2.2v.2"],
+  passing: ["M8 1a7 7 0 1 1 0 14A7 7 0 0 1 8 1", "M5 8.2l2.2 2.2L11 6"],
+};
+
+/** @param {...string} paths */
+export const icon = (...paths) =>
+  h(
+    "svg",
+    { viewBox: "0 0 16 16", "aria-hidden": "true" },
+    paths.map((d) => h("path", { d })),
+  );
+
+/** Shows a status by shape, word and colour. @param {Status} status @param {string} label */
+export const badge = (status, label = status) =>
+  h(
+    "span",
+    { class: `badge ${status}`, ...(!label && { role: "img", "aria-label": status }) },
+    icon(...SHAPES[status]),
+    label && h("span", null, label),
+  );
+
+/** @param {string[] | null} names */
+export const tags = (names) =>
+  names?.[0] !== undefined &&
+  h(
+    "span",
+    { class: "tags", title: names.join(", ") },
+    names.toSorted().map((name) => h("span", "tag", name)),
+  );
+
+/** Says how long a status has lasted. @param {ChangeTime | null} [change] */
+export function since(change) {
+  if (!change) return null;
+  const elapsed = Date.now() - Date.parse(change.Time);
+  const span = elapsed < 60_000 ? "under a minute" : duration(elapsed);
+  return h("time", { title: change.Time }, change.Exact ? `for ${span}` : `since before ${clock(change.Time)}`);
+}
+
+/** One line for a failing check. @param {Check | undefined} check @param {string} [source] */
+export const reason = (check, source) =>
+  check &&
+  statusOf(check) !== "passing" && [
+    source && h("span", "source", source),
+    h("code", { class: "quiet", title: outputOf(check) }, reasonOf(check)),
+  ];
+
+/** A check's output, with links to the services that it names. @param {Page} page @param {Check} check @param {StatusLookup} [lookup] */
+export function checkOutput(page, check, lookup) {
+  return codeBlock(
+    splitAtServices(outputOf(check)).map((part, at) => {
+      if (at % 2 === 0) return part;
+      const status = lookup?.(part);
+      return h("a", { href: page.href("services", part) }, status && badge(status, ""), part);
+    }),
+  );
+}
+
+/** A check that is expanded while it fails. @param {Page} page @param {Check} check @param {StatusLookup} [lookup] */
+export function checkDetails(page, check, lookup) {
+  const status = statusOf(check);
+  const isFailing = status !== "passing";
+  return h(
+    "details",
+    { key: check.CheckID, open: isFailing },
+    h(
+      "summary",
+      null,
+      badge(status),
+      h("span", null, check.Name || check.CheckID),
+      !check.ServiceID && h("small", null, "Node check"),
+      isFailing && h("small", "trailing", since(check.StatusSince)),
+    ),
+    checkOutput(page, check, lookup),
+    check.Output && check.Notes && h("p", "line quiet", check.Notes),
+  );
+}

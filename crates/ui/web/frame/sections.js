@@ -1,0 +1,31 @@
+/**
+ * The sections of the console. A page is a module whose `open(page)` starts its requests and returns its view.
+ *
+ * @typedef {() => Promise<{ open: (page: import("../lib/page.js").Page) => import("../lib/dom.js").View }>} Loader
+ * @typedef {{ id: string, title: string, shortcut: string, list: Loader, detail?: Loader }} Section
+ */
+
+/** `shortcut` is the key after `g`; `detail` is the page for an address with a name. @type {Section[]} */
+export const SECTIONS = [
+  { id: "overview", title: "Overview", shortcut: "o", list: () => import("../pages/overview.js") },
+  {
+    id: "services",
+    title: "Services",
+    shortcut: "s",
+    list: () => import("../pages/services.js"),
+    detail: () => import("../pages/service.js"),
+  },
+  {
+    id: "nodes",
+    title: "Nodes",
+    shortcut: "n",
+    list: () => import("../pages/nodes.js"),
+    detail: () => import("../pages/node.js"),
+  },
+  { id: "kv", title: "Key/Value", shortcut: "k", list: () => import("../pages/keys.js") },
+  { id: "locks", title: "Sessions and locks", shortcut: "l", list: () => import("../pages/locks.js") },
+  { id: "queries", title: "Prepared queries", shortcut: "q", list: () => import("../pages/queries.js") },
+  { id: "servers", title: "Servers", shortcut: "r", list: () => import("../pages/servers.js") },
+  { id: "snapshots", title: "Snapshots", shortcut: "b", list: () => import("../pages/snapshots.js") },
+  { id: "tokens", title: "Tokens", shortcut: "t", list: () => import("../pages/tokens.js") },
+];

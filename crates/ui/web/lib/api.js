@@ -1,0 +1,76 @@
+/**
+ * Requests to the agent's HTTP API.
+ *
+ * @typedef {Record<string, string | number | undefined>} Query
+ * @typedef {{ query?: Query, method?: string, body?: BodyInit, signal?: AbortSignal, timeout?: number, token?: string }} Options
+ * @typedef {Awaited<ReturnType<typeof request>>} Result
+ */
+
+import { root } from "./router.js";
+import { browserStorage, tabStorage } from "./storage.js";
+
+const TIMEOUT_MS = 30_000;
+/** The status of an error without a response from the agent. */
+export const UNREACHABLE = 0;
+
+export class ApiError extends Error {
+  /** @param {number} status @param {string} message */
+  constructor(status, message) {
+    super(message.trim() || `The agent returned status ${status}.`);
+    this.status = status;
+  }
+}
+
+/** @param {unknown} error @param {number} status */
+export const hasStatus = (error, status) => error instanceof ApiError && error.status === status;
+
+/** @param {unknown} error */
+export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
+
+export const currentToken = () => tabStorage.get("token") || browserStorage.get("token");
+
+/** Escapes a name for a path of the API. @param {string} name */
+export function segment(name) {
+  if (/(^|\/)\.\.?(\/|$)|^\/|\/\//.test(name)) throw new Error(`The HTTP API can't address the name "${name}".`);
+  return encodeURIComponent(name);
+}
+
+/** Sends a request, with the token in a header only. @param {string} path below `/v1/` @param {Options} options */
+export async function send(path, { query = {}, method, body, signal, timeout = TIMEOUT_MS, token = currentToken() }) {
+  const url = new URL(`../v1/${path}`, root);
+  for (const [name, value] of Object.entries(query)) if (value !== undefined) url.searchParams.set(name, String(value));
+  const response = await fetch(url, {
+    method,
+    body,
+    signal: AbortSignal.any([AbortSignal.timeout(timeout), ...(signal ? [signal] : [])]),
+    // With a cache, Chromium makes equal requests of different tabs wait for each other.
+    cache: "no-store",
+    redirect: "error",
+    headers: token ? { "X-Consul-Token": token } : {},
+  }).catch(() => null);
+  // A proxy answers 502 or 504 for an agent that is down.
+  if (!response || response.status === 502 || response.status === 504) {
+    throw new ApiError(UNREACHABLE, "Can't reach the agent.");
+  }
+  const isMissing = response.status === 404 && response.headers.has("X-Consul-Index");
+  const isRolledBack = response.status === 409 && path === "txn";
+  if (!response.ok && !isMissing && !isRolledBack) throw new ApiError(response.status, await response.text());
+  return response;
+}
+
+/** Sends a request and decodes its JSON; `data` is null for a missing object. @param {string} path @param {Options} options */
+export async function request(path, options = {}) {
+  const response = await send(path, options);
+  const receivedAt = performance.now();
+  const { headers, status } = response;
+  const text = await response.text();
+  return {
+    // Flags have 64 bits and numbers 53, so they become strings. Inside a string the quotes would be escaped.
+    data: text && status !== 404 ? JSON.parse(text.replace(/("Flags": ?)(\d+)/g, '$1"$2"')) : null,
+    index: Number(headers.get("X-Consul-Index")),
+    hasLeader: headers.get("X-Consul-KnownLeader") !== "false",
+    lastContact: Number(headers.get("X-Consul-LastContact")),
+    isFiltered: headers.get("X-Consul-Results-Filtered-By-ACLs") === "true",
+    receivedAt,
+  };
+}

@@ -1,0 +1,60 @@
+/** Formats numbers, times, file names and shell commands, and matches search words. */
+
+/** Groups digits; `toLocaleString` would load locale data during the first draw. @param {number} value */
+export const number = (value) => String(value).replace(/\B(?=(\d{3})+$)/g, ",");
+
+/** @param {number} count @param {string} one */
+export const plural = (count, one, many = `${one}s`) => `${number(count)} ${count === 1 ? one : many}`;
+
+/** @param {number} bytes */
+export function size(bytes) {
+  if (bytes < 1000) return plural(bytes, "byte");
+  const [unit, factor] = bytes < 999_500 ? ["kB", 1e3] : ["MB", 1e6];
+  return `${Number((bytes / factor).toPrecision(3))} ${unit}`;
+}
+
+/** @param {number} milliseconds */
+export function duration(milliseconds) {
+  const seconds = Math.max(1, Math.round(milliseconds / 1000));
+  if (seconds < 60) return plural(seconds, "second");
+  if (seconds < 7200) return plural(Math.floor(seconds / 60), "minute");
+  if (seconds < 172_800) return plural(Math.floor(seconds / 3600), "hour");
+  return plural(Math.floor(seconds / 86_400), "day");
+}
+
+/** @param {string} time RFC 3339 */
+export const ago = (time) => `${duration(Date.now() - Date.parse(time))} ago`;
+
+/** Returns the local time of day, with the date unless it is today. @param {string | number} time */
+export function clock(time) {
+  const date = new Date(time);
+  const day = date.toDateString();
+  return (day === new Date().toDateString() ? "" : `${day.slice(4, 10)}, `) + date.toTimeString().slice(0, 5);
+}
+
+/** Lists the first names and counts the others. @param {string[]} names */
+export function abridge(names, limit = 3) {
+  return names.slice(0, limit).join(", ") + (names.length > limit ? ` and ${number(names.length - limit)} more` : "");
+}
+
+/** Returns a test for lower-case texts that contain all words of a search. @param {string} search */
+export function matcher(search = "") {
+  const words = search.toLowerCase().split(/\s+/).filter(Boolean);
+  return (/** @type {string} */ text) => words.every((word) => text.includes(word));
+}
+
+/** Returns a file name without paths, control characters or a leading dot or dash. @param {string} name */
+export const fileName = (name) =>
+  name
+    .replace(/[^\p{L}\p{N}._-]+/gu, "_")
+    .slice(-100)
+    .replace(/^[.-]+/, "") || "value";
+
+/** Quotes a word for a shell. Control characters are escaped, since a terminal would act on them. @param {string} word */
+export function shellQuote(word) {
+  if (/^[\w@+:,./-]+$/.test(word)) return word;
+  if (!/[\p{Cc}\p{Cf}]/u.test(word)) return `'${word.replaceAll("'", "'\\''")}'`;
+  const octal = (/** @type {string} */ char) =>
+    Array.from(new TextEncoder().encode(char), (byte) => `\\${byte.toString(8).padStart(3, "0")}`).join("");
+  return `$'${word.replace(/[\p{Cc}\p{Cf}'\\!]/gu, octal)}'`;
+}

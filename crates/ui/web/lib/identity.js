@@ -1,0 +1,40 @@
+/** The agent that serves the console, and the token in use. */
+
+import { readSelf, tokenName } from "./acl.js";
+import { currentToken, hasStatus, request } from "./api.js";
+import { redraw } from "./dom.js";
+import { browserStorage, tabStorage } from "./storage.js";
+
+/** The fields are empty until they are known; a token may lack the permission to read them. */
+export const identity = { node: "", dc: "", isServer: false, tokenName: "" };
+
+export async function loadAgent() {
+  const config = (await request("agent/self").catch(() => null))?.data.Config;
+  if (config) Object.assign(identity, { node: config.NodeName, dc: config.Datacenter, isServer: config.Server });
+  redraw();
+}
+
+export async function loadTokenName() {
+  const secret = currentToken();
+  identity.tokenName = secret && "Signed in";
+  if (!secret) return;
+  const name = await readSelf(secret).then(tokenName, (error) =>
+    isUnknownToken(error) ? "Invalid token" : "Signed in",
+  );
+  if (secret === currentToken()) identity.tokenName = name;
+  redraw();
+}
+
+/** @param {unknown} error */
+export const isUnknownToken = (error) => hasStatus(error, 403) && String(error).includes("ACL not found");
+
+/** Uses a token from now on; an empty one signs out and discards unsaved edits. @param {string} secret */
+export function setToken(secret, isRemembered = false) {
+  tabStorage.set("token", isRemembered ? "" : secret);
+  browserStorage.set("token", isRemembered ? secret : "");
+  if (!secret) tabStorage.set("drafts", "");
+  dispatchEvent(new Event("tokenchange"));
+}
+
+/** Returns the agent's own datacenter first, then the nearest. @returns {Promise<string[]>} */
+export const listDatacenters = async () => (await request("catalog/datacenters", { token: "" })).data;

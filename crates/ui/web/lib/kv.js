@@ -1,0 +1,71 @@
+/**
+ * Reads and writes keys through transactions, which name a key exactly and return the index of a write.
+ *
+ * @import { Page } from "./page.js"
+ * @typedef {{ Key: string, Value: string | null, Flags: string, ModifyIndex: number, Session?: string }} Entry
+ * @typedef {{ Key: string, Folder?: boolean, Size: number, Session?: string, ModifyIndex: number,
+ *   Modified?: import("./health.js").ChangeTime }} KeySummary
+ * @typedef {{ Results: { KV: Entry }[] | null, Errors: { What: string }[] | null }} Outcome
+ */
+
+import { ApiError } from "./api.js";
+import { VALUE_BYTES_MAX } from "./value.js";
+
+/** A failed check-and-set. */
+export class ConflictError extends Error {
+  message = "The key was changed in the meantime. Nothing was written.";
+}
+
+/** Encodes JSON with flags as 64-bit numbers. @param {unknown} value */
+const encode = (value, indent = "") => JSON.stringify(value, null, indent).replace(/("flags": ?)"(\d+)"/gi, "$1$2");
+
+/** @param {Outcome} outcome */
+function entriesOf({ Results, Errors }) {
+  const error = Errors?.[0]?.What;
+  if (!error || error.endsWith("doesn't exist")) return (Results ?? []).map((result) => result.KV);
+  if (error.endsWith("index is stale")) throw new ConflictError();
+  throw new ApiError(error.startsWith("Permission denied") ? 403 : 409, error);
+}
+
+/** @param {Page} page @param {string} Verb @param {string} Key */
+async function read(page, Verb, Key) {
+  const options = { method: "PUT", body: encode([{ KV: { Verb, Key } }]) };
+  return entriesOf((await page.read("txn", { stale: page.hasLeader ? undefined : "" }, options)).data);
+}
+
+/** @param {Page} page @param {object} KV */
+const write = async (page, KV) => entriesOf(await page.write("txn", { body: encode([{ KV }]) }));
+
+/** @param {Page} page @param {string} key */
+export const readKey = async (page, key) => (await read(page, "get", key)).at(0) ?? null;
+
+/** @param {number} bytes */
+export function checkSize(bytes) {
+  if (bytes > VALUE_BYTES_MAX) throw new Error("The value is larger than the limit of 512 KiB.");
+}
+
+/** Writes a key if its index is still `ModifyIndex`, 0 for a new key. @param {Page} page @param {Entry} entry @returns {Promise<Entry>} */
+export async function writeKey(page, { Key, Value, Flags, ModifyIndex }) {
+  checkSize(atob(Value ?? "").length);
+  const [written] = await write(page, { Verb: "cas", Key, Value, Flags, Index: ModifyIndex });
+  return { ...written, Value };
+}
+
+/** Deletes a key if it is unchanged. @param {Page} page @param {Entry} entry */
+export const deleteKey = (page, { Key, ModifyIndex }) => write(page, { Verb: "delete-cas", Key, Index: ModifyIndex });
+
+/** @param {Page} page @param {string} prefix */
+export const deleteTree = (page, prefix) => write(page, { Verb: "delete-tree", Key: prefix });
+
+/** Returns the keys with a prefix in the format of `consul kv import`. @param {Page} page @param {string} prefix */
+export async function exportTree(page, prefix) {
+  const entries = await read(page, "get-tree", prefix);
+  const rows = entries.map(({ Key, Flags, Value }) => ({ key: Key, flags: Flags, value: Value ?? "" }));
+  return { count: rows.length, json: encode(rows, "\t") };
+}
+
+/** @param {string} key */
+export const folderOf = (key) => key.slice(0, key.lastIndexOf("/") + 1);
+
+/** @param {string} key */
+export const baseName = (key) => key.slice(folderOf(key).length) || key;

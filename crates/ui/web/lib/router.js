@@ -1,0 +1,49 @@
+/**
+ * Maps addresses to routes and back. Keys and unusual names go into the query, because browsers rewrite paths with
+ * `..` and proxies those with `//`.
+ *
+ * @typedef {{ dc: string, section: string, name: string, query: Record<string, string> }} Route
+ */
+
+/** The root of the console, such as `/ui/`, with whatever a proxy has put before it. */
+export const root = new URL("../", document.baseURI);
+
+/** Parses the address of the window, including those of the original and its later releases. @returns {Route} */
+export function currentRoute() {
+  const url = location.hash.startsWith("#/") ? new URL(`.${location.hash.slice(1)}`, root) : location;
+  const [dc = "", section = "", ...rest] = url.pathname.slice(root.pathname.length).split("/").map(decode);
+  const { name = rest[0] ?? "", ...query } = Object.fromEntries(new URLSearchParams(url.search));
+  if (section === "kv" && name) {
+    return { dc, section, name: "", query: { key: rest.join("/").replace(/\/edit$/, "") } };
+  }
+  // The original puts a token's secret into the address, so the name is dropped.
+  if (/^(acls|aclsdisabled|unauthorized|settings)$/.test(section))
+    return { dc, section: "tokens", name: "", query: {} };
+  if (dc === "settings" && !section) return { dc: "", section: "tokens", name: "", query: {} };
+  return { dc, section: section || "overview", name, query };
+}
+
+/** Returns the address of a route. @param {Pick<Route, "dc" | "section"> & Partial<Route>} route */
+export function href({ dc, section, name = "", query = {} }) {
+  const isUnusual = /^\.\.?$|[/\\]/.test(name);
+  const parameters = Object.entries(isUnusual ? { name, ...query } : query).filter(([, value]) => value);
+  const search = parameters.length ? `?${new URLSearchParams(parameters)}`.replaceAll("%2F", "/") : "";
+  const path = dc ? [dc, section, isUnusual ? "" : name].filter(Boolean) : [];
+  return root.pathname + path.map(encodeURIComponent).join("/") + search;
+}
+
+/** Opens an address of the console. @param {string} address */
+export function navigate(address) {
+  history.replaceState({ scroll: scrollY }, "");
+  history.pushState(null, "", address);
+  dispatchEvent(new Event("popstate"));
+}
+
+/** @param {string} text */
+function decode(text) {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    return text;
+  }
+}

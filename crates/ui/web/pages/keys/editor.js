@@ -1,0 +1,194 @@
+/** The editor of a text value: edit, review the difference, resolve a conflict, save. @import { Entry } from "../../lib/kv.js" */
+
+import { actions, button, codeBlock, notice, writeButton } from "../../components/controls.js";
+import { clearUndo, offerUndo } from "../../components/toast.js";
+import { messageOf } from "../../lib/api.js";
+import { diff, excerpt, merge } from "../../lib/diff.js";
+import { focus, h } from "../../lib/dom.js";
+import { plural } from "../../lib/format.js";
+import { ConflictError } from "../../lib/kv.js";
+import { decodeText, encodeText, fromBase64, jsonError } from "../../lib/value.js";
+import { storeDraft } from "./drafts.js";
+
+const DIFF_LINES_MAX = 2000;
+const SIGNS = { same: " ", skipped: " ", added: "+", removed: "-" };
+/** The attributes of the button that Enter presses. */
+const DEFAULT_BUTTON = { class: "primary", hint: "↵", created: focus };
+
+/** @param {string} before @param {string} after */
+export function diffBlock(before, after) {
+  if (before === after) return h("p", "quiet", "No changes");
+  const lines = excerpt(diff(before, after));
+  const shown = lines.slice(0, DIFF_LINES_MAX).map(({ kind, text }) => h("span", kind, `${SIGNS[kind]} ${text}\n`));
+  return codeBlock(
+    [shown, lines.length > shown.length && `… and ${plural(lines.length - shown.length, "more line")}`],
+    "diff",
+  );
+}
+
+export class Editor {
+  isReviewing = false;
+  isSaving = false;
+  error = "";
+
+  /** @param {import("./panel.js").KeyPanel} panel @param {Entry} base the version that the edit started from @param {string} [draft] */
+  constructor(panel, base, draft) {
+    this.panel = panel;
+    this.base = base;
+    this.original = decodeText(fromBase64(base.Value)) ?? { text: "", newline: "\n" };
+    this.text = draft ?? this.original.text;
+  }
+
+  /** A new index with the same value, as after a change of flags or lock, is no conflict. */
+  get hasConflict() {
+    const { entry } = this.panel;
+    return !this.isSaving && (!entry || (entry.Value ?? "") !== (this.base.Value ?? ""));
+  }
+
+  /** @param {string} text */
+  setText(text) {
+    this.text = text;
+    storeDraft(this.panel.page.dc, this.base, text === this.original.text ? null : text);
+  }
+
+  close() {
+    storeDraft(this.panel.page.dc, this.base, null);
+    this.panel.editor = null;
+  }
+
+  discard() {
+    this.close();
+    if (this.text === this.original.text) return;
+    offerUndo(`Discarded your changes to ${this.panel.name}`, async () => {
+      this.isReviewing = false;
+      this.panel.editor = this;
+      this.setText(this.text);
+    });
+  }
+
+  /** Continues with a merged text on top of the current version. @param {Entry} current @param {string} merged */
+  rebase(current, merged) {
+    const editor = new Editor(this.panel, current);
+    editor.setText(merged);
+    editor.isReviewing = true;
+    this.panel.editor = editor;
+  }
+
+  save() {
+    const { panel } = this;
+    const seen = panel.entry ?? { ...this.base, ModifyIndex: 0 };
+    return panel.guardLock("Write to", async () => {
+      clearUndo();
+      [this.isSaving, this.error] = [true, ""];
+      try {
+        await panel.save(seen, encodeText(this.text, this.original.newline));
+        this.close();
+      } catch (error) {
+        this.error = messageOf(error);
+        if (error instanceof ConflictError) await panel.load();
+        if (panel.entry?.Value !== seen.Value) this.error = "";
+      } finally {
+        this.isSaving = false;
+      }
+    });
+  }
+
+  view() {
+    const { hasConflict, panel } = this;
+    const review = () => (hasConflict ? this.#conflict() : this.#review());
+    /** @type {import("../../lib/dom.js").Handler} */
+    const onkeydown = (event) => {
+      if (event.key === "Escape" && !this.isReviewing && this.text === this.original.text) this.close();
+      if (event.key === "Escape") this.isReviewing = false;
+      if (event.key !== "Enter") return;
+      // A held key must not skip the review.
+      if (event.ctrlKey || event.metaKey || (event.repeat && this.isReviewing)) {
+        event.preventDefault();
+        this.isReviewing = true;
+      }
+    };
+    return h(
+      "div",
+      { class: "stack", onkeydown },
+      hasConflict &&
+        notice(
+          "warning",
+          `This value was ${panel.entry ? "changed" : "deleted"} while you were editing. Your changes are not saved yet.`,
+        ),
+      this.isReviewing ? review() : this.#input(),
+      this.error && notice("critical", this.error),
+    );
+  }
+
+  #syntaxWarning() {
+    const error = jsonError(this.panel.key, this.text, this.original.text);
+    return error && h("div", "syntax", notice("warning", error));
+  }
+
+  #input() {
+    const rows = Math.max(6, this.text.split("\n", 24).length + 1);
+    return [
+      h("textarea", {
+        "aria-label": "Value",
+        value: this.text,
+        rows,
+        spellcheck: "false",
+        autocapitalize: "off",
+        created: focus,
+        oninput: ({ target }) => this.setText(target.value),
+      }),
+      actions(
+        button("Review changes", () => (this.isReviewing = true), { class: "primary", hint: "Ctrl ↵" }),
+        button("Cancel", () => this.discard()),
+      ),
+      this.#syntaxWarning(),
+    ];
+  }
+
+  /** @param {boolean} isDefault */
+  #backButton(isDefault) {
+    return button("Back to editor", () => (this.isReviewing = false), {
+      disabled: this.isSaving,
+      ...(isDefault && DEFAULT_BUTTON),
+    });
+  }
+
+  #review() {
+    const isChanged = this.text !== this.original.text;
+    return [
+      h("h3", null, "Your changes"),
+      diffBlock(this.original.text, this.text),
+      this.#syntaxWarning(),
+      actions(
+        isChanged && writeButton(this.panel.page, "Save", () => this.save(), DEFAULT_BUTTON),
+        this.#backButton(!isChanged),
+      ),
+    ];
+  }
+
+  #conflict() {
+    const { page, entry, decoded } = this.panel;
+    const base = this.original.text;
+    const merged = entry && decoded ? merge(base, decoded.text, this.text) : null;
+    return [
+      entry && [
+        h("h3", null, "Their changes"),
+        decoded ? diffBlock(base, decoded.text) : h("p", null, "The value is now binary."),
+      ],
+      h("h3", null, "Your changes"),
+      diffBlock(base, this.text),
+      entry &&
+        decoded &&
+        merged === null &&
+        h("p", "quiet", "Both changes touch the same lines, so they can't be merged."),
+      actions(
+        entry && merged !== null && button("Review merged value", () => this.rebase(entry, merged), DEFAULT_BUTTON),
+        button("Discard my changes", () => this.discard(), merged === null ? DEFAULT_BUTTON : {}),
+        this.#backButton(false),
+        writeButton(page, entry ? "Overwrite with my version" : "Create with my version", () => this.save(), {
+          class: "danger",
+        }),
+      ),
+    ];
+  }
+}

@@ -1,0 +1,184 @@
+/**
+ * The selected key: its value and the actions on it. Every write and every undo is a check-and-set.
+ *
+ * @import { ChangeTime } from "../../lib/health.js"
+ * @import { Entry } from "../../lib/kv.js"
+ */
+
+import {
+  actions,
+  button,
+  codeBlock,
+  copy,
+  download,
+  fileButton,
+  loading,
+  notFound,
+  notice,
+  writeButton,
+} from "../../components/controls.js";
+import { confirmAction, openForm } from "../../components/dialog.js";
+import { clearUndo, offerUndo } from "../../components/toast.js";
+import { h } from "../../lib/dom.js";
+import { ago, clock, size } from "../../lib/format.js";
+import { baseName, checkSize, deleteKey, folderOf, readKey, writeKey } from "../../lib/kv.js";
+import { navigate } from "../../lib/router.js";
+import { decodeText, fromBase64, HEX_BYTES_MAX, hexDump, toBase64 } from "../../lib/value.js";
+import { findDraft } from "./drafts.js";
+import { diffBlock, Editor } from "./editor.js";
+
+const LOCK_WARNING = "Writing to a locked key can break the application that holds the lock.";
+
+/** @param {ChangeTime} [change] */
+export function modifiedAt(change) {
+  if (!change) return null;
+  const elapsed = Date.now() - Date.parse(change.Time) < 60_000 ? "just now" : ago(change.Time);
+  return h("time", { title: change.Time }, change.Exact ? elapsed : `before ${clock(change.Time)}`);
+}
+
+export class KeyPanel {
+  /** Undefined while loading, null if the key doesn't exist. @type {Entry | null | undefined} */
+  entry;
+  bytes = new Uint8Array();
+  /** Null for a binary value. @type {ReturnType<typeof decodeText>} */
+  decoded = null;
+  /** @type {ChangeTime | undefined} */
+  modified;
+  /** @type {import("../locks.js").Session | undefined} */
+  holder;
+  /** Counts own writes, so that a read which overlaps one is dropped. */
+  #writes = 0;
+
+  /** @param {import("../../lib/page.js").Page} page @param {string} key */
+  constructor(page, key) {
+    this.page = page;
+    this.key = key;
+    this.name = baseName(key);
+    const draft = findDraft(page.dc, key);
+    /** @type {Editor | null} */
+    this.editor = draft ? new Editor(this, draft.base, draft.text) : null;
+  }
+
+  async load() {
+    const { page, key } = this;
+    const writes = this.#writes;
+    const [entry, { Keys }] = await Promise.all([
+      readKey(page, key),
+      page.get("internal/ui/keys", { prefix: key, limit: 1 }),
+    ]);
+    this.holder = entry?.Session ? (await page.get(`session/info/${entry.Session}`))?.[0] : undefined;
+    this.modified = Keys[0]?.Modified;
+    if (writes === this.#writes) this.#show(entry);
+  }
+
+  /** @param {Entry | null} entry */
+  #show(entry) {
+    if (!this.entry || entry?.Value !== this.entry.Value) {
+      this.bytes = fromBase64(entry?.Value ?? "");
+      this.decoded = decodeText(this.bytes);
+    }
+    this.entry = entry;
+  }
+
+  /** Replaces the value of the version that the user saw. @param {Entry} seen index 0 creates the key @param {Uint8Array} bytes */
+  async save(seen, bytes) {
+    const written = await writeKey(this.page, { ...seen, Value: toBase64(bytes) });
+    this.#writes++;
+    this.modified = undefined;
+    this.#show(written);
+    offerUndo(`Saved ${this.name}`, () =>
+      seen.ModifyIndex
+        ? writeKey(this.page, { ...seen, ModifyIndex: written.ModifyIndex })
+        : deleteKey(this.page, written),
+    );
+  }
+
+  /** Runs a write, after a confirmation if the key is locked. @param {string} verb @param {() => Promise<void>} write */
+  guardLock(verb, write) {
+    return this.entry?.Session ? confirmAction(`${verb} locked key`, LOCK_WARNING, write) : write();
+  }
+
+  /** @param {Entry} entry */
+  async #delete(entry) {
+    await deleteKey(this.page, entry);
+    if (!this.page.signal.aborted) navigate(this.#folderHref());
+    offerUndo(`Deleted ${this.name}`, () => writeKey(this.page, { ...entry, ModifyIndex: 0 }));
+  }
+
+  /** @param {Entry} entry @param {File} file */
+  async #upload(entry, file) {
+    checkSize(file.size);
+    const [before, oldSize] = [this.decoded, size(this.bytes.length)];
+    const bytes = new Uint8Array(await file.arrayBuffer());
+    const after = decodeText(bytes);
+    openForm({
+      title: `Replace the value of ${this.name}?`,
+      submit: "Replace value",
+      body: () => [
+        h("p", null, `${file.name} (${size(bytes.length)}) replaces the current value (${oldSize}).`),
+        before && after ? diffBlock(before.text, after.text) : codeBlock(hexDump(bytes), "hex"),
+        entry.Session && notice("warning", LOCK_WARNING),
+      ],
+      action: () => this.save(entry, bytes),
+    });
+  }
+
+  #folderHref() {
+    return this.page.href("kv", "", { key: folderOf(this.key) });
+  }
+
+  view() {
+    const { page, entry, editor, holder } = this;
+    return h(
+      "section",
+      { key: this.key, class: "panel stack", "aria-label": "Selected key" },
+      h("header", null, h("h2", { title: this.key }, this.name), entry && !editor && this.#actions(entry)),
+      entry?.Session &&
+        notice(
+          "warning",
+          h(
+            "span",
+            null,
+            "Locked by ",
+            h("a", { href: page.href("locks", entry.Session) }, holder?.Name || "a session"),
+            holder && [" on ", page.link("nodes", holder.Node)],
+          ),
+        ),
+      entry === undefined ? loading() : (editor?.view() ?? this.#value(entry)),
+    );
+  }
+
+  /** @param {Entry} entry */
+  #actions(entry) {
+    const { decoded, name } = this;
+    const edit = () => {
+      clearUndo();
+      this.editor = new Editor(this, entry);
+    };
+    return actions(
+      decoded && button("Edit", edit, { class: "primary", hint: "e" }),
+      decoded && button("Copy", () => copy(decoded.text.replaceAll("\n", decoded.newline), `the value of ${name}`)),
+      button("Download", () => download(name, this.bytes)),
+      fileButton("Upload…", (file) => this.#upload(entry, file)),
+      writeButton(this.page, "Delete", () => this.guardLock("Delete", () => this.#delete(entry)), { class: "danger" }),
+    );
+  }
+
+  /** @param {Entry | null} entry */
+  #value(entry) {
+    if (!entry) return notFound("Back to the folder", this.#folderHref());
+    const { bytes, decoded, modified } = this;
+    const textKind = decoded?.newline === "\r\n" ? "Text, CRLF line endings" : "Text";
+    const binaryKind = `Binary, ${bytes.length > HEX_BYTES_MAX ? `first ${size(HEX_BYTES_MAX)} ` : ""}shown as hex`;
+    return [
+      decoded ? codeBlock(decoded.text || h("i", "quiet", "Empty value")) : codeBlock(hexDump(bytes), "hex"),
+      h(
+        "small",
+        null,
+        `${size(bytes.length)} · ${decoded ? textKind : binaryKind} · Modified `,
+        modified && [modifiedAt(modified), ", "],
+        `at index ${entry.ModifyIndex} · Flags ${entry.Flags}`,
+      ),
+    ];
+  }
+}

@@ -1,0 +1,65 @@
+/**
+ * The list of nodes. A node's status is that of its own checks; its services are counted beside it.
+ *
+ * @import { CatalogNode } from "../lib/health.js"
+ * @typedef {ReturnType<typeof toRow>} Row
+ */
+
+import { heading } from "../components/controls.js";
+import { tokenNeeded } from "../components/sign-in.js";
+import { reason, tags } from "../components/status.js";
+import { STATUS_COLUMN, statusList } from "../components/status-list.js";
+import { table } from "../components/table.js";
+import { h } from "../lib/dom.js";
+import { plural } from "../lib/format.js";
+import { checksOf, isServer, rank, statusOf, worstFirst } from "../lib/health.js";
+
+/** @param {import("../lib/page.js").Page} page */
+export function open(page) {
+  /** @type {Row[]} */
+  let all = [];
+  page.watch("internal/ui/nodes", (/** @type {CatalogNode[]} */ nodes) => {
+    all = nodes.map(toRow).sort((a, b) => rank(statusOf(a.worst)) - rank(statusOf(b.worst)));
+  });
+  /** @type {import("../components/table.js").Column<Row>[]} */
+  const columns = [
+    STATUS_COLUMN,
+    {
+      title: "Node",
+      width: "18%",
+      slot: "name",
+      cell: ({ node }) => [page.rowLink("nodes", node.Node), isServer(node) && tags(["server"])],
+    },
+    { title: "Address", width: "14%", cell: ({ node }) => h("code", null, node.Address) },
+    { title: "Healthy services", width: "170px", slot: "aside", cell: serviceCounts },
+    { title: "Reason", slot: "detail", cell: ({ worst }) => reason(worst, worst?.ServiceName || worst?.Name) },
+  ];
+  const draw = (/** @type {Row[]} */ rows) => table({ label: "Nodes", rows, columns, key: (row) => row.key });
+  const list = statusList(page, { things: "nodes", placeholder: "Search by name, address or service" }, draw);
+  return () => [
+    heading("Nodes", plural(all.length, "node")),
+    !all.length && page.isFiltered ? tokenNeeded() : list(all),
+  ];
+}
+
+/** @param {CatalogNode} node */
+function toRow(node) {
+  const status = statusOf(checksOf(node)[0]);
+  const failed = new Set(node.Checks.filter((check) => statusOf(check) === "critical").map((check) => check.ServiceID));
+  return {
+    key: node.Node,
+    status,
+    node,
+    searchText: `${node.Node} ${node.Address} ${node.Services.map((instance) => instance.Service)}`.toLowerCase(),
+    worst: worstFirst(node.Checks).at(0),
+    critical: status === "critical" ? node.Services.length : failed.size,
+  };
+}
+
+/** @param {Row} row */
+function serviceCounts({ node, critical }) {
+  const total = node.Services.length;
+  return total
+    ? [`${total - critical} of ${total} `, critical > 0 && h("small", "critical", `${critical} critical`)]
+    : "–";
+}

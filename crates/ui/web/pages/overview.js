@@ -1,0 +1,191 @@
+/**
+ * The overview: what is broken, why, and whether the cluster can still write.
+ *
+ * @import { Check, ServiceSummary, Status } from "../lib/health.js"
+ * @import { Page } from "../lib/page.js"
+ * @import { Peer, Problem } from "../lib/problems.js"
+ * @import { SnapshotStatus } from "../lib/snapshot-status.js"
+ * @typedef {[value: string, detail: string, status?: Status]} Summary
+ */
+
+import { button, command, emptyState, heading } from "../components/controls.js";
+import { tokenNeeded } from "../components/sign-in.js";
+import { StableList } from "../components/stable-list.js";
+import { badge, checkOutput, since } from "../components/status.js";
+import { currentToken, hasStatus } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { abridge, ago, number, plural } from "../lib/format.js";
+import { healthyShare, isUnreachable, statusOf } from "../lib/health.js";
+import { describeQuorum, groupProblems, isPeerAlive } from "../lib/problems.js";
+import { assess, parseStatus, statusPath } from "../lib/snapshot-status.js";
+
+const PAGE_SIZE = 30;
+/** @type {Summary} */
+const LOADING = ["…", "Loading…"];
+
+/** @param {Page} page */
+export function open(page) {
+  /** @type {Map<string, ServiceSummary>} */
+  let services = new Map();
+  /** @type {{ NodeCount: number, Checks: Check[] }} */
+  let health = { NodeCount: 0, Checks: [] };
+  /** @type {Problem[]} */
+  let problems = [];
+  /** @type {StableList<Problem>} */
+  const list = new StableList();
+  let limit = PAGE_SIZE;
+
+  page.watch("internal/ui/services", async (/** @type {ServiceSummary[]} */ data) => {
+    health = (await page.readList("internal/ui/problems")).data;
+    services = new Map(data.map((service) => [service.Name, service]));
+    problems = groupProblems(health.Checks, data);
+  });
+  const leader = pollSummary(page, "operator/raft/configuration", "operator:read", (data) =>
+    leaderSummary(data.Servers, health.Checks),
+  );
+  const snapshot = pollSummary(page, statusPath(), "key:read", (data) => snapshotSummary(page, parseStatus(data)));
+
+  return () => {
+    const isEmpty = services.size === Number(services.has("consul"));
+    const needsToken = isEmpty && page.isFiltered && !currentToken();
+    if (needsToken && !problems.length) return [heading("Overview"), tokenNeeded()];
+    const isComplete = services.has("consul") && !page.isFiltered;
+    const calmTitle = isComplete ? "No problems" : "No visible problems";
+    const isCalm = !problems.length && page.hasLeader && !page.failure;
+    return [
+      heading(
+        isCalm ? calmTitle : "Problems",
+        countFailing(
+          problems.map((problem) => problem.status),
+          "warnings",
+        ),
+      ),
+      h(
+        "div",
+        "summaries",
+        summaryCard("Leader", page.href("servers"), page.hasLeader ? leader() : ["None", "Writes fail", "critical"]),
+        summaryCard("Nodes", page.href("nodes"), nodeSummary(page, health)),
+        summaryCard("Services", page.href("services"), serviceSummary(page, [...services.values()])),
+        summaryCard("Last snapshot", page.href("snapshots"), snapshot()),
+      ),
+      list.view(problems, (shown) => shown.slice(0, limit).map((problem) => problemCard(page, problem, services))),
+      problems.length > limit && button(`Show more (${number(problems.length - limit)})`, () => (limit += PAGE_SIZE)),
+      needsToken && tokenNeeded(),
+      isCalm &&
+        isComplete &&
+        (isEmpty
+          ? firstSteps()
+          : emptyState("All checks are passing", "A check that fails appears here, with its output.")),
+    ];
+  };
+}
+
+const firstSteps = () =>
+  emptyState(
+    "Register your first service",
+    "Failing checks of services and nodes appear here. Run this on the agent's machine:",
+    command(`curl -X PUT -d '{"Name":"web","Port":80}' localhost:8500/v1/agent/service/register`),
+  );
+
+/**
+ * Polls the data of one card; its errors don't affect the page.
+ * @param {Page} page @param {string} path @param {string} permission @param {(data: any) => Summary} summarize
+ */
+function pollSummary(page, path, permission, summarize) {
+  let summary = () => LOADING;
+  let isDenied = false;
+  page.poll(async () => {
+    // Servers log denials, so they aren't repeated.
+    if (isDenied) return;
+    try {
+      const data = await page.get(path);
+      summary = () => summarize(data);
+    } catch (error) {
+      isDenied = hasStatus(error, 403);
+      summary = () => (isDenied ? ["Not visible", `Requires ${permission}`] : ["Unknown", "The request failed"]);
+    }
+  });
+  return () => summary();
+}
+
+/** @param {Status[]} statuses @param {string} warnings the plural */
+function countFailing(statuses, warnings) {
+  const { critical, warning } = Object.groupBy(statuses, (status) => status);
+  return [critical && `${number(critical.length)} critical`, warning && plural(warning.length, "warning", warnings)]
+    .filter(Boolean)
+    .join(", ");
+}
+
+/** @param {Peer[]} peers @param {Check[]} checks @returns {Summary} */
+function leaderSummary(peers, checks) {
+  const isAlive = (/** @type {Peer} */ peer) => isPeerAlive(peer, checks);
+  return [
+    peers.find((peer) => peer.Leader)?.Node ?? "None",
+    describeQuorum(peers, isAlive),
+    peers.every(isAlive) ? undefined : "warning",
+  ];
+}
+
+/** @param {Page} page @param {{ NodeCount: number, Checks: Check[] }} health @returns {Summary} */
+function nodeSummary(page, { NodeCount, Checks }) {
+  const failed = Checks.filter(isUnreachable).length;
+  // Only a leader records failures in the catalog.
+  if (!page.hasLeader) return [number(NodeCount), "Status unknown"];
+  return failed ? [number(NodeCount), `${number(failed)} failed`, "critical"] : [number(NodeCount), "All alive"];
+}
+
+/** @param {Page} page @param {ServiceSummary[]} services @returns {Summary} */
+function serviceSummary(page, services) {
+  const failing = services.filter((service) => service.FailingCheck).map((service) => statusOf(service.FailingCheck));
+  return [
+    number(services.length),
+    countFailing(failing, "warning") || (page.isFiltered ? "Others may be hidden" : "All passing"),
+    failing.includes("critical") ? "critical" : failing[0],
+  ];
+}
+
+/** @param {Page} page @param {SnapshotStatus | null} snapshot @returns {Summary} */
+function snapshotSummary(page, snapshot) {
+  if (!snapshot) return page.isFiltered ? ["Not visible", "Missing or hidden"] : ["None", "No snapshot agent"];
+  const [status, label] = assess(snapshot);
+  return [snapshot.savedAt ? ago(snapshot.savedAt) : "None", label, status];
+}
+
+/** @param {string} title @param {string} href @param {Summary} summary */
+const summaryCard = (title, href, [value, detail, status]) =>
+  h("a", { class: "summary", href }, h("small", null, title), h("b", null, value), h("small", status, detail));
+
+/** @param {Page} page @param {Problem & { isGone?: boolean }} problem @param {Map<string, ServiceSummary>} services */
+function problemCard(page, { key, status, check, nodes, affected, isGone }, services) {
+  const service = services.get(check.ServiceName);
+  const isLost = isUnreachable(check);
+  const subject = check.ServiceID
+    ? [
+        h("h2", null, page.rowLink("services", check.ServiceName)),
+        h("span", "quiet", `on ${abridge(nodes)}`),
+        affected.length > 0 && h("span", "tag", `affects ${abridge(affected)}`),
+      ]
+    : [
+        h("h2", null, "Node ", page.rowLink("nodes", check.Node), isLost && " is unreachable."),
+        h("span", "quiet", isLost ? `${plural(affected.length, "service")} affected.` : check.Name),
+      ];
+  const lookup = (/** @type {string} */ name) => services.get(name) && statusOf(services.get(name)?.FailingCheck);
+  return h(
+    "article",
+    { key, class: isGone ? "card gone" : `card ${status}` },
+    h(
+      "header",
+      null,
+      badge(status),
+      subject,
+      h(
+        "span",
+        "trailing quiet",
+        service && `${healthyShare(service)} healthy`,
+        service && check.StatusSince && ", ",
+        since(check.StatusSince),
+      ),
+    ),
+    checkOutput(page, check, lookup),
+  );
+}

@@ -1,0 +1,137 @@
+/**
+ * The servers of a datacenter, and tabs about the agent that serves the console.
+ *
+ * @import { Page } from "../lib/page.js"
+ * @import { Peer } from "../lib/problems.js"
+ * @typedef {{ WAN: boolean, Datacenter: string, Keys: Record<string, number>, NumNodes: number }} Keyring
+ */
+
+import { button, heading, notice, properties, writeButton } from "../components/controls.js";
+import { confirmAction } from "../components/dialog.js";
+import { badge } from "../components/status.js";
+import { table } from "../components/table.js";
+import { toast } from "../components/toast.js";
+import { messageOf } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { identity } from "../lib/identity.js";
+import { describeQuorum, isPeerAlive } from "../lib/problems.js";
+import { openEvents, openMembers, openMetrics, pollTab } from "./servers/agent.js";
+import { openLog } from "./servers/log.js";
+
+const TABS = [
+  { name: "", title: "Consensus", open: openConsensus },
+  { name: "members", title: "Members", open: openMembers },
+  { name: "log", title: "Log", open: openLog },
+  { name: "metrics", title: "Metrics", open: openMetrics },
+  { name: "events", title: "Events", open: openEvents },
+];
+
+/** @param {Page} page */
+export function open(page) {
+  const current = TABS.find(({ name }) => name === page.route.name) ?? TABS[0];
+  const view = current.open(page);
+  page.isLoaded = true;
+  return () => [
+    heading("Servers", current.name && `As seen by ${identity.node ? `agent ${identity.node}` : "this agent"}`),
+    h(
+      "nav",
+      { class: "tabs", "aria-label": "Views" },
+      TABS.map((tab) =>
+        h("a", { href: page.href("servers", tab.name), "aria-current": tab === current && "page" }, tab.title),
+      ),
+    ),
+    current.name &&
+      identity.dc &&
+      identity.dc !== page.dc &&
+      notice(
+        "warning",
+        `This agent is in ${identity.dc}. For this view of ${page.dc}, open the console of an agent there.`,
+      ),
+    view(),
+  ];
+}
+
+/** @param {Page} page */
+function openConsensus(page) {
+  const keyrings = keyringSection(page);
+  return pollTab(page, async () => {
+    const [{ Servers }, isAlive] = await Promise.all([page.get("operator/raft/configuration"), readLiveness(page)]);
+    return () => [
+      h("h2", null, "Raft peers ", h("small", null, describeQuorum(Servers, isAlive))),
+      peerTable(page, Servers, isAlive),
+      h("h2", null, "Gossip encryption"),
+      keyrings(),
+    ];
+  });
+}
+
+/** Without a leader the catalog isn't updated, but gossip still is. @param {Page} page @returns {Promise<(peer: Peer) => boolean>} */
+async function readLiveness(page) {
+  const { data, hasLeader } = await page.read("internal/ui/problems");
+  if (hasLeader) return (peer) => isPeerAlive(peer, data.Checks);
+  /** @type {import("./servers/agent.js").Member[]} */
+  const members = await page.get("agent/members", identity.isServer && identity.dc !== page.dc ? { wan: 1 } : {});
+  const failed = members.filter(({ Status, Tags }) => Status !== 1 && Tags.dc === page.dc).map(({ Name }) => Name);
+  return (peer) =>
+    isPeerAlive(peer, data.Checks) && !failed.includes(peer.Node) && !failed.includes(`${peer.Node}.${page.dc}`);
+}
+
+/** @param {Page} page @param {Peer[]} rows @param {(peer: Peer) => boolean} isAlive */
+function peerTable(page, rows, isAlive) {
+  const remove = (/** @type {Peer} */ peer) =>
+    confirmAction(
+      "Remove peer",
+      `${peer.Node} at ${peer.Address} loses its vote. Remove only a server that won't come back.`,
+      async () => {
+        await page.write("operator/raft/peer", { method: "DELETE", query: { address: peer.Address } });
+        toast(`Removed ${peer.Node}`);
+      },
+    );
+  const role = (/** @type {Peer} */ peer) => (peer.Voter ? "Voter" : "Non-voter");
+  return table({
+    label: "Raft peers",
+    rows,
+    key: (peer) => peer.Address,
+    columns: [
+      {
+        title: "Status",
+        width: "104px",
+        slot: "icon",
+        cell: (peer) => (isAlive(peer) ? badge("passing", "alive") : badge("critical", "failed")),
+      },
+      { title: "Server", slot: "name", cell: (peer) => page.rowLink("nodes", peer.Node) },
+      { title: "Address", slot: "detail", cell: (peer) => h("code", null, peer.Address) },
+      {
+        title: "Role",
+        slot: "aside",
+        cell: (peer) => [
+          h("span", "source", peer.Leader ? "Leader" : role(peer)),
+          !isAlive(peer) && writeButton(page, "Remove peer…", () => remove(peer), { class: "danger" }),
+        ],
+      },
+    ],
+  });
+}
+
+/** Lists the keys by their last characters, and only on request: it queries every member. @param {Page} page */
+function keyringSection(page) {
+  /** The keyrings, or the text of an error. @type {Keyring[] | string} */
+  let result = [];
+  /** @param {Keyring} ring */
+  const describe = ({ WAN, Datacenter, Keys, NumNodes }) => [
+    WAN ? "WAN" : `${Datacenter} (LAN)`,
+    Object.entries(Keys).map(([key, count]) =>
+      h("div", null, h("code", null, `…${key.slice(-6)}`), ` on ${count} of ${NumNodes} members`),
+    ),
+  ];
+  return () =>
+    h(
+      "div",
+      "empty",
+      h("p", "quiet", "Asks every member which keys it has installed."),
+      button("List keys", async () => (result = await page.get("operator/keyring").catch(messageOf))),
+      typeof result === "string"
+        ? notice("info", result)
+        : result.length > 0 && properties(Object.fromEntries(result.map(describe))),
+    );
+}

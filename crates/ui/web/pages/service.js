@@ -1,0 +1,92 @@
+/**
+ * One service: its instances with their checks.
+ *
+ * @import { CatalogNode, Instance, Status } from "../lib/health.js"
+ * @import { Page } from "../lib/page.js"
+ * @typedef {ReturnType<typeof toRow> & { isGone?: boolean }} Row
+ */
+
+import { addressButton, button, crumb, emptyState, heading } from "../components/controls.js";
+import { maintenanceButton } from "../components/maintenance.js";
+import { badge, checkDetails, tags } from "../components/status.js";
+import { statusList } from "../components/status-list.js";
+import { h } from "../lib/dom.js";
+import { number, plural } from "../lib/format.js";
+import { checksOf, endpoint, splitAtServices, statusOf, worstFirst } from "../lib/health.js";
+
+const PAGE_SIZE = 50;
+const MENTIONED_MAX = 4;
+
+/** @param {Page} page */
+export function open(page) {
+  const { name } = page.route;
+  /** @type {Row[]} */
+  let all = [];
+  /** @type {Map<string, Status>} */
+  let mentioned = new Map();
+  let limit = PAGE_SIZE;
+  const mentions = page.poll(async () => (mentioned = await readMentioned(page, all)));
+  const receive = (/** @type {CatalogNode[]} */ nodes) => {
+    all = nodes.flatMap((node) => node.Services.map((instance) => toRow(node, instance)));
+    mentions.refresh();
+  };
+  page.watch("internal/ui/nodes", receive, () => ({ service: name }));
+  const draw = (/** @type {Row[]} */ rows) => [
+    rows.slice(0, limit).map((row) => instanceCard(page, row, mentioned)),
+    rows.length > limit && button(`Show more (${number(rows.length - limit)})`, () => (limit += PAGE_SIZE)),
+  ];
+  const list = statusList(page, { things: "instances", placeholder: "Search by node, address or tag" }, draw);
+  return () => [
+    heading([crumb("Services", page.href("services")), name], plural(all.length, "instance")),
+    all.length
+      ? list(all)
+      : emptyState("No instances registered", h("a", { href: page.href("services") }, "All services")),
+  ];
+}
+
+/** @param {CatalogNode} node @param {Instance} instance */
+function toRow(node, instance) {
+  const checks = checksOf(node, instance.ID);
+  const searchText = `${node.Node} ${instance.ID} ${endpoint(node, instance)} ${instance.Tags ?? ""}`.toLowerCase();
+  return {
+    key: JSON.stringify([node.Node, instance.ID]),
+    status: statusOf(checks[0]),
+    searchText,
+    node,
+    instance,
+    checks,
+  };
+}
+
+/** Reads the status of the services that failing checks name. @param {Page} page @param {Row[]} rows */
+async function readMentioned(page, rows) {
+  const failing = rows.flatMap((row) => row.checks).filter((check) => check.Status !== "passing");
+  const names = new Set(failing.flatMap((check) => splitAtServices(check.Output).filter((_, at) => at % 2)));
+  /** @type {Map<string, Status>} */
+  const statuses = new Map();
+  for (const service of [...names].slice(0, MENTIONED_MAX)) {
+    /** @type {CatalogNode[]} */
+    const nodes = await page.get("internal/ui/nodes", { service });
+    if (nodes.length) statuses.set(service, statusOf(worstFirst(nodes.flatMap((node) => node.Checks))[0]));
+  }
+  return statuses;
+}
+
+/** @param {Page} page @param {Row} row @param {Map<string, Status>} mentioned */
+function instanceCard(page, { key, status, node, instance, checks, isGone }, mentioned) {
+  return h(
+    "article",
+    { key, class: isGone ? "card gone" : `card ${status}` },
+    h(
+      "header",
+      null,
+      badge(status),
+      h("h2", null, page.rowLink("nodes", node.Node)),
+      addressButton(endpoint(node, instance)),
+      tags(instance.Tags),
+      h("span", { class: "trailing quiet", title: "Service ID" }, instance.ID),
+      maintenanceButton(page, node, instance.ID),
+    ),
+    checks.map((check) => checkDetails(page, check, (name) => mentioned.get(name))),
+  );
+}

@@ -1,0 +1,46 @@
+/**
+ * The list of services.
+ *
+ * @import { ServiceSummary } from "../lib/health.js"
+ * @typedef {import("../components/status-list.js").StatusRow & { service: ServiceSummary }} Row
+ */
+
+import { heading } from "../components/controls.js";
+import { tokenNeeded } from "../components/sign-in.js";
+import { reason, tags } from "../components/status.js";
+import { STATUS_COLUMN, statusList } from "../components/status-list.js";
+import { table } from "../components/table.js";
+import { abridge, plural } from "../lib/format.js";
+import { healthyShare, statusOf } from "../lib/health.js";
+
+/** @param {import("../lib/page.js").Page} page */
+export function open(page) {
+  /** @type {Row[]} */
+  let all = [];
+  page.watch("internal/ui/services", (/** @type {ServiceSummary[]} */ services) => {
+    all = services.map((service) => ({
+      key: service.Name,
+      status: statusOf(service.FailingCheck),
+      searchText: `${service.Name} ${service.Tags} ${service.Nodes}`.toLowerCase(),
+      service,
+    }));
+  });
+  /** @type {import("../components/table.js").Column<Row>[]} */
+  const columns = [
+    STATUS_COLUMN,
+    { title: "Service", width: "19%", slot: "name", cell: (row) => page.rowLink("services", row.key) },
+    { title: "Healthy instances", width: "140px", slot: "aside", cell: (row) => healthyShare(row.service) },
+    { title: "Tags", width: "16%", cell: (row) => tags(row.service.Tags.slice(0, 12)) },
+    {
+      title: "Reason",
+      slot: "detail",
+      cell: ({ service }) => reason(service.FailingCheck, abridge(service.FailingNodes ?? [], 2)),
+    },
+  ];
+  const draw = (/** @type {Row[]} */ rows) => table({ label: "Services", rows, columns, key: (row) => row.key });
+  const list = statusList(page, { things: "services", placeholder: "Search by name, tag or node" }, draw);
+  return () => [
+    heading("Services", plural(all.length, "service")),
+    !all.length && page.isFiltered ? tokenNeeded() : list(all),
+  ];
+}

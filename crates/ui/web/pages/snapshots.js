@@ -1,0 +1,113 @@
+/**
+ * Snapshots: the status of the snapshot agent, save and restore.
+ *
+ * @import { Check } from "../lib/health.js"
+ * @import { Page } from "../lib/page.js"
+ * @import { SnapshotStatus } from "../lib/snapshot-status.js"
+ */
+
+import { button, codeBlock, command, emptyState, field, fileButton, heading } from "../components/controls.js";
+import { openForm } from "../components/dialog.js";
+import { badge, checkDetails } from "../components/status.js";
+import { h } from "../lib/dom.js";
+import { ago, duration, size } from "../lib/format.js";
+import { navigate } from "../lib/router.js";
+import { assess, parseStatus, statusKey, statusPath } from "../lib/snapshot-status.js";
+import { browserStorage } from "../lib/storage.js";
+import { saveSnapshot } from "./snapshots/archive.js";
+import { Restore, undoNotice } from "./snapshots/restore.js";
+
+/** @param {Page} page */
+export function open(page) {
+  /** @type {SnapshotStatus | null} */
+  let status = null;
+  /** @type {Check[]} */
+  let checks = [];
+  /** @type {Restore | null} */
+  let restore = null;
+  page.watch(statusPath(), (entries) => (status = parseStatus(entries)));
+  page.poll(async () => (checks = await page.get("health/checks/consul-snapshot")));
+  const choose = (/** @type {File} */ file) => {
+    restore = new Restore(page, file, () => (restore = null));
+    return restore.preview();
+  };
+  return () => [
+    heading(
+      "Snapshots",
+      null,
+      button("Save snapshot", () => saveSnapshot(page), { class: !restore && "primary" }),
+      !restore?.progress && fileButton("Restore from file…", choose),
+    ),
+    !restore && undoNotice(page),
+    restore?.view() ?? (status ? agentCard(page, status, checks) : noAgent()),
+  ];
+}
+
+const noAgent = () =>
+  emptyState(
+    "No snapshot agent is running in this datacenter.",
+    "It saves a snapshot every hour, and verifies each one by loading it. Start it with:",
+    command("consul snapshot agent -local-path=backups"),
+    h(
+      "small",
+      null,
+      "If one is running, your token can't read ",
+      h("code", null, statusKey()),
+      ", or it uses another key.",
+    ),
+    button("Set status key…", openStatusKey),
+  );
+
+export function openStatusKey() {
+  const form = { key: statusKey() };
+  openForm({
+    title: "Snapshot status key",
+    submit: "Use this key",
+    body: () => [
+      field("Key", form, "key"),
+      h(
+        "small",
+        null,
+        "The snapshot agent writes its status beside its lock key. The setting applies to this browser.",
+      ),
+    ],
+    action() {
+      browserStorage.set("snapshot-status-key", form.key);
+      navigate(location.href);
+    },
+  });
+}
+
+/** @param {Page} page @param {SnapshotStatus} snapshot @param {Check[]} checks */
+function agentCard(page, snapshot, checks) {
+  const [status, label] = assess(snapshot);
+  const { savedAt, nextAt, failure } = snapshot;
+  return h(
+    "article",
+    `card ${status}`,
+    h(
+      "header",
+      null,
+      badge(status, label),
+      h(
+        "h2",
+        { title: savedAt },
+        savedAt ? `Last snapshot ${ago(savedAt)}` : "No snapshot yet",
+        nextAt > Date.now() && `, next in ${duration(nextAt - Date.now())}`,
+      ),
+      h("span", "trailing quiet", snapshot.schedule),
+    ),
+    failure && codeBlock(failure),
+    snapshot.destinations.map(({ name, state, text }) => [
+      h(
+        "p",
+        "line",
+        badge(state === "verified" ? "passing" : "critical", state),
+        h("code", null, name),
+        h("small", "trailing", `${snapshot.name}, ${size(snapshot.size)}`),
+      ),
+      text && codeBlock(text),
+    ]),
+    checks.map((check) => checkDetails(page, check)),
+  );
+}

@@ -1,0 +1,234 @@
+/**
+ * A restore: preview, verified backup of the current state, restore, and undo.
+ *
+ * @import { Page } from "../../lib/page.js"
+ * @import { Changes, Part } from "./archive.js"
+ */
+
+import { actions, button, checkbox, download, field, notice, writeButton } from "../../components/controls.js";
+import { openForm } from "../../components/dialog.js";
+import { toast } from "../../components/toast.js";
+import { currentToken } from "../../lib/api.js";
+import { focus, h, redraw } from "../../lib/dom.js";
+import { size } from "../../lib/format.js";
+import { checkFile, compare, errorNotice, restoreArchive, verifiedBackup } from "./archive.js";
+import { changesView } from "./changes.js";
+
+const SCOPES = {
+  "": "Everything",
+  kv: "Keys with prefix",
+  catalog: "Catalog",
+  queries: "Prepared queries",
+  acl: "Tokens",
+};
+
+/**
+ * The state before the last restore of each datacenter. It outlives the page, so that the user can check the result.
+ * @type {Map<string, { file: File, part: Part, source: string, isRestored: boolean, isDownloaded: boolean }>}
+ */
+const backups = new Map();
+
+addEventListener("beforeunload", (event) => {
+  if ([...backups.values()].some((backup) => !backup.isDownloaded)) event.preventDefault();
+});
+// A backup holds every secret of the cluster, so signing out drops it.
+addEventListener("tokenchange", () => currentToken() || backups.clear());
+
+/** Counts what a restore overwrites and no agent brings back. @param {Changes[]} all */
+const losses = (all) =>
+  all
+    .filter(({ kind }) => !["Nodes", "Services", "Checks", "Sessions"].includes(kind))
+    .reduce((sum, it) => sum + it.RemovedCount + it.ChangedCount, 0);
+
+export class Restore {
+  form = { only: "", prefix: "", isMerge: false, typed: "" };
+  /** @type {Changes[] | null} */
+  changes = null;
+  /** @type {Set<string> | undefined} */
+  agents;
+  /** @type {unknown} */
+  error = null;
+  isComparing = false;
+  /** The running step of the restore. */
+  progress = "";
+
+  /** @param {Page} page @param {File} file @param {() => void} close */
+  constructor(page, file, close) {
+    this.page = page;
+    this.file = file;
+    this.close = close;
+  }
+
+  /** @returns {Part} */
+  get part() {
+    const { only, prefix, isMerge } = this.form;
+    return only
+      ? { only, "kv-prefix": (only === "kv" && prefix) || undefined, mode: isMerge ? "merge" : undefined }
+      : {};
+  }
+
+  get isReady() {
+    return (
+      Boolean(this.changes?.length) &&
+      !this.isComparing &&
+      !this.progress &&
+      this.page.hasLeader &&
+      this.form.typed.trim() === this.page.dc
+    );
+  }
+
+  /** Compares, one request at a time, until the result is that of the chosen part. @param {Partial<Restore["form"]>} [choice] */
+  async preview(choice) {
+    Object.assign(this.form, choice);
+    if (this.isComparing) return;
+    this.isComparing = true;
+    for (let compared = ""; compared !== JSON.stringify(this.part); ) {
+      const { page, file, part } = this;
+      compared = JSON.stringify(part);
+      try {
+        await checkFile(page, file);
+        this.agents ??= await runningAgents(page);
+        [this.changes, this.error] = [await compare(page, file, part), null];
+      } catch (error) {
+        [this.changes, this.error] = [null, error];
+      }
+    }
+    this.isComparing = false;
+  }
+
+  async run() {
+    const { page, file, part } = this;
+    // Undoing a merge must also remove what it added.
+    const undoPart = { ...part, mode: undefined };
+    [this.progress, this.error] = ["Saving and verifying the current state…", null];
+    try {
+      const backup = {
+        file: await verifiedBackup(page, undoPart),
+        part: undoPart,
+        source: file.name,
+        isRestored: false,
+        isDownloaded: false,
+      };
+      const previewed = losses(this.changes ?? []);
+      this.changes = await compare(page, file, part);
+      if (losses(this.changes) > previewed)
+        throw new Error("The state has changed since the preview. Nothing was restored. Review the new difference.");
+      // Repeating a restore whose response was lost must not replace its backup.
+      if (!this.changes.length) throw new Error("The servers already have this state.");
+      backups.set(page.dc, backup);
+      this.progress = "Restoring…";
+      redraw();
+      await restoreArchive(page, file, part);
+      backup.isRestored = true;
+      this.close();
+    } catch (error) {
+      [this.error, this.form.typed] = [error, ""];
+    }
+    this.progress = "";
+  }
+
+  view() {
+    const { page, file, changes, progress } = this;
+    const disabled = Boolean(progress);
+    /** @type {import("../../lib/dom.js").Handler} */
+    const onsubmit = (event) => {
+      event.preventDefault();
+      return this.isReady && this.run();
+    };
+    const created = (/** @type {HTMLElement} */ input) => document.activeElement?.closest("fieldset") || focus(input);
+    return h(
+      "section",
+      "restore stack",
+      h("h2", null, `Preview: restore ${file.name} `, h("small", null, size(file.size))),
+      (changes || this.form.only) && this.#scope(),
+      changes && changesView(changes, this.agents),
+      changes?.some(({ kind }) => ["Tokens", "Policies", "Roles"].includes(kind)) &&
+        notice(
+          "warning",
+          "Permissions change too. If you lose yours, sign in with the master token to undo the restore.",
+        ),
+      Boolean(this.error) && errorNotice(this.error),
+      h(
+        "form",
+        { class: "stack", onsubmit },
+        changes?.[0] && [
+          h("p", null, "The current state is saved first, so you can undo this."),
+          field(`Type ${page.dc} to restore`, this.form, "typed", { disabled, created }),
+        ],
+        actions(
+          changes?.[0] && h("button", { class: "danger", disabled: !this.isReady }, "Back up and restore"),
+          button("Cancel", this.close, { disabled }),
+          h("span", { class: "quiet", role: "status" }, this.isComparing ? "Comparing…" : progress),
+        ),
+      ),
+    );
+  }
+
+  #scope() {
+    const { form } = this;
+    return h(
+      "fieldset",
+      { class: "stack", "aria-label": "What to restore", disabled: Boolean(this.progress) },
+      h(
+        "div",
+        "options",
+        Object.entries(SCOPES).map(([only, label]) =>
+          checkbox(label, form.only === only, () => this.preview({ only }), { type: "radio", name: "scope" }),
+        ),
+      ),
+      form.only === "kv" &&
+        field("Prefix", form, "prefix", {
+          placeholder: "All keys, or a prefix such as app/",
+          oninput: () => this.preview(),
+        }),
+      form.only &&
+        checkbox(
+          `Keep ${form.only === "kv" ? "keys" : "objects"} that are not in the snapshot`,
+          form.isMerge,
+          (isMerge) => this.preview({ isMerge }),
+        ),
+    );
+  }
+}
+
+/** @param {Page} page */
+async function runningAgents(page) {
+  /** @type {import("../../lib/health.js").Check[]} */
+  const checks = await page.get("health/state/passing");
+  return new Set(checks.filter((check) => check.CheckID === "serfHealth").map((check) => check.Node));
+}
+
+/** @param {Page} page */
+export function undoNotice(page) {
+  const backup = backups.get(page.dc);
+  if (!backup) return null;
+  const { file, part, source, isRestored } = backup;
+  const save = () => {
+    download(file.name, file);
+    backup.isDownloaded = true;
+  };
+  const undo = async () => {
+    const changes = await compare(page, file, part);
+    openForm({
+      title: "Restore the previous state?",
+      submit: "Undo restore",
+      isDestructive: true,
+      body: () => changesView(changes),
+      async action() {
+        await restoreArchive(page, file, part);
+        backups.delete(page.dc);
+        toast("Restore undone");
+      },
+    });
+  };
+  return notice(
+    isRestored ? "passing" : "warning",
+    h(
+      "span",
+      null,
+      h("b", null, isRestored ? `Restored ${source}.` : `The restore of ${source} wasn't confirmed.`),
+      " The previous state is kept until you reload or close this tab.",
+    ),
+    actions(button("Download previous state", save), writeButton(page, "Undo restore…", undo)),
+  );
+}
