@@ -12,6 +12,7 @@ mod bench;
 mod cargo;
 mod check;
 mod cluster;
+mod console;
 mod planted;
 mod rolling;
 mod rounds;
@@ -49,9 +50,15 @@ const COMMANDS: &[Command] = &[
         run: check::tidy,
     },
     Command {
+        name: "console",
+        operands: "[TEST…] [--no-build] [--binary PATH]",
+        about: "check the web console: types, lints, and tests in a browser; requires npm and Chromium",
+        run: console::console,
+    },
+    Command {
         name: "sim",
-        operands: "[SEED…] [--agents | --locks | --backups | --crowd [--size AGENTS]] [--seeds N] [--minutes M] [--from SEED] [--seconds S] [--no-ledger]",
-        about: "simulate whole clusters: the given seeds with their traces, or the next N seeds after the last one in the ledger (default 200; 100 with --agents or --backups), or seeds for M minutes; --agents: clusters with client agents, --locks: with clients that take locks, --backups: with snapshot agents, --crowd: large clusters of agents, with times",
+        operands: "[SEED…] [--agents | --locks | --backups | --datacenters | --crowd [--size AGENTS]] [--seeds N] [--minutes M] [--from SEED] [--seconds S] [--no-ledger]",
+        about: "simulate whole clusters: the given seeds with their traces, or the next N seeds after the last one in the ledger (default 200; 100 with --agents or --backups), or seeds for M minutes; --agents: clusters with client agents, --locks: with clients that take locks, --backups: with snapshot agents, --datacenters: three datacenters, --crowd: large clusters of agents, with times",
         run: sim::sim,
     },
     Command {
@@ -75,12 +82,12 @@ const COMMANDS: &[Command] = &[
     Command {
         name: "cluster",
         operands: "[--rounds N] [--seed S]",
-        about: "run clusters of real processes under random faults (default 20 rounds)",
+        about: "run clusters of real processes under random faults (default 20 rounds), and the whole transcripts of several datacenters",
         run: cluster::cluster,
     },
     Command {
         name: "rolling",
-        operands: "OLD_BINARY [--release] [--no-build]",
+        operands: "OLD_BINARY [--release] [--no-build] [--binary PATH]",
         about: "upgrade a cluster from an older binary agent by agent under writes, downgrade a server and a client agent, and compare the responses of every endpoint",
         run: rolling::rolling,
     },

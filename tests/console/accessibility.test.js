@@ -1,0 +1,96 @@
+/** Runs axe-core on every page in both colour schemes and widths, and leaves pictures in `target/console`. */
+
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { test } from "node:test";
+import axe from "axe-core";
+import { ACL_SETTINGS, Agent, MASTER_TOKEN, TARGET, until } from "./support/agent.js";
+import { DESKTOP, PHONE } from "./support/browser.js";
+import { CONFIG, CONFIG_KEY, seedShop } from "./support/seed.js";
+import { visit } from "./support/user.js";
+
+const agent = await Agent.start(ACL_SETTINGS);
+await seedShop(agent);
+await agent.put("acl/create", { Name: "Deploy", Rules: 'key "deploy/" {\n  policy = "write"\n}' });
+await agent.put("event/fire/deploy", "v214");
+agent.spawn("snapshot", "agent", "-local-path=backups");
+await until(() => agent.value("consul-snapshot/status"));
+const snapshot = await agent.snapshot();
+await agent.request("DELETE", "kv/app/web/?recurse");
+
+/** Each view is reached from the one before. @type {[name: string, text: string, reach: (user: import("./support/user.js").User) => Promise<unknown>][]} */
+const VIEWS = [
+  ["sign-in", "You need a token", (user) => user.click("Sign in")],
+  ["overview", "Verified", (user) => user.signIn(MASTER_TOKEN).then(() => user.click("Overview"))],
+  ["datacenters", "failing checks", (user) => user.click("Datacenter dc1")],
+  ["palette", CONFIG_KEY, (user) => user.press("Control+k", "c", "h", "e")],
+  ["services", "Healthy instances", (user) => user.click("Services")],
+  ["service", "4 instances", (user) => user.click("checkout")],
+  ["nodes", "Healthy services", (user) => user.click("Nodes")],
+  ["node", "Disk space", (user) => user.click("db-2")],
+  ["keys", "replicas", (user) => user.go("dc1/kv?key=app/checkout/")],
+  ["key", "timeout_ms", (user) => user.click("config.json")],
+  ["key-editor", "Review changes", (user) => user.edit(CONFIG.replace('"retries": 3', '"retries": 5'))],
+  [
+    "key-conflict",
+    "Their changes",
+    (user) => agent.setKeys({ [CONFIG_KEY]: CONFIG.replace("2000", "5000") }).then(() => user.click("Review changes")),
+  ],
+  ["locks", "reports leader", (user) => user.click("Sessions and locks")],
+  ["session", "Time left", (user) => user.click("reports leader")],
+  ["queries", "nearest-web", (user) => user.click("Prepared queries")],
+  ["query", "10.0.1.11:8080", (user) => user.click("nearest-web")],
+  ["servers", "Raft peers", (user) => user.click("Servers")],
+  ["members", "alive", (user) => user.click("Members")],
+  ["log", "[INFO]", (user) => user.click("Log")],
+  ["metrics", "agent.checks", (user) => user.click("Metrics")],
+  ["events", "v214", (user) => user.click("Events")],
+  ["snapshots", "Verified Restore", (user) => user.click("Snapshots")],
+  ["restore", "+ app/web/theme", (user) => user.upload("Restore from file…", "monday.snap", snapshot)],
+  ["tokens", "Anonymous Token", (user) => user.click("Tokens")],
+  ["token", "Copy rules", (user) => user.click("Deploy")],
+];
+
+/** Runs in the page. The dark scheme changes only colours, so only their rules are repeated. @param {boolean} isDark */
+async function findViolations(isDark) {
+  /** @type {axe.AxeResults} */
+  const { violations } = await Reflect.get(window, "axe").run({
+    preload: false,
+    resultTypes: ["violations"],
+    ...(isDark && { runOnly: ["color-contrast", "link-in-text-block"] }),
+  });
+  const findings = violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`));
+  return document.documentElement.scrollWidth > innerWidth ? [...findings, "the page scrolls sideways"] : findings;
+}
+
+/** @param {import("playwright-core").Page} page @param {string} name */
+async function inspect(page, name) {
+  const findings = [];
+  await page.mouse.move(0, 0);
+  for (const viewport of [PHONE, DESKTOP]) {
+    await page.setViewportSize(viewport);
+    for (const colorScheme of /** @type {const} */ (["light", "dark"])) {
+      const variant = `${name}-${viewport.width}-${colorScheme}`;
+      await page.emulateMedia({ colorScheme });
+      if (viewport === DESKTOP || colorScheme === "light")
+        await page.screenshot({ path: join(TARGET, "console", `${variant}.png`), caret: "initial" });
+      findings.push(
+        ...(await page.evaluate(findViolations, colorScheme === "dark")).map((text) => `${variant}: ${text}`),
+      );
+    }
+  }
+  if (await page.locator("dialog[open]").count()) await page.keyboard.press("Escape");
+  return findings;
+}
+
+test("accessibility", async (t) => {
+  const user = await visit(t, agent);
+  await user.page.evaluate(axe.source);
+  for (const [name, text, reach] of VIEWS) {
+    await t.test(name, async () => {
+      await reach(user);
+      await user.sees(text);
+      assert.deepEqual(await inspect(user.page, name), []);
+    });
+  }
+});

@@ -1,0 +1,135 @@
+/** Edits of keys: conflicts, drafts, exact bytes, creation and deletion. */
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { test } from "node:test";
+import { Agent, until } from "./support/agent.js";
+import { ALL_BYTES, CONFIG, lock } from "./support/seed.js";
+import { visit } from "./support/user.js";
+
+const agent = await Agent.start();
+const FLAGS = "18446744073709551615";
+const CONFLICT = "This value was changed while you were editing";
+
+/** @param {string} key */
+const flagsOf = async (key) => /"Flags":(\d+)/.exec(String(await agent.request("GET", `kv/${key}`)))?.[1];
+
+test("a concurrent edit is announced, and the merge is shown before it is saved", async (t) => {
+  await agent.setKeys({ merged: CONFIG });
+  const user = await visit(t, agent, "dc1/kv?key=merged");
+  await user.edit(CONFIG.replace("EUR", "USD"));
+  const theirs = CONFIG.replace("2000", "5000");
+  await agent.setKeys({ merged: theirs });
+  await user.sees(CONFLICT);
+  await user.press("Control+Enter");
+  await user.sees("Their changes");
+  await user.press("Enter");
+  assert.match(await user.text(".diff"), /5000.*- "currency": "EUR", \+ "currency": "USD"/);
+  assert.equal(await agent.value("merged"), theirs);
+  await user.press("Enter");
+  await user.sees("Saved merged");
+  assert.equal(await agent.value("merged"), theirs.replace("EUR", "USD"));
+});
+
+test("neither save nor undo overwrites a change that the page hasn't seen", async (t) => {
+  await agent.setKeys({ raced: "base" });
+  const user = await visit(t, agent, "dc1/kv?key=raced");
+  await user.click("Live");
+  await user.edit("mine");
+  await agent.setKeys({ raced: "theirs" });
+  await user.click("Review changes", "Save");
+  await user.sees(CONFLICT, "can't be merged");
+  await user.press("Enter");
+  await user.sees("Discarded your changes");
+  assert.equal(await agent.value("raced"), "theirs");
+
+  await user.click("Undo", "Review changes", "Overwrite with my version");
+  await user.sees("Saved raced");
+  assert.equal(await agent.value("raced"), "mine");
+  await agent.setKeys({ raced: "later" });
+  await user.click("Undo");
+  await user.sees("Nothing was written");
+  assert.equal(await agent.value("raced"), "later");
+});
+
+test("a draft survives navigation, a reload and the deletion of its key", async (t) => {
+  await agent.setKeys({ "draft.json": "{}" });
+  const user = await visit(t, agent, "dc1/kv?key=draft.json");
+  await user.edit("{ unfinished");
+  await user.sees("Invalid JSON");
+  await user.click("Nodes", "Key/Value");
+  await user.sees("unsaved");
+  await agent.request("DELETE", "kv/draft.json");
+  await user.open("dc1/kv?key=draft.json");
+  await user.click("Review changes", "Create with my version");
+  await until(async () => (await agent.value("draft.json")) === "{ unfinished");
+});
+
+test("line endings, flags and binary values stay exact", async (t) => {
+  await agent.put(`kv/crlf?flags=${FLAGS}`, "a\r\nb\r\n");
+  await agent.put(`kv/binary?flags=${FLAGS}`, ALL_BYTES);
+  const user = await visit(t, agent, "dc1/kv?key=crlf");
+  await user.sees("Text, CRLF line endings", `Flags ${FLAGS}`);
+  await user.edit("a\nb\nc\n");
+  await user.click("Review changes", "Save");
+  await user.sees("Saved crlf");
+  assert.deepEqual([await agent.value("crlf"), await flagsOf("crlf")], ["a\r\nb\r\nc\r\n", FLAGS]);
+
+  await user.click("binary");
+  await user.sees("Binary, shown as hex");
+  assert.equal(await user.control("Edit").count(), 0);
+  assert.deepEqual((await user.download("Download")).bytes, ALL_BYTES);
+  await user.upload("Upload…", "large", Buffer.alloc(512 * 1024 + 1));
+  await user.sees("limit of 512 KiB");
+  const largest = Buffer.alloc(512 * 1024, ALL_BYTES);
+  await user.upload("Upload…", "largest", largest);
+  await user.click("Replace value", "Delete");
+  await user.sees("Deleted binary");
+  assert.equal(await agent.value("binary"), undefined);
+  await user.click("Undo");
+  await until(async () => (await agent.value("binary", "hex")) === largest.toString("hex"));
+  assert.equal(await flagsOf("binary"), FLAGS);
+});
+
+test("a new key overwrites nothing, and a folder is deleted only with its number", async (t) => {
+  await agent.put(`kv/old/a?flags=${FLAGS}`, "1");
+  await agent.setKeys({ older: "stays" });
+  const user = await visit(t, agent, "dc1/kv?key=old/");
+  await user.click("New key");
+  await user.type("a\n");
+  await user.sees("This key already exists");
+  await user.type("b\n");
+  await user.sees("Created ab", "Empty value");
+
+  await user.click("old", "Delete folder…");
+  await user.fill("Type 2 to delete 2 keys", "1");
+  assert.ok(await user.control("Delete 2 keys").isDisabled());
+  await agent.setKeys({ "old/deep/c": "3" });
+  await user.fill("Type 2 to delete 2 keys", "2");
+  await user.press("Enter");
+  await user.fill("Type 3 to delete 3 keys", "3");
+  const { path } = await user.download("Delete 3 keys");
+  await user.sees("Deleted 3 keys");
+  assert.deepEqual(await agent.get("kv/old?keys"), ["older"]);
+  await once(agent.spawn("kv", "import", `@${path}`), "exit");
+  assert.deepEqual(
+    [await agent.value("old/a"), await flagsOf("old/a"), await agent.value("old/deep/c")],
+    ["1", FLAGS, "3"],
+  );
+});
+
+test("a locked key asks before a write, and leads to its session", async (t) => {
+  await lock(agent, "leader", "worker");
+  const user = await visit(t, agent, "dc1/kv?key=leader");
+  await user.sees("Locked by worker on s1");
+  await user.edit("other");
+  await user.click("Review changes", "Save");
+  assert.equal(await user.text(":focus"), "Cancel");
+  await user.click("Write to locked key");
+  await user.sees("Saved leader");
+  await user.click("worker", "Invalidate session…");
+  await user.sees("1 key will be released");
+  await user.click("Invalidate session");
+  await user.sees("No sessions");
+  assert.equal((await agent.get("kv/leader"))[0].Session, undefined);
+});

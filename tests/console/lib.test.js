@@ -1,0 +1,91 @@
+/** The console's pure functions. */
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { test } from "node:test";
+import { diff, merge } from "../../crates/ui/web/lib/diff.js";
+import { duration, fileName, plural, shellQuote, size } from "../../crates/ui/web/lib/format.js";
+import { describeQuorum } from "../../crates/ui/web/lib/problems.js";
+import { decodeText, encodeText, jsonError } from "../../crates/ui/web/lib/value.js";
+
+/** @param {string} letters */
+const asLines = (letters) => [...letters].join("\n");
+
+test("a difference reproduces both texts, and a one-sided merge its side", () => {
+  const texts = Array.from({ length: 100 }, (_, at) => asLines(at.toString(3)));
+  for (const [a, b] of texts.flatMap((a) => texts.map((b) => [a, b]))) {
+    const sides = ["added", "removed"].map((kind) =>
+      diff(a, b)
+        .filter((line) => line.kind !== kind)
+        .map((line) => line.text)
+        .join("\n"),
+    );
+    assert.deepEqual(sides, [a, b]);
+    assert.deepEqual([merge(a, a, b), merge(a, b, a), merge(a, b, b)], [b, b, b]);
+  }
+});
+
+test("changes merge unless they overlap", () => {
+  for (const [theirs, mine, expected] of [
+    ["Xbcd", "abcY", "XbcY"],
+    ["aXcd", "abYd", "aXYd"],
+    ["bcd", "abcdY", "bcdY"],
+    ["aXcd", "aYcd"],
+    ["ad", "abYcd"],
+    ["abXcd", "abYcd"],
+  ]) {
+    assert.equal(merge(asLines("abcd"), asLines(theirs), asLines(mine)), expected ? asLines(expected) : null);
+  }
+});
+
+test("only bytes that survive a text area are text", () => {
+  for (const text of ["", "a\n\tb", "a\r\nb\r\n", "\ufeffü✈"]) {
+    const decoded = decodeText(Buffer.from(text));
+    assert.deepEqual(decoded && Buffer.from(encodeText(decoded.text, decoded.newline)), Buffer.from(text));
+  }
+  for (const bytes of ["a\r\nb\n", "a\rb", "\0", "\x1b[0m", "\xff"])
+    assert.equal(decodeText(Buffer.from(bytes, "latin1")), null);
+});
+
+test("only values that are meant to be JSON are checked", () => {
+  for (const [key, text, earlier] of [
+    ["a.json", "x"],
+    ["a", '{"a":}'],
+    ["a", "[1,]", "[1]"],
+  ])
+    assert.match(jsonError(key, text, earlier), /^Invalid JSON/);
+  for (const text of ["[section]", "{{template}}", '{"a":1}']) assert.equal(jsonError("a", text), "");
+});
+
+test("a shell reads a quoted word unchanged", () => {
+  for (const word of ["", "web-1", "a b", "it's", "$(echo x)`echo y`", "*", "~", "a\n'\\1!\x1b\u202e"]) {
+    assert.equal(String(execFileSync("bash", ["-c", `printf '[%s]' ${shellQuote(word)}`])), `[${word}]`);
+    assert.doesNotMatch(shellQuote(word), /\p{C}/u);
+  }
+});
+
+test("file names and quantities", () => {
+  assert.deepEqual(["../a/b", ".profile", "-rf", "a\u202egpj.exe", ".."].map(fileName), [
+    "_a_b",
+    "profile",
+    "rf",
+    "a_gpj.exe",
+    "value",
+  ]);
+  assert.deepEqual(
+    [size(1), size(35_112), duration(250_000), plural(100_000, "key")],
+    ["1 byte", "35.1 kB", "4 minutes", "100,000 keys"],
+  );
+});
+
+test("failure tolerance counts voters that are alive", () => {
+  const peers = [..."abcdef"].map((Node) => ({ Node, Address: "", Leader: false, Voter: Node !== "f" }));
+  assert.equal(
+    describeQuorum(peers, () => true),
+    "5 of 5 servers, can lose 2",
+  );
+  assert.equal(
+    describeQuorum(peers, (peer) => peer.Node > "b"),
+    "3 of 5 servers, can lose none",
+  );
+});

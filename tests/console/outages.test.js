@@ -1,0 +1,79 @@
+/** The console while agents, leaders and datacenters fail. The tests mostly wait for timeouts, so they overlap. */
+
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import { Agent, until } from "./support/agent.js";
+import { visit } from "./support/user.js";
+
+describe("outages", { concurrency: true }, () => {
+  test("an edit outlives a killed agent", async (t) => {
+    const agent = await Agent.start();
+    await agent.setKeys({ greeting: "hello" });
+    const user = await visit(t, agent, "dc1/kv?key=greeting");
+    await user.edit("goodbye");
+    await agent.kill();
+    await user.sees("Can't reach the agent. Retrying…", "Disconnected");
+    await user.click("Review changes", "Save");
+    await user.sees("Check whether the change was applied", "+ goodbye");
+    await agent.run();
+    await user.sees(/^Live$/);
+    await user.click("Save");
+    await until(async () => (await agent.value("greeting")) === "goodbye");
+  });
+
+  test("a failed server is one problem, and can be removed as a peer and as a node", async (t) => {
+    const agent = await Agent.start();
+    await agent.addServer("s2");
+    const failing = await agent.addServer("db-2");
+    for (const Name of ["postgres", "pgbouncer"])
+      await failing.put("agent/service/register", { Name, Check: { TTL: "1h" } });
+    await until(async () => (await agent.get("health/state/critical")).length === 2);
+    await failing.kill();
+    const user = await visit(t, agent);
+    await user.sees("Node db-2 is unreachable.", "3 services affected.", "1 failed", "2 of 3 servers");
+    assert.equal(await user.page.locator("article").count(), 1);
+    await user.click("Servers", "Remove peer…", "Remove peer");
+    await user.sees("2 of 2 servers");
+    await user.click("Nodes", "db-2", "Remove failed node…", "Remove failed node");
+    await user.sees("Not found. It may have been deleted.");
+  });
+
+  test("without a leader, the last state is shown and writes are disabled", async (t) => {
+    const leader = await Agent.start();
+    await leader.setKeys({ greeting: "hello" });
+    const follower = await leader.addServer("s2");
+    const user = await visit(t, follower);
+    await user.sees("No problems", "2 of 2 servers");
+    await leader.kill();
+    await user.sees(/No leader: writes fail. Showing data from s2, \d+ \w+ old/);
+    assert.equal(await user.text("h1"), "Problems");
+    await user.open("dc1/kv?key=greeting");
+    await user.sees("hello");
+    assert.ok(await user.control("Delete").isDisabled());
+  });
+
+  test("a datacenter that is cut off blocks no other", async (t) => {
+    const agent = await Agent.start();
+    const remote = await Agent.start({
+      datacenter: "dc2",
+      node_name: "far",
+      start_join_wan: [`${agent.host}:${agent.ports.serf_wan}`],
+    });
+    await until(() => agent.put("kv/where?dc=dc2", "remote"));
+    const user = await visit(t, agent, "dc1/kv");
+    await user.click("Datacenter dc1", "dc2 No problems", "where");
+    await user.edit("edited");
+    await user.click("Review changes", "Save");
+    await user.sees("Saved where");
+    assert.deepEqual([await agent.value("where"), await remote.value("where")], [undefined, "edited"]);
+
+    // A stopped process keeps its connections open and answers nothing, like a link that drops packets.
+    remote.process?.kill("SIGSTOP");
+    await user.open("");
+    await user.sees("Can't reach datacenter dc2");
+    await user.click("Datacenter dc2");
+    await user.sees("Unreachable");
+    await user.click("dc1 No problems");
+    await user.sees("All alive");
+  });
+});

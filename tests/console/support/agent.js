@@ -1,0 +1,173 @@
+/** Runs real agents. `CONSUL_BINARY` names the program; `CONSUL_UI_DIR` replaces its embedded files. */
+
+import { spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
+import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { request } from "node:http";
+import { createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { setTimeout } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+
+export const TARGET = fileURLToPath(new URL("../../../target", import.meta.url));
+export const DEADLINE_MS = Number(process.env.CONSOLE_DEADLINE_MS ?? 60_000);
+export const MASTER_TOKEN = "master-secret";
+export const ACL_SETTINGS = {
+  acl_datacenter: "dc1",
+  acl_default_policy: "deny",
+  acl_master_token: MASTER_TOKEN,
+  acl_agent_token: MASTER_TOKEN,
+};
+
+const BINARY = process.env.CONSUL_BINARY ?? join(TARGET, "debug/consul");
+const scratch = mkdtempSync(join(tmpdir(), "console-"));
+/** @type {import("node:child_process").ChildProcess[]} */
+const children = [];
+
+export function killAll() {
+  for (const child of children) child.kill("SIGKILL");
+}
+
+process.on("exit", () => {
+  killAll();
+  rmSync(scratch, { recursive: true, force: true, maxRetries: 5 });
+});
+
+/** Waits until a condition is true; an exception counts as false. @param {() => unknown} condition */
+export async function until(condition) {
+  let cause;
+  for (const deadline = Date.now() + DEADLINE_MS; Date.now() < deadline; await setTimeout(25)) {
+    try {
+      if (await condition()) return;
+    } catch (error) {
+      cause = error;
+    }
+  }
+  throw new Error(`timed out: ${condition}`, { cause });
+}
+
+/** Listens on a free port, and returns it. @param {import("node:net").Server} server @param {string} host */
+export async function listen(server, host) {
+  await once(server.listen(0, host), "listening");
+  return /** @type {import("node:net").AddressInfo} */ (server.address()).port;
+}
+
+export class Agent {
+  /** A loopback address of its own keeps other processes off its ports. */
+  host = `127.${randomInt(1, 255)}.${randomInt(1, 255)}.${randomInt(1, 255)}`;
+  folder = mkdtempSync(join(scratch, "agent-"));
+  ports = { http: 0, serf_lan: 0, serf_wan: 0, server: 0 };
+  log = "";
+  /** @type {import("node:child_process").ChildProcess | undefined} */
+  process;
+
+  /** Starts an agent, by default a single server, and waits until that has registered itself. @param {Record<string, unknown>} settings */
+  static async start(settings = {}) {
+    const agent = new Agent();
+    const { host, folder } = agent;
+    const servers = Array.from({ length: 4 }, () => createServer());
+    const [http, serf_lan, serf_wan, server] = await Promise.all(servers.map((it) => listen(it, host)));
+    await Promise.all(servers.map((it) => once(it.close(), "close")));
+    agent.ports = { http, serf_lan, serf_wan, server };
+    const config = {
+      node_name: "s1",
+      server: true,
+      bootstrap: true,
+      bind_addr: host,
+      client_addr: host,
+      data_dir: join(folder, "data"),
+      ports: { ...agent.ports, dns: -1 },
+      performance: { raft_multiplier: 1 },
+      ...(process.env.CONSUL_UI_DIR ? { ui_dir: process.env.CONSUL_UI_DIR } : { ui: true }),
+      ...settings,
+    };
+    writeFileSync(join(folder, "config.json"), JSON.stringify(config));
+    await agent.run();
+    await until(async () => (await agent.get(`health/node/${config.node_name}`)).length);
+    return agent;
+  }
+
+  get url() {
+    return `http://${this.host}:${this.ports.http}`;
+  }
+
+  /** Starts another server in this datacenter, and waits until it votes. @param {string} name */
+  async addServer(name) {
+    const server = await Agent.start({
+      node_name: name,
+      bootstrap: false,
+      start_join: [`${this.host}:${this.ports.serf_lan}`],
+    });
+    const votes = (/** @type {{ Node: string, Voter: boolean }} */ peer) => peer.Node === name && peer.Voter;
+    await until(async () => (await this.get("operator/raft/configuration")).Servers.some(votes));
+    return server;
+  }
+
+  /** Runs the program against this agent. @param {...string} words */
+  spawn(...words) {
+    const env = {
+      PATH: process.env.PATH,
+      CONSUL_HTTP_ADDR: `${this.host}:${this.ports.http}`,
+      CONSUL_HTTP_TOKEN: MASTER_TOKEN,
+    };
+    const child = spawn(BINARY, words, { cwd: this.folder, env });
+    for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (this.log += text));
+    children.push(child);
+    return child;
+  }
+
+  async run() {
+    const child = this.spawn("agent", "-config-file=config.json");
+    this.process = child;
+    await until(() => child.exitCode !== null || this.get("agent/self"));
+    if (child.exitCode !== null) throw new Error(`the agent has exited:\n${this.log}`);
+  }
+
+  async kill() {
+    if (this.process?.kill("SIGKILL")) await once(this.process, "exit");
+  }
+
+  /** Returns the body, or null for 404. @param {string} method @param {string} path @param {unknown} [content] */
+  async request(method, path, content) {
+    const body = typeof content === "string" || content instanceof Buffer ? content : JSON.stringify(content);
+    // `fetch` would take most of the time of seeding.
+    const sent = request(`${this.url}/v1/${path}`, { method, headers: { "X-Consul-Token": MASTER_TOKEN } });
+    sent.setTimeout(DEADLINE_MS, () => sent.destroy(new Error(`${method} ${path}: timed out`)));
+    const [response] = await once(sent.end(body), "response");
+    const bytes = Buffer.concat(await response.toArray());
+    if (response.statusCode === 404) return null;
+    if (response.statusCode !== 200) throw new Error(`${method} ${path}: ${response.statusCode} ${bytes}`);
+    return bytes;
+  }
+
+  /** @param {string} path */
+  async get(path) {
+    return JSON.parse(String(await this.request("GET", path)));
+  }
+
+  /** @param {string} path @param {unknown} [content] */
+  async put(path, content) {
+    return JSON.parse(String(await this.request("PUT", path, content)) || "null");
+  }
+
+  /** Writes up to 64 keys under their exact names. @param {Record<string, string | Buffer>} values */
+  setKeys(values) {
+    return this.put(
+      "txn",
+      Object.entries(values).map(([Key, value]) => ({
+        KV: { Verb: "set", Key, Value: Buffer.from(value).toString("base64") },
+      })),
+    );
+  }
+
+  /** @param {string} key @param {BufferEncoding} [encoding] */
+  async value(key, encoding) {
+    return (await this.request("GET", `kv/${encodeURIComponent(key)}?raw`))?.toString(encoding);
+  }
+
+  async snapshot() {
+    return /** @type {Buffer} */ (await this.request("GET", "snapshot"));
+  }
+}
