@@ -17,18 +17,18 @@ const flagsOf = async (key) => /"Flags":(\d+)/.exec(String(await agent.request("
 test("a concurrent edit is announced, and the merge is shown before it is saved", async (t) => {
   await agent.setKeys({ merged: CONFIG });
   const user = await visit(t, agent, "dc1/kv?key=merged");
-  await user.edit(CONFIG.replace("EUR", "USD"));
+  await user.edit(CONFIG.replace("20,", "40,"));
   const theirs = CONFIG.replace("2000", "5000");
   await agent.setKeys({ merged: theirs });
   await user.sees(CONFLICT);
   await user.press("Control+Enter");
   await user.sees("Their changes");
   await user.press("Enter");
-  assert.match(await user.text(".diff"), /5000.*- "currency": "EUR", \+ "currency": "USD"/);
+  assert.match(await user.text(".diff"), /- "pool": 20, \+ "pool": 40, "timeout_ms": 5000/);
   assert.equal(await agent.value("merged"), theirs);
   await user.press("Enter");
   await user.sees("Saved merged");
-  assert.equal(await agent.value("merged"), theirs.replace("EUR", "USD"));
+  assert.equal(await agent.value("merged"), theirs.replace("20,", "40,"));
 });
 
 test("neither save nor undo overwrites a change that the page hasn't seen", async (t) => {
