@@ -4,19 +4,17 @@
 use std::net::Ipv4Addr;
 
 use daemon::config::host::{Host, Interface};
-use daemon::config::{decode, reload, settings};
+use daemon::config::{Format, decode_as, reload, settings};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     // A host with a name and one private address, so that only the input can fail validation.
     let host = Host {
         name: "n1".to_owned(),
-        interfaces: vec![Interface {
-            name: "eth0".to_owned(),
-            address: Ipv4Addr::new(10, 0, 0, 1).into(),
-        }],
+        interfaces: vec![Interface::new("eth0", Ipv4Addr::new(10, 0, 0, 1).into())],
     };
-    let validated =
-        (decode(bytes).ok()).and_then(|document| settings::validate(&document, true, &host).ok());
+    // Input that begins with a brace is read as JSON.
+    let validated = (decode_as(bytes, Format::Hcl).ok())
+        .and_then(|document| settings::validate(&document, true, &host).ok());
     if let Some(validated) = validated {
         reload::differences(&validated, &validated);
     }

@@ -9,6 +9,8 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+pub use daemon::config::spelling::nearest;
+
 use model::GoDuration;
 use model::strconv::{parse_bool, parse_int, parse_uint};
 
@@ -352,35 +354,6 @@ fn wrap(text: &mut String, indent: &str, paragraph: &str) {
         column += width;
     }
     text.push('\n');
-}
-
-/// Returns the candidate with the smallest edit distance to `word`, if that is at most 2.
-pub fn nearest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    // No name is that long, and computing the distance takes quadratic time.
-    if word.len() > 64 {
-        return None;
-    }
-    candidates
-        .map(|candidate| (edit_distance(word, candidate), candidate))
-        .filter(|(edits, candidate)| *edits <= 2 && *edits < candidate.len())
-        .min_by_key(|(edits, _)| *edits)
-        .map(|(_, candidate)| candidate)
-}
-
-/// Returns the Levenshtein distance of two words.
-fn edit_distance(left: &str, right: &str) -> usize {
-    let right: Vec<char> = right.chars().collect();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (i, a) in left.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, b) in right.iter().enumerate() {
-            let replaced = diagonal + usize::from(a != *b);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[right.len()]
 }
 
 #[cfg(test)]

@@ -12,6 +12,10 @@ use model::Text;
 pub struct Config {
     /// The domain of the catalog, in lower case and with its final dot. Default: `consul.`.
     pub domain: String,
+    /// A second domain with the same names, in the same form. Default: none.
+    pub alt_domain: Option<String>,
+    /// The times in the SOA record.
+    pub soa: SoaTimes,
     /// The agent's datacenter; names without a datacenter refer to it.
     pub datacenter: Text,
     /// The agent's node name.
@@ -20,6 +24,8 @@ pub struct Config {
     pub token: Text,
     /// The name servers for names outside the domain, in the order in which they are tried. Default: none.
     pub recursors: Vec<SocketAddr>,
+    /// Whether each request tries the recursors in a random order instead. Default: false.
+    pub shuffle_recursors: bool,
     /// How long to wait for each recursor. Default: 2 s.
     pub recursor_timeout: Duration,
     /// Whether servers other than the leader may answer, with data that may be stale. Default: true.
@@ -28,12 +34,14 @@ pub struct Config {
     pub max_stale: Duration,
     /// The TTL of answers about nodes. Default: 0.
     pub node_ttl: Duration,
-    /// The TTL of answers about services, by service name in lower case; `*` applies to all others. Default: 0.
+    /// The TTL of answers about services, by service name in lower case; a final `*` makes the name a prefix. Default: 0.
     pub service_ttl: BTreeMap<String, Duration>,
     /// Whether UDP answers from which records were left out have the TC bit. Default: false.
     pub enable_truncate: bool,
     /// The largest number of answer records over UDP; values above 8 count as 8. Default: 3.
     pub udp_answer_limit: usize,
+    /// The largest number of instances in answers other than SRV, also over TCP. Default: no limit.
+    pub a_record_limit: Option<usize>,
     /// Whether instances with checks in the warning state are left out, as critical ones always are. Default: false.
     pub only_passing: bool,
     /// Whether names in answers are left uncompressed. Default: false.
@@ -48,6 +56,10 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             domain: "consul.".to_owned(),
+            alt_domain: None,
+            soa: SoaTimes::default(),
+            shuffle_recursors: false,
+            a_record_limit: None,
             datacenter: Text::from("dc1"),
             node: Text::default(),
             token: Text::default(),
@@ -75,5 +87,24 @@ impl fmt::Debug for Config {
             .field("datacenter", &self.datacenter)
             .field("recursors", &self.recursors)
             .finish_non_exhaustive()
+    }
+}
+
+/// The times in the SOA record, in seconds (RFC 1035, section 3.3.13).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SoaTimes {
+    /// The interval at which a secondary server refreshes the zone.
+    pub refresh: u32,
+    /// The delay after a failed refresh.
+    pub retry: u32,
+    /// How long a zone stays valid without a refresh.
+    pub expire: u32,
+    /// How long negative answers may be cached (RFC 2308, section 5).
+    pub min_ttl: u32,
+}
+
+impl Default for SoaTimes {
+    fn default() -> Self {
+        Self { refresh: 3600, retry: 600, expire: 86_400, min_ttl: 0 }
     }
 }

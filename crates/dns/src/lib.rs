@@ -18,7 +18,7 @@ mod resolver;
 mod server;
 mod zone;
 
-pub use config::Config;
+pub use config::{Config, SoaTimes};
 pub use server::Listener;
 
 /// Entry points for the fuzz targets only.

@@ -6,6 +6,7 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use rand::seq::SliceRandom as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
@@ -26,14 +27,16 @@ pub(crate) const UDP_ANSWER_MAX: usize = RECURSOR_PAYLOAD_MAX as usize;
 #[derive(Debug)]
 pub(crate) struct Recursors {
     addresses: Vec<SocketAddr>,
+    /// Whether each request tries them in a random order instead.
+    shuffle: bool,
     /// How long to wait for each recursor.
     timeout: Duration,
     permits: Semaphore,
 }
 
 impl Recursors {
-    pub(crate) fn new(addresses: Vec<SocketAddr>, timeout: Duration) -> Self {
-        Self { addresses, timeout, permits: Semaphore::new(PENDING_MAX) }
+    pub(crate) fn new(addresses: Vec<SocketAddr>, shuffle: bool, timeout: Duration) -> Self {
+        Self { addresses, shuffle, timeout, permits: Semaphore::new(PENDING_MAX) }
     }
 
     /// Whether no recursors are configured.
@@ -56,7 +59,11 @@ impl Recursors {
             );
             return None;
         };
-        for address in &self.addresses {
+        let mut addresses = self.addresses.clone();
+        if self.shuffle {
+            addresses.shuffle(&mut rand::rng());
+        }
+        for address in &addresses {
             let answer = exchange(*address, request, question, transport);
             match tokio::time::timeout(self.timeout, answer).await {
                 Ok(Ok(answer)) => return Some(answer),

@@ -47,12 +47,24 @@ const HOST_RECORDS_MAX: usize = 5;
 /// The service under which the servers are registered.
 const SERVER_SERVICE: &str = "consul";
 
+/// Returns the current ACL token for lookups.
+pub(crate) struct TokenSource(pub(crate) Box<dyn Fn() -> Text + Send + Sync>);
+
+impl std::fmt::Debug for TokenSource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("TokenSource")
+    }
+}
+
 /// Answers DNS requests.
 #[derive(Debug)]
 pub(crate) struct Resolver {
     zone: Zone,
+    /// The zone of `alt_domain`.
+    alt_zone: Option<Zone>,
+    a_record_limit: usize,
     cluster: Cluster,
-    token: Text,
+    token: TokenSource,
     /// The empty text, which stands for the agent's datacenter in reads.
     local_datacenter: Text,
     /// The origin from which prepared queries sort by distance if they are near this agent.
@@ -79,11 +91,16 @@ struct RecursionLimits {
 }
 
 impl Resolver {
-    pub(crate) fn new(config: Config, cluster: Cluster) -> Self {
+    pub(crate) fn new(config: Config, cluster: Cluster, token: TokenSource) -> Self {
         let zone = Zone::new(&config);
         let node = config.node.to_str_lossy();
         Self {
             zone,
+            alt_zone: config
+                .alt_domain
+                .clone()
+                .map(|domain| Zone::new(&Config { domain, ..config.clone() })),
+            a_record_limit: config.a_record_limit.unwrap_or(usize::MAX),
             cluster,
             local_datacenter: Text::default(),
             source: QuerySource {
@@ -102,9 +119,13 @@ impl Resolver {
             domain_query: metrics::histogram!(format!("consul.dns.domain_query.{node}")),
             pointer_query: metrics::histogram!(format!("consul.dns.ptr_query.{node}")),
             stale_queries: metrics::counter!("consul.dns.stale_queries"),
-            recursors: Recursors::new(config.recursors, config.recursor_timeout),
+            recursors: Recursors::new(
+                config.recursors,
+                config.shuffle_recursors,
+                config.recursor_timeout,
+            ),
             node_cache: NodeCache::default(),
-            token: config.token,
+            token,
         }
     }
 
@@ -143,7 +164,7 @@ impl Resolver {
         if request.edns.is_some_and(|edns| edns.version > 0) {
             return encode(not_authoritative(ResponseCode::BadVers));
         }
-        let lookup = lookup::parse(&question.name, &self.zone.domain);
+        let lookup = lookup::parse(&question.name, &self.zone_of(&question.name).domain);
         let query = Query {
             name: &question.name,
             record_type: question.record_type,
@@ -261,7 +282,7 @@ impl Resolver {
         lookup: Lookup,
         limits: &RecursionLimits,
     ) -> Result<Message, Error> {
-        let zone = &self.zone;
+        let zone = self.zone_of(query.name);
         Ok(match lookup {
             Lookup::Apex => match query.record_type {
                 RecordType::Ns => zone.apex(query, &self.servers().await?),
@@ -376,11 +397,25 @@ impl Resolver {
 
     /// The largest number of instances to read from the catalog.
     fn limit(&self, query: Query<'_>) -> usize {
-        match query.udp_limit {
+        let fitting = match query.udp_limit {
             // One more shows whether the answer is incomplete.
             Some(_) => self.zone.udp_answer_limit + usize::from(self.zone.enable_truncate),
             None => INSTANCES_MAX,
+        };
+        if query.record_type == RecordType::Srv {
+            fitting
+        } else {
+            fitting.min(self.a_record_limit)
         }
+    }
+
+    /// Returns the zone with the longest domain that contains the name, or else the main one.
+    fn zone_of(&self, name: &Name) -> &Zone {
+        let main = &self.zone;
+        let is_closer = |alt: &&Zone| {
+            name.is_in(&alt.domain) && (alt.domain.is_in(&main.domain) || !name.is_in(&main.domain))
+        };
+        self.alt_zone.as_ref().filter(is_closer).unwrap_or(main)
     }
 
     /// Returns some of the servers, which are the name servers of the domain.
@@ -449,7 +484,8 @@ impl Resolver {
         record_type: RecordType,
         limits: &RecursionLimits,
     ) -> Vec<Record> {
-        if host_name.is_in(&self.zone.domain) {
+        let domain = &self.zone_of(host_name).domain;
+        if host_name.is_in(domain) {
             let query = Query {
                 name: host_name,
                 record_type,
@@ -459,7 +495,7 @@ impl Resolver {
                 }),
                 now: now(),
             };
-            let lookup = lookup::parse(host_name, &self.zone.domain);
+            let lookup = lookup::parse(host_name, domain);
             let mut answers = self.resolve(query, lookup, limits).await.answers;
             // The domain itself also has SOA and NS records.
             answers.retain(|record| record.data.is_address_or_cname());

@@ -6,15 +6,12 @@ use std::time::Duration;
 
 use model::{GoDuration, QueryResult, Text};
 
-use crate::Config;
 use crate::message::{Record, RecordData, Soa};
 use crate::name::Name;
+use crate::{Config, SoaTimes};
 
 /// The upper bound of `udp_answer_limit`, as in the original.
 const UDP_ANSWER_LIMIT_MAX: usize = 8;
-
-/// The key in `service_ttl` for services without a TTL of their own.
-const ANY_SERVICE: &str = "*";
 
 /// The zone for which this agent is authoritative.
 #[derive(Debug)]
@@ -23,9 +20,12 @@ pub(crate) struct Zone {
     pub(crate) datacenter: Text,
     pub(crate) node_ttl: u32,
     service_ttl: BTreeMap<String, u32>,
+    /// The TTLs of names that end in `*`, without it, in alphabetical order.
+    prefix_ttl: Vec<(String, u32)>,
     pub(crate) udp_answer_limit: usize,
     pub(crate) enable_truncate: bool,
     pub(crate) translate_wan_addrs: bool,
+    soa: SoaTimes,
     mname: Name,
     rname: Name,
 }
@@ -46,7 +46,13 @@ impl Zone {
             Name::from_labels(labels, Some(&domain)).unwrap_or_else(|| domain.clone())
         };
         let ttl = config.service_ttl.iter();
+        let by_prefix: BTreeMap<_, _> = ttl
+            .clone()
+            .filter_map(|(name, ttl)| Some((name.strip_suffix('*')?.to_owned(), seconds(*ttl))))
+            .collect();
         Self {
+            prefix_ttl: by_prefix.into_iter().collect(),
+            soa: config.soa,
             mname: child("ns"),
             rname: child("postmaster"),
             domain,
@@ -64,7 +70,10 @@ impl Zone {
         if self.service_ttl.is_empty() {
             return 0;
         }
-        let default = || self.service_ttl.get(ANY_SERVICE).copied();
+        // Of the prefixes of one name, the longest comes last.
+        let default = || {
+            Some(self.prefix_ttl.iter().rfind(|(prefix, _)| name.starts_with(prefix.as_bytes()))?.1)
+        };
         self.configured_ttl(name).or_else(default).unwrap_or(0)
     }
 
@@ -95,17 +104,16 @@ impl Zone {
     pub(crate) fn soa_record(&self, now: u64) -> Record {
         Record {
             name: self.domain.clone(),
-            ttl: 0,
+            ttl: self.soa.min_ttl,
             data: RecordData::Soa(Arc::new(Soa {
                 mname: self.mname.clone(),
                 rname: self.rname.clone(),
                 // Serial numbers wrap around (RFC 1982).
                 serial: u32::try_from(now & u64::from(u32::MAX)).unwrap_or(0),
-                refresh: 3600,
-                retry: 600,
-                expire: 86_400,
-                // Negative answers must not be cached.
-                minimum: 0,
+                refresh: self.soa.refresh,
+                retry: self.soa.retry,
+                expire: self.soa.expire,
+                minimum: self.soa.min_ttl,
             })),
         }
     }

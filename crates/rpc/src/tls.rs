@@ -102,12 +102,7 @@ impl Tls {
     /// # Errors
     /// As for [`Tls::reload_from`].
     pub fn prepare(&self, settings: &Config) -> Result<Prepared, TlsError> {
-        let config = Config {
-            ca_file: settings.ca_file.clone(),
-            cert_file: settings.cert_file.clone(),
-            key_file: settings.key_file.clone(),
-            ..self.0.config.clone()
-        };
+        let config = self.0.config.with_files_of(settings);
         // The warnings were logged at the start.
         config.check()?;
         Ok(Prepared(Arc::new(TlsConfigs::new(&config)?)))
@@ -171,10 +166,26 @@ impl fmt::Debug for Tls {
 impl TlsConfigs {
     fn new(config: &Config) -> Result<Self, TlsError> {
         let provider = provider();
+        let https = config.for_https();
         let material = Material::read(config, &provider)?;
-        for warning in material.warnings(config, UnixTime::now()) {
+        let https_material = config
+            .https_override
+            .as_ref()
+            .map(|https| Material::read(https, &provider))
+            .transpose()?;
+        let mut warnings = material.warnings(config, UnixTime::now());
+        if let Some(material) = &https_material
+            && https.cert_file != config.cert_file
+        {
+            // Members never see this certificate, so any authority may have signed it.
+            let alone = Config { cert_file: https.cert_file.clone(), ..Config::default() };
+            warnings.extend(material.warnings(&alone, UnixTime::now()));
+        }
+        for warning in warnings {
             tracing::warn!("{warning}");
         }
+        let https_material = https_material.as_ref().unwrap_or(&material);
+        let https_versions = versions(https.min_version);
         let versions = versions(config.min_version);
         Ok(Self {
             rpc_server: (config.server)
@@ -182,7 +193,14 @@ impl TlsConfigs {
                 .transpose()?
                 .flatten(),
             https_server: (config.https)
-                .then(|| server_config(&material, ClientAuth::https(config), &provider, versions))
+                .then(|| {
+                    server_config(
+                        https_material,
+                        ClientAuth::https(https),
+                        &provider,
+                        https_versions,
+                    )
+                })
                 .transpose()?
                 .flatten(),
             client: (config.verifies_outgoing())

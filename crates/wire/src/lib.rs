@@ -33,6 +33,8 @@ pub mod compact;
 
 pub mod frame;
 
+pub mod hcl;
+
 pub mod pem;
 
 pub mod text;

@@ -20,7 +20,7 @@ use super::{Discover, DiscoverError, Options, RETRY_PERIOD, Secret, search};
 
 /// The options under `retry_join_ec2`.
 pub(super) const OPTIONS: &[&str] =
-    &["access_key_id", "region", "secret_access_key", "tag_key", "tag_value"];
+    &["access_key_id", "addr_type", "region", "secret_access_key", "tag_key", "tag_value"];
 
 /// The number of pages that a search reads. A page has up to a thousand instances.
 const PAGES_MAX: usize = 100;
@@ -38,6 +38,19 @@ pub struct Config {
     pub tag_value: String,
     /// The configured access key id and secret access key.
     pub credentials: Option<(String, Secret)>,
+    /// Which address of each instance is joined.
+    pub address_type: AddressType,
+}
+
+/// A kind of address of an instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AddressType {
+    /// The private IPv4 address, or else the IPv6 address.
+    Private,
+    /// The public IPv4 address.
+    PublicV4,
+    /// The IPv6 address.
+    PublicV6,
 }
 
 impl Config {
@@ -71,7 +84,19 @@ impl Config {
                 );
             }
         };
+        let address_type = match option("addr_type") {
+            None | Some("private_v4") => AddressType::Private,
+            Some("public_v4") => AddressType::PublicV4,
+            Some("public_v6") => AddressType::PublicV6,
+            Some(_) => {
+                return Err(
+                    "retry_join_ec2.addr_type: expected private_v4, public_v4 or public_v6"
+                        .to_owned(),
+                );
+            }
+        };
         Ok(Some(super::Config::Ec2(Self {
+            address_type,
             region: region.to_owned(),
             tag_key,
             tag_value,
@@ -200,7 +225,7 @@ impl Search<'_> {
         let signer = Signer { credentials, region, service: "ec2" };
         let request = aws::query_request(&self.http, API, &url, &fields, Some(signer))?;
         let answer = send_with_retries(API, request, PAGE_SIZE_MAX, refusal, RETRY_PERIOD).await?;
-        parse_page(&answer).map_err(malformed)
+        parse_page(&answer, self.of.config.address_type).map_err(malformed)
     }
 }
 
@@ -221,25 +246,29 @@ struct Instance {
     id: String,
     state: String,
     private: Option<IpAddr>,
+    public: Option<IpAddr>,
     v6: Option<IpAddr>,
 }
 
 impl Instance {
-    /// Returns the address to join if the instance runs: its private IPv4 address, or else its IPv6
-    /// address.
-    fn address(&self) -> Option<IpAddr> {
+    /// Returns the address to join if the instance runs.
+    fn address(&self, address_type: AddressType) -> Option<IpAddr> {
         if !self.state.is_empty() && self.state != "running" {
             return None;
         }
-        let address = self.private.or(self.v6);
+        let (address, kind) = match address_type {
+            AddressType::Private => (self.private.or(self.v6), "private"),
+            AddressType::PublicV4 => (self.public, "public IPv4"),
+            AddressType::PublicV6 => (self.v6, "IPv6"),
+        };
         if address.is_none() {
-            tracing::warn!("agent: EC2 instance {:?} has no private address", self.id);
+            tracing::warn!("agent: EC2 instance {:?} has no {kind} address", self.id);
         }
         address
     }
 }
 
-fn parse_page(xml: &[u8]) -> Result<Page, String> {
+fn parse_page(xml: &[u8], address_type: AddressType) -> Result<Page, String> {
     let mut page = Page::default();
     let mut instance = Instance::default();
     xml::for_each_element(xml, |path, text| {
@@ -250,13 +279,14 @@ fn parse_page(xml: &[u8]) -> Result<Page, String> {
                 ["instanceId"] => text.clone_into(&mut instance.id),
                 ["instanceState", "name"] => text.clone_into(&mut instance.state),
                 ["privateIpAddress"] => instance.private = text.parse().ok(),
+                ["ipAddress"] => instance.public = text.parse().ok(),
                 ["ipv6Address"]
                 | ["networkInterfaceSet", "item", "ipv6AddressesSet", "item", "ipv6Address"] => {
                     instance.v6 = instance.v6.or_else(|| text.parse().ok())
                 }
                 // The end of an instance.
                 [] => {
-                    page.addresses.extend(instance.address());
+                    page.addresses.extend(instance.address(address_type));
                     instance = Instance::default();
                 }
                 _ => {}
@@ -274,7 +304,7 @@ fn refusal(body: &[u8]) -> ErrorDetails {
 
 /// Fuzzes the parsers of responses.
 pub(crate) fn fuzz(bytes: &[u8]) {
-    let _ = parse_page(bytes);
+    let _ = parse_page(bytes, AddressType::Private);
     let _ = refusal(bytes);
 }
 

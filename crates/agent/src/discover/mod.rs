@@ -7,6 +7,7 @@
 
 pub mod ec2;
 pub mod gce;
+mod provider_string;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -42,6 +43,8 @@ pub type Options<'a> = BTreeMap<&'a str, &'a str>;
 pub struct Provider {
     /// The name in the configuration, whose group is `retry_join_<name>`.
     pub name: &'static str,
+    /// The name after `provider=` in a provider string.
+    pub string_name: &'static str,
     /// The supported options.
     pub options: &'static [&'static str],
     /// Parses the options. `None` if they don't enable this provider; a message for the user if
@@ -51,8 +54,8 @@ pub struct Provider {
 
 /// All providers.
 pub const PROVIDERS: &[Provider] = &[
-    Provider { name: "ec2", options: ec2::OPTIONS, read: ec2::Config::read },
-    Provider { name: "gce", options: gce::OPTIONS, read: gce::Config::read },
+    Provider { name: "ec2", string_name: "aws", options: ec2::OPTIONS, read: ec2::Config::read },
+    Provider { name: "gce", string_name: "gce", options: gce::OPTIONS, read: gce::Config::read },
 ];
 
 /// The configuration of a search.

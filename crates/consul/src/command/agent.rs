@@ -38,12 +38,14 @@ const fn switch(name: &'static str, help: &'static str) -> Flag {
 
 /// Flags for configuration files.
 pub(super) const FILES: &[Flag] = &[
-    many("config-file", "path", "JSON configuration file to read."),
+    many("config-file", "path", "Configuration file to read: HCL if it ends in .hcl, else JSON."),
     many(
         "config-dir",
         "path",
-        "Directory of configuration files; those that end in .json are read in alphabetical order.",
+        "Directory of configuration files; those that end in .json or .hcl are read in alphabetical order.",
     ),
+    text("config-format", "format", "Read all files as hcl or json, regardless of their names."),
+    many("hcl", "text", "Configuration in HCL, which overrides files and other flags."),
 ];
 
 /// Flag for development mode.
@@ -66,6 +68,7 @@ pub(super) const IDENTITY: &[Flag] = &[
     text("node-id", "uuid", "Unique ID of this node, which survives renaming it."),
     many("node-meta", "key:value", "Metadata of this node, for filters in queries."),
     text("domain", "name", "DNS domain to answer for. [default: consul.]"),
+    text("alt-domain", "name", "Second DNS domain to answer for."),
     Flag::new("protocol", Value::Int(-1), "number", "Protocol version to announce, 2 or 3."),
 ];
 
@@ -102,7 +105,11 @@ pub(super) const ADDRESSES: &[Flag] = &[
 pub(super) const JOINING: &[Flag] = &[
     many("join", "address", "Agent to join at startup."),
     many("join-wan", "address", "Server of another datacenter to join at startup."),
-    many("retry-join", "address", "Agent to join at startup, with retries."),
+    many(
+        "retry-join",
+        "address",
+        "Agent to join at startup, with retries, or 'provider=aws ...' or 'provider=gce ...'.",
+    ),
     text("retry-interval", "time", "Time between attempts to join. [default: 30s]"),
     int("retry-max", "number", "Maximum number of attempts to join; unlimited by default."),
     many(
@@ -136,6 +143,7 @@ pub(super) const JOINING: &[Flag] = &[
     text("retry-join-gce-tag-value", "tag", "Tag of the Google Compute Engine instances to join."),
     text("retry-join-gce-credentials-file", "path", "JSON file with Google credentials."),
     switch("rejoin", "Rejoin the cluster at startup even after the agent has left it."),
+    switch("disable-keyring-file", "Keep gossip keys in memory only."),
     text("encrypt", "key", "Gossip encryption key in base64, from 'consul keygen'."),
 ];
 
@@ -153,7 +161,10 @@ pub(super) const REST: &[Flag] = &[
     switch("auto-reload-config", LATER).hidden(),
     text("default-query-time", "time", LATER).hidden(),
     switch("disable-host-node-id", LATER).hidden(),
-    switch("enable-local-script-checks", LATER).hidden(),
+    switch(
+        "enable-local-script-checks",
+        "Refuse script checks from other hosts even with an ACL token. Files may always define them.",
+    ),
     switch(
         "enable-script-checks",
         "Allow script checks in registrations over HTTP, even if the HTTP API isn't limited to this host.",
@@ -177,6 +188,7 @@ pub(super) const REST: &[Flag] = &[
 const FLAG_KEYS: &[(&str, &str)] = &[
     ("advertise", "advertise_addr"),
     ("advertise-wan", "advertise_addr_wan"),
+    ("alt-domain", "alt_domain"),
     ("atlas", "atlas_infrastructure"),
     ("atlas-endpoint", "atlas_endpoint"),
     ("atlas-join", "atlas_join"),
@@ -190,6 +202,7 @@ const FLAG_KEYS: &[(&str, &str)] = &[
     ("datacenter", "datacenter"),
     ("default-query-time", "default_query_time"),
     ("disable-host-node-id", "disable_host_node_id"),
+    ("disable-keyring-file", "disable_keyring_file"),
     ("dns-port", "ports.dns"),
     ("domain", "domain"),
     ("enable-local-script-checks", "enable_local_script_checks"),
@@ -272,19 +285,29 @@ fn load(parsed: &Parsed) -> Result<Settings, String> {
     config::load(arguments, &Host::detect()).map_err(|problem| problem.to_string())
 }
 
+/// Converts the flags of [`FILES`].
+pub(super) fn file_arguments(parsed: &Parsed) -> Result<Arguments, String> {
+    let mut arguments = Arguments::default();
+    for (name, text) in parsed.given_flags() {
+        match name {
+            "config-file" | "config-dir" => arguments.sources.push(PathBuf::from(text)),
+            "config-format" if !text.is_empty() => arguments.format = Some(text.parse()?),
+            "hcl" => arguments.hcl.push(text.to_owned()),
+            _ => {}
+        }
+    }
+    Ok(arguments)
+}
+
 /// Converts the flags into the input of [`config::load`].
 pub(super) fn arguments(parsed: &Parsed) -> Result<Arguments, String> {
-    let mut arguments = Arguments { dev: parsed.switch("dev"), ..Arguments::default() };
+    let mut arguments = Arguments { dev: parsed.switch("dev"), ..file_arguments(parsed)? };
     let mut flags = Document::new();
     let mut set =
         |key, text: &str| flags.set_text(key, text).map_err(|error| format!("Error: {error}"));
     for (name, text) in parsed.given_flags() {
-        match FLAG_KEYS.iter().find(|(flag, _)| *flag == name) {
-            Some((_, key)) => set(key, text)?,
-            None if name == "config-file" || name == "config-dir" => {
-                arguments.sources.push(PathBuf::from(text));
-            }
-            None => {}
+        if let Some((_, key)) = FLAG_KEYS.iter().find(|(flag, _)| *flag == name) {
+            set(key, text)?;
         }
     }
     if !parsed.text("dc").is_empty() {
@@ -309,7 +332,8 @@ mod tests {
     #[test]
     fn every_flag_has_an_effect() {
         for flag in SYNTAX.flags.iter().flat_map(|group| group.iter()) {
-            let special = ["config-file", "config-dir", "dev", "dc"].contains(&flag.name());
+            let special = ["config-file", "config-dir", "config-format", "hcl", "dev", "dc"]
+                .contains(&flag.name());
             let keyed = FLAG_KEYS.iter().filter(|(name, _)| *name == flag.name()).count();
             assert_eq!(keyed, usize::from(!special), "{}", flag.name());
         }
@@ -350,6 +374,13 @@ mod tests {
             settings.diagnostics.ignored,
             ["disable_host_node_id", "ports.grpc", "raft_protocol"]
         );
+    }
+
+    #[test]
+    fn hcl_overrides_other_flags() {
+        let line = "-dev -hcl=ports{http=1} -http-port=2 -config-format=hcl";
+        assert_eq!(settings(line).unwrap().network.ports.http, Some(1));
+        assert!(settings("-dev -config-format=yaml").unwrap_err().ends_with("not 'yaml'"));
     }
 
     #[test]

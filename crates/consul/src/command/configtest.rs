@@ -12,7 +12,7 @@ pub(super) const TEST: Syntax = Syntax {
     name: "configtest",
     arguments: "",
     summary: "Validate configuration files",
-    about: "Check the syntax of configuration files: JSON, keys, types of values, and definitions of services and \
+    about: "Check the syntax of configuration files: JSON or HCL, keys, types of values, and definitions of services and \
             checks. Print nothing if they are valid. To check whether an agent can start with them, use validate.",
     example: "consul configtest -config-dir=/etc/consul.d",
     flags: &[agent::FILES],
@@ -38,12 +38,15 @@ pub(super) const VALIDATE: Syntax = Syntax {
 };
 
 pub(super) fn test(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let sources: Vec<PathBuf> = parsed.given_flags().map(|(_, path)| PathBuf::from(path)).collect();
-    if sources.is_empty() {
+    let arguments = match agent::file_arguments(parsed) {
+        Ok(arguments) => arguments,
+        Err(message) => return usage_error(console, &TEST, &message),
+    };
+    if arguments.sources.is_empty() && arguments.hcl.is_empty() {
         let message = "Must specify config using -config-file or -config-dir";
         return usage_error(console, &TEST, message);
     }
-    match config::check(&sources) {
+    match config::check_arguments(&arguments) {
         Ok(()) => OK,
         Err(error) => http::fail(console, format_args!("Config validation failed: {error}")),
     }
@@ -69,7 +72,7 @@ fn validate_settings(parsed: &Parsed) -> Result<Vec<String>, String> {
     let mut arguments = agent::arguments(parsed)?;
     let more = parsed.arguments.iter().map(PathBuf::from);
     arguments.sources.extend(more);
-    if arguments.sources.is_empty() {
+    if arguments.sources.is_empty() && arguments.hcl.is_empty() {
         return Err("Must specify at least one config file or directory".to_owned());
     }
     let settings = config::load(arguments, &Host::detect()).map_err(|error| error.to_string())?;

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test and shows the location")]
 
 mod access;
+mod acl_commands;
 mod cli_page;
 mod crash;
 mod data_dirs;
@@ -10,6 +11,7 @@ mod dns_client;
 mod events;
 mod files;
 mod guide;
+mod installation;
 mod lock;
 mod notify;
 mod process;

@@ -130,16 +130,31 @@ impl Agent {
             r#"{{"ports": {{"http": {http}, "server": {rpc}, "serf_lan": {serf_lan}, "serf_wan": {serf_wan}, "dns": {dns}}}}}"#
         );
         std::fs::write(&configuration, ports).expect("writing the configuration");
-        let log = dir.join("agent.log");
-        let output = File::create(&log).expect("creating the log");
-        let child = program
+        program
             .args(["agent", "-log-level=info"])
             .args(role)
             .arg(format!("-node={node}"))
             .args(["-bind=127.0.0.1", "-client=127.0.0.1"])
             .arg(format!("-data-dir={}", dir.join("data").display()))
             .arg(format!("-config-file={}", configuration.display()))
-            .args(flags)
+            .args(flags);
+        Self::launch(&mut program, dir, Ipv4Addr::LOCALHOST, [http, rpc, dns])
+    }
+
+    /// Starts an agent in `dir` with nothing but its `consul.d`, which sets this address and the HTTP, RPC and DNS ports.
+    pub(crate) fn spawn_configured(dir: &Path, ip: Ipv4Addr, ports: [u16; 3]) -> Self {
+        Self::launch(
+            program().current_dir(dir).args(["agent", "-config-dir=consul.d"]),
+            dir,
+            ip,
+            ports,
+        )
+    }
+
+    fn launch(program: &mut Command, dir: &Path, ip: Ipv4Addr, [http, rpc, dns]: [u16; 3]) -> Self {
+        let log = dir.join("agent.log");
+        let output = File::create(&log).expect("creating the log");
+        let child = program
             .stdin(Stdio::null())
             .stderr(output.try_clone().expect("duplicating the log file handle"))
             .stdout(output)
@@ -147,9 +162,9 @@ impl Agent {
             .expect("starting the program");
         Self {
             child,
-            address: SocketAddr::from((Ipv4Addr::LOCALHOST, http)),
-            rpc_address: SocketAddr::from((Ipv4Addr::LOCALHOST, rpc)),
-            dns_address: SocketAddr::from((Ipv4Addr::LOCALHOST, dns)),
+            address: SocketAddr::from((ip, http)),
+            rpc_address: SocketAddr::from((ip, rpc)),
+            dns_address: SocketAddr::from((ip, dns)),
             log,
         }
     }

@@ -1,13 +1,17 @@
 //! Decoding of one configuration file, checked against the table of keys.
 
+mod decoder;
+
 use std::collections::BTreeMap;
 
 use model::GoDuration;
 use serde_json::Value;
 
-use super::keys::{self, Key, Shape};
-use super::location::{self, Step};
-use super::unsupported;
+use self::decoder::Decoder;
+use super::keys::{self, Shape};
+use super::review::Finding;
+use super::spelling;
+use super::syntax::{Format, Parsed};
 
 /// A decoded configuration: a map from key paths to values of each key's shape. Integers are JSON
 /// numbers that fit an `i64`. Unset keys are absent.
@@ -22,7 +26,7 @@ pub enum DecodeError {
     /// The file is empty.
     #[error("EOF")]
     Empty,
-    /// The file is not valid JSON.
+    /// The file has a syntax error.
     #[error("{0}")]
     Syntax(String),
     /// The top-level value is not an object.
@@ -32,7 +36,7 @@ pub enum DecodeError {
     #[error("{} error(s) decoding:\n\n{}", .0.len(), bullets(.0))]
     Types(Vec<String>),
     /// Unknown keys and their line numbers.
-    #[error("Config has invalid keys: {} ({})", .0.join(","), format_lines(.1))]
+    #[error("Config has invalid keys: {} ({}){}", .0.join(","), format_lines(.1), spelling::suggest_keys(.0))]
     InvalidKeys(Vec<String>, Vec<usize>),
     /// Unsupported features of later Consul releases, one message each.
     #[error("{}", .0.join("; "))]
@@ -57,27 +61,34 @@ fn format_lines(lines: &[usize]) -> String {
     format!("{word} {}", numbers.join(", "))
 }
 
-/// Decodes one configuration file.
+/// Decodes one configuration file in JSON.
 ///
 /// As in the original, text after the first JSON value is ignored.
 ///
 /// # Errors
 /// If the file is invalid. Unknown keys and wrong types have the original's messages.
 pub fn decode(bytes: &[u8]) -> Result<Document, DecodeError> {
-    let text = wire::text::decode(bytes).map_err(|error| DecodeError::Syntax(error.to_string()))?;
-    let mut values = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
-    let root = match values.next() {
-        None => return Err(DecodeError::Empty),
-        Some(Err(error)) => return Err(DecodeError::Syntax(error.to_string())),
-        Some(Ok(root)) => root,
-    };
-    let Value::Object(root) = root else {
-        return Err(DecodeError::NotAnObject(go_type(&root)));
-    };
+    decode_as(bytes, Format::Json)
+}
 
-    let mut decoder = Decoder::default();
-    decoder.object("", root);
-    decoder.finish(&text)
+/// Decodes one configuration file in this format.
+///
+/// # Errors
+/// As for [`decode`].
+pub fn decode_as(bytes: &[u8], format: Format) -> Result<Document, DecodeError> {
+    check(&Parsed::new(bytes, format)?)
+}
+
+/// Checks the keys and value types of a parsed file.
+pub(super) fn check(parsed: &Parsed) -> Result<Document, DecodeError> {
+    Decoder::read(parsed)?.finish(parsed)
+}
+
+/// Returns the valid keys of a parsed file, and a finding for every key.
+pub(super) fn inspect(parsed: &Parsed) -> Result<(Document, Vec<Finding>), DecodeError> {
+    let decoder = Decoder::read(parsed)?;
+    let findings = decoder.findings(parsed);
+    Ok((decoder.into_document(), findings))
 }
 
 impl Document {
@@ -149,194 +160,16 @@ impl Document {
         self.values.insert(path, value);
     }
 
+    pub(super) fn remove(&mut self, path: &str) -> Option<Value> {
+        self.values.remove(path)
+    }
+
     pub(super) fn get_mut(&mut self, path: &str) -> Option<&mut Value> {
         self.values.get_mut(path)
     }
 
     pub(super) fn into_entries(self) -> impl Iterator<Item = (&'static str, Value)> {
         self.values.into_iter()
-    }
-}
-
-/// The state of decoding one file. It collects errors, so that the user sees them all at once.
-#[derive(Debug, Default)]
-struct Decoder {
-    document: Document,
-    /// Values of aliases and singular forms such as `service`, merged into their target keys last.
-    aliased: Vec<(&'static Key, Value)>,
-    /// The path of the current value.
-    location: Vec<Step>,
-    type_errors: Vec<LocatedError>,
-    unknown: Vec<LocatedError>,
-    unsupported: Vec<LocatedError>,
-    duration_errors: Vec<(DecodeError, Vec<Step>)>,
-}
-
-/// An error message and the path of the invalid value.
-type LocatedError = (String, Vec<Step>);
-
-impl Decoder {
-    /// Reads an object whose keys all lie under `group`, which ends with a dot or is empty.
-    fn object(&mut self, group: &str, object: serde_json::Map<String, Value>) {
-        // An exact spelling wins over one that differs in case, whichever comes first.
-        let (exact, other): (Vec<_>, Vec<_>) = object.into_iter().partition(|(name, _)| {
-            keys::find(&format!("{group}{name}")).is_some()
-                || (group.is_empty() && keys::find_group(name) == Some(name))
-        });
-        let mut seen = Vec::new();
-        for (name, value) in exact.into_iter().chain(other) {
-            let path = format!("{group}{name}");
-            let canonical = match keys::find_spelled(&path) {
-                Some(key) => key.path,
-                None if group.is_empty() => keys::find_group(&name).unwrap_or(""),
-                None => "",
-            };
-            self.location.push(Step::Member(name));
-            if canonical.is_empty() || seen.contains(&canonical) {
-                self.unknown.push((keys::shown(&path), self.location.clone()));
-            } else {
-                seen.push(canonical);
-                match (keys::find(canonical), value) {
-                    (_, Value::Null) => {}
-                    (Some(key), value) => self.value(key, value),
-                    (None, Value::Object(members)) => {
-                        self.object(&format!("{canonical}."), members)
-                    }
-                    (None, value) => {
-                        let found = go_type(&value);
-                        self.push_type_error(format!(
-                            "'{canonical}' expected a map, got '{found}'"
-                        ));
-                    }
-                }
-            }
-            self.location.pop();
-        }
-    }
-
-    /// Records a type error for the current value.
-    fn push_type_error(&mut self, reason: String) {
-        self.type_errors.push((reason, self.location.clone()));
-    }
-
-    /// Records a type error for a child of the current value.
-    fn push_type_error_at(&mut self, step: Step, reason: String) {
-        let location = self.location.iter().cloned().chain([step]);
-        self.type_errors.push((reason, location.collect()));
-    }
-
-    fn value(&mut self, key: &'static Key, value: Value) {
-        let shown = keys::shown(key.path);
-        let value = match (key.shape, value) {
-            (Shape::Any, value)
-            | (Shape::Text, value @ Value::String(_))
-            | (Shape::Bool, value @ Value::Bool(_))
-            | (Shape::Definition, value @ Value::Object(_)) => value,
-            (Shape::Int, Value::Number(number)) => match integer(&number) {
-                Some(integer) => Value::from(integer),
-                None => return self.push_type_error(type_error(&shown, "int", "float64")),
-            },
-            (Shape::Duration, Value::String(text)) => {
-                if let Err(reason) = check_duration(key.path, &text) {
-                    return self.duration_errors.push((reason, self.location.clone()));
-                }
-                Value::String(text)
-            }
-            (Shape::List, Value::Array(items)) => {
-                for (position, item) in items.iter().enumerate() {
-                    if !item.is_string() {
-                        let item_name = format!("{shown}[{position}]");
-                        let reason = type_error(&item_name, "string", go_type(item));
-                        self.push_type_error_at(Step::Element(position), reason);
-                    }
-                }
-                Value::Array(items)
-            }
-            (Shape::Map | Shape::DurationMap, Value::Object(members)) => {
-                for (name, member) in &members {
-                    let step = Step::Member(name.clone());
-                    match member {
-                        Value::String(text) if key.shape == Shape::DurationMap => {
-                            if let Err(reason) = check_duration(key.path, text) {
-                                let location = self.location.iter().cloned().chain([step]);
-                                self.duration_errors.push((reason, location.collect()));
-                            }
-                        }
-                        Value::String(_) => {}
-                        other => {
-                            let member_name = format!("{shown}[{name}]");
-                            let reason = type_error(&member_name, "string", go_type(other));
-                            self.push_type_error_at(step, reason);
-                        }
-                    }
-                }
-                Value::Object(members)
-            }
-            (Shape::Definitions, Value::Array(items)) => {
-                for (position, item) in items.iter().enumerate() {
-                    if !item.is_object() {
-                        let found = go_type(item);
-                        let reason = format!("'{shown}[{position}]' expected a map, got '{found}'");
-                        self.push_type_error_at(Step::Element(position), reason);
-                    }
-                }
-                Value::Array(items)
-            }
-            (shape, value) => return self.push_type_error(shape_error(&shown, shape, &value)),
-        };
-        if let Some(reason) = unsupported::error_for(key.path, &value) {
-            self.unsupported.push((reason, self.location.clone()));
-        }
-        match key.into {
-            None => self.document.insert(key.path, value),
-            Some(_) => self.aliased.push((key, value)),
-        }
-    }
-
-    fn finish(mut self, text: &str) -> Result<Document, DecodeError> {
-        let line = |location: &[Step]| location::line(text, location).unwrap_or(1);
-        let with_lines = |mut errors: Vec<LocatedError>| -> Vec<String> {
-            errors.sort_by(|one, other| one.0.cmp(&other.0));
-            let errors = errors.iter();
-            errors.map(|(why, location)| format!("{why} (line {})", line(location))).collect()
-        };
-        if !self.type_errors.is_empty() {
-            return Err(DecodeError::Types(with_lines(self.type_errors)));
-        }
-        if !self.unknown.is_empty() {
-            self.unknown.sort_by(|one, other| one.0.cmp(&other.0));
-            let lines = self.unknown.iter().map(|(_, location)| line(location)).collect();
-            let names = self.unknown.into_iter().map(|(name, _)| name).collect();
-            return Err(DecodeError::InvalidKeys(names, lines));
-        }
-        if !self.unsupported.is_empty() {
-            return Err(DecodeError::Unsupported(with_lines(self.unsupported)));
-        }
-        match self.duration_errors.into_iter().next() {
-            Some((DecodeError::Duration { name, why }, location)) => {
-                let why = format!("{why} (line {})", line(&location));
-                return Err(DecodeError::Duration { name, why });
-            }
-            Some((why, _)) => return Err(why),
-            None => {}
-        }
-        for (key, value) in self.aliased {
-            let Some(path) = key.into else { continue };
-            match (keys::find(path).map(|target| target.shape), self.document.get_mut(path)) {
-                (Some(Shape::Definitions), Some(Value::Array(list))) => list.push(value),
-                (Some(Shape::List), Some(Value::Array(list))) => match value {
-                    Value::Array(more) => list.extend(more),
-                    single => list.push(single),
-                },
-                (Some(Shape::Definitions | Shape::List), None) if !value.is_array() => {
-                    self.document.insert(path, Value::Array(vec![value]));
-                }
-                (_, None) => self.document.insert(path, value),
-                // The canonical key wins over its alias.
-                (_, Some(_)) => {}
-            }
-        }
-        Ok(self.document)
     }
 }
 

@@ -1,7 +1,13 @@
 //! Host information that the configuration depends on: host name, addresses and users.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr};
+
+use if_addrs::IfAddr;
+use nix::net::if_::InterfaceFlags;
+
+use super::template;
 
 /// The host properties from which defaults are derived. It is plain data, so that tests can
 /// describe any host.
@@ -9,7 +15,7 @@ use std::net::{IpAddr, Ipv4Addr};
 pub struct Host {
     /// The host's name; empty when it has none.
     pub name: String,
-    /// The addresses of the network interfaces that are up, in their order.
+    /// The addresses of the network interfaces, in their order.
     pub interfaces: Vec<Interface>,
 }
 
@@ -20,19 +26,48 @@ pub struct Interface {
     pub name: String,
     /// The address.
     pub address: IpAddr,
+    /// The length of the network's prefix, in bits.
+    pub prefix_length: u8,
+    /// The interface's flags.
+    pub flags: InterfaceFlags,
+    /// Whether the IPv4 default route uses this interface.
+    pub has_default_route: bool,
+}
+
+impl Interface {
+    /// Describes a running interface whose network has only this address.
+    pub fn new(name: &str, address: IpAddr) -> Self {
+        Self {
+            name: name.to_owned(),
+            address,
+            prefix_length: if address.is_ipv4() { 32 } else { 128 },
+            flags: InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING,
+            has_default_route: false,
+        }
+    }
 }
 
 impl Host {
     /// Reads the name and the network interfaces of this machine.
     pub fn detect() -> Self {
         let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
+        let entries = nix::ifaddrs::getifaddrs().into_iter().flatten();
+        let flags: BTreeMap<_, _> =
+            entries.map(|entry| (entry.interface_name, entry.flags)).collect();
+        let default = default_interface();
+        let describe = |interface: if_addrs::Interface| Interface {
+            address: interface.ip(),
+            prefix_length: match &interface.addr {
+                IfAddr::V4(address) => address.prefixlen,
+                IfAddr::V6(address) => address.prefixlen,
+            },
+            flags: flags.get(&interface.name).copied().unwrap_or(InterfaceFlags::empty()),
+            has_default_route: default.as_ref() == Some(&interface.name),
+            name: interface.name,
+        };
         Self {
             name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
-            interfaces: interfaces
-                .into_iter()
-                .filter(if_addrs::Interface::is_oper_up)
-                .map(|interface| Interface { address: interface.ip(), name: interface.name })
-                .collect(),
+            interfaces: interfaces.into_iter().map(describe).collect(),
         }
     }
 
@@ -61,9 +96,7 @@ impl Host {
     /// If there is no candidate, or more than one.
     pub fn public_ipv6(&self) -> Result<IpAddr, &'static str> {
         let candidates: Vec<IpAddr> = self
-            .interfaces
-            .iter()
-            .map(|interface| interface.address)
+            .running()
             .filter(|address| matches!(address, IpAddr::V6(ip) if is_public_v6(ip)))
             .collect();
         match candidates[..] {
@@ -79,53 +112,63 @@ impl Host {
     /// # Errors
     /// If the template is unsupported or does not yield exactly one address.
     pub fn resolve(&self, text: &str) -> Result<String, String> {
-        let Some(template) =
-            text.trim().strip_prefix("{{").and_then(|rest| rest.strip_suffix("}}"))
-        else {
+        let addresses = self.resolve_all(text)?;
+        if addresses != text && addresses.contains(char::is_whitespace) {
+            return Err(format!("Multiple addresses found ({addresses:?}), please configure one."));
+        }
+        Ok(addresses)
+    }
+
+    /// Like [`Self::resolve`], but may yield several addresses, separated by white space.
+    pub(super) fn resolve_all(&self, text: &str) -> Result<String, String> {
+        if !text.contains("{{") {
             return Ok(text.to_owned());
-        };
-        let words: Vec<&str> = template.split_whitespace().collect();
-        let private =
-            |ip: &IpAddr| matches!(ip, IpAddr::V4(ip) if is_private(*ip) && !ip.is_loopback());
-        let public = |ip: &IpAddr| match ip {
-            IpAddr::V4(ip) => !is_private(*ip),
-            IpAddr::V6(ip) => is_public_v6(ip),
-        };
-        let addresses = self.interfaces.iter().map(|interface| interface.address);
-        let (found, first_only): (Vec<IpAddr>, bool) = match words[..] {
-            ["GetPrivateIP"] => (addresses.filter(private).collect(), true),
-            ["GetPrivateIPs"] => (addresses.filter(private).collect(), false),
-            ["GetPublicIP"] => (addresses.filter(public).collect(), true),
-            ["GetPublicIPs"] => (addresses.filter(public).collect(), false),
-            [function @ ("GetInterfaceIP" | "GetInterfaceIPs"), name] => {
-                let name = name.trim_matches(['"', '\'', '`']);
-                let matching = self.interfaces.iter().filter(|interface| interface.name == name);
-                (
-                    matching.map(|interface| interface.address).collect(),
-                    function == "GetInterfaceIP",
-                )
-            }
-            _ => return Err(format!("address template {text} is not supported")),
-        };
-        match found[..] {
-            [] => Err(format!("No addresses found for {text}, please configure one.")),
-            [first, ..] if first_only => Ok(first.to_string()),
-            [only] => Ok(only.to_string()),
-            _ => {
-                let all: Vec<String> = found.iter().map(IpAddr::to_string).collect();
-                Err(format!(
-                    "Multiple addresses found ({:?}), please configure one.",
-                    all.join(" ")
-                ))
-            }
+        }
+        match template::expand(text, self).as_deref().map(str::trim) {
+            Ok("") => Err(format!("No addresses found for {text}, please configure one.")),
+            Ok(addresses) => Ok(addresses.to_owned()),
+            Err(reason) => Err(format!("address template {text}: {reason}")),
         }
     }
 
+    /// Returns the addresses of the interfaces that have a link.
+    pub(super) fn running(&self) -> impl Iterator<Item = IpAddr> {
+        let running =
+            self.interfaces.iter().filter(|it| it.flags.contains(InterfaceFlags::IFF_RUNNING));
+        running.map(|interface| interface.address)
+    }
+
     fn ipv4(&self) -> impl Iterator<Item = Ipv4Addr> {
-        self.interfaces.iter().filter_map(|interface| match interface.address {
+        self.running().filter_map(|address| match address {
             IpAddr::V4(ip) => Some(ip),
             IpAddr::V6(_) => None,
         })
+    }
+}
+
+/// Returns the name of the interface of the IPv4 default route.
+fn default_interface() -> Option<String> {
+    // The kernel lists default routes first, by metric.
+    const SIZE_MAX: u64 = 64 << 10;
+    let routes =
+        std::io::read_to_string(std::fs::File::open("/proc/net/route").ok()?.take(SIZE_MAX))
+            .ok()?;
+    routes.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        // The destination and the mask are zero.
+        [name, "00000000", _, _, _, _, _, "00000000", ..] => Some(name.to_owned()),
+        _ => None,
+    })
+}
+
+/// Whether `ip` is a private IPv4 address other than loopback.
+pub(super) fn is_private_v4(ip: IpAddr) -> bool {
+    matches!(ip, IpAddr::V4(ip) if is_private(ip) && !ip.is_loopback())
+}
+
+pub(super) fn is_public(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => !is_private(ip),
+        IpAddr::V6(ip) => is_public_v6(&ip),
     }
 }
 
@@ -167,10 +210,7 @@ mod tests {
             name: "host".to_owned(),
             interfaces: addresses
                 .iter()
-                .map(|address| Interface {
-                    name: "eth0".to_owned(),
-                    address: address.parse().unwrap(),
-                })
+                .map(|address| Interface::new("eth0", address.parse().unwrap()))
                 .collect(),
         }
     }
@@ -215,7 +255,7 @@ mod tests {
                 "{{ GetInterfaceIP \"eth9\" }}",
                 Err("No addresses found for {{ GetInterfaceIP \"eth9\" }}, please configure one."),
             ),
-            ("{{ GetAll }}", Err("address template {{ GetAll }} is not supported")),
+            ("{{ GetAll }}", Err("address template {{ GetAll }}: 'GetAll' is not supported")),
         ];
         for (text, expected) in cases {
             let resolved = machine.resolve(text);

@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::document::Document;
 use super::keys::{self, KEYS};
 use super::merge;
+use super::syntax::Parsed;
 
 /// One segment of a path into a JSON value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,9 +27,9 @@ pub(super) enum Step {
 pub struct Problem {
     /// The error message.
     pub why: String,
-    key: Option<&'static str>,
+    pub(super) key: Option<&'static str>,
     /// The invalid element, if the key holds a list.
-    element: Option<Value>,
+    pub(super) element: Option<Value>,
     /// The path from the key or element to the invalid value.
     path: Vec<Step>,
 }
@@ -73,13 +74,13 @@ impl<T, E: Into<Problem>> InKey<T> for Result<T, E> {
     }
 }
 
-/// The configuration files with their text, in the order in which they were merged.
+/// The parsed configuration files, in the order in which they were merged.
 #[derive(Debug, Default)]
-pub(super) struct Files(Vec<(PathBuf, String)>);
+pub(super) struct Files(Vec<(PathBuf, Parsed)>);
 
 impl Files {
-    pub(super) fn add(&mut self, path: &Path, text: String) {
-        self.0.push((path.to_owned(), text));
+    pub(super) fn add(&mut self, path: &Path, parsed: Parsed) {
+        self.0.push((path.to_owned(), parsed));
     }
 
     /// Formats an error. Adds key, file and line if the value came from a file and not from a flag.
@@ -90,29 +91,30 @@ impl Files {
             (Some(Value::Array(list)), Some(element)) => list.contains(element),
             (Some(value), _) => !merge::is_silent(key, value),
         });
-        // The last file that gives a value wins.
-        let found = if is_from_flag {
-            None
-        } else {
-            self.0.iter().rev().find_map(|(path, text)| {
-                let (name, line) = locate(text, problem)?;
-                Some(format!("{why} ({name} in {}, line {line})", path.display()))
-            })
-        };
-        found.unwrap_or_else(|| why.clone())
+        match self.locate(problem).filter(|_| !is_from_flag) {
+            Some((path, name, line)) => {
+                format!("{why} ({name} in {}, line {line})", path.display())
+            }
+            None => why.clone(),
+        }
+    }
+
+    /// Returns the file, key and line of an invalid value. The last file that gives a value wins.
+    pub(super) fn locate(&self, problem: &Problem) -> Option<(&Path, String, usize)> {
+        self.0.iter().rev().find_map(|(path, parsed)| {
+            locate(parsed, problem).map(|(name, line)| (path.as_path(), name, line))
+        })
     }
 }
 
 /// Returns the path of the invalid value in this file, and the line on which it begins.
-fn locate(text: &str, problem: &Problem) -> Option<(String, usize)> {
+fn locate(parsed: &Parsed, problem: &Problem) -> Option<(String, usize)> {
     let key = problem.key?;
-    let mut values = serde_json::Deserializer::from_str(text).into_iter::<Value>();
-    let root = values.next()?.ok()?;
     let aliases = KEYS.iter().filter(|other| other.into == Some(key));
     let mut found = keys::find(key).into_iter().chain(aliases).filter_map(|key| {
         let names = key.path.split('.').map(|name| Step::Member(name.to_owned()));
         let mut steps: Vec<Step> = names.collect();
-        let value = lookup(&root, &steps)?;
+        let value = lookup(&parsed.root, &steps)?;
         match (&problem.element, value) {
             (None, value) if merge::is_silent(key.path, value) => return None,
             (None, _) => {}
@@ -124,13 +126,13 @@ fn locate(text: &str, problem: &Problem) -> Option<(String, usize)> {
             (Some(_), _) => return None,
         }
         steps.extend(problem.path.iter().cloned());
-        lookup(&root, &steps)?;
-        Some((format_path(&steps), line(text, &steps)?))
+        lookup(&parsed.root, &steps)?;
+        Some((format_path(&steps), parsed.line(&steps)?))
     });
     found.next()
 }
 
-fn format_path(steps: &[Step]) -> String {
+pub(super) fn format_path(steps: &[Step]) -> String {
     let mut path = String::new();
     for step in steps {
         let _ = match step {
@@ -154,7 +156,7 @@ fn lookup<'a>(root: &'a Value, steps: &[Step]) -> Option<&'a Value> {
 }
 
 /// Whether two names differ in case and underscores only.
-fn names_match(one: &str, other: &str) -> bool {
+pub(super) fn names_match(one: &str, other: &str) -> bool {
     let letters = |name: &str| {
         let letters = name.bytes().filter(|byte| *byte != b'_');
         letters.map(|byte| byte.to_ascii_lowercase()).collect::<Vec<_>>()
@@ -268,13 +270,15 @@ mod tests {
     #[test]
     fn errors_name_the_file_that_takes_precedence() {
         let mut files = Files::default();
-        files.add(Path::new("/a"), "{\"log_level\": \"x\",\n\"recursors\": [\"y\"]}".to_owned());
-        files.add(
-            Path::new("/b"),
-            "{\n\n\"Log_Level\": \"x\",\n\"recursor\": \"z\", \"ports\": {\n\"http\": 1}}"
-                .to_owned(),
-        );
-        files.add(Path::new("/c"), r#"{"log_level": ""}"#.to_owned());
+        let mut add = |path: &str, text: &str| {
+            files.add(
+                Path::new(path),
+                Parsed::new(text.as_bytes(), crate::config::Format::Json).unwrap(),
+            );
+        };
+        add("/a", "{\"log_level\": \"x\",\n\"recursors\": [\"y\"]}");
+        add("/b", "{\n\n\"Log_Level\": \"x\",\n\"recursor\": \"z\", \"ports\": {\n\"http\": 1}}");
+        add("/c", r#"{"log_level": ""}"#);
         let explain = |problem: Problem| files.explain(&problem, &Document::new());
         assert_eq!(explain(Problem::of("log_level", "bad")), "bad (log_level in /b, line 3)");
         assert_eq!(explain(Problem::of("ports.http", "bad")), "bad (ports.http in /b, line 5)");

@@ -25,6 +25,7 @@ const EXCEPTIONS: &[(&str, Rule)] = &[
     ("skip_leave_on_interrupt", Rule::Replace),
     ("dns_config.allow_stale", Rule::Replace),
     ("acl_enforce_version_8", Rule::Replace),
+    ("telemetry.filter_default", Rule::Replace),
     // The default differs from the original's, so both values must be settable.
     ("disable_remote_exec", Rule::Replace),
     // "0s" is a meaningful value here.
@@ -39,7 +40,10 @@ fn rule(path: &str) -> Rule {
     if let Some((_, rule)) = EXCEPTIONS.iter().find(|(key, _)| *key == path) {
         return *rule;
     }
+    // These groups come from later releases, where `false` is a value like any other.
+    let is_in_later_group = path.starts_with("acl.") || path.starts_with("tls.");
     match keys::find(path).map(|key| key.shape) {
+        Some(Shape::Bool | Shape::Duration) if is_in_later_group => Rule::Replace,
         Some(Shape::List | Shape::Definitions | Shape::Definition) => Rule::Append,
         Some(Shape::Map | Shape::DurationMap) => Rule::MergeByName,
         Some(Shape::Text | Shape::Int | Shape::Bool | Shape::Duration | Shape::Any) | None => {
@@ -59,6 +63,16 @@ pub(super) fn merge(earlier: &mut Document, later: Document) {
             (_, _, new) => earlier.insert(path, new),
         }
     }
+}
+
+/// Like [`merge`], but `false`, zero and empty strings override too, as in the releases that read HCL.
+pub(super) fn overwrite(earlier: &mut Document, later: Document) {
+    for (path, value) in later.entries() {
+        if matches!(rule(path), Rule::Replace | Rule::ReplaceUnlessEmpty) {
+            earlier.insert(path, value.clone());
+        }
+    }
+    merge(earlier, later);
 }
 
 /// Whether the value is equivalent to leaving the key unset.

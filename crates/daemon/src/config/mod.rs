@@ -8,30 +8,40 @@
 
 mod definitions;
 pub mod document;
+mod hcl;
 pub mod host;
 #[cfg(test)]
 mod key_tests;
 pub mod keys;
+#[cfg(test)]
+mod later_tests;
 mod location;
 mod merge;
 pub mod reload;
+mod review;
 pub mod settings;
 mod sources;
+pub mod spelling;
+mod syntax;
+mod template;
 mod unsupported;
 pub mod watches;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use agent::definition::ServiceDefinition;
 use model::Text;
 use serde_json::Value;
 
-pub use document::{DecodeError, Document, decode};
+pub use document::{DecodeError, Document, decode, decode_as};
 pub use host::Host;
 pub use location::Problem;
 pub use reload::{Changes, Live, differences};
+pub use review::{FileReview, Finding, Review, Verdict, review};
 pub use settings::{ClientAddr, EncryptKey, Listener, LogLevel, Pool, Settings};
 pub use sources::{DIRECTORY_FILES_MAX, FILE_SIZE_MAX, read_file, reason};
+pub use syntax::Format;
 pub use watches::{Handler, WatchDefinition};
 
 use location::{Files, Step};
@@ -66,6 +76,10 @@ pub enum ConfigError {
 pub struct Arguments {
     /// The files and directories of `-config-file` and `-config-dir`, in the order in which they were given.
     pub sources: Vec<PathBuf>,
+    /// The format of all files, regardless of their names.
+    pub format: Option<Format>,
+    /// The fragments of `-hcl`, which override files and flags.
+    pub hcl: Vec<String>,
     /// The keys set by flags.
     pub flags: Document,
     /// Whether `-dev` was given.
@@ -79,8 +93,7 @@ pub struct Arguments {
 /// # Errors
 /// The first problem, with a text for the user.
 pub fn load(arguments: Arguments, host: &Host) -> Result<Settings, ConfigError> {
-    let Loaded { mut document, files, warnings } = sources::read(&arguments.sources)?;
-    merge::merge(&mut document, arguments.flags.clone());
+    let Loaded { document, files, warnings } = sources::read(&arguments)?;
     let mut settings = settings::validate(&document, arguments.dev, host)
         .map_err(|problem| ConfigError::Invalid(files.explain(&problem, &arguments.flags)))?;
     settings.diagnostics.undefined_services = undefined_services(&document, &settings, &files);
@@ -122,9 +135,32 @@ fn undefined_services(
 /// # Errors
 /// The first problem, with a text for the user.
 pub fn check(sources: &[PathBuf]) -> Result<(), ConfigError> {
-    let Loaded { document, files, .. } = sources::read(sources)?;
+    check_arguments(&Arguments { sources: sources.to_vec(), ..Arguments::default() })
+}
+
+/// Like [`check`], with a format and fragments.
+///
+/// # Errors
+/// The first problem, with a text for the user.
+pub fn check_arguments(arguments: &Arguments) -> Result<(), ConfigError> {
+    let Loaded { document, files, .. } = sources::read(arguments)?;
     definitions::validate(&document)
         .map_err(|problem| ConfigError::Invalid(files.explain(&problem, &Document::new())))
+}
+
+/// Returns the services that files and directories define: as they are written, and decoded.
+///
+/// # Errors
+/// The first problem, with a text for the user.
+pub fn read_services(
+    sources: &[PathBuf],
+) -> Result<(Vec<Value>, Vec<ServiceDefinition>), ConfigError> {
+    let arguments = Arguments { sources: sources.to_vec(), ..Arguments::default() };
+    let Loaded { document, files, .. } = sources::read(&arguments)?;
+    let written = document.get("services").and_then(Value::as_array).cloned().unwrap_or_default();
+    let decoded = definitions::services(&written, &mut Vec::new())
+        .map_err(|problem| ConfigError::Invalid(files.explain(&problem, &arguments.flags)))?;
+    Ok((written, decoded))
 }
 
 #[cfg(test)]
@@ -140,10 +176,7 @@ mod tests {
     fn host() -> Host {
         Host {
             name: "host".to_owned(),
-            interfaces: vec![host::Interface {
-                name: "eth0".to_owned(),
-                address: "10.0.0.1".parse().unwrap(),
-            }],
+            interfaces: vec![host::Interface::new("eth0", "10.0.0.1".parse().unwrap())],
         }
     }
 
@@ -175,7 +208,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in [
             ("a.json", r#"{"data_dir": "/d"}"#),
-            ("web.hcl", "service {}"),
+            ("web.HCL", "service {}"),
             ("DB.JSON", "{}"),
             ("a.json~", "{"),
             ("README.md", ""),
@@ -186,7 +219,7 @@ mod tests {
         let [warning] = &settings.diagnostics.warnings[..] else {
             panic!("{:?}", settings.diagnostics.warnings);
         };
-        assert!(warning.ends_with(": DB.JSON, web.hcl"), "{warning}");
+        assert!(warning.ends_with(": DB.JSON, web.HCL"), "{warning}");
     }
 
     #[test]
@@ -241,9 +274,9 @@ mod tests {
             assert_eq!(reason.to_string(), message);
         }
         let named = dir.path().join("web.hcl");
-        fs::write(&named, "service {}").unwrap();
+        fs::write(&named, "service {").unwrap();
         let reason = load(arguments(std::slice::from_ref(&named)), &host()).unwrap_err();
-        assert!(reason.to_string().contains("must be JSON, not HCL"), "{reason}");
+        assert!(reason.to_string().contains("web.hcl': At 1:10: "), "{reason}");
         let missing = dir.path().join("missing");
         let reason = load(arguments(std::slice::from_ref(&missing)), &host()).unwrap_err();
         assert_eq!(

@@ -62,6 +62,8 @@ pub enum Live {
     SkipLeaveOnInterrupt,
     /// `http_api_response_headers`.
     ResponseHeaders,
+    /// `acl.tokens`, except `initial_management`.
+    AclTokens,
 }
 
 /// Compares two validated configurations.
@@ -82,10 +84,7 @@ mod tests {
     fn settings(text: &str) -> Settings {
         let host = Host {
             name: "host".to_owned(),
-            interfaces: vec![Interface {
-                name: "eth0".to_owned(),
-                address: "10.0.0.1".parse().unwrap(),
-            }],
+            interfaces: vec![Interface::new("eth0", "10.0.0.1".parse().unwrap())],
         };
         let mut document = decode(br#"{"server": true, "data_dir": "/nonexistent/c"}"#).unwrap();
         merge::merge(&mut document, decode(text.as_bytes()).unwrap());

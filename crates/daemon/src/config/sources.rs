@@ -3,10 +3,12 @@
 use std::fs;
 use std::io::{self, Read};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use super::location::Files;
-use super::{ConfigError, DecodeError, Document, decode, merge};
+use super::syntax::{Format, Parsed};
+use super::{Arguments, ConfigError, DecodeError, Document, document, merge};
 
 /// The largest configuration file that is read; enough for a hundred thousand service definitions.
 pub const FILE_SIZE_MAX: u64 = 32 << 20;
@@ -24,30 +26,58 @@ pub(super) struct Loaded {
     pub(super) warnings: Vec<String>,
 }
 
-/// Reads and merges the sources in order.
-pub(super) fn read(sources: &[PathBuf]) -> Result<Loaded, ConfigError> {
-    let mut read = Loaded::default();
-    for source in sources {
-        read_source(source, &mut read)?;
+impl Loaded {
+    /// Merges the keys of a file over what was read before.
+    pub(super) fn add(&mut self, path: &Path, parsed: Parsed, document: Document) {
+        let merge = if parsed.is_hcl() { merge::overwrite } else { merge::merge };
+        merge(&mut self.document, document);
+        self.files.add(path, parsed);
     }
-    Ok(read)
+
+    fn check_and_add(&mut self, path: &Path, parsed: Parsed) -> Result<(), ConfigError> {
+        let document = document::check(&parsed).map_err(in_file(path))?;
+        self.add(path, parsed, document);
+        Ok(())
+    }
 }
 
-/// Merges a file, or the `.json` files of a directory, over what was read before.
-fn read_source(source: &Path, read: &mut Loaded) -> Result<(), ConfigError> {
+/// Reads and merges the files in order, then the flags, then the fragments of `-hcl`.
+pub(super) fn read(arguments: &Arguments) -> Result<Loaded, ConfigError> {
+    let mut loaded = Loaded::default();
+    for source in &arguments.sources {
+        for path in list(source, arguments.format, &mut loaded.warnings)? {
+            loaded.check_and_add(&path, parse(&path, arguments.format)?)?;
+        }
+    }
+    merge::merge(&mut loaded.document, arguments.flags.clone());
+    let flag = Path::new("-hcl");
+    for text in &arguments.hcl {
+        loaded.check_and_add(
+            flag,
+            Parsed::new(text.as_bytes(), Format::Hcl).map_err(in_file(flag))?,
+        )?;
+    }
+    Ok(loaded)
+}
+
+/// Returns the file itself, or the configuration files of a directory: all files if a format is given.
+pub(super) fn list(
+    source: &Path,
+    format: Option<Format>,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<PathBuf>, ConfigError> {
     let failed = |why: io::Error| ConfigError::Read { path: source.to_owned(), why: reason(&why) };
     if !fs::metadata(source).map_err(failed)?.is_dir() {
-        let bytes = read_file(source)?;
-        return merge_file(source, &bytes, read);
+        return Ok(vec![source.to_owned()]);
     }
 
     let mut names = Vec::new();
     let mut skipped = Vec::new();
     for entry in fs::read_dir(source).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name().into_vec();
-        if name.ends_with(b".json") {
+        if format.is_some() || has_extension(&name) {
             names.push(name);
-        } else if looks_like_configuration(&name) && skipped.len() < DIRECTORY_FILES_MAX {
+        } else if has_extension(&name.to_ascii_lowercase()) && skipped.len() < DIRECTORY_FILES_MAX {
             skipped.push(String::from_utf8_lossy(&name).into_owned());
         }
         if names.len() > DIRECTORY_FILES_MAX {
@@ -58,31 +88,21 @@ fn read_source(source: &Path, read: &mut Loaded) -> Result<(), ConfigError> {
     }
     if !skipped.is_empty() {
         skipped.sort();
-        read.warnings.push(format!(
-            "skipped files in {} whose names do not end in .json: {}",
+        warnings.push(format!(
+            "skipped files in {} whose names do not end in .json or .hcl: {}",
             source.display(),
             skipped.join(", ")
         ));
     }
     names.sort();
-    for name in names {
-        let path = source.join(std::ffi::OsStr::from_bytes(&name));
-        // One level deep only.
-        if path.is_dir() {
-            continue;
-        }
-        let bytes = read_file(&path)?;
-        // An empty file in a directory may be about to be written. An empty file that is named explicitly is an error.
-        if !bytes.is_empty() {
-            merge_file(&path, &bytes, read)?;
-        }
-    }
-    Ok(())
+    let paths = names.iter().map(|name| source.join(std::ffi::OsStr::from_bytes(name)));
+    // One level deep only. An empty file in a directory may be about to be written.
+    let is_skipped =
+        |file: fs::Metadata| file.is_dir() || (file.len() == 0 && !file.file_type().is_fifo());
+    Ok(paths.filter(|path| !fs::metadata(path).is_ok_and(is_skipped)).collect())
 }
 
-/// Whether a skipped file was probably meant as configuration. Later releases also read HCL.
-fn looks_like_configuration(name: &[u8]) -> bool {
-    let name = name.to_ascii_lowercase();
+fn has_extension(name: &[u8]) -> bool {
     name.ends_with(b".hcl") || name.ends_with(b".json")
 }
 
@@ -99,22 +119,15 @@ pub fn read_file(path: &Path) -> Result<Vec<u8>, ConfigError> {
     Ok(bytes)
 }
 
-fn merge_file(path: &Path, bytes: &[u8], read: &mut Loaded) -> Result<(), ConfigError> {
-    let decoded = decode(bytes).map_err(|why| ConfigError::Decode {
-        path: path.to_owned(),
-        why: match why {
-            DecodeError::Syntax(why) if path.extension().is_some_and(|it| it == "hcl") => {
-                DecodeError::Syntax(format!("configuration must be JSON, not HCL: {why}"))
-            }
-            why => why,
-        },
-    })?;
-    merge::merge(&mut read.document, decoded);
-    // This cannot fail, because the document was decoded above.
-    if let Ok(text) = wire::text::decode(bytes) {
-        read.files.add(path, text.into_owned());
-    }
-    Ok(())
+/// Parses a file in the given format, or else in that of its name, or else as JSON.
+pub(super) fn parse(path: &Path, format: Option<Format>) -> Result<Parsed, ConfigError> {
+    let format = format.or_else(|| Format::of(path)).unwrap_or(Format::Json);
+    Parsed::new(&read_file(path)?, format).map_err(in_file(path))
+}
+
+/// Attributes an error to a file.
+pub(super) fn in_file(path: &Path) -> impl Fn(DecodeError) -> ConfigError {
+    move |why| ConfigError::Decode { path: path.to_owned(), why }
 }
 
 /// Describes an I/O error, without Rust's "(os error N)" suffix for the common kinds.

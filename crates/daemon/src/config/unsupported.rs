@@ -18,13 +18,7 @@ const fn rule(key: &'static str, applies: fn(&Value) -> bool, hint: &'static str
 }
 
 const RULES: &[Rule] = &[
-    rule(
-        "acl",
-        is_enabled,
-        "set acl_datacenter, acl_default_policy, acl_down_policy, acl_master_token, acl_token and acl_agent_token",
-    ),
     rule("allow_write_http_from", is_set, HTTP),
-    rule("alt_domain", is_set, "DNS answers names under one domain only"),
     rule("audit", is_enabled, "requests are not audited"),
     rule("auto_config", is_enabled, "use local configuration files"),
     rule(
@@ -32,8 +26,6 @@ const RULES: &[Rule] = &[
         is_set,
         "give each agent its certificate with ca_file, cert_file and key_file",
     ),
-    rule("ca_path", is_set, "put the certificates into one file and set ca_file"),
-    rule("disable_keyring_file", is_true, "gossip keys are kept in data_dir"),
     rule("enable_agent_tls_for_checks", is_true, "checks present no certificate"),
     rule("encrypt_verify_incoming", is_false, GOSSIP),
     rule("encrypt_verify_outgoing", is_false, GOSSIP),
@@ -44,14 +36,13 @@ const RULES: &[Rule] = &[
     rule("read_replica", is_true, "every server votes"),
     rule("segment", is_set, "there are no network segments"),
     rule("segments", is_set, "there are no network segments"),
-    rule(
-        "tls",
-        is_set,
-        "set ca_file, cert_file, key_file, verify_incoming, verify_outgoing, verify_server_hostname and tls_min_version",
-    ),
     rule("tls_cipher_suites", is_set, "cipher suites are not configurable"),
-    rule("verify_incoming_https", is_true, "set verify_incoming"),
-    rule("verify_incoming_rpc", is_true, "set verify_incoming"),
+    rule("acl.tokens.managed_service_provider", is_set, "create a token with a policy"),
+    rule("tls.defaults.tls_cipher_suites", is_set, "cipher suites are not configurable"),
+    rule("tls.internal_rpc.tls_cipher_suites", is_set, "cipher suites are not configurable"),
+    rule("tls.https.tls_cipher_suites", is_set, "cipher suites are not configurable"),
+    rule("serf_lan_allowed_cidrs", is_set, "restrict gossip with a firewall and a gossip key"),
+    rule("serf_wan_allowed_cidrs", is_set, "restrict gossip with a firewall and a gossip key"),
 ];
 
 const GOSSIP: &str = "with a key, gossip is always encrypted and verified";
@@ -107,11 +98,9 @@ mod tests {
     #[test]
     fn rejects_only_values_that_enable_a_feature() {
         for (text, key) in [
-            (r#"{"acl": {"enabled": true, "default_policy": "deny"}}"#, "acl"),
-            (r#"{"acl": [{"enabled": true}]}"#, "acl"),
-            (r#"{"acl": {"enabled": false, "default_policy": "deny"}}"#, ""),
-            (r#"{"tls": {"defaults": {"verify_incoming": true}}}"#, "tls"),
-            (r#"{"tls": {"defaults": {"verify_incoming": false, "ca_file": ""}}}"#, ""),
+            (r#"{"audit": {"enabled": true}}"#, "audit"),
+            (r#"{"audit": [{"enabled": true}]}"#, "audit"),
+            (r#"{"audit": {"enabled": false, "sink": "a"}}"#, ""),
             (r#"{"encrypt_verify_incoming": true}"#, ""),
             (r#"{"encrypt_verify_outgoing": false}"#, "encrypt_verify_outgoing"),
             (r#"{"partition": "default", "segment": ""}"#, ""),
@@ -138,7 +127,8 @@ mod tests {
         let listed = KEYS.iter().filter(|key| key.effect == Effect::Refused);
         let mut listed: Vec<&str> = listed.map(|key| key.path).collect();
         listed.sort_unstable();
-        let known: Vec<&str> = RULES.iter().map(|rule| rule.key).collect();
+        let mut known: Vec<&str> = RULES.iter().map(|rule| rule.key).collect();
+        known.sort_unstable();
         assert_eq!(listed, known);
         for rule in RULES {
             assert!(!(rule.applies)(&json!("")), "{}", rule.key);

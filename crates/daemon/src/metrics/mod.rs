@@ -29,7 +29,7 @@ use instrument::{INTERVAL_SECONDS, Instrument, Kind, interval, now_ms};
 use names::Names;
 use sinks::{Sink, TcpSink, UdpSink};
 
-pub use telemetry::{Address, Telemetry};
+pub use telemetry::{Address, PrefixFilter, Telemetry};
 
 /// The most metrics with labels, whose values users choose. At the limit, idle metrics are evicted;
 /// if none is idle, new ones are not recorded.
@@ -48,6 +48,7 @@ pub struct Registry(Arc<Inner>);
 struct Inner {
     instruments: Mutex<Instruments>,
     names: Names,
+    filter: PrefixFilter,
     queue: Option<Arc<ExportQueue>>,
     exporter: Mutex<Option<Exporter>>,
     /// Whether the warning about too many metrics has been logged.
@@ -136,6 +137,7 @@ impl Registry {
         let registry = Self(Arc::new(Inner {
             instruments: Mutex::default(),
             names,
+            filter: telemetry.filter.clone(),
             queue: has_sinks.then(Arc::default),
             exporter: Mutex::default(),
             has_warned_full: AtomicBool::new(false),
@@ -238,6 +240,9 @@ impl Registry {
         let mut instruments = self.instruments();
         if let Some(known) = instruments.by_kind(kind).get(key) {
             return Some(Arc::clone(known));
+        }
+        if !self.0.filter.allows(&self.0.names.http_api(key)) {
+            return None;
         }
         if !instruments.has_room(key, interval(now_ms())) {
             drop(instruments);

@@ -21,6 +21,31 @@ pub struct Telemetry {
     pub dogstatsd: Option<Address>,
     /// The tags added to every metric sent to Datadog.
     pub dogstatsd_tags: Vec<String>,
+    /// Which metrics are recorded. Default: all.
+    pub filter: PrefixFilter,
+}
+
+/// Selects metrics by the longest matching prefix of their name. In a tie, the metric is dropped.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PrefixFilter {
+    /// The prefixes of metrics to record.
+    pub allowed: Vec<String>,
+    /// The prefixes of metrics to drop.
+    pub blocked: Vec<String>,
+    /// Whether metrics without a matching prefix are dropped.
+    pub drops_others: bool,
+}
+
+impl PrefixFilter {
+    pub(super) fn allows(&self, name: &str) -> bool {
+        let longest = |prefixes: &[String]| {
+            prefixes.iter().filter(|prefix| name.starts_with(*prefix)).map(String::len).max()
+        };
+        match (longest(&self.allowed), longest(&self.blocked)) {
+            (None, None) => !self.drops_others,
+            (allowed, blocked) => allowed > blocked,
+        }
+    }
 }
 
 impl Default for Telemetry {
@@ -33,6 +58,7 @@ impl Default for Telemetry {
             statsd: None,
             dogstatsd: None,
             dogstatsd_tags: Vec::new(),
+            filter: PrefixFilter::default(),
         }
     }
 }

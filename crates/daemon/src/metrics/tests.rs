@@ -433,3 +433,20 @@ fn unresolvable_sink_error_names_the_setting() {
         assert!(Address::parse(invalid).is_err(), "{invalid}");
     }
 }
+
+#[test]
+fn the_longest_prefix_decides_what_is_recorded() {
+    for drops_others in [false, true] {
+        let filter = PrefixFilter {
+            allowed: vec!["consul.raft.apply".to_owned(), "consul.raft".to_owned()],
+            blocked: vec!["consul.raft".to_owned()],
+            drops_others,
+        };
+        let registry = Registry::start(&Telemetry { filter, ..Telemetry::default() }).unwrap();
+        let is_recorded = |name| registry.instrument(Kind::Counter, &key(name)).is_some();
+        assert_eq!(
+            ["raft.apply", "raft.barrier", "consul.rpc.query"].map(is_recorded),
+            [true, false, !drops_others]
+        );
+    }
+}

@@ -62,6 +62,7 @@ pub(super) fn print(settings: &Settings, node: &Node, tls: &Tls) {
 pub(super) fn log_warnings(settings: &Settings, node: &Node) {
     let has_no_join_targets = settings.gossip.lan.start_join.is_empty()
         && settings.gossip.lan.retry_join.is_empty()
+        && settings.gossip.lan.providers.is_empty()
         && settings.gossip.discovery.is_none();
     let never_bootstraps = !settings.server.bootstrap
         && !settings.node.dev

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use agent::{BootstrapMode, Identity, Role};
 
+use super::tokens::TokenStore;
 use crate::config::{ClientAddr, Settings};
 use crate::release;
 
@@ -21,7 +22,7 @@ pub(super) fn identity(settings: &Settings) -> Identity {
         address: settings.gossip.lan.advertise.ip(),
         address_wan: settings.network.advertise_addr_wan,
         role: if settings.server.enabled { Role::Server(mode) } else { Role::Client },
-        version: release::COMPATIBLE_VERSION.to_owned(),
+        version: settings.api.compatible_version.clone(),
         prerelease: String::new(),
         revision: String::new(),
         build: release::BUILD.to_owned(),
@@ -37,6 +38,7 @@ pub(super) fn agent_settings(settings: &Settings) -> agent::Settings {
         data_dir: display_path(settings.node.data_dir.as_deref()),
         bind_addr: settings.network.bind_addr.to_string(),
         client_addr: client_addr(settings),
+        dns_addrs: settings.network.dns.clone(),
         ports: agent::Ports {
             dns: settings.network.ports.dns.unwrap_or(0),
             http: settings.network.ports.http.unwrap_or(0),
@@ -64,13 +66,14 @@ pub(super) fn agent_settings(settings: &Settings) -> agent::Settings {
 }
 
 /// Builds the configuration of the HTTP API.
-pub(super) fn api_config(settings: &Settings) -> api::Config {
+pub(super) fn api_config(settings: &Settings, tokens: &TokenStore) -> api::Config {
     let embedded =
         settings.api.ui.then_some(api::UiFiles::Embedded { digest: ui::DIGEST, find: ui::find });
     api::Config {
         acl_datacenter: settings.acl.server.datacenter.as_str().into(),
-        acl_token: settings.acl.token.as_str().into(),
+        acl_token: tokens.shared(agent::TokenKind::Default),
         response_headers: response_headers(settings),
+        legacy_responses: settings.api.legacy_responses,
         disable_coordinates: settings.gossip.disable_coordinates,
         translate_wan_addrs: settings.dns.translate_wan_addrs,
         seed: rand::random(),

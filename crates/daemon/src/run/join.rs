@@ -74,7 +74,7 @@ pub(super) async fn until_dropped(settings: &Settings, gossip: &Gossip) -> Infal
 }
 
 fn providers(settings: &Settings) -> Vec<Box<dyn Discover>> {
-    let discovery = settings.gossip.discovery.iter();
+    let discovery = settings.gossip.discovery.iter().chain(&settings.gossip.lan.providers);
     discovery.map(agent::discover::Config::open).collect()
 }
 

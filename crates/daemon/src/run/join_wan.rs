@@ -27,8 +27,9 @@ pub(super) async fn start_join(settings: &Settings, wan: Option<&Gossip>) -> Res
 /// if the retries of the first join are exhausted.
 pub(super) async fn retry_join(settings: &Settings, wan: Option<&Gossip>) -> RetriesExhausted {
     let pool = &settings.gossip.wan;
-    if !pool.retry_join.is_empty() {
-        let sources = sources(settings, &pool.retry_join);
+    if !pool.retry_join.is_empty() || !pool.providers.is_empty() {
+        let providers: Vec<_> = pool.providers.iter().map(agent::discover::Config::open).collect();
+        let sources = Sources { providers: &providers, ..sources(settings, &pool.retry_join) };
         let join = |addresses| join_through(wan, addresses);
         if let Err(exhausted) = join::retry_join_wan(&sources, pool.retry, join).await {
             return exhausted;

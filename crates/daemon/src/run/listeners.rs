@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use api::http::{Listener, UnixSocketOptions};
-use futures::future::LocalBoxFuture;
+use futures::FutureExt as _;
+use futures::future::{LocalBoxFuture, select_all};
 use rpc::tls::Tls;
 use tokio::task::JoinHandle;
 
@@ -20,7 +21,7 @@ use crate::config::{self, Settings};
 /// Sockets that are bound but not served yet.
 pub(super) struct Listeners {
     http: Vec<Listener>,
-    dns: Option<dns::Listener>,
+    dns: Vec<dns::Listener>,
 }
 
 /// The running HTTP and DNS servers.
@@ -33,7 +34,10 @@ pub(super) struct Servers {
 
 impl Listeners {
     pub(super) fn bind(network: &NetworkConfig, tls: &Tls) -> anyhow::Result<Self> {
-        Ok(Self { http: bind_http(network, tls)?, dns: network.dns.map(bind_dns).transpose()? })
+        Ok(Self {
+            http: bind_http(network, tls)?,
+            dns: network.dns.iter().copied().map(bind_dns).collect::<Result<_, _>>()?,
+        })
     }
 
     /// Starts the servers. They run until `components.stop` is set.
@@ -41,10 +45,23 @@ impl Listeners {
         let stopped = components.stop.subscribe();
         let server = Arc::clone(&components.http);
         let http_threads = HttpThreads::start(&server, &self.http, &stopped);
-        let dns = self.dns.map(|listener| {
-            let config = dns::Config { seed: rand::random(), ..settings.dns.clone() };
-            tokio::spawn(listener.serve(config, components.node.cluster.clone(), until(&stopped)))
-        });
+        let serve_dns = |listener: dns::Listener| {
+            let mut config = dns::Config { seed: rand::random(), ..settings.dns.clone() };
+            // Listeners must not forward to each other. Each one reports and drops its own address.
+            let own = listener.local_address().ok();
+            config.recursors.retain(|it| Some(*it) == own || !settings.network.dns.contains(it));
+            let token = components.tokens.shared(agent::TokenKind::Dns);
+            let cluster = components.node.cluster.clone();
+            Box::pin(listener.serve_with_token(
+                config,
+                move || token.get(),
+                cluster,
+                until(&stopped),
+            ))
+        };
+        let dns: Vec<_> = self.dns.into_iter().map(serve_dns).collect();
+        // The task ends with its first listener, so that the main loop notices a failure.
+        let dns = (!dns.is_empty()).then(|| tokio::spawn(select_all(dns).map(drop)));
         let http = Box::pin(async move { server.serve(self.http, until(&stopped)).await });
         Servers { http, http_threads, dns }
     }

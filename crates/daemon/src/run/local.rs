@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use agent::{
     AclResolver, ApiScripts, Identity, LocalConfig, LocalError, LocalState, LocalStateTask,
-    RemoteExecConfig, acl,
+    RemoteExecConfig, TokenKind, acl,
 };
 use model::{Service, Text, TextMap};
 use rpc::Cluster;
@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 
 use super::node::Node;
 use super::tasks::{ended, spawn_until, until};
+use super::tokens::TokenStore;
 use crate::config::{Listener, Settings};
 
 /// The local state task, and the task that notifies it when the set of servers changes.
@@ -107,7 +108,7 @@ pub(super) fn registration_error(settings: &Settings, reason: &LocalError) -> St
 }
 
 /// Builds the configuration of the local state.
-pub(super) fn config(settings: &Settings, identity: &Identity) -> LocalConfig {
+pub(super) fn config(settings: &Settings, identity: &Identity, tokens: &TokenStore) -> LocalConfig {
     let tagged = [("lan", identity.address), ("wan", identity.address_wan)];
     let mut checks = agent::checks::Config::new(|name| std::env::var(name).ok());
     checks.allow_link_local = settings.local.enable_link_local_checks;
@@ -116,12 +117,16 @@ pub(super) fn config(settings: &Settings, identity: &Identity) -> LocalConfig {
         node: identity.node.as_str().into(),
         address: identity.address.to_string().into(),
         tagged_addresses: tagged
-            .map(|(kind, address)| (Text::from(kind), Text::from(address.to_string())))
-            .into(),
+            .into_iter()
+            .map(|(tag, address)| (tag.to_owned(), address.to_string()))
+            .chain(settings.network.tagged_addresses.clone())
+            .map(|(tag, address)| (Text::from(tag), Text::from(address)))
+            .collect(),
         node_id: identity.id.as_str().into(),
         node_meta: node_meta(settings),
-        token: settings.acl.token.as_str().into(),
-        agent_token: settings.acl.agent_token.as_str().into(),
+        token: tokens.shared(TokenKind::Default),
+        agent_token: tokens.shared(TokenKind::Agent),
+        file_token: tokens.shared(TokenKind::FileRegistration),
         check_update_interval: settings.local.check_update_interval,
         data_dir: settings.node.data_dir.clone(),
         // This must match the leader's registration, or the two would overwrite each other.
@@ -139,7 +144,11 @@ pub(super) fn config(settings: &Settings, identity: &Identity) -> LocalConfig {
 }
 
 /// Builds the ACL resolver for the endpoints that the agent answers itself.
-pub(super) fn acl_resolver(settings: &Settings, cluster: &Cluster) -> AclResolver {
+pub(super) fn acl_resolver(
+    settings: &Settings,
+    tokens: &TokenStore,
+    cluster: &Cluster,
+) -> AclResolver {
     let acl = &settings.acl;
     if !acl.server.enforce_version_8 {
         return AclResolver::unenforced();
@@ -147,18 +156,18 @@ pub(super) fn acl_resolver(settings: &Settings, cluster: &Cluster) -> AclResolve
     let config = acl::Config {
         node: settings.node.name.as_str().into(),
         down_policy: acl.server.down_policy,
-        agent_master_token: acl.agent_master_token.as_str().into(),
+        agent_master_token: tokens.shared(TokenKind::AgentRecovery),
         seed: rand::random(),
     };
     AclResolver::enforced(config, cluster.clone())
 }
 
 /// Builds the configuration of remote execution.
-pub(super) fn remote_exec_config(settings: &Settings) -> RemoteExecConfig {
+pub(super) fn remote_exec_config(settings: &Settings, tokens: &TokenStore) -> RemoteExecConfig {
     RemoteExecConfig {
         enabled: settings.local.remote_exec,
         node: settings.node.name.as_str().into(),
-        token: settings.acl.token.as_str().into(),
+        token: tokens.shared(TokenKind::Default),
         shell: agent::checks::Config::new(|name| std::env::var(name).ok()).shell,
         ..RemoteExecConfig::default()
     }
@@ -182,7 +191,7 @@ fn api_scripts(settings: &Settings) -> ApiScripts {
     let mut listeners = settings.network.http.iter().chain(&settings.network.https);
     if settings.local.enable_script_checks || listeners.all(is_local) {
         ApiScripts::Allowed
-    } else if settings.acl.denies_by_default() {
+    } else if settings.acl.denies_by_default() && settings.local.acls_enable_scripts {
         ApiScripts::Authorized
     } else {
         ApiScripts::Refused
@@ -220,6 +229,10 @@ mod tests {
     fn script_checks_over_http_need_local_listeners_acls_or_opt_in() {
         let cases = [
             ("{}", ApiScripts::Allowed),
+            (
+                r#"{"client_addr": "::1 10.0.0.1", "acl": {"enabled": true, "default_policy": "deny"}}"#,
+                ApiScripts::Refused,
+            ),
             (r#"{"client_addr": "0.0.0.0"}"#, ApiScripts::Refused),
             (r#"{"client_addr": "::"}"#, ApiScripts::Refused),
             (r#"{"client_addr": "::1"}"#, ApiScripts::Allowed),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -48,6 +49,7 @@ impl BoundPool {
         let config = gossip::Config {
             tags,
             reconnect_timeout: pool.reconnect_timeout,
+            timing: pool.timing,
             rejoin_after_leave: settings.gossip.rejoin_after_leave,
             member_file: member_file(settings, LAN_MEMBERS_FILE),
             keyring: lan_keyring(settings).map_err(|error| keyring_error(&error))?,
@@ -59,9 +61,9 @@ impl BoundPool {
         Ok(Self { config, sockets })
     }
 
-    /// Returns `None` on a client agent, and if the default port is in use and no WAN setting is given.
+    /// Returns `None` on a client agent, if the port is disabled, and if the default port is in use and no WAN setting is given.
     pub(super) async fn wan(settings: &Settings, lan: &Self) -> anyhow::Result<Option<Self>> {
-        if !settings.server.enabled {
+        if !settings.server.enabled || settings.network.ports.serf_wan == 0 {
             return Ok(None);
         }
         let pool = &settings.gossip.wan;
@@ -80,6 +82,7 @@ impl BoundPool {
         let config = gossip::Config {
             tags: lan.config.tags.clone(),
             reconnect_timeout: pool.reconnect_timeout,
+            timing: pool.timing,
             rejoin_after_leave: lan.config.rejoin_after_leave,
             member_file: member_file(settings, WAN_MEMBERS_FILE),
             keyring: keyring.map_err(|error| keyring_error(&error))?,
@@ -104,10 +107,15 @@ fn keyring_error(error: &KeyringError) -> anyhow::Error {
     anyhow::anyhow!("Failed to configure keyring: {error}")
 }
 
+/// Returns `None` if keys are kept in memory only.
+fn keyring_directory(settings: &Settings) -> Option<&Path> {
+    settings.node.data_dir.as_deref().filter(|_| !settings.gossip.disable_keyring_file)
+}
+
 /// Loads the LAN keyring; `None` if gossip is not encrypted.
 fn lan_keyring(settings: &Settings) -> Result<Option<Keyring>, KeyringError> {
     let given = settings.gossip.encrypt.as_ref().map(|key| key.as_base64());
-    let Some(data_dir) = &settings.node.data_dir else {
+    let Some(data_dir) = keyring_directory(settings) else {
         return given
             .map(|key| Keyring::in_memory(vec![gossip::keyring::parse_key(key)?]))
             .transpose();
@@ -127,7 +135,7 @@ fn wan_keyring(
     settings: &Settings,
     lan: Option<&Keyring>,
 ) -> Result<Option<Keyring>, KeyringError> {
-    let path = settings.node.data_dir.as_ref().map(|data_dir| data_dir.join(WAN_KEYRING_FILE));
+    let path = keyring_directory(settings).map(|data_dir| data_dir.join(WAN_KEYRING_FILE));
     if let Some(path) = &path
         && let Some(loaded) = Keyring::load_or_create(path, None)?
     {
@@ -141,10 +149,22 @@ mod tests {
     use super::*;
     use crate::config::{Host, decode, settings::validate};
 
+    #[test]
+    fn keys_can_stay_off_the_disk() {
+        let text = br#"{"node_name": "n", "encrypt": "MDEyMzQ1Njc4OWFiY2RlZg==", "disable_keyring_file": true}"#;
+        let mut settings = validate(&decode(text).unwrap(), true, &Host::default()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        settings.node.data_dir = Some(dir.path().to_owned());
+        let lan = lan_keyring(&settings).unwrap();
+        assert!(wan_keyring(&settings, lan.as_ref()).unwrap().is_some());
+        assert_eq!(dir.path().read_dir().unwrap().count(), 0);
+    }
+
     #[tokio::test]
     async fn a_used_wan_port_is_an_error_only_with_a_wan_setting() {
         for (text, is_error) in [
             ("{}", false),
+            (r#"{"ports": {"serf_wan": -1}}"#, false),
             (r#"{"retry_join_wan": []}"#, false),
             (r#"{"ports": {"serf_wan": 8302}}"#, true),
             (r#"{"retry_join_wan": ["127.0.0.1"]}"#, true),

@@ -6,6 +6,7 @@ use agent::Agent;
 use api::Api;
 use rpc::tls::Tls;
 
+use super::tokens::TokenStore;
 use super::watches::{Prepared, Watches};
 use super::{banner, describe, local, say};
 use crate::config::Settings;
@@ -26,9 +27,9 @@ pub(super) struct Reload<'a> {
 
 impl Reload<'_> {
     /// Reloads the configuration and applies the live changes. On an error, nothing changes.
-    pub(super) async fn run(&mut self) -> Result<(), String> {
+    pub(super) async fn run(&mut self, tokens: &mut TokenStore) -> Result<(), String> {
         say("==> Reloading configuration...");
-        let outcome = self.apply().await;
+        let outcome = self.apply(tokens).await;
         if let Err(error) = &outcome {
             say(&format!("==> {error}"));
             say("==> Failed to reload configs");
@@ -54,7 +55,7 @@ impl Reload<'_> {
         current.clone_from(new);
     }
 
-    async fn apply(&mut self) -> Result<(), String> {
+    async fn apply(&mut self, tokens: &mut TokenStore) -> Result<(), String> {
         let new = (self.reread)()?;
         let changes = differences(&self.current, &new);
         // The files may have changed even if their paths have not.
@@ -69,7 +70,7 @@ impl Reload<'_> {
         self.tls.apply(files);
         self.watches.start(watches);
         for change in &changes.live {
-            self.apply_live(*change, &new);
+            self.apply_live(*change, &new, tokens);
         }
         self.agent.set_settings(describe::agent_settings(&self.current));
         self.warn(&new);
@@ -84,18 +85,20 @@ impl Reload<'_> {
     }
 
     /// Applies one live change and records it in the current configuration.
-    fn apply_live(&mut self, change: Live, new: &Settings) {
+    fn apply_live(&mut self, change: Live, new: &Settings, tokens: &mut TokenStore) {
         match change {
             Live::LogLevel => {
                 self.log.set_level(new.process.log_level);
                 self.current.process.log_level = new.process.log_level;
             }
             Live::TlsFiles => {
-                let (current, new) = (&mut self.current.tls, &new.tls);
-                current.ca_file.clone_from(&new.ca_file);
-                current.cert_file.clone_from(&new.cert_file);
-                current.key_file.clone_from(&new.key_file);
+                self.current.tls = self.current.tls.with_files_of(&new.tls);
                 tracing::info!("TLS file paths changed; new connections use the new files");
+            }
+            Live::AclTokens => {
+                self.current.acl = self.current.acl.with_tokens_of(&new.acl);
+                tokens.reconfigure(&self.current.acl);
+                self.agent.local().tokens_changed();
             }
             Live::NodeMeta => self.current.node.meta.clone_from(&new.node.meta),
             Live::Definitions => {

@@ -210,8 +210,8 @@ fn local_endpoint(settings: &Settings, tls_config: &rpc::tls::Config) -> Option<
     }
     let address = address_of(settings.network.https.first()?).with_tls();
     let tls = Tls {
-        cert_file: tls_config.cert_file.clone(),
-        key_file: tls_config.key_file.clone(),
+        cert_file: tls_config.for_https().cert_file.clone(),
+        key_file: tls_config.for_https().key_file.clone(),
         // Only this agent can listen on its own address, and its certificate is issued for its
         // external names.
         skip_verification: true,

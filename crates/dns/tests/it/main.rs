@@ -13,4 +13,5 @@ mod hostile;
 mod limits;
 mod names;
 mod recursors;
+mod settings;
 mod tools;

@@ -363,3 +363,18 @@ async fn silent_recursor_does_not_block_other_requests() {
     assert_eq!(waiting.await, "servfail qr rd ra\n");
     server.stop().await;
 }
+
+#[tokio::test]
+async fn shuffled_recursors_share_the_requests() {
+    let both = [Recursor::new(Behavior::Correct).await, Recursor::new(Behavior::Refusing).await];
+    let recursors = both.iter().map(|recursor| recursor.address).collect();
+    let config = Config { recursors, shuffle_recursors: true, ..Config::default() };
+    let server = TestServer::new(&Catalog::default(), config);
+    let mut answers = std::collections::BTreeSet::new();
+    // All requests go to one recursor with a probability of 2^-63.
+    for _ in 0..64 {
+        answers.insert(server.ask("example.com A").await);
+    }
+    assert_eq!(answers.len(), 2);
+    server.stop().await;
+}

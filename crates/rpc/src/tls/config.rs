@@ -10,6 +10,8 @@ use super::TlsError;
 pub struct Config {
     /// The PEM file with the authorities that sign members' certificates.
     pub ca_file: Option<PathBuf>,
+    /// A directory of such files, which is used if `ca_file` is not set.
+    pub ca_path: Option<PathBuf>,
     /// The PEM file with this agent's certificate, followed by the intermediate ones.
     pub cert_file: Option<PathBuf>,
     /// The PEM file with the certificate's private key.
@@ -34,6 +36,8 @@ pub struct Config {
     pub server: bool,
     /// Whether this agent listens for HTTPS.
     pub https: bool,
+    /// The files, `verify_incoming` and `min_version` of HTTPS, if they differ from those above.
+    pub https_override: Option<Box<Self>>,
 }
 
 /// A minimum TLS version. Versions before 1.2 are not supported.
@@ -60,16 +64,43 @@ impl FromStr for MinVersion {
 
     fn from_str(text: &str) -> Result<Self, UnknownVersion> {
         Ok(match text {
-            "tls10" => Self::Tls10,
-            "tls11" => Self::Tls11,
-            "tls12" => Self::Tls12,
-            "tls13" => Self::Tls13,
+            "tls10" | "TLSv1_0" => Self::Tls10,
+            "tls11" | "TLSv1_1" => Self::Tls11,
+            "tls12" | "TLSv1_2" | "TLS_AUTO" => Self::Tls12,
+            "tls13" | "TLSv1_3" => Self::Tls13,
             _ => return Err(UnknownVersion(text.to_owned())),
         })
     }
 }
 
 impl Config {
+    /// The settings of the HTTPS listener.
+    pub fn for_https(&self) -> &Self {
+        self.https_override.as_deref().unwrap_or(self)
+    }
+
+    /// Returns these settings with the file paths of `other`.
+    pub fn with_files_of(&self, other: &Self) -> Self {
+        let combine = |settings: &Self, files: &Self, https_override| Self {
+            ca_file: files.ca_file.clone(),
+            ca_path: files.ca_path.clone(),
+            cert_file: files.cert_file.clone(),
+            key_file: files.key_file.clone(),
+            https_override,
+            ..settings.clone()
+        };
+        let is_separate =
+            self.https && (self.https_override.is_some() || other.https_override.is_some());
+        let https = Self { server: false, ..combine(self.for_https(), other.for_https(), None) };
+        combine(self, other, is_separate.then(|| Box::new(https)))
+    }
+
+    /// The setting that names the authorities, and its path.
+    pub(super) fn authorities(&self) -> Option<(&'static str, &PathBuf)> {
+        let file = self.ca_file.as_ref().map(|file| ("ca_file", file));
+        file.or(self.ca_path.as_ref().map(|path| ("ca_path", path)))
+    }
+
     /// Whether calls to servers use TLS.
     pub(super) fn verifies_outgoing(&self) -> bool {
         self.verify_outgoing || self.verify_server_hostname
@@ -88,11 +119,13 @@ impl Config {
     /// TLS has to accept it before it requires it.
     pub(super) fn check(&self) -> Result<Vec<String>, TlsError> {
         let (ca, cert, key) =
-            (self.ca_file.is_some(), self.cert_file.is_some(), self.key_file.is_some());
+            (self.authorities().is_some(), self.cert_file.is_some(), self.key_file.is_some());
         let pair = cert && key;
         let outgoing = self.verifies_outgoing();
         // As in the original, verify_incoming matters only for TLS listeners.
-        let incoming = self.verify_incoming && (self.server || self.https);
+        let incoming =
+            self.verify_incoming && (self.server || (self.https && self.https_override.is_none()));
+        let https = self.for_https();
         let outgoing_flag =
             if self.verify_outgoing { "verify_outgoing" } else { "verify_server_hostname" };
         let inconsistent = |text: String| Err(TlsError::Inconsistent(text));
@@ -102,7 +135,9 @@ impl Config {
                 if cert { ("cert_file", "key_file") } else { ("key_file", "cert_file") };
             return inconsistent(format!("{set} is set without {missing}: set both or neither"));
         }
-        if incoming && !ca {
+        if (incoming && !ca)
+            || (self.https && https.verify_incoming && https.authorities().is_none())
+        {
             return inconsistent("VerifyIncoming set, and no CA certificate provided!".to_owned());
         }
         if incoming && !pair {
@@ -111,7 +146,7 @@ impl Config {
         if outgoing && !ca {
             return inconsistent("VerifyOutgoing set, and no CA certificate provided!".to_owned());
         }
-        if self.https && !pair {
+        if self.https && (https.cert_file.is_none() || https.key_file.is_none()) {
             return inconsistent(
                 "ports.https is set without cert_file and key_file: HTTPS requires a certificate"
                     .to_owned(),
@@ -128,7 +163,7 @@ impl Config {
                 "{outgoing_flag} is set on a server without cert_file and key_file: calls to this server would be unencrypted"
             ));
         }
-        if ca && !self.verify_incoming && !outgoing {
+        if ca && !self.verify_incoming && !https.verify_incoming && !outgoing {
             return inconsistent(
                 "ca_file is set without verify_incoming or verify_outgoing: it would have no effect, and calls between members would be unencrypted"
                     .to_owned(),

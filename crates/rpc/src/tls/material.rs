@@ -95,13 +95,16 @@ impl Material {
     pub(super) fn read(config: &Config, provider: &CryptoProvider) -> Result<Self, TlsError> {
         let mut authorities = Vec::new();
         let mut roots = None;
-        if let Some(file) = &config.ca_file {
-            authorities = certificates("ca_file", file)?;
-            let mut store = Authorities::new(format!("the authorities of {}", file.display()));
-            for (place, authority) in authorities.iter().enumerate() {
-                store
-                    .add(authority.clone())
-                    .map_err(|error| bad_certificate("ca_file", file, place, &error))?;
+        if let Some((setting, path)) = config.authorities() {
+            let files = if config.ca_file.is_some() { vec![path.clone()] } else { files_in(path)? };
+            let mut store = Authorities::new(format!("the authorities of {}", path.display()));
+            for file in &files {
+                for (place, authority) in certificates(setting, file)?.into_iter().enumerate() {
+                    store
+                        .add(authority.clone())
+                        .map_err(|error| bad_certificate(setting, file, place, &error))?;
+                    authorities.push(authority);
+                }
             }
             roots = Some(store);
         }
@@ -115,8 +118,7 @@ impl Material {
     /// Returns warnings about certificates that other members will reject.
     pub(super) fn warnings(&self, config: &Config, now: UnixTime) -> Vec<String> {
         let mut warnings = Vec::new();
-        let mut check_validity = |setting: &str, file: &Option<PathBuf>, der: &[u8]| {
-            let Some(file) = file else { return };
+        let mut check_validity = |setting: &str, file: &Path, der: &[u8]| {
             let file = file.display();
             match Certificate::read(der) {
                 Some(read) if read.not_after < now.as_secs() => {
@@ -131,8 +133,10 @@ impl Material {
                 )),
             }
         };
-        for authority in &self.authorities {
-            check_validity("ca_file", &config.ca_file, authority);
+        if let Some((setting, path)) = config.authorities() {
+            for authority in &self.authorities {
+                check_validity(setting, path, authority);
+            }
         }
         let Some((own, cert_file)) = self.identity.as_ref().zip(config.cert_file.as_ref()) else {
             return warnings;
@@ -140,13 +144,13 @@ impl Material {
         let Some((end, between)) = own.chain.split_first() else {
             return warnings;
         };
-        check_validity("cert_file", &config.cert_file, end);
+        check_validity("cert_file", cert_file, end);
 
         let Ok(parsed) = ParsedCertificate::try_from(end) else {
             return warnings;
         };
         let file = cert_file.display();
-        if let (Some(roots), Some(ca)) = (&self.roots, &config.ca_file) {
+        if let (Some(roots), Some((_, ca))) = (&self.roots, config.authorities()) {
             // Its validity period was checked above.
             let is_valid = Certificate::read(end).is_some_and(|it| it.is_valid_at(now.as_secs()));
             if is_valid && let Err(error) = roots.verify_server(end, between, now) {
@@ -200,6 +204,26 @@ impl Identity {
             chain,
         })
     }
+}
+
+/// Lists the files of `ca_path`, without those of subdirectories.
+fn files_in(directory: &Path) -> Result<Vec<PathBuf>, TlsError> {
+    const FILES_MAX: usize = 1000;
+    let bad = |error| TlsError::File {
+        setting: "ca_path",
+        file: directory.to_owned(),
+        problem: FileProblem::Unreadable(error),
+    };
+    let paths = directory.read_dir().map_err(bad)?.map(|entry| entry.map(|entry| entry.path()));
+    let files = paths.filter(|path| !path.as_ref().is_ok_and(|path| path.is_dir()));
+    let mut files = files.take(FILES_MAX + 1).collect::<io::Result<Vec<_>>>().map_err(bad)?;
+    if !(1..=FILES_MAX).contains(&files.len()) {
+        return Err(bad(io::Error::other(format!(
+            "expected 1 to {FILES_MAX} files with certificates"
+        ))));
+    }
+    files.sort();
+    Ok(files)
 }
 
 fn certificates(

@@ -38,8 +38,15 @@ async fn run_handshake(
     from: &Tls,
     to: &Tls,
 ) -> (Result<PeerIdentity, String>, Result<PeerIdentity, String>) {
+    handshake_with(from, to.acceptor().unwrap()).await
+}
+
+async fn handshake_with(
+    from: &Tls,
+    incoming: Acceptor,
+) -> (Result<PeerIdentity, String>, Result<PeerIdentity, String>) {
     let (near, far) = duplex(64 << 10);
-    let (outgoing, incoming) = (from.connector().unwrap(), to.acceptor().unwrap());
+    let outgoing = from.connector().unwrap();
     let calls = async {
         let (mut stream, peer) = outgoing.connect(near, "dc1").await?;
         stream.write_all(b"?").await.map_err(HandshakeError::Failed)?;
@@ -601,4 +608,36 @@ async fn members_share_a_certificate_that_is_its_own_authority() {
     let other = Tls::load(server(&other, &pair)).unwrap();
     let (calls, _) = run_handshake(&tls, &other).await;
     assert!(calls.unwrap_err().contains("invalid peer certificate"));
+}
+
+#[tokio::test]
+async fn https_has_its_own_certificate_and_verification() {
+    let (internal, public) = (Authority::new(), Authority::new());
+    let https = client(&public, &public.sign("web", SERVER));
+    let mut config = server(&internal, &internal.sign("server", SERVER));
+    (config.https, config.https_override) = (true, Some(Box::new(https.clone())));
+    let agent = Tls::load(config.clone()).unwrap();
+    agent.reload().unwrap();
+
+    // The caller has no certificate, and trusts the authorities in a directory.
+    let trusted = public.directory().join("trusted");
+    fs::create_dir(&trusted).unwrap();
+    let caller = Config { ca_path: Some(trusted.clone()), verify_outgoing: true, ..settings() };
+    assert!(Tls::load(caller.clone()).unwrap_err().to_string().starts_with("ca_path "));
+    for (name, authority, is_trusted) in [("a", &internal, false), ("b", &public, true)] {
+        fs::copy(authority.ca_file(), trusted.join(name)).unwrap();
+        let caller = Tls::load(caller.clone()).unwrap();
+        assert_eq!(
+            handshake_with(&caller, agent.https_acceptor().unwrap()).await.0.is_ok(),
+            is_trusted
+        );
+        assert!(run_handshake(&caller, &agent).await.1.is_err());
+    }
+
+    config.https_override =
+        Some(Box::new(Config { verify_incoming: true, ca_file: None, ..https }));
+    assert_eq!(
+        Tls::load(config).unwrap_err().to_string(),
+        "VerifyIncoming set, and no CA certificate provided!"
+    );
 }

@@ -8,6 +8,7 @@ const SECRET: &str = "very-secret-access-key";
 fn config() -> Config {
     Config {
         region: "eu-west-1".to_owned(),
+        address_type: AddressType::Private,
         tag_key: "role".to_owned(),
         tag_value: "consul server".to_owned(),
         credentials: Some(("AKID".to_owned(), Secret::new(SECRET))),
@@ -302,7 +303,7 @@ fn instances_without_ipv4() {
         instance("none", "running"),
         instance("10.0.0.2", "running"),
     ];
-    let page = parse_page(page(&instances, "").as_bytes()).unwrap();
+    let page = parse_page(page(&instances, "").as_bytes(), AddressType::Private).unwrap();
     assert_eq!(page.addresses, ips(&["10.0.0.1", "fd20::1", "fd20::2", "10.0.0.2"]));
 }
 
@@ -349,17 +350,27 @@ fn options() {
 fn damaged_pages_are_refused_or_read() {
     let instances = [instance("10.0.0.1", "running"), instance("10.0.0.2", "stopped")];
     let whole = page(&instances, "<nextToken>a&amp;b&#65;</nextToken>").into_bytes();
-    let parsed = parse_page(&whole).unwrap();
+    let parsed = parse_page(&whole, AddressType::Private).unwrap();
     assert_eq!(parsed.next.as_deref(), Some("a&bA"));
     assert_eq!(parsed.addresses, ips(&["10.0.0.1"]));
     for at in 0..whole.len() {
-        parse_page(&whole[..at]).unwrap_err();
+        parse_page(&whole[..at], AddressType::Private).unwrap_err();
         for replacement in [b'<', b'>', b'/', b'&', b';', b'!', b'?', b'"', 0, 0xff, whole[at] ^ 1]
         {
             let mut damaged = whole.clone();
             damaged[at] = replacement;
-            let _ = parse_page(&damaged).map_err(|error| error.len());
+            let _ = parse_page(&damaged, AddressType::Private).map_err(|error| error.len());
             let _ = refusal(&damaged);
         }
     }
+}
+
+#[test]
+fn the_address_type_selects_the_address() {
+    let xml = b"<DescribeInstancesResponse><reservationSet><item><instancesSet><item>
+        <privateIpAddress>10.0.0.1</privateIpAddress><ipAddress>192.0.2.1</ipAddress><ipv6Address>2001:db8::1</ipv6Address>
+        </item></instancesSet></item></reservationSet></DescribeInstancesResponse>";
+    let types = [AddressType::Private, AddressType::PublicV4, AddressType::PublicV6];
+    let found = types.map(|address_type| parse_page(xml, address_type).unwrap().addresses);
+    assert_eq!(found.concat(), ips(&["10.0.0.1", "192.0.2.1", "2001:db8::1"]));
 }

@@ -2,12 +2,13 @@
 
 use std::fmt;
 
+use agent::TokenKind;
 use model::{DefaultPolicy, DownPolicy};
 
 use super::node::datacenter_name;
 use super::values::Values;
 use crate::config::location::{InKey as _, Problem};
-use crate::config::reload::Changes;
+use crate::config::reload::{Changes, Live};
 
 /// The ACL configuration. An empty token is an unset one.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -16,13 +17,38 @@ pub struct AclConfig {
     pub server: server::Acl,
     /// The default token for HTTP requests, DNS lookups, and the registration of services and checks.
     pub token: String,
-    /// The token for the agent's own operations: `acl_agent_token`, or else the default token.
+    /// The token for the agent's own operations.
     pub agent_token: String,
     /// The token that grants access to this agent's endpoints even if no server is reachable.
     pub agent_master_token: String,
+    /// The token for DNS lookups.
+    pub dns_token: String,
+    /// The token for services and checks in configuration files.
+    pub file_registration_token: String,
+    /// Whether tokens that are set over HTTP survive a restart.
+    pub persist_tokens: bool,
 }
 
 impl AclConfig {
+    /// Returns a token as configured, without falling back to the default token.
+    pub fn token_of(&self, kind: TokenKind) -> &str {
+        match kind {
+            TokenKind::Default => &self.token,
+            TokenKind::Agent => &self.agent_token,
+            TokenKind::AgentRecovery => &self.agent_master_token,
+            TokenKind::Replication => &self.server.replication_token,
+            TokenKind::Dns => &self.dns_token,
+            TokenKind::FileRegistration => &self.file_registration_token,
+        }
+    }
+
+    /// Returns this configuration with the agent's tokens of another one.
+    pub(crate) fn with_tokens_of(&self, other: &Self) -> Self {
+        let replication_token = other.server.replication_token.clone();
+        let server = server::Acl { replication_token, ..self.server.clone() };
+        Self { server, persist_tokens: self.persist_tokens, ..other.clone() }
+    }
+
     /// Whether this configuration denies every operation on the agent that a token does not explicitly allow.
     pub fn denies_by_default(&self) -> bool {
         let config = &self.server;
@@ -59,10 +85,6 @@ pub(super) fn read(
             .in_key("acl_down_policy")?,
     };
     let token = |path| values.text(path).unwrap_or_default().to_owned();
-    let agent_token = match values.text("acl_agent_token") {
-        Some(token) => token.to_owned(),
-        None => token("acl_token"),
-    };
     let defaults = server::Acl::default();
     let config = server::Acl {
         datacenter: datacenter(values, own_datacenter)?,
@@ -94,7 +116,10 @@ pub(super) fn read(
     Ok(AclConfig {
         server: config,
         token: token("acl_token"),
-        agent_token,
+        agent_token: token("acl_agent_token"),
+        dns_token: token("acl.tokens.dns"),
+        file_registration_token: token("acl.tokens.config_file_service_registration"),
+        persist_tokens: values.is_true("acl.enable_token_persistence"),
         agent_master_token: token("acl_agent_master_token"),
     })
 }
@@ -123,15 +148,6 @@ pub(super) fn compare(old: &AclConfig, new: &AclConfig, changes: &mut Changes) {
         old.server.enforce_version_8 != new.server.enforce_version_8,
     );
     changes.restart_if("acl_master_token", old.server.master_token != new.server.master_token);
-    changes.restart_if(
-        "acl_replication_token",
-        old.server.replication_token != new.server.replication_token,
-    );
-    changes.restart_if("acl_token", old.token != new.token);
-    changes.restart_if("acl_agent_master_token", old.agent_master_token != new.agent_master_token);
-    changes.restart_if_derived(
-        "acl_agent_token",
-        old.agent_token != new.agent_token,
-        &["acl_token"],
-    );
+    changes.restart_if("acl.enable_token_persistence", old.persist_tokens != new.persist_tokens);
+    changes.live_if(Live::AclTokens, old.with_tokens_of(new) != *old);
 }

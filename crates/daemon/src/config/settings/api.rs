@@ -12,6 +12,10 @@ const MAX_CONNECTIONS: &str = "http_config.max_connections";
 /// The settings of the HTTP API, other than its listeners.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiConfig {
+    /// The Consul version that the agent announces.
+    pub compatible_version: String,
+    /// Whether that is 0.7.1, whose responses have fewer fields.
+    pub legacy_responses: bool,
     /// Headers added to every `/v1` response.
     pub response_headers: BTreeMap<String, String>,
     /// The limit on connections; `None` for as many as the limit on open files allows.
@@ -23,7 +27,10 @@ pub struct ApiConfig {
 }
 
 pub(super) fn read(values: Values<'_>, dev: bool) -> Result<ApiConfig, Problem> {
+    let version = compatible_version(values)?;
     Ok(ApiConfig {
+        compatible_version: version.to_owned(),
+        legacy_responses: version == model::LEGACY_VERSION,
         response_headers: response_headers(values)?,
         connections_max: connections_max(values)?,
         ui: values.boolean("ui").unwrap_or(dev),
@@ -34,8 +41,22 @@ pub(super) fn read(values: Values<'_>, dev: bool) -> Result<ApiConfig, Problem> 
 pub(super) fn compare(old: &ApiConfig, new: &ApiConfig, changes: &mut Changes) {
     changes.live_if(Live::ResponseHeaders, old.response_headers != new.response_headers);
     changes.restart_if(MAX_CONNECTIONS, old.connections_max != new.connections_max);
+    changes.restart_if("compatible_version", old.compatible_version != new.compatible_version);
     changes.restart_if("ui", old.ui != new.ui);
     changes.restart_if("ui_dir", old.ui_dir != new.ui_dir);
+}
+
+fn compatible_version(values: Values<'_>) -> Result<&str, Problem> {
+    const KEY: &str = "compatible_version";
+    let version = values.text(KEY).unwrap_or(crate::release::COMPATIBLE_VERSION);
+    let number = |text: &str| text.parse().ok().filter(|number: &u16| number.to_string() == text);
+    match version.split('.').map(number).collect::<Option<Vec<_>>>().as_deref() {
+        Some([0, 7, 1] | [1.., _, _]) => Ok(version),
+        _ => Err(Problem::of(
+            KEY,
+            format!("{KEY} must be 0.7.1, or 1.0.0 or later, not {version:?}"),
+        )),
+    }
 }
 
 fn connections_max(values: Values<'_>) -> Result<Option<usize>, Problem> {

@@ -36,8 +36,19 @@ pub(super) fn read(
             default.udp_answer_limit
         }
     };
+    let domain = domain(values.text("domain").unwrap_or("consul.")).in_key("domain")?;
     Ok(dns::Config {
-        domain: domain(values.text("domain").unwrap_or("consul.")).in_key("domain")?,
+        alt_domain: values
+            .text("alt_domain")
+            .map(|text| alt_domain(text, &domain, &node.datacenter))
+            .transpose()
+            .in_key("alt_domain")?,
+        domain,
+        soa: soa(values)?,
+        a_record_limit: values
+            .int_in("dns_config.a_record_limit", 0..=u32::MAX)?
+            .map(|limit| limit as usize),
+        shuffle_recursors: shuffle_recursors(values)?,
         datacenter: node.datacenter.as_str().into(),
         node: node.name.as_str().into(),
         token: token.into(),
@@ -58,11 +69,13 @@ pub(super) fn read(
 
 pub(super) fn compare(old: &dns::Config, new: &dns::Config, changes: &mut Changes) {
     changes.restart_if("domain", old.domain != new.domain);
+    changes.restart_if("alt_domain", old.alt_domain != new.alt_domain);
     changes.restart_if("recursors", old.recursors != new.recursors);
     changes.restart_if("translate_wan_addrs", old.translate_wan_addrs != new.translate_wan_addrs);
     // All fields but these come from `dns_config`, so a new key of that group needs no line here.
     let masked = dns::Config {
         domain: old.domain.clone(),
+        alt_domain: old.alt_domain.clone(),
         datacenter: old.datacenter.clone(),
         node: old.node.clone(),
         token: old.token.clone(),
@@ -71,6 +84,38 @@ pub(super) fn compare(old: &dns::Config, new: &dns::Config, changes: &mut Change
         ..new.clone()
     };
     changes.restart_if("dns_config", *old != masked);
+}
+
+fn soa(values: Values<'_>) -> Result<dns::SoaTimes, Problem> {
+    let default = dns::SoaTimes::default();
+    let seconds = |path| values.int_in(path, 0..=i32::MAX.unsigned_abs());
+    Ok(dns::SoaTimes {
+        refresh: seconds("dns_config.soa.refresh")?.unwrap_or(default.refresh),
+        retry: seconds("dns_config.soa.retry")?.unwrap_or(default.retry),
+        expire: seconds("dns_config.soa.expire")?.unwrap_or(default.expire),
+        min_ttl: seconds("dns_config.soa.min_ttl")?.unwrap_or(default.min_ttl),
+    })
+}
+
+fn shuffle_recursors(values: Values<'_>) -> Result<bool, Problem> {
+    const KEY: &str = "dns_config.recursor_strategy";
+    match values.text(KEY) {
+        None | Some("sequential") => Ok(false),
+        Some("random") => Ok(true),
+        Some(other) => {
+            Err(Problem::of(KEY, format!("{KEY} must be sequential or random, not {other}")))
+        }
+    }
+}
+
+/// Normalizes the second domain, which must not hide names of the first.
+fn alt_domain(text: &str, first: &str, datacenter: &str) -> Result<String, String> {
+    let second = domain(text)?;
+    let hides = |label| format!(".{second}").ends_with(&format!(".{label}.{first}"));
+    if ["service", "node", "query", "addr", datacenter].into_iter().any(hides) {
+        return Err(format!("alt_domain {text} would hide names of the domain {first}"));
+    }
+    Ok(second)
 }
 
 fn service_ttl(values: Values<'_>) -> BTreeMap<String, Duration> {

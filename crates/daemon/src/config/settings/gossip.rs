@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use agent::discover;
 use agent::join::{JoinAddress, Retry};
+use gossip::Timing;
 use serde_json::Value;
 
+use super::gossip_timing;
 use super::network::{NetworkConfig, host_port, parse_ip};
 use super::values::Values;
 use crate::config::keys;
@@ -29,6 +31,8 @@ pub struct GossipConfig {
     pub rejoin_after_leave: bool,
     /// The initial gossip key, used if no keyring exists yet.
     pub encrypt: Option<EncryptKey>,
+    /// Whether gossip keys are kept in memory only.
+    pub disable_keyring_file: bool,
     /// Whether network coordinates are disabled.
     pub disable_coordinates: bool,
 }
@@ -44,6 +48,10 @@ pub struct Pool {
     pub start_join: Vec<JoinAddress>,
     /// Agents to join in the background, with retries.
     pub retry_join: Vec<JoinAddress>,
+    /// The provider strings of `retry_join`.
+    pub providers: Vec<discover::Config>,
+    /// The timing of probes and broadcasts.
+    pub timing: Timing,
     /// The retry policy of `retry_join`. Default: every 30 s, without limit.
     pub retry: Retry,
     /// How long to try reconnecting to a failed member before it is reaped, at least 8 h. Default: 72 h.
@@ -83,6 +91,12 @@ impl fmt::Debug for EncryptKey {
 pub(super) fn read(values: Values<'_>, network: &NetworkConfig) -> Result<GossipConfig, Problem> {
     let NetworkConfig { bind_addr, advertise_addr, advertise_addr_wan, ports, .. } = *network;
     let pool = |keys: &PoolKeys, advertise, port| pool(values, keys, bind_addr, advertise, port);
+    if ports.serf_wan == 0 && joins_wan(values) {
+        return Err(Problem::of(
+            WAN.port,
+            "ports.serf_wan cannot be disabled with start_join_wan or retry_join_wan",
+        ));
+    }
     Ok(GossipConfig {
         lan: pool(&LAN, advertise_addr, ports.serf_lan)?,
         wan: pool(&WAN, advertise_addr_wan, ports.serf_wan)?,
@@ -90,6 +104,7 @@ pub(super) fn read(values: Values<'_>, network: &NetworkConfig) -> Result<Gossip
         discovery: discovery(values)?,
         rejoin_after_leave: values.is_true("rejoin_after_leave"),
         encrypt: values.text("encrypt").map(EncryptKey::parse).transpose().in_key("encrypt")?,
+        disable_keyring_file: values.is_true("disable_keyring_file"),
         disable_coordinates: values.is_true("disable_coordinates"),
     })
 }
@@ -97,7 +112,11 @@ pub(super) fn read(values: Values<'_>, network: &NetworkConfig) -> Result<Gossip
 fn requires_wan(values: Values<'_>) -> bool {
     values.int(WAN.port).is_some()
         || [WAN.bind, WAN.advertise, WAN.advertise_ip].iter().any(|key| values.text(key).is_some())
-        || [WAN.start_join, WAN.retry_join].iter().any(|key| values.strings(key).next().is_some())
+        || joins_wan(values)
+}
+
+fn joins_wan(values: Values<'_>) -> bool {
+    [WAN.start_join, WAN.retry_join].iter().any(|key| values.strings(key).next().is_some())
 }
 
 pub(super) fn compare(old: &GossipConfig, new: &GossipConfig, changes: &mut Changes) {
@@ -105,13 +124,19 @@ pub(super) fn compare(old: &GossipConfig, new: &GossipConfig, changes: &mut Chan
     compare_pool(&WAN, &old.wan, &new.wan, changes);
     changes.restart_if("retry_join_ec2 or retry_join_gce", old.discovery != new.discovery);
     changes.restart_if("rejoin_after_leave", old.rejoin_after_leave != new.rejoin_after_leave);
+    changes
+        .restart_if("disable_keyring_file", old.disable_keyring_file != new.disable_keyring_file);
     changes.restart_if("encrypt", old.encrypt != new.encrypt);
     changes.restart_if("disable_coordinates", old.disable_coordinates != new.disable_coordinates);
 }
 
 fn compare_pool(keys: &PoolKeys, old: &Pool, new: &Pool, changes: &mut Changes) {
     changes.restart_if(keys.start_join, old.start_join != new.start_join);
-    changes.restart_if(keys.retry_join, old.retry_join != new.retry_join);
+    changes.restart_if(
+        keys.retry_join,
+        old.retry_join != new.retry_join || old.providers != new.providers,
+    );
+    changes.restart_if(keys.timing, old.timing != new.timing);
     changes.restart_if(keys.retry_interval, old.retry.interval != new.retry.interval);
     changes.restart_if(keys.retry_max, old.retry.retries_max != new.retry.retries_max);
     changes.restart_if(keys.reconnect_timeout, old.reconnect_timeout != new.reconnect_timeout);
@@ -125,6 +150,8 @@ fn compare_pool(keys: &PoolKeys, old: &Pool, new: &Pool, changes: &mut Changes) 
 
 /// The configuration keys of one pool.
 struct PoolKeys {
+    timing: &'static str,
+    default_timing: Timing,
     bind: &'static str,
     port: &'static str,
     advertise_ip: &'static str,
@@ -139,6 +166,8 @@ struct PoolKeys {
 }
 
 const LAN: PoolKeys = PoolKeys {
+    timing: "gossip_lan",
+    default_timing: Timing::lan(),
     bind: "serf_lan_bind",
     port: "ports.serf_lan",
     advertise_ip: "advertise_addr",
@@ -152,6 +181,8 @@ const LAN: PoolKeys = PoolKeys {
 };
 
 const WAN: PoolKeys = PoolKeys {
+    timing: "gossip_wan",
+    default_timing: Timing::wan(),
     bind: "serf_wan_bind",
     port: "ports.serf_wan",
     advertise_ip: "advertise_addr_wan",
@@ -184,7 +215,9 @@ fn pool(
     };
     let address = |path, text| join_address(path, text, port);
     let addresses = |path| -> Result<Vec<JoinAddress>, Problem> {
-        values.strings(path).map(|text| address(path, text)).collect()
+        let is_address =
+            |text: &&str| path == keys.start_join || !discover::Config::is_provider_string(text);
+        values.strings(path).filter(is_address).map(|text| address(path, text)).collect()
     };
     // The original exits if it can join none of these. A list of only blank addresses is therefore an error; otherwise
     // the agent could start a cluster of its own.
@@ -215,6 +248,8 @@ fn pool(
         advertise,
         start_join,
         retry_join: addresses(keys.retry_join)?,
+        providers: providers(values, keys.retry_join)?,
+        timing: gossip_timing::read(values, keys.timing, keys.default_timing)?,
         retry: Retry {
             interval: duration(keys.retry_interval).unwrap_or(Retry::default().interval),
             retries_max,
@@ -223,20 +258,32 @@ fn pool(
     })
 }
 
-/// Parses a join address. The `provider=` syntax of Consul after 0.7.1 may contain secrets, so the error omits the rest.
+/// Parses a join address. A provider string may contain secrets, so the error omits it.
 fn join_address(path: &'static str, text: &str, port: u16) -> Result<JoinAddress, Problem> {
-    let mut words = text.split_whitespace();
-    let reason = match words.find_map(|word| word.strip_prefix("provider=")) {
-        Some(provider) => format!(
-            "{path}: provider={provider} is not supported; use retry_join_ec2 or \
-             retry_join_gce"
-        ),
-        None => match JoinAddress::parse(text, port) {
-            Ok(address) => return Ok(address),
-            Err(reason) => format!("{path}: {reason}"),
-        },
+    if discover::Config::is_provider_string(text) {
+        return Err(invalid_target(
+            path,
+            text,
+            "only retry_join and retry_join_wan take provider strings",
+        ));
+    }
+    JoinAddress::parse(text, port).map_err(|reason| invalid_target(path, text, &reason))
+}
+
+fn providers(values: Values<'_>, path: &'static str) -> Result<Vec<discover::Config>, Problem> {
+    let parse = |text| {
+        discover::Config::from_provider_string(text)
+            .map_err(|reason| invalid_target(path, text, &reason))
     };
-    Err(Problem::from(reason).in_element(path, &Value::from(text)))
+    values
+        .strings(path)
+        .filter(|text| discover::Config::is_provider_string(text))
+        .map(parse)
+        .collect()
+}
+
+fn invalid_target(path: &'static str, text: &str, reason: &str) -> Problem {
+    Problem::from(format!("{path}: {reason}")).in_element(path, &Value::from(text))
 }
 
 /// Reads the cloud discovery settings, if any.

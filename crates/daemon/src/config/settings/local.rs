@@ -18,6 +18,9 @@ pub struct LocalConfig {
     pub check_update_interval: Duration,
     /// Whether script checks may be registered over HTTP even if other hosts can reach the API. Default: no.
     pub enable_script_checks: bool,
+    /// Whether ACLs that deny by default may stand in for `enable_script_checks`. They never do in later releases,
+    /// so `acl.enabled` and `enable_local_script_checks` turn this off.
+    pub acls_enable_scripts: bool,
     /// Whether this node runs `consul exec` jobs. Default: no.
     pub remote_exec: bool,
     /// Whether HTTP checks may connect to link-local addresses and cloud metadata services. Default: no.
@@ -37,6 +40,8 @@ pub(super) fn read(values: Values<'_>, warnings: &mut Vec<String>) -> Result<Loc
             .duration("check_update_interval")
             .unwrap_or(Duration::from_secs(5 * 60)),
         enable_script_checks: values.is_true("enable_script_checks"),
+        acls_enable_scripts: !values.is_true("acl.enabled")
+            && !values.is_true("enable_local_script_checks"),
         // The original enables this by default, which has been exploited to take over hosts.
         remote_exec: !values.boolean("disable_remote_exec").unwrap_or(true),
         enable_link_local_checks: values.is_true("enable_link_local_checks"),
@@ -52,6 +57,11 @@ pub(super) fn compare(old: &LocalConfig, new: &LocalConfig, changes: &mut Change
     );
     changes
         .restart_if("enable_script_checks", old.enable_script_checks != new.enable_script_checks);
+    changes.restart_if_derived(
+        "enable_local_script_checks",
+        old.acls_enable_scripts != new.acls_enable_scripts,
+        &["acl_datacenter"],
+    );
     changes.restart_if("disable_remote_exec", old.remote_exec != new.remote_exec);
     changes.restart_if(
         "enable_link_local_checks",

@@ -1,10 +1,12 @@
 //! Bind addresses, advertised addresses and ports.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
 
 use serde_json::Value;
 
+use super::client_addresses::{self, ClientAddr, Listener};
+use super::tls;
 use super::values::Values;
 use crate::config::location::{InKey as _, Problem};
 use crate::config::reload::Changes;
@@ -19,16 +21,18 @@ pub struct NetworkConfig {
     pub advertise_addr: IpAddr,
     /// The address advertised to other datacenters. Default: `advertise_addr`.
     pub advertise_addr_wan: IpAddr,
+    /// The node's tagged addresses other than `lan` and `wan`.
+    pub tagged_addresses: BTreeMap<String, String>,
     /// The advertised address for server RPC. Default: `advertise_addr` and `ports.server`.
     pub rpc_advertise: SocketAddr,
-    /// The default bind address for HTTP, HTTPS and DNS. Default: 127.0.0.1.
-    pub client_addr: ClientAddr,
+    /// The default bind addresses for HTTP, HTTPS and DNS. Default: 127.0.0.1.
+    pub client_addr: Vec<ClientAddr>,
     /// The HTTP listeners; empty if HTTP is disabled.
     pub http: Vec<Listener>,
     /// The HTTPS listeners; empty if HTTPS is disabled, which is the default.
     pub https: Vec<Listener>,
-    /// The bind address for DNS over UDP and TCP; `None` if DNS is disabled.
-    pub dns: Option<SocketAddr>,
+    /// The bind addresses for DNS over UDP and TCP; empty if DNS is disabled.
+    pub dns: Vec<SocketAddr>,
     /// The port numbers.
     pub ports: Ports,
     /// Owner and mode of unix sockets.
@@ -42,7 +46,7 @@ pub struct Ports {
     pub server: u16,
     /// LAN gossip. Default: 8301.
     pub serf_lan: u16,
-    /// WAN gossip. Default: 8302.
+    /// WAN gossip; 0 if disabled. Default: 8302.
     pub serf_wan: u16,
     /// HTTP; `None` if disabled. Default: 8500.
     pub http: Option<u16>,
@@ -50,43 +54,6 @@ pub struct Ports {
     pub https: Option<u16>,
     /// DNS; `None` if disabled. Default: 8600.
     pub dns: Option<u16>,
-}
-
-/// The address of an HTTP or HTTPS listener.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Listener {
-    /// A TCP address.
-    Tcp(SocketAddr),
-    /// A unix socket. An existing file at the path is replaced.
-    Unix(PathBuf),
-}
-
-/// The value of `client_addr` or of a key in `addresses`: a bind address without a port.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ClientAddr {
-    /// An IP address.
-    Ip(IpAddr),
-    /// A unix socket.
-    Unix(PathBuf),
-}
-
-impl ClientAddr {
-    fn parse(text: &str) -> Result<Self, String> {
-        match text.strip_prefix("unix://") {
-            Some("") => Err("a unix socket needs a path, as in unix:///run/consul.sock".to_owned()),
-            Some(path) => Ok(Self::Unix(PathBuf::from(path))),
-            None => {
-                parse_ip(text).map(Self::Ip).ok_or_else(|| format!("Failed to parse IP: {text}"))
-            }
-        }
-    }
-
-    fn at(self, port: u16) -> Listener {
-        match self {
-            Self::Ip(ip) => Listener::Tcp(SocketAddr::new(ip, port)),
-            Self::Unix(path) => Listener::Unix(path),
-        }
-    }
 }
 
 /// Owner and mode of unix sockets; `None` keeps the system's default.
@@ -108,19 +75,13 @@ pub(super) fn read(
 ) -> Result<NetworkConfig, Problem> {
     let mut ports = ports(values)?;
     let (bind_addr, advertise_addr, advertise_addr_wan) = addresses(values, dev, host)?;
-    let client_addr = ClientAddr::parse(values.text("client_addr").unwrap_or("127.0.0.1"))
-        .map_err(|error| Problem::of("client_addr", format!("Invalid client address: {error}")))?;
-    let listeners = |path, name, port: Option<u16>| -> Result<Vec<Listener>, Problem> {
-        let address = match values.text(path) {
-            Some(text) => ClientAddr::parse(text).map_err(|error| {
-                Problem::of(path, format!("Invalid {name} bind address: {error}"))
-            })?,
-            None => client_addr.clone(),
-        };
-        Ok(port.map(|port| address.at(port)).into_iter().collect())
-    };
-    let http = listeners("addresses.http", "HTTP", ports.http)?;
-    let mut https = listeners("addresses.https", "HTTPS", ports.https)?;
+    let client_addr = client_addresses::parse_list(
+        values.text("client_addr").unwrap_or("127.0.0.1"),
+    )
+    .map_err(|error| Problem::of("client_addr", format!("Invalid client address: {error}")))?;
+    let listeners = |path, port| client_addresses::listeners(values, path, &client_addr, port);
+    let http = listeners("addresses.http", ports.http)?;
+    let mut https = listeners("addresses.https", ports.https)?;
     endpoints_unique(values, ports)?;
     // Different strings can denote the same address.
     if http.iter().any(|listener| https.contains(listener)) {
@@ -130,8 +91,7 @@ pub(super) fn read(
         ));
     }
     // Without a certificate the original listens but fails every handshake. With `verify_incoming` it exits, as we do.
-    let has_certificate = values.text("cert_file").is_some() || values.text("key_file").is_some();
-    if !https.is_empty() && !has_certificate && !values.is_true("verify_incoming") {
+    if !https.is_empty() && !tls::is_set_for_https(values)? {
         warnings.push(
             "HTTPS is disabled: ports.https is set without a certificate; set cert_file and key_file"
                 .to_owned(),
@@ -140,7 +100,8 @@ pub(super) fn read(
         ports.https = None;
     }
     Ok(NetworkConfig {
-        dns: dns_listener(values, &client_addr, ports.dns)?,
+        tagged_addresses: tagged_addresses(values)?,
+        dns: client_addresses::dns_listeners(values, &client_addr, ports.dns)?,
         bind_addr,
         advertise_addr,
         advertise_addr_wan,
@@ -159,6 +120,7 @@ pub(super) fn read(
 pub(super) fn compare(old: &NetworkConfig, new: &NetworkConfig, changes: &mut Changes) {
     changes.restart_if("bind_addr", old.bind_addr != new.bind_addr);
     changes.restart_if("client_addr", old.client_addr != new.client_addr);
+    changes.restart_if("tagged_addresses", old.tagged_addresses != new.tagged_addresses);
     changes.restart_if("unix_sockets", old.unix_sockets != new.unix_sockets);
     changes.restart_if("ports.dns", old.ports.dns != new.ports.dns);
     changes.restart_if("ports.http", old.ports.http != new.ports.http);
@@ -196,23 +158,32 @@ pub(super) fn compare(old: &NetworkConfig, new: &NetworkConfig, changes: &mut Ch
 
 /// Returns a copy of the document with address templates, such as `{{ GetPrivateIP }}`, resolved for this host.
 pub(super) fn resolve_templates(document: &Document, host: &Host) -> Result<Document, Problem> {
-    const ADDRESSES: &[&str] = &[
-        "addresses.dns",
-        "addresses.http",
-        "addresses.https",
-        "advertise_addr",
-        "advertise_addr_wan",
-        "bind_addr",
-        "client_addr",
-        "serf_lan_bind",
-        "serf_wan_bind",
-    ];
-    let mut resolved = document.clone();
-    for path in ADDRESSES {
-        if let Some(text) = Values(document).text(path) {
-            let address = host.resolve(text).in_key(path)?;
-            resolved.insert(path, Value::from(address));
+    const SINGLE: [&str; 5] =
+        ["advertise_addr", "advertise_addr_wan", "bind_addr", "serf_lan_bind", "serf_wan_bind"];
+    const SEVERAL: [&str; 4] =
+        ["addresses.dns", "addresses.http", "addresses.https", "client_addr"];
+    const LISTS: [&str; 5] =
+        ["recursors", "retry_join", "retry_join_wan", "start_join", "start_join_wan"];
+    let (values, mut resolved) = (Values(document), document.clone());
+    for path in SINGLE.into_iter().chain(SEVERAL).chain(TAGGED.map(|(path, ..)| path)) {
+        if let Some(text) = values.text(path) {
+            let resolve = if SEVERAL.contains(&path) { Host::resolve_all } else { Host::resolve };
+            resolved.insert(path, Value::from(resolve(host, text).in_key(path)?));
         }
+    }
+    for path in LISTS {
+        let mut list = Vec::new();
+        for element in values.list(path) {
+            // An error would quote the secrets of a provider string.
+            match element.as_str().filter(|text| text.contains("{{") && !text.contains("provider="))
+            {
+                Some(text) => list.extend(
+                    host.resolve_all(text).in_key(path)?.split_whitespace().map(Value::from),
+                ),
+                None => list.push(element.clone()),
+            }
+        }
+        resolved.insert(path, Value::Array(list));
     }
     Ok(resolved)
 }
@@ -234,7 +205,7 @@ fn ports(values: Values<'_>) -> Result<Ports, Problem> {
     Ok(Ports {
         server: required("ports.server", 8300)?,
         serf_lan: required("ports.serf_lan", 8301)?,
-        serf_wan: required("ports.serf_wan", 8302)?,
+        serf_wan: port("ports.serf_wan", 8302)?.unwrap_or(0),
         http: port("ports.http", 8500)?,
         https: port("ports.https", -1)?,
         dns: port("ports.dns", 8600)?,
@@ -324,33 +295,25 @@ fn endpoints_unique(values: Values<'_>, ports: Ports) -> Result<(), Problem> {
     Ok(())
 }
 
-fn dns_listener(
-    values: Values<'_>,
-    client_addr: &ClientAddr,
-    port: Option<u16>,
-) -> Result<Option<SocketAddr>, Problem> {
-    Ok(match (values.text("addresses.dns"), port) {
-        (_, None) => None,
-        (Some(text), Some(port)) => {
-            let address = ClientAddr::parse(text)
-                .map_err(|error| format!("Invalid DNS bind address: {error}"))
-                .in_key("addresses.dns")?;
-            Some(dns_address(address, port).in_key("addresses.dns")?)
-        }
-        (None, Some(port)) => Some(dns_address(client_addr.clone(), port).in_key("client_addr")?),
-    })
-}
+/// The keys that set a tagged address, with its tag and IP version.
+const TAGGED: [(&str, &str, u8); 4] = [
+    ("advertise_addr_ipv4", "lan_ipv4", 4),
+    ("advertise_addr_ipv6", "lan_ipv6", 6),
+    ("advertise_addr_wan_ipv4", "wan_ipv4", 4),
+    ("advertise_addr_wan_ipv6", "wan_ipv6", 6),
+];
 
-/// Returns the DNS bind address, which cannot be a unix socket.
-fn dns_address(address: ClientAddr, port: u16) -> Result<SocketAddr, String> {
-    match address {
-        ClientAddr::Ip(ip) => Ok(SocketAddr::new(ip, port)),
-        ClientAddr::Unix(path) => Err(format!(
-            "Invalid DNS bind address: cannot serve DNS on the unix socket {}; set addresses.dns to an IP address, or \
-             disable DNS with a negative ports.dns",
-            path.display()
-        )),
+fn tagged_addresses(values: Values<'_>) -> Result<BTreeMap<String, String>, Problem> {
+    let given = values.map("tagged_addresses").filter(|(tag, _)| !matches!(*tag, "lan" | "wan"));
+    let mut tagged: BTreeMap<_, _> =
+        given.map(|(tag, text)| (tag.to_owned(), text.to_owned())).collect();
+    for (path, tag, version) in TAGGED {
+        let Some(text) = values.text(path) else { continue };
+        let ip = parse_ip(text).filter(|ip| ip.is_ipv4() == (version == 4));
+        let ip = ip.ok_or_else(|| format!("{path} must be an IPv{version} address, not {text}"));
+        tagged.insert(tag.to_owned(), ip.in_key(path)?.to_string());
     }
+    Ok(tagged)
 }
 
 fn unix_sockets(values: Values<'_>) -> Result<UnixSockets, Problem> {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use model::AutopilotConfig;
+
 use super::kv_replication;
 use super::values::Values;
 use crate::config::location::{InKey as _, Problem};
@@ -22,6 +24,8 @@ pub struct ServerConfig {
     pub session_ttl_min: Duration,
     /// The keys to copy from other datacenters. Servers only.
     pub kv_replication: Vec<::server::KvReplication>,
+    /// The rules of autopilot, until an operator writes others.
+    pub autopilot: AutopilotConfig,
 }
 
 pub(super) fn read(
@@ -39,6 +43,7 @@ pub(super) fn read(
         raft_multiplier: raft_multiplier(values, dev).in_key("performance.raft_multiplier")?,
         session_ttl_min: values.duration("session_ttl_min").unwrap_or(Duration::from_secs(10)),
         kv_replication: kv_replication::read(values.list("kv_replication"), datacenter, enabled)?,
+        autopilot: autopilot(values)?,
     })
 }
 
@@ -48,6 +53,7 @@ pub(super) fn compare(old: &ServerConfig, new: &ServerConfig, changes: &mut Chan
     changes.restart_if("bootstrap_expect", old.bootstrap_expect != new.bootstrap_expect);
     changes.restart_if("performance.raft_multiplier", old.raft_multiplier != new.raft_multiplier);
     changes.restart_if("session_ttl_min", old.session_ttl_min != new.session_ttl_min);
+    changes.restart_if("autopilot", old.autopilot != new.autopilot);
     changes.restart_if("kv_replication", old.kv_replication != new.kv_replication);
 }
 
@@ -119,4 +125,22 @@ fn raft_multiplier(values: Values<'_>, dev: bool) -> Result<u32, String> {
             Err(_) => Err("Performance.RaftMultiplier must not be negative".to_owned()),
         },
     }
+}
+
+fn autopilot(values: Values<'_>) -> Result<AutopilotConfig, Problem> {
+    let default = AutopilotConfig::default();
+    let count =
+        |key, default| values.int_in(key, 0..=u32::MAX).map(|it| it.map_or(default, u64::from));
+    Ok(AutopilotConfig {
+        cleanup_dead_servers: values.is_true("autopilot.cleanup_dead_servers"),
+        last_contact_threshold: values
+            .duration("autopilot.last_contact_threshold")
+            .unwrap_or(default.last_contact_threshold),
+        max_trailing_logs: count("autopilot.max_trailing_logs", default.max_trailing_logs)?,
+        min_quorum: count("autopilot.min_quorum", default.min_quorum)?,
+        server_stabilization_time: values
+            .duration("autopilot.server_stabilization_time")
+            .unwrap_or(default.server_stabilization_time),
+        ..default
+    })
 }

@@ -4,9 +4,13 @@ use super::values::Values;
 use crate::config::Host;
 use crate::config::location::{InKey as _, Problem};
 use crate::config::reload::Changes;
-use crate::metrics::{self, Telemetry};
+use crate::metrics::{self, PrefixFilter, Telemetry};
 
-pub(super) fn read(values: Values<'_>, host: &Host) -> Result<Telemetry, Problem> {
+pub(super) fn read(
+    values: Values<'_>,
+    host: &Host,
+    warnings: &mut Vec<String>,
+) -> Result<Telemetry, Problem> {
     let address = |path| {
         let text = values.text(path);
         text.map(|text| metrics::Address::parse(text).map_err(|error| format!("{path}: {error}")))
@@ -22,7 +26,23 @@ pub(super) fn read(values: Values<'_>, host: &Host) -> Result<Telemetry, Problem
         statsd: address("telemetry.statsd_address")?,
         dogstatsd: address("telemetry.dogstatsd_addr")?,
         dogstatsd_tags: tags.map(str::to_owned).collect(),
+        filter: filter(values, warnings),
     })
+}
+
+fn filter(values: Values<'_>, warnings: &mut Vec<String>) -> PrefixFilter {
+    let drops_others = values.boolean("telemetry.filter_default") == Some(false);
+    let mut filter = PrefixFilter { drops_others, ..PrefixFilter::default() };
+    for rule in values.strings("telemetry.prefix_filter") {
+        match rule.split_at_checked(1) {
+            Some(("+", prefix)) => filter.allowed.push(prefix.to_owned()),
+            Some(("-", prefix)) => filter.blocked.push(prefix.to_owned()),
+            _ => warnings.push(format!(
+                "telemetry.prefix_filter: {rule:?} is ignored; begin it with + or -"
+            )),
+        }
+    }
+    filter
 }
 
 pub(super) fn compare(old: &Telemetry, new: &Telemetry, changes: &mut Changes) {

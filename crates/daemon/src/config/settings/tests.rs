@@ -558,8 +558,8 @@ fn access_control() {
             ..server::Acl::default()
         },
         token: "secret-t".to_owned(),
-        agent_token: "secret-t".to_owned(),
         agent_master_token: "secret-m".to_owned(),
+        ..AclConfig::default()
     };
     assert!(settings.acl == expected, "{:?}", settings.acl);
     assert!(settings.acl.denies_by_default());

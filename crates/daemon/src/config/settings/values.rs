@@ -1,12 +1,13 @@
 //! Typed access to the values of the merged document.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use model::GoDuration;
 use serde_json::Value;
 
 use crate::config::keys::{self, Effect};
-use crate::config::{Document, merge};
+use crate::config::{Document, Problem, merge};
 
 /// The merged document, read by key. Empty strings and zero count as unset, as in the original.
 #[derive(Clone, Copy)]
@@ -19,6 +20,22 @@ impl<'a> Values<'a> {
 
     pub(super) fn int(self, path: &str) -> Option<i64> {
         self.0.get(path).and_then(Value::as_i64).filter(|number| *number != 0)
+    }
+
+    /// Returns a number that must be in `range` if it is set.
+    pub(super) fn int_in(
+        self,
+        path: &'static str,
+        range: RangeInclusive<u32>,
+    ) -> Result<Option<u32>, Problem> {
+        match self.int(path).map(u32::try_from) {
+            None => Ok(None),
+            Some(Ok(number)) if range.contains(&number) => Ok(Some(number)),
+            Some(_) => Err(Problem::of(
+                path,
+                format!("{path} must be between {} and {}", range.start(), range.end()),
+            )),
+        }
     }
 
     pub(super) fn is_true(self, path: &str) -> bool {

@@ -1,4 +1,4 @@
-//! Parses ACL rules in HCL 1 or JSON into a syntax tree, which `rules.rs` interprets.
+//! Parses HCL 1 and its JSON form into a syntax tree. ACL rules and configuration files use it.
 //!
 //! We have our own parser because HCL 2 libraries reject much valid HCL 1. It accepts everything
 //! that the original does, and a little more (extra commas), because existing rules must keep
@@ -6,13 +6,14 @@
 
 use std::fmt;
 
-/// The maximum nesting depth. Rules need two levels; the rest allows for blocks of other releases.
+/// The maximum nesting depth.
 const DEPTH_MAX: usize = 64;
 
 /// A syntax error and its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Malformed {
-    line: usize,
+pub struct Malformed {
+    /// The line, counted from 1.
+    pub line: usize,
     column: usize,
     what: String,
 }
@@ -26,29 +27,36 @@ impl fmt::Display for Malformed {
 
 /// A value under one or more names: `key "web/" { … }` has two.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Item {
-    pub(super) names: Vec<Vec<u8>>,
-    pub(super) value: Value,
-    pub(super) offset: Offset,
+pub struct Item {
+    /// The key and its labels; never empty.
+    pub names: Vec<Vec<u8>>,
+    /// The value or block.
+    pub value: Value,
+    /// The position of the key.
+    pub offset: Offset,
 }
 
 /// A byte offset in the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Offset(usize);
+pub struct Offset(pub usize);
 
 /// The value of an item.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Value {
-    /// An unquoted string, or the source text of a number or boolean.
+pub enum Value {
+    /// A string or heredoc, without its quotes and escapes.
     Literal(Vec<u8>),
+    /// The source text of a number or boolean, not validated.
+    Bare(Vec<u8>),
     /// JSON `null`.
     Null,
+    /// A list.
     List(Vec<Self>),
+    /// A block. Names may repeat.
     Object(Vec<Item>),
 }
 
 /// Parses `text`. As in the original, input that starts with a brace is JSON.
-pub(super) fn read(text: &[u8]) -> Result<Vec<Item>, Malformed> {
+pub fn read(text: &[u8]) -> Result<Vec<Item>, Malformed> {
     let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
     let mut reader = Reader { text, at: 0 };
     if text.trim_ascii_start().starts_with(b"{") {
@@ -66,7 +74,7 @@ pub(super) fn read(text: &[u8]) -> Result<Vec<Item>, Malformed> {
 }
 
 /// Builds an error with the line and column of `offset`.
-pub(super) fn malformed(text: &[u8], offset: Offset, what: impl Into<String>) -> Malformed {
+pub fn malformed(text: &[u8], offset: Offset, what: impl Into<String>) -> Malformed {
     let before = &text[..offset.0.min(text.len())];
     let line_start = before.iter().rposition(|byte| *byte == b'\n');
     Malformed {
@@ -198,7 +206,7 @@ impl Reader<'_> {
             Some(b'<') => self.heredoc(),
             Some(byte) if byte.is_ascii_digit() || byte == b'-' => Ok(self.number()),
             _ if self.rest().starts_with(b"true") || self.rest().starts_with(b"false") => {
-                Ok(Value::Literal(self.identifier().to_vec()))
+                Ok(Value::Bare(self.identifier().to_vec()))
             }
             _ => Err(self.unexpected("a value")),
         }
@@ -230,7 +238,7 @@ impl Reader<'_> {
         &self.text[from..self.at]
     }
 
-    /// Parses a number as text, because no rule uses its value.
+    /// Parses a number as text.
     fn number(&mut self) -> Value {
         let from = self.at;
         while let Some(byte) = self.peek()
@@ -238,7 +246,7 @@ impl Reader<'_> {
         {
             self.at += 1;
         }
-        Value::Literal(self.text[from..self.at].to_vec())
+        Value::Bare(self.text[from..self.at].to_vec())
     }
 
     /// Parses a heredoc, up to the line that holds only its delimiter.
@@ -264,7 +272,8 @@ impl Reader<'_> {
             if ending == word {
                 // Leave the newline unconsumed, as after any other value.
                 self.at = at + bare.len();
-                return Ok(Value::Literal(content));
+                let indent = &bare[..bare.len() - ending.len()];
+                return Ok(Value::Literal(unindent(content, indent)));
             }
             content.extend_from_slice(line);
             at += line.len();
@@ -438,7 +447,7 @@ impl Reader<'_> {
             Some(byte) if byte.is_ascii_digit() || byte == b'-' => Ok(self.number()),
             Some(byte) if byte.is_ascii_lowercase() => match self.identifier() {
                 b"null" => Ok(Value::Null),
-                word @ (b"true" | b"false") => Ok(Value::Literal(word.to_vec())),
+                word @ (b"true" | b"false") => Ok(Value::Bare(word.to_vec())),
                 _ => Err(self.malformed("invalid literal")),
             },
             _ => Err(self.unexpected("a value")),
@@ -485,6 +494,13 @@ impl Reader<'_> {
             }
         }
     }
+}
+
+/// Removes the indentation of a heredoc's delimiter from its lines, if all of them have it.
+fn unindent(content: Vec<u8>, indent: &[u8]) -> Vec<u8> {
+    let lines = content.split_inclusive(|byte| *byte == b'\n');
+    let lines: Option<Vec<&[u8]>> = lines.map(|line| line.strip_prefix(indent)).collect();
+    lines.map(|lines| lines.concat()).unwrap_or(content)
 }
 
 /// Whether `byte` can start an identifier. All non-ASCII bytes can.

@@ -1,0 +1,97 @@
+//! Parses join targets of the form `provider=aws tag_key=role tag_value="consul server"`.
+
+use super::{Config, Options, PROVIDERS};
+
+impl Config {
+    /// Whether a join target is a provider string rather than an address.
+    pub fn is_provider_string(text: &str) -> bool {
+        text.contains('=')
+    }
+
+    /// Parses a provider string.
+    ///
+    /// # Errors
+    /// A message for the user. It quotes no secret.
+    pub fn from_provider_string(text: &str) -> Result<Self, String> {
+        let pairs = pairs(text).ok_or(
+            "expected key=value pairs, with double quotes around values that contain spaces",
+        )?;
+        let mut options = Options::new();
+        for (key, value) in &pairs {
+            if options.insert(key, value).is_some() {
+                return Err(format!("the option {key} is given twice"));
+            }
+        }
+        let name = options.remove("provider").ok_or("provider= is missing")?;
+        let Some(provider) = PROVIDERS.iter().find(|provider| provider.string_name == name) else {
+            let names: Vec<_> = PROVIDERS.iter().map(|provider| provider.string_name).collect();
+            return Err(format!(
+                "provider={name} is not supported; use {}, addresses or DNS names",
+                names.join(", ")
+            ));
+        };
+        if let Some(key) = options.keys().find(|key| !provider.options.contains(key)) {
+            let known = provider.options.join(", ");
+            return Err(format!("provider={name}: the option {key} is not supported; use {known}"));
+        }
+        let group = format!("retry_join_{}", provider.name);
+        let config = (provider.read)(&options).map_err(|error| error.replace(&group, name))?;
+        config.ok_or_else(|| format!("provider={name} needs tag_value"))
+    }
+}
+
+fn pairs(text: &str) -> Option<Vec<(&str, String)>> {
+    let (mut pairs, mut rest) = (Vec::new(), text.trim());
+    while !rest.is_empty() {
+        let (key, after) = rest.split_once('=')?;
+        if key.is_empty() || key.contains(char::is_whitespace) {
+            return None;
+        }
+        let (value, length) = if after.starts_with('"') {
+            let mut strings = serde_json::Deserializer::from_str(after).into_iter::<String>();
+            (strings.next()?.ok()?, strings.byte_offset())
+        } else {
+            let word = after.split(char::is_whitespace).next()?;
+            (word.to_owned(), word.len())
+        };
+        pairs.push((key, value));
+        rest = after[length..].trim_start();
+    }
+    Some(pairs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Secret, ec2};
+    use super::*;
+
+    #[test]
+    fn values_may_be_quoted_or_empty() {
+        let text = r#" tag_key=role provider=aws tag_value="a \"b\"" region= addr_type=public_v4 access_key_id=I secret_access_key=s=="#;
+        let expected = ec2::Config {
+            region: String::new(),
+            tag_key: "role".to_owned(),
+            tag_value: "a \"b\"".to_owned(),
+            address_type: ec2::AddressType::PublicV4,
+            credentials: Some(("I".to_owned(), Secret::new("s=="))),
+        };
+        assert_eq!(Config::from_provider_string(text), Ok(Config::Ec2(expected)));
+    }
+
+    #[test]
+    fn errors_name_the_option_and_no_secret() {
+        for (text, beginning) in [
+            ("provider=azure secret_access_key=hidden", "provider=azure is not supported"),
+            ("provider=aws session_token=hidden", "provider=aws: the option session_token is not"),
+            ("provider=aws secret_access_key= hidden a=b", "expected key=value"),
+            ("provider=aws secret_access_key=\"hidden", "expected key=value"),
+            ("provider=aws tag_key=a tag_value=b addr_type=x", "aws.addr_type: expected"),
+            ("provider=gce provider=aws", "the option provider is given twice"),
+            ("provider=gce", "provider=gce needs tag_value"),
+            ("secret_access_key=hidden", "provider= is missing"),
+        ] {
+            let error = Config::from_provider_string(text).unwrap_err();
+            assert!(error.starts_with(beginning) && !error.contains("hidden"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Tests of configurations in the forms of later Consul releases, from files to [`Settings`].
+
+use std::fs;
+use std::time::Duration;
+
+use rpc::tls::MinVersion;
+use tempfile::TempDir;
+
+use super::*;
+
+fn host() -> Host {
+    let interfaces = vec![host::Interface::new("eth0", [10, 0, 0, 1].into())];
+    Host { name: "host".to_owned(), interfaces }
+}
+
+fn directory(files: &[(&str, &str)]) -> (TempDir, Vec<PathBuf>) {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        fs::write(dir.path().join(name), text).unwrap();
+    }
+    let sources = vec![dir.path().to_owned()];
+    (dir, sources)
+}
+
+fn from_hcl(text: &str) -> Result<Settings, String> {
+    let arguments = Arguments { hcl: vec![text.to_owned()], dev: true, ..Arguments::default() };
+    load(arguments, &host()).map_err(|error| error.to_string())
+}
+
+#[test]
+fn files_of_both_formats_then_flags_then_fragments() {
+    let (_dir, sources) = directory(&[
+        ("a.json", r#"{"data_dir": "/d", "server": true, "domain": "a"}"#),
+        ("b.hcl", r#"server = false domain = "b" service { name = "x" } service { name = "y" }"#),
+        ("c.conf", r#"domain = "c""#),
+    ]);
+    let (written, services) = read_services(&sources).unwrap();
+    assert!(written[1]["name"] == "y" && services[0].service.name == "x");
+    let mut arguments = Arguments {
+        sources,
+        hcl: vec![r#"node_name = "last""#.to_owned()],
+        ..Arguments::default()
+    };
+    arguments.flags.set_text("node_name", "flag").unwrap();
+    let settings = load(arguments.clone(), &host()).unwrap();
+    assert_eq!(
+        (settings.server.enabled, &*settings.dns.domain, &*settings.node.name),
+        (false, "b.", "last")
+    );
+    arguments.format = Some(Format::Hcl);
+    assert_eq!(load(arguments, &host()).unwrap().dns.domain, "c.");
+}
+
+#[test]
+fn errors_name_key_line_and_nearest_key() {
+    for (text, ending) in [
+        (
+            "acl {\n tokens {\n agnet = \"s\" } }",
+            "acl.tokens.agnet (line 3); did you mean acl.tokens.agent?",
+        ),
+        ("\ntelemtry {}", "telemtry (line 2); did you mean telemetry?"),
+        ("only_passing = true", "(line 1); did you mean dns_config.only_passing?"),
+        ("acl {\n down_policy = \"x\" }", "(acl.down_policy in -hcl, line 2)"),
+        (
+            "service { name = \"a\"\n port = \"80\" }\nservice { name = \"b\" }",
+            "(services[0].port in -hcl, line 2)",
+        ),
+        (
+            r#"tls { https { tls_cipher_suites = "x" } }"#,
+            "cipher suites are not configurable (line 1)",
+        ),
+        (
+            r#"tls { defaults { tls_min_version = "x" } }"#,
+            "(tls.defaults.tls_min_version in -hcl, line 1)",
+        ),
+        (
+            r#"advertise_addr_ipv4 = "::1""#,
+            "IPv4 address, not ::1 (advertise_addr_ipv4 in -hcl, line 1)",
+        ),
+        (r#"alt_domain = "service.consul""#, "(alt_domain in -hcl, line 1)"),
+        ("gossip_lan { gossip_nodes = -1 }", "1 and 100 (gossip_lan.gossip_nodes in -hcl, line 1)"),
+        (r#"ports { serf_wan = -1 } retry_join_wan = ["a"]"#, "(ports.serf_wan in -hcl, line 1)"),
+    ] {
+        let error = from_hcl(text).unwrap_err();
+        assert!(error.ends_with(ending), "{error}");
+    }
+}
+
+#[test]
+fn the_acl_group_means_the_flat_keys() {
+    for (group, flat) in [
+        (r#"primary_datacenter = "dc2" acl { enabled = false }"#, ""),
+        ("acl = [{ enabled = true }]", r#"acl_datacenter = "dc1" acl_enforce_version_8 = true"#),
+        (
+            r#"primary_datacenter = "dc2" acl_token = "old"
+               acl { enabled = true down_policy = "async-cache" token_ttl = "9s" policy_ttl = "5s" role_ttl = "1h"
+                     tokens { default = "d" initial_management = "m" agent_recovery = "r" } }"#,
+            r#"acl_datacenter = "dc2" acl_enforce_version_8 = true acl_ttl = "5s"
+               acl_token = "d" acl_master_token = "m" acl_agent_master_token = "r""#,
+        ),
+    ] {
+        assert_eq!(from_hcl(group).unwrap().acl, from_hcl(flat).unwrap().acl, "{group}");
+    }
+}
+
+#[test]
+fn each_port_overrides_the_tls_defaults() {
+    // In JSON, `false` usually counts as unset.
+    let text = r#"{"ports": {"https": 8501}, "ca_file": "/flat", "key_file": "/key", "tls": {
+        "defaults": {"ca_file": "/ca", "verify_incoming": true, "tls_min_version": "TLSv1_3"},
+        "https": {"verify_incoming": false, "cert_file": "/web", "tls_min_version": "TLSv1_2"}}}"#;
+    let rpc = from_hcl(text).unwrap().tls;
+    let https = rpc.for_https();
+    assert_eq!(
+        (rpc.verify_incoming, rpc.min_version, &rpc.cert_file),
+        (true, MinVersion::Tls13, &None)
+    );
+    assert_eq!((https.verify_incoming, https.min_version), (false, MinVersion::Tls12));
+    let files = [&https.ca_file, &https.cert_file, &https.key_file].map(Clone::clone);
+    assert_eq!(files, ["/ca", "/web", "/key"].map(|path| Some(PathBuf::from(path))));
+}
+
+#[test]
+fn several_client_addresses() {
+    let network =
+        from_hcl(r#"client_addr = "::1 {{ GetPrivateIPs }} unix:///s ::1""#).unwrap().network;
+    let tcp = |text: &str| Listener::Tcp(text.parse().unwrap());
+    assert_eq!(
+        network.http,
+        [tcp("[::1]:8500"), tcp("10.0.0.1:8500"), Listener::Unix("/s".into())]
+    );
+    assert_eq!(format!("{:?}", network.dns), "[[::1]:8600, 10.0.0.1:8600]");
+    let network = from_hcl(r#"addresses { http = "unix:///a b" }"#).unwrap().network;
+    assert_eq!(network.http, [Listener::Unix("/a b".into())]);
+}
+
+#[test]
+fn pools_take_providers_templates_and_timing() {
+    let text = r#"retry_join = ["provider=aws tag_key=a tag_value=b", "{{ GetPrivateIP }}:1"]
+        retry_join_wan = ["provider=gce tag_value=b"]
+        gossip_lan { probe_interval = "200ms" } gossip_wan { probe_timeout = "3s" }"#;
+    let settings::GossipConfig { lan, wan, .. } = from_hcl(text).unwrap().gossip;
+    assert!(matches!(lan.providers[..], [agent::discover::Config::Ec2(_)]));
+    assert!(matches!(wan.providers[..], [agent::discover::Config::Gce(_)]));
+    assert_eq!(lan.retry_join[0].to_string(), "10.0.0.1:1");
+    assert_eq!(lan.timing.probe_timeout, Duration::from_millis(100));
+    assert_eq!(wan.timing.probe_interval, Duration::from_secs(6));
+}
+
+#[test]
+fn a_review_reports_every_key_of_every_file() {
+    let (_dir, sources) = directory(&[
+        (
+            "a.hcl",
+            "server = true\nsever = 1\nconnect { enabled = true }\nauto_encrypt { tls = true }\nlog_level = \"x\"",
+        ),
+        ("b.hcl", "broken {"),
+        ("c.json", "{\"ui\": 1,\n\"retry_join\": [\"provider=azure\", \"a\",\n\"provider=k8s\"]}"),
+    ]);
+    let review = review(&sources, &host());
+    let findings = review.files.iter().flat_map(|file| &file.findings);
+    let findings: Vec<_> = findings.map(|it| (it.line, it.key.as_str(), it.verdict)).collect();
+    let expected = [
+        (1, "server", Verdict::Supported),
+        (2, "sever", Verdict::Unknown),
+        (3, "connect", Verdict::NoEffect),
+        (4, "auto_encrypt", Verdict::Refused),
+        (5, "log_level", Verdict::Invalid),
+        (1, "ui", Verdict::Invalid),
+        (2, "retry_join[0]", Verdict::Invalid),
+        (3, "retry_join[2]", Verdict::Invalid),
+    ];
+    assert_eq!(findings, expected);
+    assert!(
+        matches!(&review.errors[..], [error] if error.contains("b.hcl': At 1:9")),
+        "{review:?}"
+    );
+}

@@ -1,0 +1,73 @@
+//! Parses the text of one configuration file, in JSON or HCL.
+
+use std::path::Path;
+use std::str::FromStr;
+
+use serde_json::Value;
+
+use super::location::{self, Step};
+use super::{DecodeError, hcl};
+
+/// The syntax of a configuration file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    /// JSON. As in the original, text after the first value is ignored.
+    Json,
+    /// HCL 1, which includes JSON.
+    Hcl,
+}
+
+impl Format {
+    /// Returns the format that the name of a file indicates.
+    pub(super) fn of(path: &Path) -> Option<Self> {
+        path.file_name()?.to_string_lossy().rsplit_once('.')?.1.parse().ok()
+    }
+}
+
+impl FromStr for Format {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        match name {
+            "json" => Ok(Self::Json),
+            "hcl" => Ok(Self::Hcl),
+            _ => Err(format!("-config-format must be either 'hcl' or 'json', not '{name}'")),
+        }
+    }
+}
+
+/// A parsed file whose keys are not checked yet.
+#[derive(Debug)]
+pub(super) struct Parsed {
+    pub(super) root: Value,
+    text: String,
+    hcl: Option<hcl::Node>,
+}
+
+impl Parsed {
+    pub(super) fn new(bytes: &[u8], format: Format) -> Result<Self, DecodeError> {
+        let text = wire::text::decode(bytes).map_err(syntax_error)?.into_owned();
+        if format == Format::Hcl && !text.trim_start().starts_with('{') {
+            let tree = hcl::parse(&text).map_err(syntax_error)?;
+            return Ok(Self { root: tree.to_json(), text, hcl: Some(tree) });
+        }
+        let first = serde_json::Deserializer::from_str(&text).into_iter::<Value>().next();
+        Ok(Self { root: first.ok_or(DecodeError::Empty)?.map_err(syntax_error)?, text, hcl: None })
+    }
+
+    pub(super) fn is_hcl(&self) -> bool {
+        self.hcl.is_some()
+    }
+
+    /// Returns the line, counted from 1, of the value at the end of `steps`.
+    pub(super) fn line(&self, steps: &[Step]) -> Option<usize> {
+        match &self.hcl {
+            Some(tree) => Some(1 + self.text.get(..tree.offset_of(steps)?)?.matches('\n').count()),
+            None => location::line(&self.text, steps),
+        }
+    }
+}
+
+fn syntax_error(error: impl ToString) -> DecodeError {
+    DecodeError::Syntax(error.to_string())
+}

@@ -1,0 +1,50 @@
+//! Settings of later releases: a second domain, SOA times, TTLs by prefix and the limit on addresses.
+
+use std::time::Duration;
+
+use dns::{Config, SoaTimes};
+
+use crate::catalog::Catalog;
+use crate::client::{TestServer, check};
+
+#[tokio::test]
+async fn answers_stay_in_the_domain_of_the_question() {
+    let catalog = Catalog::default();
+    catalog.node("n", "10.0.0.1").service("n", "web", "", 80);
+    let ttls = [("*", 1), ("w*", 2), ("we*", 3), ("webs*", 4)];
+    let config = Config {
+        alt_domain: Some("alt.consul.".to_owned()),
+        soa: SoaTimes { refresh: 1, retry: 2, expire: 3, min_ttl: 4 },
+        service_ttl: ttls.map(|(name, ttl)| (name.to_owned(), Duration::from_secs(ttl))).into(),
+        ..Config::default()
+    };
+    let server = TestServer::new(&catalog, config);
+    for domain in ["consul", "alt.consul"] {
+        let transcript = format!(
+            "? web.service.{domain} SRV
+             noerror qr aa rd
+             web.service.{domain}. 3 SRV 1 1 80 n.node.dc1.{domain}.
+             additional n.node.dc1.{domain}. 3 A 10.0.0.1
+
+             ? db.service.{domain} A
+             nxdomain qr aa rd
+             authority {domain}. 4 SOA ns.{domain}. postmaster.{domain}. <now> 1 2 3 4"
+        );
+        check(&server, &transcript).await;
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn the_limit_on_addresses_also_holds_over_tcp() {
+    let catalog = Catalog::default();
+    for (node, address) in [("a", "10.0.0.1"), ("b", "10.0.0.2")] {
+        catalog.node(node, address).service(node, "web", "", 80);
+    }
+    let server = TestServer::new(&catalog, Config { a_record_limit: Some(1), ..Config::default() });
+    for (question, count) in [("A", 1), ("A tcp", 1), ("SRV tcp", 2)] {
+        let (message, _) = server.answer(&format!("web.service.consul {question}")).await;
+        assert_eq!(message.answers.len(), count, "{question}");
+    }
+    server.stop().await;
+}
