@@ -61,7 +61,8 @@ impl TestAgent {
         let task = tokio::spawn(running);
         is_started.await.unwrap().unwrap();
         let agent = fixtures::agent_with_local_state(local, tokens);
-        let api = api::service(fake.cluster(), agent, api::Config::default());
+        let config = api::Config { legacy_responses: true, ..api::Config::default() };
+        let api = api::service(fake.cluster(), agent, config);
         Self { api, cluster: fake, _task: task }
     }
 
