@@ -3,7 +3,8 @@
 //! These endpoints change the local state of the agent, which anti-entropy writes to the catalog. After a 200 response
 //! the catalog may still lack the change.
 
-use ::agent::definition::{CheckDefinition, Status};
+use ::agent::checks::OUTPUT_BYTES_DEFAULT;
+use ::agent::definition::Status;
 use ::agent::local::{LocalError, LocalState};
 use model::Text;
 
@@ -15,12 +16,11 @@ use crate::http::{Response, StatusCode};
 use crate::json::{DecodeError, Reader, decode};
 use crate::origin;
 
-/// Maximum size of the output of a check, in bytes.
-const OUTPUT_MAX: usize = 4096;
-
 impl Call<'_> {
     /// The local state of the agent, with the permissions of the request's token.
-    fn local(&self) -> impl Future<Output = Result<LocalState, Response>> + Send + use<> {
+    pub(crate) fn local(
+        &self,
+    ) -> impl Future<Output = Result<LocalState, Response>> + Send + use<> {
         let (local, authorization) = (self.api.agent.local().clone(), self.authorization());
         async move { Ok(local.authorized_as(authorization.await?)) }
     }
@@ -29,8 +29,10 @@ impl Call<'_> {
 /// Returns the services by id.
 pub(crate) fn services(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (local, pretty, format) = (call.local(), call.pretty(), call.row_format());
+    let selection = call.selection(filter::catalog::service);
     Ok(ResponseFuture::new(async move {
         let (services, is_filtered) = local.await?.visible_services();
+        let services = selection.compile().await?.apply_to_map(services).await?;
         Ok(mark_filtered(json(&format.show(&services), pretty), is_filtered))
     }))
 }
@@ -38,8 +40,10 @@ pub(crate) fn services(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Returns the checks by id.
 pub(crate) fn checks(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (local, pretty, format) = (call.local(), call.pretty(), call.row_format());
+    let selection = call.selection(filter::catalog::check);
     Ok(ResponseFuture::new(async move {
         let (checks, is_filtered) = local.await?.visible_checks();
+        let checks = selection.compile().await?.apply_to_map(checks).await?;
         Ok(mark_filtered(json(&format.show(&checks), pretty), is_filtered))
     }))
 }
@@ -47,29 +51,32 @@ pub(crate) fn checks(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Registers a service, or replaces the definition of an existing one.
 pub(crate) fn register_service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (api, token) = (call.api.clone(), call.request_token());
-    let (local, suspicion) = (call.local(), origin::check_origin(&call));
+    let (local, verify_origin) = (call.local(), origin::verifier(&call));
+    let replaces = call.query.get("replace-existing-checks");
+    let replaces = replaces.is_some_and(|it| it.is_empty() || it.eq_ignore_ascii_case(b"true"));
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
         let service = decode_body(&body, read_service)?.definition(token)?;
         drop(body);
-        if service.checks.iter().any(CheckDefinition::runs_scripts) {
-            suspicion.map_or(Ok(()), Err)?;
-        }
-        to_response(local.await?.register_service(service).await)
+        verify_origin(&service.checks)?;
+        let local = local.await?;
+        to_response(if replaces {
+            local.replace_service(service).await
+        } else {
+            local.register_service(service).await
+        })
     }))
 }
 
 /// Registers a check, or replaces the definition of an existing one.
 pub(crate) fn register_check(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (api, token) = (call.api.clone(), call.request_token());
-    let (local, suspicion) = (call.local(), origin::check_origin(&call));
+    let (local, verify_origin) = (call.local(), origin::verifier(&call));
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
         let check = decode_body(&body, read_check)?.definition(token)?;
         drop(body);
-        if check.runs_scripts() {
-            suspicion.map_or(Ok(()), Err)?;
-        }
+        verify_origin(std::slice::from_ref(&check))?;
         to_response(local.await?.register_check(check).await)
     }))
 }
@@ -123,8 +130,9 @@ pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let Some(status) = Status::from_name(&status) else {
             return Err(bad_request(format!("Invalid check status: '{status}'")));
         };
-        let output = truncate_output(output);
-        to_response(local.await?.update_ttl(id, status, output).await)
+        let local = local.await?;
+        let output = truncate_output(output, local.output_max(&id).unwrap_or(OUTPUT_BYTES_DEFAULT));
+        to_response(local.update_ttl(id, status, output).await)
     }))
 }
 
@@ -194,20 +202,19 @@ fn read_update(reader: &mut Reader<'_>) -> Result<CheckUpdate, DecodeError> {
     Ok(update)
 }
 
-/// Truncates the output to [`OUTPUT_MAX`] and appends its original size.
-fn truncate_output(output: Text) -> Text {
-    let Some((truncated, _)) =
-        output.split_at_checked(OUTPUT_MAX).filter(|(_, rest)| !rest.is_empty())
+/// Truncates the output to `max` bytes and appends its original size.
+fn truncate_output(output: Text, max: usize) -> Text {
+    let Some((truncated, _)) = output.split_at_checked(max).filter(|(_, rest)| !rest.is_empty())
     else {
         return output;
     };
     let size = output.len();
-    let note = format!(" ... (captured {OUTPUT_MAX} of {size} bytes)");
+    let note = format!(" ... (captured {max} of {size} bytes)");
     Text::from([truncated, note.as_bytes()].concat())
 }
 
 pub(crate) fn fuzz(bytes: &[u8]) {
     if let Ok(update) = decode(bytes, read_update) {
-        let _ = truncate_output(update.output);
+        let _ = truncate_output(update.output, OUTPUT_BYTES_DEFAULT);
     }
 }

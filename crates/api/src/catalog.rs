@@ -4,29 +4,32 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use model::{
-    CatalogNode, CatalogNodes, CatalogService, CatalogServices, Command, Instance, NodeServices,
-    Service, ServiceTags, Text,
+    CatalogNodes, CatalogService, CatalogServices, Command, Instance, MatchingServices,
+    ServiceTags, Text,
 };
-use rpc::{WithMeta, WriteOptions};
+use rpc::{Cluster, ReadOptions, WithMeta, WriteOptions};
 use scheduler::Priority;
 
 use crate::call::{
     Call, ResponseFuture, collect_json, decode_body, json, json_body, json_rows, read_error,
     with_meta,
 };
-use crate::error::cluster_error;
+use crate::error::{bad_request, cluster_error};
 use crate::http::{Response, ResponseBody};
 use crate::json::{Encode, Envelope, decode, object, render};
 use crate::routes::Api;
+use crate::selection::Selection;
 use crate::translate;
 
 mod body;
 pub(crate) mod fields;
+mod node_services;
 mod rows;
 
 pub(crate) use body::{read_check, read_node, read_service};
 use body::{read_deregistration, read_registration};
 pub(crate) use fields::skip_or_refuse;
+pub(crate) use node_services::{node, node_services};
 use rows::ServiceNode;
 pub(crate) use rows::{EncodeRow, RowFormat};
 
@@ -54,24 +57,54 @@ pub(crate) fn nodes(call: Call<'_>) -> Result<ResponseFuture, Response> {
         format.show(&node).encode(out);
     };
     let show = move |nodes| json_rows(Envelope::array(), nodes, encode, pretty);
-    Ok(call.read_list(CatalogNodes, options, |node| &node.name, show))
+    let selection = call.selection_by_node(filter::catalog::node, |node| node);
+    Ok(call.read_list(CatalogNodes, options, selection, |node| &node.name, show))
 }
 
 /// Returns the names of all services with their tags. Clients that get the same list share its JSON.
 pub(crate) fn services(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let pretty = call.pretty();
-    let cluster = call.api.cluster.clone();
+    let cluster = call.read_cluster();
+    let with_consistency = call.consistency_header(&options);
+    let request = MatchingServices {
+        expression: call.filter_expression(),
+        node_meta: call.node_meta(),
+        datacenter: call.row_format().datacenter,
+    };
+    let selection = call.selection(filter::catalog::service_node);
+    let matching = (!selection.is_empty() || !request.node_meta.is_empty())
+        .then(|| Box::pin(matching_services(cluster.clone(), selection, request, options.clone())));
     Ok(ResponseFuture::new(async move {
-        let result = cluster.read(CatalogServices, options).await;
-        let WithMeta { response: list, meta } = result.map_err(|error| read_error(&error))?;
+        let WithMeta { response: list, meta } = match matching {
+            Some(read) => read.await?,
+            None => {
+                cluster.read(CatalogServices, options).await.map_err(|error| read_error(&error))?
+            }
+        };
         let is_long = list.len() > INLINE_SERVICES_MAX && list.rendered(pretty).get().is_none();
         let encode =
             move || Arc::clone(list.rendered(pretty).get_or_init(|| render(&list, pretty).into()));
         let encoded =
             if is_long { scheduler::offload(Priority::Low, encode).await } else { encode() };
-        Ok(with_meta(json_body(ResponseBody::Full(Bytes::from_owner(encoded))), &meta))
+        let response = json_body(ResponseBody::Full(Bytes::from_owner(encoded)));
+        Ok(with_meta(with_consistency(response), &meta))
     }))
+}
+
+/// Lets the servers select among all instances. The agent only validates the expression.
+async fn matching_services(
+    cluster: Cluster,
+    selection: Selection<Instance>,
+    request: MatchingServices,
+    options: ReadOptions,
+) -> Result<WithMeta<ServiceTags>, Response> {
+    selection.compile().await?;
+    let result = cluster.read(request, options).await;
+    let WithMeta { response, mut meta } = result.map_err(|error| read_error(&error))?;
+    let services = response.map_err(|error| bad_request(error.to_string()))?;
+    meta.is_filtered = services.is_filtered;
+    Ok(WithMeta { response: services.rows.into(), meta })
 }
 
 /// Returns the instances of a service.
@@ -90,42 +123,12 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
         format.show(&ServiceNode(&instance)).encode(out);
     };
     let show = move |instances| json_rows(Envelope::array(), instances, encode, pretty);
-    Ok(call.read_list(request, options, node_name, show))
+    let selection = call.instance_selection(filter::catalog::service_node);
+    Ok(call.read_list(request, options, selection, node_name, show))
 }
 
 fn node_name(instance: &Arc<Instance>) -> &Text {
     &instance.node.name
-}
-
-/// Returns a node with its services.
-pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let options = call.read_options()?;
-    let node = Text::from(call.required_path_param("Missing node name")?);
-    let (pretty, format) = (call.pretty(), call.row_format());
-    let translates = call.uses_wan_addresses();
-    Ok(call.read(CatalogNode { node }, options, move |found| {
-        let Some(NodeServices { mut node, mut services }) = found else {
-            return json(&None::<bool>, pretty);
-        };
-        if translates {
-            translate::node(&mut node);
-        }
-        services.sort_by(|a, b| a.id.cmp(&b.id));
-        let envelope = Envelope::nested(b"{}", |out, services| {
-            object(out, |o| {
-                o.field("Node", &format.show(&node)).field("Services", services);
-            });
-        });
-        let encode_member = move |mut service: Arc<Service>, out: &mut Vec<u8>| {
-            if translates {
-                translate::service(&mut service);
-            }
-            service.id.encode(out);
-            out.push(b':');
-            format.show(&service).encode(out);
-        };
-        json_rows(envelope, services, encode_member, pretty)
-    }))
 }
 
 /// Registers a node, and with it a service and checks.

@@ -2,45 +2,60 @@
 
 use std::sync::Arc;
 
-use model::{HealthChecks, HealthNode, HealthService, HealthState, Instance, Text};
+use model::{
+    Check, CheckList, HealthChecks, HealthNode, HealthService, HealthState, Instance,
+    MatchingChecks, Text, TypedRead,
+};
+use rpc::ReadOptions;
 
 use crate::call::{Call, ResponseFuture, json_rows};
 use crate::catalog::RowFormat;
 use crate::http::Response;
 use crate::json::{Encode, Envelope};
 use crate::translate;
+use crate::unsupported::is_false;
 
 /// Returns the checks of a node.
 pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let node = Text::from(call.required_path_param("Missing node name")?);
-    Ok(call.read_rows(HealthNode { node }, options))
+    Ok(read_checks(&call, HealthNode { node }, options))
 }
 
 /// Returns the checks of a service.
 pub(crate) fn checks(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let service = Text::from(call.required_path_param("Missing service name")?);
-    let (pretty, format) = (call.pretty(), call.row_format());
-    Ok(call.read_list(
-        HealthChecks { service },
-        options,
-        |check| &check.node,
-        move |checks| format.list(checks, pretty),
-    ))
+    Ok(read_by_node_meta(&call, CheckList::Service(HealthChecks { service }), options))
 }
 
 /// Returns the checks in a state.
 pub(crate) fn state(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let state = Text::from(call.required_path_param("Missing check state")?);
+    Ok(read_by_node_meta(&call, CheckList::State(HealthState { state }), options))
+}
+
+/// Applies `?node-meta` on the servers, since a check has only the name of its node.
+fn read_by_node_meta(call: &Call<'_>, list: CheckList, options: ReadOptions) -> ResponseFuture {
+    let node_meta = call.node_meta();
+    match list {
+        list if !node_meta.is_empty() => {
+            read_checks(call, MatchingChecks { list, node_meta }, options)
+        }
+        CheckList::Service(request) => read_checks(call, request, options),
+        CheckList::State(request) => read_checks(call, request, options),
+    }
+}
+
+fn read_checks<Q>(call: &Call<'_>, request: Q, options: ReadOptions) -> ResponseFuture
+where
+    Q: TypedRead<Response = Vec<Arc<Check>>> + 'static,
+{
     let (pretty, format) = (call.pretty(), call.row_format());
-    Ok(call.read_list(
-        HealthState { state },
-        options,
-        |check| &check.node,
-        move |checks| format.list(checks, pretty),
-    ))
+    let selection = call.selection(filter::catalog::check);
+    let show = move |checks| format.list(checks, pretty);
+    call.read_list(request, options, selection, |check| &check.node, show)
 }
 
 /// Returns the instances of a service with their nodes and checks.
@@ -49,12 +64,16 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let request = HealthService {
         service: Text::from(call.required_path_param("Missing service name")?),
         tag: call.query.get("tag").map(Text::from),
-        // As in the original, the value doesn't matter: `passing=false` is the same.
-        passing_only: call.query.has("passing"),
+        // In the original the value doesn't matter.
+        passing_only: call
+            .query
+            .get("passing")
+            .is_some_and(|value| call.api.config.legacy_responses || !is_false(value)),
     };
     let (pretty, format) = (call.pretty(), call.row_format());
     let translates = call.uses_wan_addresses();
-    Ok(call.read_list(request, options, node_name, move |instances| {
+    let selection = call.instance_selection(filter::catalog::instance);
+    Ok(call.read_list(request, options, selection, node_name, move |instances| {
         json_rows(Envelope::array(), instances, instance_encoder(format, translates), pretty)
     }))
 }

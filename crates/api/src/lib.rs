@@ -9,8 +9,10 @@
 //!
 //! | endpoints | file |
 //! | --- | --- |
-//! | `/v1/agent/self`, `members`, `join`, `leave`, `reload`, `monitor` … | `agent.rs` |
+//! | `/v1/agent/self`, `version`, `host` | `agent_self.rs` |
+//! | `/v1/agent/join`, `leave`, `reload`, `monitor` … | `agent.rs` |
 //! | `/v1/agent/services`, `checks`, `service/…`, `check/…`, `maintenance` | `agent_services.rs`, with the bodies in `definition.rs` |
+//! | `/v1/agent/members` | `agent_members.rs` |
 //! | `/v1/agent/metrics` | `agent_metrics.rs` |
 //! | `/v1/internal/ui/` | `summary/` |
 //! | `/ui/` | `ui/` |
@@ -71,13 +73,20 @@ mod near;
 mod options;
 mod origin;
 mod query_string;
+mod restrictions;
+mod selection;
 mod translate;
+mod unsupported;
 
 mod acl;
 mod acl_replication;
 mod agent;
+mod agent_health;
+mod agent_members;
 mod agent_metrics;
+mod agent_self;
 mod agent_services;
+mod autopilot;
 mod catalog;
 mod coordinate;
 mod event;
@@ -93,6 +102,7 @@ mod status;
 mod summary;
 mod txn;
 mod ui;
+mod usage;
 
 mod gzip;
 mod json;
@@ -106,6 +116,7 @@ use ::agent::Agent;
 use rpc::Cluster;
 
 pub use config::Config;
+pub use restrictions::Restrictions;
 pub use routes::{Api, endpoints};
 pub use ui::UiFiles;
 
@@ -118,11 +129,13 @@ pub fn service(cluster: Cluster, agent: Agent, config: Config) -> Arc<Api> {
 #[doc(hidden)]
 pub fn decode_bodies(bytes: &[u8]) {
     catalog::fuzz(bytes);
+    coordinate::fuzz(bytes);
     session::fuzz(bytes);
     acl::fuzz(bytes);
     query::fuzz(bytes);
     txn::fuzz(bytes);
     operator::fuzz(bytes);
+    let _ = autopilot::decode_config(bytes);
     definition::fuzz(bytes);
     agent_services::fuzz(bytes);
 }
@@ -138,4 +151,10 @@ pub fn decode_request(bytes: &[u8]) {
     if let Some(query) = query_string::QueryString::parse(request.query()) {
         let _ = query.sorted();
     }
+}
+
+/// Evaluates the bytes as a filter expression, for fuzzing.
+#[doc(hidden)]
+pub fn evaluate_filter(bytes: &[u8]) {
+    selection::fuzz(bytes);
 }

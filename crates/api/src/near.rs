@@ -1,6 +1,7 @@
 //! `?near=`: lists sorted by the distance from a node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use model::{
     Coordinate, CoordinateLookup, CoordinateNodes, Error, NodeCoordinate, Text, TypedRead,
@@ -11,27 +12,34 @@ use scheduler::Priority;
 
 use crate::call::{Call, ResponseFuture, read_error, with_meta};
 use crate::http::Response;
+use crate::selection::Selection;
 
 impl Call<'_> {
-    /// Like [`read`](Self::read) for a list, which is sorted by distance if the request has `?near=`.
+    /// Like [`read`](Self::read) for a list, which is filtered, and sorted by distance if the request has `?near=`.
     ///
     /// `node` returns the node of an element.
     pub(crate) fn read_list<Q, T>(
         &self,
         request: Q,
         options: ReadOptions,
-        node: fn(&T) -> &Text,
-        show: impl FnOnce(Vec<T>) -> Response + Send + 'static,
+        selection: Selection<T>,
+        node: fn(&Arc<T>) -> &Text,
+        show: impl FnOnce(Vec<Arc<T>>) -> Response + Send + 'static,
     ) -> ResponseFuture
     where
-        Q: TypedRead<Response = Vec<T>> + 'static,
-        T: Send + 'static,
+        Q: TypedRead<Response = Vec<Arc<T>>> + 'static,
+        T: Send + Sync + 'static,
     {
-        let Some(source) = self.near_node() else {
+        let with_consistency = self.consistency_header(&options);
+        let show = move |list| with_consistency(show(list));
+        let source = self.near_node();
+        // Most blocking queries take this path, which has a smaller future.
+        if source.is_none() && selection.is_empty() {
             return self.read(request, options, show);
-        };
-        let cluster = self.api.cluster.clone();
+        }
+        let cluster = self.read_cluster();
         ResponseFuture::new(async move {
+            let filter = selection.compile().await?;
             let distances = ReadOptions {
                 token: options.token.clone(),
                 datacenter: options.datacenter.clone(),
@@ -41,7 +49,10 @@ impl Call<'_> {
             };
             let result = cluster.read(request, options).await;
             let WithMeta { response: list, meta } = result.map_err(|error| read_error(&error))?;
-            let list = sort_by_distance(&cluster, distances, source, list, node).await;
+            let mut list = filter.apply(list).await?;
+            if let Some(source) = source {
+                list = sort_by_distance(&cluster, distances, source, list, node).await;
+            }
             Ok(with_meta(show(list), &meta))
         })
     }

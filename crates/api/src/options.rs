@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use model::{GoDuration, Text};
-use rpc::{Consistency, ReadOptions, WriteOptions};
+use rpc::{Cluster, Consistency, ReadOptions, WriteOptions};
 
 use crate::call::Call;
 use crate::error::bad_request;
@@ -36,9 +36,9 @@ impl Call<'_> {
         self.text_or("dc", || self.api.empty.clone())
     }
 
-    /// The ACL token: `?token`, else `X-Consul-Token`, else the token of the agent.
+    /// The ACL token: `?token`, else `X-Consul-Token`, else `Authorization: Bearer`, else the token of the agent.
     pub(crate) fn token(&self) -> Text {
-        self.token_or(|| self.api.config.acl_token.clone())
+        self.token_or(|| self.api.config.acl_token.get())
     }
 
     /// The ACL token of the request itself; empty without one.
@@ -51,7 +51,8 @@ impl Call<'_> {
     fn token_or(&self, other: impl FnOnce() -> Text) -> Text {
         self.text_or("token", || match self.request.header("X-Consul-Token") {
             Some(token) if !token.is_empty() => Text::from(token),
-            _ => other(),
+            _ => (self.request.header("Authorization").and_then(bearer_token))
+                .map_or_else(other, Text::from),
         })
     }
 
@@ -61,12 +62,59 @@ impl Call<'_> {
 
     fn consistency(&self) -> Result<Consistency, Response> {
         match (self.query.has("stale"), self.query.has("consistent")) {
+            (false, false) if self.discovery_max_stale().is_some() => Ok(Consistency::Stale),
             (false, false) => Ok(Consistency::Default),
+            // The leader is within any limit.
+            (true, false) if self.limits_staleness()? => Ok(Consistency::Default),
             (true, false) => Ok(Consistency::Stale),
             (false, true) => Ok(Consistency::Consistent),
             (true, true) => {
                 Err(bad_request("Cannot specify ?stale with ?consistent, conflicting semantics."))
             }
+        }
+    }
+
+    /// The value of `discovery_max_stale`, if it applies to this request.
+    fn discovery_max_stale(&self) -> Option<Duration> {
+        let limit = self.api.config.discovery_max_stale?;
+        let path = self.request.path();
+        let is_discovery = path.starts_with(b"/v1/catalog/") || path.starts_with(b"/v1/health/");
+        let has_mode =
+            ["stale", "consistent", "leader", "max_stale"].iter().any(|it| self.query.has(it));
+        (is_discovery && !has_mode).then_some(limit)
+    }
+
+    /// The handle for reads under `/v1/catalog/` and `/v1/health/`, which enforces `discovery_max_stale`.
+    pub(crate) fn read_cluster(&self) -> Cluster {
+        let cluster = &self.api.cluster;
+        self.discovery_max_stale()
+            .map_or_else(|| cluster.clone(), |limit| cluster.with_max_stale(limit))
+    }
+
+    /// Whether `?max_stale` is a positive duration.
+    fn limits_staleness(&self) -> Result<bool, Response> {
+        let Some(text) = self.query.non_empty("max_stale").map(String::from_utf8_lossy) else {
+            return Ok(false);
+        };
+        let limit = GoDuration::parse(&text)
+            .map_err(|_| bad_request(format!("Invalid max_stale value {text:?}")))?;
+        Ok(limit.0 > 0)
+    }
+
+    /// Returns a function that adds `X-Consul-Effective-Consistency` to a response of the catalog.
+    pub(crate) fn consistency_header(
+        &self,
+        options: &ReadOptions,
+    ) -> impl FnOnce(Response) -> Response + Send + use<> {
+        let consistency = (!self.api.config.legacy_responses).then_some(options.consistency);
+        move |response| {
+            let name = match consistency {
+                None => return response,
+                Some(Consistency::Default) => "leader",
+                Some(Consistency::Stale) => "stale",
+                Some(Consistency::Consistent) => "consistent",
+            };
+            response.with_header("X-Consul-Effective-Consistency", name)
         }
     }
 
@@ -98,13 +146,24 @@ impl Call<'_> {
         if index == 0 {
             return Ok((0, Duration::ZERO));
         }
+        Ok((index, self.bounded_wait(wait)))
+    }
+
+    /// Applies the default, the maximum and the random part to a requested wait.
+    pub(crate) fn bounded_wait(&self, wait: Option<Duration>) -> Duration {
         let config = &self.api.config;
         let wait = match wait {
             Some(wait) => wait.min(config.wait_max),
             None => config.wait_default,
         };
-        Ok((index, wait + self.api.rng.duration_below(wait / 16)))
+        wait + self.api.rng.duration_below(wait / 16)
     }
+}
+
+/// Returns the token of an `Authorization` header (RFC 6750, section 2.1). Other schemes are meant for proxies.
+fn bearer_token(header: &[u8]) -> Option<&[u8]> {
+    let (scheme, token) = header.trim_ascii().split_at_checked("Bearer ".len())?;
+    scheme.eq_ignore_ascii_case(b"Bearer ").then(|| token.trim_ascii())
 }
 
 /// Parses a number without a sign.

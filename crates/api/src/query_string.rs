@@ -34,6 +34,19 @@ impl<'a> QueryString<'a> {
         Some(Self(parameters))
     }
 
+    /// Makes `alias` a second name of the parameter `name`, which takes precedence.
+    pub(crate) fn with_alias(mut self, name: &'static str, alias: &str) -> Self {
+        if let Some(value) = self.non_empty(alias).map(<[u8]>::to_vec) {
+            self.0.push((name.as_bytes().into(), value.into()));
+        }
+        self
+    }
+
+    /// The names and values of all parameters.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.0.iter().map(|(name, value)| (&**name, &**value))
+    }
+
     /// The first value of a parameter.
     pub(crate) fn get(&self, name: &str) -> Option<&[u8]> {
         let found = self.0.iter().find(|(known, _)| **known == *name.as_bytes())?;

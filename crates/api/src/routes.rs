@@ -19,10 +19,11 @@ use crate::http::{HeaderValue, Method, Request, Response, Service, ServiceRespon
 use crate::options::Rng;
 use crate::percent::{self, Part};
 use crate::query_string::QueryString;
+use crate::unsupported::{self, LoggedParameters};
 use crate::{
-    acl, acl_replication, agent, agent_metrics, agent_services, catalog, coordinate, event, health,
-    kv, kv_replication, operator, query, restore_preview, session, snapshot, status, summary, txn,
-    ui,
+    acl, acl_replication, agent, agent_health, agent_members, agent_metrics, agent_self,
+    agent_services, autopilot, catalog, coordinate, event, health, kv, kv_replication, operator,
+    query, restore_preview, session, snapshot, status, summary, txn, ui, usage,
 };
 use Path::{Exact, Prefix};
 use Policy::{Read, Stream, Write};
@@ -89,6 +90,7 @@ const ROUTES: &[Route] = &[
     route(Any, Exact("/v1/catalog/services"), Read, catalog::services),
     route(Any, Prefix("/v1/catalog/service/"), Read, catalog::service),
     route(Any, Prefix("/v1/catalog/node/"), Read, catalog::node),
+    route(Get, Prefix("/v1/catalog/node-services/"), Read, catalog::node_services),
     route(Put, Exact("/v1/session/create"), Write, session::create),
     route(Put, Prefix("/v1/session/destroy/"), Write, session::destroy),
     route(Put, Prefix("/v1/session/renew/"), Write, session::renew),
@@ -106,16 +108,39 @@ const ROUTES: &[Route] = &[
     route(Put, Prefix("/v1/acl/clone/"), Write, acl::clone),
     route(Any, Prefix("/v1/acl/info/"), Read, acl::info),
     route(Any, Exact("/v1/acl/list"), Read, acl::list),
+    route(Put, Exact("/v1/acl/bootstrap"), Write, acl::token::bootstrap),
+    route(Get, Exact("/v1/acl/token/self"), Read, acl::token::own),
+    route(Put, Exact("/v1/acl/token"), Write, acl::token::create),
+    route(Get, Prefix("/v1/acl/token/"), Read, acl::token::get),
+    route(Put, Prefix("/v1/acl/token/"), Write, acl::token::update),
+    route(Delete, Prefix("/v1/acl/token/"), Write, acl::token::delete),
+    route(Get, Exact("/v1/acl/tokens"), Read, acl::token::list),
+    route(Put, Exact("/v1/acl/policy"), Write, acl::policy::put),
+    route(Get, Prefix("/v1/acl/policy/"), Read, acl::policy::get),
+    route(Put, Prefix("/v1/acl/policy/"), Write, acl::policy::put),
+    route(Delete, Prefix("/v1/acl/policy/"), Write, acl::policy::delete),
+    route(Get, Exact("/v1/acl/policies"), Read, acl::policy::list),
+    route(Put, Exact("/v1/acl/role"), Write, acl::role::put),
+    route(Get, Prefix("/v1/acl/role/"), Read, acl::role::get),
+    route(Put, Prefix("/v1/acl/role/"), Write, acl::role::put),
+    route(Delete, Prefix("/v1/acl/role/"), Write, acl::role::delete),
+    route(Get, Exact("/v1/acl/roles"), Read, acl::role::list),
+    route(Post, Exact("/v1/internal/acl/authorize"), Write, acl::authorize::authorize),
+    route(Put, Prefix("/v1/agent/token/"), Write, acl::agent_token::set),
     route(Any, Exact("/v1/acl/replication"), Read, acl_replication::status),
     route(Put, Exact("/v1/acl/replication/accept-loss"), Write, acl_replication::accept_loss),
     route(Put, Prefix("/v1/event/fire/"), Write, event::fire),
     route(Any, Exact("/v1/event/list"), Read, event::list),
     route(Any, Exact("/v1/coordinate/datacenters"), Read, coordinate::datacenters),
     route(Any, Exact("/v1/coordinate/nodes"), Read, coordinate::nodes),
+    route(Get, Prefix("/v1/coordinate/node/"), Read, coordinate::node),
+    route(Put, Exact("/v1/coordinate/update"), Write, coordinate::update),
     route(Any, Exact("/v1/status/leader"), Read, status::leader),
     route(Any, Exact("/v1/status/peers"), Read, status::peers),
-    route(Any, Exact("/v1/agent/self"), Read, agent::agent_self),
-    route(Any, Exact("/v1/agent/members"), Read, agent::members),
+    route(Any, Exact("/v1/agent/self"), Read, agent_self::agent_self),
+    route(Get, Exact("/v1/agent/version"), Read, agent_self::version),
+    route(Get, Exact("/v1/agent/host"), Read, agent_self::host),
+    route(Any, Exact("/v1/agent/members"), Read, agent_members::members),
     route(Any, Prefix("/v1/agent/join/"), Write, agent::join),
     route(Any, Prefix("/v1/agent/force-leave/"), Write, agent::force_leave),
     route(Put, Exact("/v1/agent/leave"), Write, agent::leave),
@@ -138,10 +163,18 @@ const ROUTES: &[Route] = &[
         Write,
         agent_services::service_maintenance,
     ),
+    route(Get, Prefix("/v1/agent/service/"), Read, agent_health::service),
+    route(Get, Prefix("/v1/agent/health/service/id/"), Read, agent_health::by_id),
+    route(Get, Prefix("/v1/agent/health/service/name/"), Read, agent_health::by_name),
     route(Put, Exact("/v1/agent/maintenance"), Write, agent_services::node_maintenance),
     route(Get, Exact("/v1/operator/raft/configuration"), Read, operator::raft_configuration),
     route(Delete, Exact("/v1/operator/raft/peer"), Write, operator::raft_remove_peer),
     route(Post, Exact("/v1/operator/raft/transfer-leader"), Write, operator::raft_transfer_leader),
+    route(Get, Exact("/v1/operator/autopilot/configuration"), Read, autopilot::configuration),
+    route(Put, Exact("/v1/operator/autopilot/configuration"), Write, autopilot::configure),
+    route(Get, Exact("/v1/operator/autopilot/health"), Read, autopilot::health),
+    route(Get, Exact("/v1/operator/autopilot/state"), Read, autopilot::state),
+    route(Get, Exact("/v1/operator/usage"), Read, usage::usage),
     route(Get, Exact("/v1/operator/keyring"), Read, operator::keys),
     route(Post, Exact("/v1/operator/keyring"), Write, operator::install_key),
     route(Put, Exact("/v1/operator/keyring"), Write, operator::use_key),
@@ -220,8 +253,9 @@ const KV_PREFIX: &str = "/v1/kv/";
 
 /// The text of the 401 response if the feature of this path is disabled.
 fn disabled_message(config: &Config, path: &[u8]) -> Option<&'static str> {
-    if config.acl_datacenter.is_empty() && path.starts_with(b"/v1/acl/") {
-        return Some("ACL support disabled");
+    const ACL_PATHS: [&[u8]; 3] = [b"/v1/acl/", b"/v1/internal/acl/", b"/v1/agent/token/"];
+    if config.acl_datacenter.is_empty() && ACL_PATHS.iter().any(|it| path.starts_with(it)) {
+        return Some(crate::error::ACLS_DISABLED);
     }
     if config.disable_coordinates && path.starts_with(b"/v1/coordinate/") {
         return Some("Coordinate support disabled");
@@ -243,6 +277,9 @@ pub struct Api {
     timers: Vec<[Histogram; METHODS.len()]>,
     /// Limits the total size of large request bodies in memory. One permit is one byte.
     body_permits: Arc<Semaphore>,
+    /// Limits the filters that run in the background.
+    pub(crate) filter_permits: Arc<Semaphore>,
+    pub(crate) logged_parameters: LoggedParameters,
 }
 
 /// Maximum size of a body that needs no permits. The limit of connections bounds the memory for these.
@@ -250,7 +287,7 @@ const SMALL_BODY: usize = 16 * 1024;
 
 impl Api {
     pub(crate) fn new(cluster: Cluster, agent: Agent, config: Config) -> Self {
-        let headers = response_headers(&config.response_headers);
+        let headers = response_headers(&config.response_headers, &config, &agent);
         Self {
             cluster,
             agent,
@@ -258,6 +295,8 @@ impl Api {
             empty: Text::default(),
             headers: RwLock::new(headers),
             timers: ROUTES.iter().map(timers).collect(),
+            filter_permits: Arc::new(Semaphore::new(1)),
+            logged_parameters: LoggedParameters::default(),
             body_permits: Arc::new(Semaphore::new(config.bodies_bytes_max as usize)),
             config,
         }
@@ -269,11 +308,16 @@ impl Service for Arc<Api> {
         // A query with index 0 returns at once.
         let is_positive = |index: &[u8]| index.iter().any(|digit| *digit != b'0');
         request.path() == b"/v1/agent/monitor"
-            || QueryString::parse(request.query())
-                .is_some_and(|query| query.get("index").is_some_and(is_positive))
+            || QueryString::parse(request.query()).is_some_and(|query| {
+                query.get("index").is_some_and(is_positive) || query.non_empty("hash").is_some()
+            })
     }
 
     fn call(&self, mut request: Request) -> ServiceResponse {
+        let restrictions = &self.config.restrictions;
+        if let Err(response) = restrictions.check_path(&request) {
+            return with_headers(response, &self.headers()).into();
+        }
         if let Some(response) = self.config.ui.as_ref().and_then(|files| ui::serve(files, &request))
         {
             return response;
@@ -312,8 +356,17 @@ impl Service for Arc<Api> {
         let response = if let Some(text) = disabled_message(&self.config, &path) {
             Response::text(StatusCode::UNAUTHORIZED, text).into()
         } else if let Some(query) = QueryString::parse(request.query()) {
+            let query = if self.config.legacy_responses {
+                query
+            } else {
+                query.with_alias("dc", "datacenter")
+            };
             let call = Call { api: self, request: &request, path_param, query, body };
-            (route.handler)(call).unwrap_or_else(ResponseFuture::Ready)
+            restrictions
+                .check_writer(&request, !matches!(route.policy, Read))
+                .and_then(|()| unsupported::check(&call, &path))
+                .and_then(|()| (route.handler)(call))
+                .unwrap_or_else(ResponseFuture::Ready)
         } else {
             Response::new(StatusCode::INTERNAL_SERVER_ERROR).into()
         };
@@ -371,7 +424,7 @@ impl Api {
 
     /// Replaces the configured headers of all further responses.
     pub fn set_response_headers(&self, headers: &[(String, String)]) {
-        let headers = response_headers(headers);
+        let headers = response_headers(headers, &self.config, &self.agent);
         *self.headers.write().unwrap_or_else(PoisonError::into_inner) = headers;
     }
 
@@ -389,13 +442,18 @@ impl Api {
     }
 }
 
-/// The validated headers of the configuration.
+/// The headers of every response: the validated ones of the configuration, and the default ACL policy.
 type Headers = Arc<[(Cow<'static, str>, HeaderValue)]>;
 
-fn response_headers(configured: &[(String, String)]) -> Headers {
+fn response_headers(configured: &[(String, String)], config: &Config, agent: &Agent) -> Headers {
+    let default_policy = (!config.legacy_responses).then(|| {
+        let policy = agent.settings().acl_default_policy.clone();
+        (Cow::Borrowed("X-Consul-Default-Acl-Policy"), HeaderValue::from(policy))
+    });
     let allowed = configured.iter().filter(|(name, _)| is_configurable(name));
     allowed
         .map(|(name, value)| (Cow::Owned(title_case(name)), HeaderValue::from(value.clone())))
+        .chain(default_policy)
         .collect()
 }
 
@@ -454,15 +512,22 @@ enum RouteMatch<'a> {
 
 fn find_route<'a>(method: &Method, path: &'a [u8]) -> RouteMatch<'a> {
     let mut found = RouteMatch::NotFound;
+    // A path below a prefix doesn't fall back to a shorter one that is listed later.
+    let mut longest = 0;
     for (index, route) in ROUTES.iter().enumerate() {
         let path_param = match route.path {
             Exact(exact) if *path == *exact.as_bytes() => &[],
+            Prefix(prefix) if prefix.len() < longest => continue,
             Prefix(prefix) => match path.strip_prefix(prefix.as_bytes()) {
-                Some(path_param) => path_param,
+                Some(path_param) => {
+                    longest = prefix.len();
+                    path_param
+                }
                 None => {
                     if prefix.as_bytes().strip_suffix(b"/") == Some(path)
                         && matches!(found, RouteMatch::NotFound)
                     {
+                        longest = prefix.len();
                         found = RouteMatch::MissingSlash(prefix.as_bytes());
                     }
                     continue;
@@ -493,7 +558,7 @@ impl Verb {
 /// Removes empty, `.` and `..` segments from a path; `None` if it has none.
 ///
 /// The part after `/v1/kv/` is a key and stays unchanged.
-fn clean_path(path: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn clean_path(path: &[u8]) -> Option<Vec<u8>> {
     let is_clean = |segment: &[u8]| !matches!(segment, b"" | b"." | b"..");
     let (first, last) = (path.first() == Some(&b'/'), path.last() == Some(&b'/'));
     let inner = path.strip_prefix(b"/").unwrap_or(path);

@@ -1,9 +1,10 @@
 //! `/v1/status/`: the Raft leader and peers. Any server can respond.
 
-use model::Peers;
+use model::{Operation, OperationResponse, Peers, Text};
+use rpc::OperateOptions;
 
 use crate::call::{Call, ResponseFuture, json};
-use crate::error::cluster_error;
+use crate::error::{cluster_error, internal_error};
 use crate::http::Response;
 
 /// Returns the address of the leader, or an empty string without one.
@@ -19,8 +20,15 @@ pub(crate) fn peers(call: Call<'_>) -> Result<ResponseFuture, Response> {
 fn read_peers(call: &Call<'_>, render: fn(&Peers, bool) -> Response) -> ResponseFuture {
     let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
+    // The original ignores `?dc` here.
+    let datacenter =
+        if call.api.config.legacy_responses { Text::default() } else { call.datacenter() };
+    let options = OperateOptions { datacenter, ..OperateOptions::default() };
     ResponseFuture::new(async move {
-        let peers = cluster.peers().await.map_err(|error| cluster_error(&error))?;
-        Ok(render(&peers, pretty))
+        match cluster.operate(Operation::Peers, options).await {
+            Ok(OperationResponse::Peers(peers)) => Ok(render(&peers, pretty)),
+            Ok(_) => Err(internal_error("a server sent a response of the wrong type")),
+            Err(error) => Err(cluster_error(&error)),
+        }
     })
 }

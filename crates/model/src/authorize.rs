@@ -36,6 +36,7 @@ impl Command {
             Self::Kv(_) => "Kv",
             Self::Txn(_) => "Txn",
             Self::CatalogTxn(_) => "CatalogTxn",
+            Self::AutopilotSet(_) => "AutopilotSet",
             Self::KvReplication(_) => "KvReplication",
             Self::SessionCreate(_) => "SessionCreate",
             Self::SessionDestroy(_) => "SessionDestroy",
@@ -88,6 +89,7 @@ impl Command {
                 return Ok(denials.map(CommandResponse::CatalogTxn));
             }
             Self::Txn(ops) => return Ok(txn_denials(ops, permissions).map(CommandResponse::Txn)),
+            Self::AutopilotSet(_) => permissions.require(Resource::Operator, b"", Access::Write)?,
             Self::KvReplication(op) => op.authorize(permissions)?,
             Self::SessionCreate(session) => {
                 authorize_node(Resource::Session, &session.node, permissions, state)?;
@@ -183,6 +185,9 @@ impl ReadRequest {
             Self::AclList(_) | Self::AclObjects(_) => {
                 permissions.require_management().map(|()| None)
             }
+            Self::CatalogUsage(_) => {
+                permissions.require(Resource::Operator, b"", Access::Read).map(|()| None)
+            }
             Self::KvChanges(read) => read.source.authorize(permissions).map(|()| None),
             // The responses to these are filtered row by row.
             Self::KvGet(_)
@@ -210,6 +215,8 @@ impl ReadRequest {
             | Self::ServiceSummaries(_)
             | Self::NodeSummaries(_)
             | Self::FailingChecks(_)
+            | Self::MatchingServices(_)
+            | Self::MatchingChecks(_)
             | Self::KeySummaries(_)
             | Self::CoordinateLookup(_)
             | Self::NodeLookup(_)
@@ -241,6 +248,8 @@ impl Operation {
             Self::UpdateCoordinate(_) => "UpdateCoordinate",
             Self::BootstrapPromise { .. } => "BootstrapPromise",
             Self::TransferLeader(_) => "TransferLeader",
+            Self::AutopilotConfig => "AutopilotConfig",
+            Self::AutopilotHealth => "AutopilotHealth",
             Self::KvReplication => "KvReplication",
         }
     }
@@ -274,9 +283,10 @@ impl Operation {
             Self::UpdateCoordinate(coordinate) => {
                 authorize_node(Resource::Node, &coordinate.node, permissions, state)
             }
-            Self::RaftConfiguration | Self::KvReplication => {
-                permissions.require(Resource::Operator, b"", Access::Read)
-            }
+            Self::RaftConfiguration
+            | Self::KvReplication
+            | Self::AutopilotConfig
+            | Self::AutopilotHealth => permissions.require(Resource::Operator, b"", Access::Read),
             Self::RaftRemovePeer(_) | Self::TransferLeader(_) => {
                 permissions.require(Resource::Operator, b"", Access::Write)
             }
@@ -453,6 +463,12 @@ fn authorize_deregistration(
         return Ok(());
     }
     let node = &deregistration.node;
+    // As in a current Consul, so that a node identity can remove a service whose token is gone.
+    if permissions.policy().is_some_and(|policy| policy.is_merged)
+        && authorize_node(Resource::Node, node, permissions, state).is_ok()
+    {
+        return Ok(());
+    }
     match &deregistration.target {
         DeregisterTarget::Node => authorize_node(Resource::Node, node, permissions, state),
         DeregisterTarget::Service(id) => match state.service(node, id) {

@@ -132,6 +132,7 @@ impl Command {
             }
             Self::CatalogTxn(_) => Some("transactions on the catalog"),
             Self::Acl(op) => Some(op.feature()),
+            Self::AutopilotSet(_) => Some("changes of autopilot"),
             _ => None,
         }
     }
@@ -157,9 +158,11 @@ impl Command {
             | Self::RestoreBegin(_)
             | Self::RestoreChunk(_)
             | Self::RestoreCommit(_) => FeatureLevel::One,
-            Self::CatalogTxn(_) | Self::KvReplication(_) | Self::AclReplicate(_) | Self::Acl(_) => {
-                FeatureLevel::Three
-            }
+            Self::CatalogTxn(_)
+            | Self::KvReplication(_)
+            | Self::AutopilotSet(_)
+            | Self::AclReplicate(_)
+            | Self::Acl(_) => FeatureLevel::Three,
         }
     }
 }
@@ -202,6 +205,7 @@ impl ReadRequest {
             | Self::ServiceLookup(_) => FeatureLevel::One,
             Self::CatalogTxnRead(_)
             | Self::KvChanges(_)
+            | Self::CatalogUsage(_)
             | Self::TokenGet(_)
             | Self::TokenSelf(_)
             | Self::TokenList(_)
@@ -213,6 +217,8 @@ impl ReadRequest {
             | Self::ServiceSummaries(_)
             | Self::NodeSummaries(_)
             | Self::FailingChecks(_)
+            | Self::MatchingServices(_)
+            | Self::MatchingChecks(_)
             | Self::KeySummaries(_) => FeatureLevel::Three,
         }
     }
@@ -237,6 +243,8 @@ impl Operation {
             | Self::DatacenterCoordinates
             | Self::Probe
             | Self::KvReplication
+            | Self::AutopilotConfig
+            | Self::AutopilotHealth
             | Self::AclVersion(_)
             | Self::ResolveRules(_)
             | Self::AclReplication

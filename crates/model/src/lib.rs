@@ -17,7 +17,9 @@ mod acl_policy;
 mod acl_replication;
 mod acl_token;
 mod authorize;
+mod autopilot;
 mod catalog;
+mod catalog_filter;
 mod catalog_txn;
 mod check_details;
 mod command;
@@ -50,13 +52,17 @@ pub mod strconv;
 mod summary;
 mod text;
 mod txn;
+mod usage;
+mod version;
 
 pub use acl::*;
 pub use acl_policy::*;
 pub use acl_replication::*;
 pub use acl_token::*;
 pub use authorize::*;
+pub use autopilot::*;
 pub use catalog::*;
+pub use catalog_filter::*;
 pub use catalog_txn::*;
 pub use check_details::*;
 pub use command::*;
@@ -85,7 +91,9 @@ pub use stored_definition::*;
 pub use summary::*;
 pub use text::*;
 pub use txn::*;
+pub use usage::*;
 pub use uuid::Uuid;
+pub use version::*;
 
 /// The index of a change as the API shows it: the log index plus the offset that restores have added.
 ///

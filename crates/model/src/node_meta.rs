@@ -6,6 +6,11 @@ const PAIRS_MAX: usize = 64;
 const KEY_LENGTH_MAX: usize = 128;
 const VALUE_LENGTH_MAX: usize = 512;
 
+/// Returns whether the metadata has all of the wanted pairs.
+pub fn has_all(meta: &TextMap, wanted: &TextMap) -> bool {
+    wanted.iter().all(|(key, value)| meta.get(key) == Some(value))
+}
+
 /// Validates the number of key/value pairs.
 ///
 /// # Errors

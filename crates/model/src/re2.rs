@@ -60,12 +60,22 @@ fn regexp_error(problem: &'static str, part: impl Into<String>) -> RegexpError {
 /// # Errors
 /// [`RegexpError`] with the original's text if the expression is invalid or too large.
 pub fn compile(expression: &[u8]) -> Result<Regex, RegexpError> {
+    compile_within(expression, PROGRAM_SIZE_MAX)
+}
+
+/// Like [`compile`], with a limit for the size of the compiled expression, in bytes.
+///
+/// # Errors
+/// Those of [`compile`].
+pub fn compile_within(expression: &[u8], size_max: usize) -> Result<Regex, RegexpError> {
+    /// Below this size of its cache, the lazy DFA yields to slower engines even for simple expressions.
+    const DFA_SIZE_MIN: usize = 64 << 10;
     let expression = std::str::from_utf8(expression)
         .map_err(|_| regexp_error(UTF8, String::from_utf8_lossy(expression)))?;
     let translated = translate(expression)?;
     RegexBuilder::new(&translated)
-        .size_limit(PROGRAM_SIZE_MAX)
-        .dfa_size_limit(PROGRAM_SIZE_MAX)
+        .size_limit(size_max)
+        .dfa_size_limit(size_max.max(DFA_SIZE_MIN))
         .build()
         .map_err(|_| regexp_error(LARGE, expression))
 }

@@ -7,15 +7,16 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Access, AclInfo, AclList, AclObject, AclObjects, AclPolicy, AclRole, AclToken, AddressLookup,
     CONSUL, CatalogNode, CatalogNodes, CatalogService, CatalogServices, CatalogTxnOutcome,
-    CatalogTxnRead, Check, CheckSummary, CoordinateLookup, CoordinateNodes, Endpoint, Error,
-    ExplainedQuery, FailingChecks, Filter, HealthChecks, HealthNode, HealthService, HealthState,
-    Instance, KeySummaries, KeySummary, KvChanges, KvEntry, KvGet, KvKeys, KvList, KvPage, Node,
-    NodeCoordinate, NodeLookup, NodeServices, NodeSummaries, NodeSummary, OwnToken, Permissions,
-    PolicyGet, PolicyList, PreparedQuery, QueryExecute, QueryExecuteRemote, QueryExplain, QueryGet,
-    QueryList, QueryResult, Resource, RoleGet, RoleList, Row, Service, ServiceEndpoints,
-    ServiceLookup, ServiceSummaries, ServiceSummary, ServiceTags, Session, SessionInfo,
-    SessionList, SessionNode, SessionStatus, Summary, Text, Token, TokenCheck, TokenGet, TokenList,
-    TokenSelf, TxnOutcome, TxnRead, TxnResult,
+    CatalogTxnRead, CatalogUsage, Check, CheckSummary, CoordinateLookup, CoordinateNodes, Endpoint,
+    Error, ExplainedQuery, FailingChecks, Filter, HealthChecks, HealthNode, HealthService,
+    HealthState, Instance, KeySummaries, KeySummary, KvChanges, KvEntry, KvGet, KvKeys, KvList,
+    KvPage, MatchedServices, MatchingChecks, MatchingServices, Node, NodeCoordinate, NodeLookup,
+    NodeServices, NodeSummaries, NodeSummary, OwnToken, Permissions, PolicyGet, PolicyList,
+    PreparedQuery, QueryExecute, QueryExecuteRemote, QueryExplain, QueryGet, QueryList,
+    QueryResult, Resource, RoleGet, RoleList, Row, Service, ServiceEndpoints, ServiceLookup,
+    ServiceSummaries, ServiceSummary, ServiceTags, Session, SessionInfo, SessionList, SessionNode,
+    SessionStatus, Summary, Text, Token, TokenCheck, TokenGet, TokenList, TokenSelf, TxnOutcome,
+    TxnRead, TxnResult, Usage,
 };
 
 /// A read request whose response type is known at compile time.
@@ -98,6 +99,8 @@ read_requests! {
     HealthChecks => Vec<Arc<Check>>, token Exists;
     HealthState => Vec<Arc<Check>>, token Exists;
     HealthService => Vec<Arc<Instance>>, token Exists;
+    MatchingServices => MatchedServices, token Exists;
+    MatchingChecks => Vec<Arc<Check>>, token Exists;
     SessionInfo => Option<SessionStatus>, token ExistsIfVersion8;
     SessionList => Vec<Arc<Session>>, token ExistsIfVersion8;
     SessionNode => Vec<Arc<Session>>, token ExistsIfVersion8;
@@ -122,6 +125,7 @@ read_requests! {
     NodeLookup => Option<Arc<Node>>, token Exists;
     AddressLookup => Option<Arc<Node>>, token ExistsIfVersion8;
     ServiceLookup => ServiceEndpoints, token Exists;
+    CatalogUsage => Usage, token Exists;
     KvChanges => KvPage, token Exists;
     ServiceSummaries => Summary<ServiceSummary>, token Exists;
     NodeSummaries => Summary<NodeSummary>, token Exists;

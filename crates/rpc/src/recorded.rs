@@ -20,6 +20,7 @@ use crate::{
 mod catalog;
 
 mod acl;
+mod autopilot;
 
 /// Encoded messages with their names.
 type Messages = Vec<(String, Vec<u8>)>;
@@ -210,6 +211,7 @@ fn kv_page() -> KvPage {
         index: 50,
         reaped_index: 51,
         next: Some("n".into()),
+        upstream: vec![("dc3".into(), "u/".into())],
         deleted: vec!["a/d".into()],
         entries: vec![entry()],
     }
@@ -277,6 +279,7 @@ fn commands() -> Vec<Command> {
         Command::SessionExpire { id: id(3), term: 4 },
         Command::LockDelaysBegin(27),
         Command::TombstoneReap(28),
+        Command::AutopilotSet(Box::new(AutopilotSet { config: autopilot::CONFIG, cas: Some(7) })),
         Command::KvReplication(KvReplicationOp::Forget("b/".into())),
         Command::RestoreBegin(begin),
         Command::RestoreBegin(restore_part),
@@ -306,6 +309,7 @@ fn read_requests() -> Vec<ReadRequest> {
         CatalogNodes.into(),
         KvChanges { source: kv_source(), since: 56, from: "n".into(), limit: 57 }.into(),
         CatalogServices.into(),
+        CatalogUsage.into(),
         CatalogService { service: "api".into(), tag: Some("blue".into()) }.into(),
         CatalogNode { node: "web1".into() }.into(),
         HealthNode { node: "web1".into() }.into(),
@@ -332,6 +336,17 @@ fn read_requests() -> Vec<ReadRequest> {
         ServiceSummaries.into(),
         NodeSummaries::All.into(),
         FailingChecks.into(),
+        MatchingServices {
+            expression: "Node == a".into(),
+            node_meta: [("k".into(), "v".into())].into(),
+            datacenter: "dc1".into(),
+        }
+        .into(),
+        MatchingChecks {
+            list: CheckList::State(HealthState { state: "any".into() }),
+            node_meta: [("k".into(), "v".into())].into(),
+        }
+        .into(),
         KeySummaries {
             prefix: "a".into(),
             separator: "/".into(),
@@ -384,6 +399,7 @@ pub(crate) fn answers() -> Vec<ReadResponse> {
     vec![
         ReadResponse::KvGet(Some(entry())),
         ReadResponse::KvGet(None),
+        ReadResponse::CatalogUsage(Usage { nodes: 1, services: 2, instances: 4, servers: 3 }),
         ReadResponse::KvList(vec![entry()]),
         ReadResponse::KvKeys(vec!["a/b".into()]),
         ReadResponse::TxnRead(outcome()),
@@ -423,6 +439,12 @@ pub(crate) fn answers() -> Vec<ReadResponse> {
         testkit::summary::sample("nodes"),
         testkit::summary::sample("problems"),
         testkit::summary::sample("keys"),
+        ReadResponse::MatchingServices(Ok(Summary {
+            rows: vec![("api".into(), vec!["blue".into()])],
+            total: 1,
+            is_filtered: true,
+        })),
+        ReadResponse::MatchingChecks(vec![Arc::new(check())]),
     ]
 }
 
@@ -430,6 +452,8 @@ fn operations() -> Vec<Operation> {
     vec![
         Operation::Peers,
         Operation::RaftConfiguration,
+        Operation::AutopilotConfig,
+        Operation::AutopilotHealth,
         Operation::RaftRemovePeer("10.0.0.3:8300".to_owned()),
         Operation::Keyring(KeyringVerb::Install("key".to_owned())),
         Operation::PoolKeyring { wan: true, verb: KeyringVerb::List },
@@ -500,6 +524,8 @@ fn operated() -> Vec<OperationResponse> {
             retained_tokens: 22,
         })),
         OperationResponse::Fired(id(39)),
+        OperationResponse::AutopilotConfig(autopilot::CONFIG),
+        OperationResponse::AutopilotHealth(autopilot::health()),
         OperationResponse::KvReplication(vec![KvReplicationStatus {
             source: kv_source(),
             target_prefix: "b/".into(),
@@ -758,7 +784,7 @@ fn messages_match_the_first_release() {
             Register, Deregister, Kv, Txn, SessionCreate, SessionDestroy, AclSet, AclDelete,
             QuerySet, QueryDelete, Coordinates, SessionExpire, LockDelaysBegin, TombstoneReap,
             RestoreBegin, RestoreChunk, RestoreCommit, KvReplication, CatalogTxn,
-            AclReplicate, Acl,
+            AclReplicate, Acl, AutopilotSet,
         } of commands())),
         encoded(each_variant!(ReadRequest {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
@@ -766,8 +792,9 @@ fn messages_match_the_first_release() {
             SessionList, SessionNode, AclInfo, AclList, QueryGet, QueryList, QueryExecute,
             TokenGet, TokenSelf, TokenList, PolicyGet, PolicyList, RoleGet, RoleList, AclObjects,
             QueryExecuteRemote, QueryExplain, CoordinateNodes, CoordinateLookup, NodeLookup,
-            AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead,
+            AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead, CatalogUsage,
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
+            MatchingServices, MatchingChecks,
         } of acl::requests(read_requests()))),
         encoded(each_variant!(ReadResponse {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
@@ -775,18 +802,21 @@ fn messages_match_the_first_release() {
             SessionList, SessionNode, AclInfo, AclList, QueryGet, QueryList, QueryExecute,
             TokenGet, TokenSelf, TokenList, PolicyGet, PolicyList, RoleGet, RoleList, AclObjects,
             QueryExecuteRemote, QueryExplain, CoordinateNodes, CoordinateLookup, NodeLookup,
-            AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead,
+            AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead, CatalogUsage,
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
+            MatchingServices, MatchingChecks,
         } of acl::responses(answers()))),
         encoded(each_variant!(Operation {
             Peers, RaftConfiguration, RaftRemovePeer, Keyring, PoolKeyring, ResolveToken, SessionRenew,
             FireEvent, UpdateCoordinate, BootstrapPromise, TransferLeader,
             Datacenters, DatacenterCoordinates, Probe, KvReplication,
+            AutopilotConfig, AutopilotHealth,
             AclVersion, AclReplication, AclReplicationAcceptLoss, ResolveRules,
         } of operations())),
         encoded(each_variant!(OperationResponse {
             Nothing, Peers, RaftConfiguration, Keyring, Policy, Fired, Session,
             Datacenters, DatacenterCoordinates, Role, KvReplication,
+            AutopilotConfig, AutopilotHealth,
             AclVersion, AclReplication,
         } of operated())),
         parts().concat(),

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use model::{Index, Permissions, ReadRequest, ReadResponse};
 use scheduler::Priority;
 use store::{IndexedResponse, ReadContext, RowBudget, StoreReader, Subscription, View, WatchSet};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::timeline::Timeline;
@@ -19,6 +20,8 @@ pub(crate) struct ReadExecutor {
     state: StoreReader,
     rows_max: usize,
     longest_inline: AtomicUsize,
+    /// One filter expression runs at a time, so that other long reads don't queue behind expensive ones.
+    filter_permits: Arc<Semaphore>,
 }
 
 /// One attempt to answer a read.
@@ -44,7 +47,12 @@ pub(crate) enum Outcome {
 
 impl ReadExecutor {
     pub(crate) fn new(state: StoreReader, rows_max: usize) -> Self {
-        Self { state, rows_max, longest_inline: AtomicUsize::new(0) }
+        Self {
+            state,
+            rows_max,
+            longest_inline: AtomicUsize::new(0),
+            filter_permits: Arc::new(Semaphore::new(1)),
+        }
     }
 
     /// Returns the most rows that a read has visited on the event loop.
@@ -71,7 +79,8 @@ impl ReadExecutor {
             subscription
         };
         // The box keeps this rare state out of the future of every waiting query.
-        let found = Box::pin(attempt.run_in_background(request.clone())).await;
+        let found =
+            Box::pin(attempt.run_in_background(request.clone(), &self.filter_permits)).await;
         found.unwrap_or(Outcome::Unchanged(subscription))
     }
 }
@@ -105,8 +114,21 @@ impl Attempt {
         Some(Outcome::Ready { found, is_filtered })
     }
 
-    async fn run_in_background(self, request: ReadRequest) -> Option<Outcome> {
-        let work = move || self.run(&request, &mut WatchSet::disabled(), &RowBudget::unlimited());
+    async fn run_in_background(
+        self,
+        request: ReadRequest,
+        filter_permits: &Arc<Semaphore>,
+    ) -> Option<Outcome> {
+        let permit = match request {
+            ReadRequest::MatchingServices(_) => {
+                Arc::clone(filter_permits).acquire_owned().await.ok()
+            }
+            _ => None,
+        };
+        let work = move || {
+            let _permit = permit;
+            self.run(&request, &mut WatchSet::disabled(), &RowBudget::unlimited())
+        };
         scheduler::offload(Priority::Low, work).await
     }
 }

@@ -16,6 +16,7 @@ pub(crate) fn read(
         ReadRequest::KvChanges(request) => read_for(request, view, cx),
         ReadRequest::TxnRead(request) => read_for(request, view, cx),
         ReadRequest::CatalogTxnRead(request) => read_for(request, view, cx),
+        ReadRequest::CatalogUsage(request) => read_for(request, view, cx),
         ReadRequest::CatalogNodes(request) => read_for(request, view, cx),
         ReadRequest::CatalogServices(request) => read_for(request, view, cx),
         ReadRequest::CatalogService(request) => read_for(request, view, cx),
@@ -24,6 +25,8 @@ pub(crate) fn read(
         ReadRequest::HealthChecks(request) => read_for(request, view, cx),
         ReadRequest::HealthState(request) => read_for(request, view, cx),
         ReadRequest::HealthService(request) => read_for(request, view, cx),
+        ReadRequest::MatchingServices(request) => read_for(request, view, cx),
+        ReadRequest::MatchingChecks(request) => read_for(request, view, cx),
         ReadRequest::SessionInfo(request) => read_for(request, view, cx),
         ReadRequest::SessionList(request) => read_for(request, view, cx),
         ReadRequest::SessionNode(request) => read_for(request, view, cx),
@@ -61,6 +64,8 @@ pub(crate) fn is_table_summary(request: &ReadRequest) -> bool {
         ReadRequest::ServiceSummaries(_)
             | ReadRequest::NodeSummaries(NodeSummaries::All)
             | ReadRequest::FailingChecks(_)
+            | ReadRequest::MatchingServices(_)
+            | ReadRequest::MatchingChecks(_)
     )
 }
 

@@ -76,7 +76,7 @@ impl FakeCluster {
         self.state().responses.push_back(answer);
     }
 
-    /// Sets the response to [`Operation::Peers`].
+    /// Sets the response to [`Operation::Peers`]. With a datacenter, that is an ordinary operation.
     pub fn set_peers(&self, peers: Peers) {
         self.state().peers = peers;
     }
@@ -200,7 +200,7 @@ impl Backend for FakeCluster {
         operation: Operation,
         options: OperateOptions,
     ) -> BoxFuture<'static, Result<OperationResponse, Error>> {
-        if operation == Operation::Peers {
+        if operation == Operation::Peers && options.datacenter.is_empty() {
             let peers = self.state().peers.clone();
             return Box::pin(std::future::ready(Ok(OperationResponse::Peers(peers))));
         }

@@ -15,6 +15,7 @@ mod console;
 mod datacenter;
 mod dns;
 mod event_loop;
+mod filter;
 mod idle;
 mod kv;
 mod large;
@@ -62,6 +63,7 @@ const BENCHMARKS: &[Benchmark] = &[
         about: "health of a service with 100 instances",
         measure: services::health,
     },
+    Benchmark { name: "filter", about: "a filter on 1,000 instances", measure: filter::by_meta },
     Benchmark { name: "dns", about: "DNS lookup of a service with 3 instances", measure: dns::few },
     Benchmark {
         name: "dns1000",

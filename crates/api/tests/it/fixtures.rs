@@ -65,8 +65,16 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
             let list = model::DatacenterCoordinates { datacenter: "dc1".into(), coordinates };
             return FakeResponse::Operate(OperationResponse::DatacenterCoordinates(vec![list]));
         }
+        "autopilot" => return FakeResponse::Operate(autopilot(rest)),
+        "usage" => ReadResponse::CatalogUsage(model::Usage {
+            nodes: 5,
+            services: 2,
+            instances: 7,
+            servers: 3,
+        }),
         "kv-replication" => return FakeResponse::Operate(kv_replication()),
         "acl-replication" => return FakeResponse::Operate(acl_replication(rest)),
+        "current-acl" => return crate::acl_fixtures::response(rest, meta),
         "done" => return FakeResponse::Operate(OperationResponse::Nothing),
         "fired" => return FakeResponse::Operate(OperationResponse::Fired(rest.parse().unwrap())),
         "archive" => return FakeResponse::Save(*meta, archive(rest)),
@@ -78,6 +86,11 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         "txn" => ReadResponse::TxnRead(txn_outcome(rest)),
         "nodes" => ReadResponse::CatalogNodes(rest.split_whitespace().map(node).collect()),
         "services" => ReadResponse::CatalogServices(services(rest).into()),
+        "matching-services" => ReadResponse::MatchingServices(match rest {
+            "refused" => Err(Error::invalid("Invalid filter: it is too expensive")),
+            _ => Ok(model::Summary { rows: services(rest), total: 1, is_filtered: true }),
+        }),
+        "matching-checks" => ReadResponse::MatchingChecks(vec![check(rest)]),
         "catalog-service" => ReadResponse::CatalogService(instances(rest)),
         "node" => ReadResponse::CatalogNode((rest != "none").then(|| NodeServices {
             node: node(rest),
@@ -562,7 +575,9 @@ pub(crate) fn agent_with_local_state(
     tokio::spawn(async move {
         while let Some(request) = requests.recv().await {
             let (response, outcome) = match request {
-                ControlRequest::Leave(response) => (response, Ok(())),
+                ControlRequest::Leave(response) | ControlRequest::SetToken(_, _, response) => {
+                    (response, Ok(()))
+                }
                 ControlRequest::Reload(response) => {
                     (response, Err("Config has invalid keys: x".to_owned()))
                 }
@@ -686,4 +701,28 @@ fn kv_replication() -> OperationResponse {
         held_keys: vec!["a&b/db".into()],
         last_error: "No cluster leader".to_owned(),
     }])
+}
+
+/// The default rules, or the health of one server for each word: `leader`, `learner` or `failed`.
+fn autopilot(servers: &str) -> OperationResponse {
+    if servers.is_empty() {
+        return OperationResponse::AutopilotConfig(model::AutopilotConfig::default());
+    }
+    let server = |(number, kind): (u8, &str)| model::ServerHealth {
+        server: RaftServer {
+            node: format!("n{number}"),
+            address: format!("10.0.0.{number}:8300"),
+            leader: kind == "leader",
+            voter: kind != "learner",
+        },
+        serf_status: if kind == "failed" { kind } else { "alive" }.to_owned(),
+        version: "1.8.0".to_owned(),
+        last_contact: (kind != "failed").then_some(Duration::ZERO),
+        last_term: 2,
+        last_index: 46,
+        healthy: kind != "failed",
+        stable_since_ms: 1_480_000_000_250,
+    };
+    let servers = (1..).zip(servers.split(' ')).map(server).collect();
+    OperationResponse::AutopilotHealth(model::ClusterHealth { servers })
 }

@@ -2,8 +2,11 @@
 #![allow(clippy::unwrap_used, reason = "this crate contains only tests")]
 
 mod access;
+mod acl_fixtures;
+mod agent_health;
 mod agent_services;
 mod end_to_end;
+mod filtering;
 mod fixtures;
 mod http;
 mod near;

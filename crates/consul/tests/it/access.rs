@@ -3,6 +3,7 @@
 //! The endpoints are those of the program's own list, so a new one without a request here fails the test.
 //! `access.txt` has the expected results, one line per request.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
@@ -13,6 +14,19 @@ use crate::process::Agent;
 
 /// The tokens, in the order of the table's columns: no rules, unknown token, read access, write access, management.
 const TOKENS: [&str; 5] = ["anonymous", "unknown", "reader", "writer", "root"];
+
+/// Tokens with accessors, each with the column whose results it must get.
+const EQUIVALENTS: [(&str, &str); 6] = [
+    ("empty", "anonymous"),
+    ("elsewhere", "anonymous"),
+    ("expired", "unknown"),
+    ("policy", "reader"),
+    ("role", "writer"),
+    ("manager", "root"),
+];
+
+/// Tokens that no legacy token equals. They have the last columns.
+const NEWER: [&str; 4] = ["service", "node", "auditor", "acl-admin"];
 
 /// How to compare the responses for different tokens.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,6 +85,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         ],
         ("ANY", "/v1/catalog/service/") => vec![get("/v1/catalog/service/web")],
         ("ANY", "/v1/internal/ui/node/") => vec![get("/v1/internal/ui/node/other")],
+        ("GET", "/v1/catalog/node-services/") => vec![get("/v1/catalog/node-services/other")],
         ("ANY", "/v1/catalog/node/") => vec![get("/v1/catalog/node/other")],
         (
             "ANY",
@@ -95,6 +110,10 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         | ("GET", "/v1/query" | "/v1/operator/raft/configuration" | "/v1/operator/replication") => {
             same()
         }
+        ("GET", "/v1/coordinate/node/") => vec![get("/v1/coordinate/node/other")],
+        ("PUT", "/v1/coordinate/update") => {
+            vec![put(path, r#"{"Node":"{fresh}","Coord":{"Vec":[0,0,0,0,0,0,0,0]}}"#)]
+        }
         ("PUT", "/v1/session/create") => vec![put(path, r#"{"Node":"other","Checks":[]}"#)],
         ("PUT", "/v1/session/destroy/" | "/v1/session/renew/") => {
             vec![put(&format!("{path}{{session}}"), "")]
@@ -114,13 +133,35 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             vec![put("/v1/query/{query}", r#"{"Name":"{fresh}","Service":{"Service":"web"}}"#)]
         }
         ("DELETE", "/v1/query/") => vec![send("DELETE", "/v1/query/{query}", "")],
+        ("PUT", "/v1/acl/bootstrap" | "/v1/acl/token" | "/v1/acl/policy" | "/v1/acl/role") => {
+            vec![put(path, r#"{"Name":"{fresh}"}"#)]
+        }
+        ("GET", "/v1/acl/tokens" | "/v1/acl/policies" | "/v1/acl/roles") => vec![get(path)],
+        (_, "/v1/acl/token/" | "/v1/acl/policy/" | "/v1/acl/role/") => {
+            let kind = path.split('/').nth(3)?;
+            let one = format!("{path}{{{kind}}}");
+            match (method, kind) {
+                ("GET", _) => vec![get(&one)],
+                ("PUT", "token") => vec![put(&one, "{}"), put(&format!("{one}/clone"), "")],
+                ("PUT", _) => vec![put(&one, r#"{"Name":"{fresh}"}"#)],
+                _ => vec![send("DELETE", &one, "")],
+            }
+        }
+        ("POST", "/v1/internal/acl/authorize") => {
+            let body = r#"[{"Resource":"service","Segment":"web","Access":"write"}]"#;
+            vec![(Read, ("POST", path.to_owned(), body.to_owned()))]
+        }
+        ("PUT", "/v1/agent/token/") => vec![put("/v1/agent/token/dns", r#"{"Token":""}"#)],
         ("PUT", "/v1/acl/create") => vec![put(path, "{}")],
         ("PUT", "/v1/acl/update") => vec![put(path, r#"{"ID":"extra"}"#)],
         ("PUT", "/v1/acl/destroy/") => vec![put("/v1/acl/destroy/extra", "")],
         ("PUT", "/v1/acl/clone/") => vec![put("/v1/acl/clone/reader", "")],
         ("ANY", "/v1/acl/info/") => vec![get("/v1/acl/info/reader")],
         ("ANY", "/v1/agent/self")
-        | ("GET", "/v1/agent/metrics" | "/v1/operator/keyring" | "/v1/snapshot") => {
+        | (
+            "GET",
+            "/v1/acl/token/self" | "/v1/agent/metrics" | "/v1/operator/keyring" | "/v1/snapshot",
+        ) => {
             vec![send("GET", path, "")]
         }
         ("ANY", "/v1/agent/join/") => vec![put("/v1/agent/join/127.0.0.1:1", "")],
@@ -141,6 +182,12 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         ("PUT", "/v1/agent/check/update/") => {
             vec![put("/v1/agent/check/update/mem", r#"{"Status":"passing"}"#)]
         }
+        (
+            "GET",
+            "/v1/agent/service/"
+            | "/v1/agent/health/service/id/"
+            | "/v1/agent/health/service/name/",
+        ) => vec![get(&format!("{path}web"))],
         ("ANY", "/v1/agent/service/register") => vec![put(path, r#"{"Name":"web"}"#)],
         ("ANY", "/v1/agent/service/deregister/") => {
             vec![put("/v1/agent/service/deregister/{service}", "")]
@@ -153,6 +200,16 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         ("DELETE", "/v1/operator/raft/peer") => {
             vec![send("DELETE", "/v1/operator/raft/peer?address=10.9.9.9:1", "")]
         }
+        (
+            "GET",
+            "/v1/operator/autopilot/configuration"
+            | "/v1/operator/autopilot/health"
+            | "/v1/operator/autopilot/state"
+            | "/v1/operator/usage"
+            | "/v1/agent/version"
+            | "/v1/agent/host",
+        ) => vec![send("GET", path, "")],
+        ("PUT", "/v1/operator/autopilot/configuration") => vec![put(path, "{}")],
         ("POST", "/v1/operator/raft/transfer-leader") => vec![send("POST", path, "")],
         ("DELETE", "/v1/operator/replication") => {
             vec![send("DELETE", &format!("{path}?target_prefix=app/"), "")]
@@ -176,6 +233,8 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
 struct AclAgent {
     agent: Agent,
     created: u32,
+    /// The secrets of the tokens with accessors. Legacy tokens have their name as the secret.
+    secrets: BTreeMap<&'static str, String>,
 }
 
 impl AclAgent {
@@ -194,14 +253,21 @@ impl AclAgent {
         std::fs::create_dir_all(&config_dir).unwrap();
         std::fs::write(config_dir.join("acl.json"), configuration.to_string()).unwrap();
         let flag = format!("-config-dir={}", config_dir.display());
-        let mut agent = Self { agent: Agent::start_as(dir, "one", &[&flag]), created: 0 };
+        let mut agent = Self {
+            agent: Agent::start_as(dir, "one", &[&flag]),
+            created: 0,
+            secrets: BTreeMap::new(),
+        };
         for (token, access) in [("reader", "read"), ("writer", "write")] {
             let mut rules = format!("operator = \"{access}\" keyring = \"{access}\"\n");
             for kind in ["key", "service", "event", "query", "node", "session", "agent"] {
                 writeln!(rules, "{kind} \"\" {{ policy = \"{access}\" }}").unwrap();
             }
             agent.put_ok("/v1/acl/create", &json!({"ID": token, "Rules": rules}).to_string());
+            let policy = json!({"Name": token, "Rules": rules.replace(" \"\"", "_prefix \"\"")});
+            agent.put_ok("/v1/acl/policy", &policy.to_string());
         }
+        agent.create_tokens();
         agent.put_ok("/v1/kv/app/x", "x");
         agent.put_ok("/v1/kv/other", "x");
         agent.put_ok(
@@ -223,6 +289,53 @@ impl AclAgent {
         agent
     }
 
+    fn create_tokens(&mut self) {
+        let linked = |policy: &str| json!({"Policies": [{"Name": policy}]});
+        let rules = r#"acl = "write""#;
+        for (name, datacenter) in [("acls", "dc1"), ("remote", "dc2")] {
+            let policy = json!({"Name": name, "Rules": rules, "Datacenters": [datacenter]});
+            self.put_ok("/v1/acl/policy", &policy.to_string());
+        }
+        self.put_ok("/v1/acl/role", r#"{"Name":"writers","Policies":[{"Name":"writer"}]}"#);
+        for (name, token) in [
+            ("empty", json!({})),
+            ("elsewhere", linked("remote")),
+            ("expired", json!({"Roles": [{"Name": "writers"}], "ExpirationTTL": "1ms"})),
+            ("policy", linked("reader")),
+            ("role", json!({"Roles": [{"Name": "writers"}], "Local": true})),
+            ("manager", linked("global-management")),
+            ("service", json!({"ServiceIdentities": [{"ServiceName": "web"}]})),
+            ("node", json!({"NodeIdentities": [{"NodeName": "one", "Datacenter": "dc1"}]})),
+            ("auditor", linked("builtin/global-read-only")),
+            ("acl-admin", linked("acls")),
+        ] {
+            let created = self.put_ok("/v1/acl/token", &token.to_string()).json();
+            self.secrets.insert(name, created["SecretID"].as_str().unwrap().to_owned());
+        }
+        // The leader deletes the expired token, which changes the lists.
+        self.agent.wait_for_response("/v1/acl/list", "the expiry", |it| {
+            !it.text().contains(&self.secrets["expired"])
+        });
+    }
+
+    /// Returns the results of the tokens as columns, and checks that equivalent tokens get the same.
+    fn columns(
+        &mut self,
+        tokens: &[&str],
+        kind: Kind,
+        request: &Request,
+        version_8: bool,
+    ) -> String {
+        let twins = || EQUIVALENTS.into_iter().filter(|(_, column)| tokens.contains(column));
+        let all: Vec<&str> = tokens.iter().copied().chain(twins().map(|(twin, _)| twin)).collect();
+        let verdicts = self.verdicts(&all, kind, request, version_8);
+        let by_token: BTreeMap<_, _> = all.into_iter().zip(verdicts).collect();
+        for (twin, column) in twins() {
+            assert_eq!(by_token[twin], by_token[column], "{twin} and {column}: {request:?}");
+        }
+        tokens.iter().map(|token| format!("{:<9} ", by_token[token])).collect()
+    }
+
     /// Sends a `PUT` that must succeed.
     fn put_ok(&mut self, path: &str, body: &str) -> Response {
         let response = self.agent.request("PUT", path, body.as_bytes());
@@ -239,6 +352,14 @@ impl AclAgent {
             "{session}" => {
                 let session = r#"{"Node":"other","Checks":[]}"#;
                 return id(&self.put_ok("/v1/session/create", session));
+            }
+            "{token}" => {
+                let created = self.put_ok("/v1/acl/token", "{}").json();
+                return created["AccessorID"].as_str().unwrap().to_owned();
+            }
+            "{policy}" | "{role}" => {
+                let path = format!("/v1/acl/{}", name.trim_matches(['{', '}']));
+                return id(&self.put_ok(&path, &json!({"Name": fresh}).to_string()));
             }
             "{query}" => {
                 let query = json!({"Name": fresh, "Service": {"Service": "api"}}).to_string();
@@ -268,7 +389,17 @@ impl AclAgent {
     /// Replaces the placeholders of a request with new objects.
     fn fill_placeholders(&mut self, (method, path, body): &Request) -> Request {
         let (mut path, mut body) = (path.clone(), body.clone());
-        for name in ["{session}", "{query}", "{node}", "{service}", "{check}", "{fresh}"] {
+        for name in [
+            "{session}",
+            "{query}",
+            "{node}",
+            "{service}",
+            "{check}",
+            "{token}",
+            "{policy}",
+            "{role}",
+            "{fresh}",
+        ] {
             if path.contains(name) || body.contains(name) {
                 let value = self.create(name);
                 path = path.replace(name, &value);
@@ -279,6 +410,7 @@ impl AclAgent {
     }
 
     fn send(&self, token: &str, (method, path, body): &Request) -> Response {
+        let token = self.secrets.get(token).map_or(token, String::as_str);
         let separator = if path.contains('?') { '&' } else { '?' };
         let path = format!("{path}{separator}token={token}");
         self.agent.request(method, &path, body.as_bytes())
@@ -287,36 +419,46 @@ impl AclAgent {
     /// Sends a request with each token and returns the results.
     fn verdicts(
         &mut self,
+        tokens: &[&str],
         kind: Kind,
         request: &Request,
         enforce_version_8: bool,
-    ) -> [&'static str; 5] {
+    ) -> Vec<&'static str> {
         match kind {
             Read => {
                 let request = self.fill_placeholders(request);
                 let unfiltered = self.send("root", &request);
-                TOKENS.map(|token| {
-                    let response = self.send(token, &request);
-                    let is_filtered =
-                        (response.status, &response.body) != (unfiltered.status, &unfiltered.body);
-                    verdict(&response).unwrap_or(if is_filtered { "less" } else { "yes" })
-                })
+                tokens
+                    .iter()
+                    .map(|&token| {
+                        let response = self.send(token, &request);
+                        let is_filtered = (response.status, &response.body)
+                            != (unfiltered.status, &unfiltered.body);
+                        verdict(&response).unwrap_or(if is_filtered { "less" } else { "yes" })
+                    })
+                    .collect()
             }
-            Write => TOKENS.map(|token| {
-                let request = self.fill_placeholders(request);
-                verdict(&self.send(token, &request)).unwrap_or("yes")
-            }),
-            Stops | Streams => TOKENS.map(|token| {
-                let is_allowed = match token {
-                    "anonymous" | "unknown" => false,
-                    "reader" => kind == Streams,
-                    _ => true,
-                };
-                if is_allowed || !enforce_version_8 {
-                    return "-";
-                }
-                verdict(&self.send(token, request)).unwrap_or("yes")
-            }),
+            Write => tokens
+                .iter()
+                .map(|&token| {
+                    let request = self.fill_placeholders(request);
+                    verdict(&self.send(token, &request)).unwrap_or("yes")
+                })
+                .collect(),
+            Stops | Streams => tokens
+                .iter()
+                .map(|&token| {
+                    let is_allowed = match token {
+                        "writer" | "role" | "root" | "manager" => true,
+                        "reader" | "policy" | "auditor" => kind == Streams,
+                        _ => false,
+                    };
+                    if is_allowed || !enforce_version_8 {
+                        return "-";
+                    }
+                    verdict(&self.send(token, request)).unwrap_or("yes")
+                })
+                .collect(),
         }
     }
 }
@@ -341,19 +483,21 @@ fn every_endpoint_and_every_kind_of_token() {
     let [mut without, mut with] = [false, true]
         .map(|version_8| AclAgent::start(dirs[usize::from(version_8)].path(), version_8));
     let mut table = String::from(
-        "# Access of five tokens, without and with acl_enforce_version_8. The default policy is deny.\n\
+        "# Access of five tokens, without and with acl_enforce_version_8, and of four newer ones with it. The default policy is deny.\n\
          # no: rejected; unknown: rejected because the token doesn't exist; less: fewer results than for management; -: not sent.\n",
     );
     let columns = TOKENS.map(|token| format!("{token:<9} ")).concat();
-    writeln!(table, "{:<84} {columns}| {}", "", columns.trim_end()).unwrap();
+    let newer = NEWER.map(|token| format!("{token:<9} ")).concat();
+    writeln!(table, "{:<84} {columns}| {columns}| {}", "", newer.trim_end()).unwrap();
     for (method, path) in api::endpoints() {
         let requests = requests(method, path);
         let requests = requests.unwrap_or_else(|| panic!("no request for {method} {path}"));
         for (kind, request) in requests {
-            let row = [(&mut without, false), (&mut with, true)].map(|(agent, version_8)| {
-                let verdicts = agent.verdicts(kind, &request, version_8);
-                verdicts.map(|verdict| format!("{verdict:<9} ")).concat()
-            });
+            let row = [
+                without.columns(&TOKENS, kind, &request, false),
+                with.columns(&TOKENS, kind, &request, true),
+                with.columns(&NEWER, kind, &request, true),
+            ];
             let (method, path, body) = &request;
             let label = match path.as_str() {
                 "/v1/txn"
@@ -367,7 +511,7 @@ fn every_endpoint_and_every_kind_of_token() {
                 _ => format!("{method} {path}"),
             };
             let label: String = label.chars().take(84).collect();
-            writeln!(table, "{label:<84} {}| {}", row[0], row[1].trim_end()).unwrap();
+            writeln!(table, "{label:<84} {}", row.join("| ").trim_end()).unwrap();
         }
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/access.txt");

@@ -155,13 +155,17 @@ fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List> {
         R::NodeSummaries(summary) => Some(&mut summary.rows),
         R::FailingChecks(summary) => Some(&mut summary.rows),
         R::KeySummaries(summary) => Some(&mut summary.rows),
+        R::MatchingServices(result) => Some(&mut result.as_mut().ok()?.rows),
         R::KvChanges(page) => Some(&mut page.entries),
         R::CatalogTxnRead(outcome) => Some(&mut outcome.results),
         R::TxnRead(outcome) => Some(&mut outcome.results),
         R::CatalogNodes(nodes) => Some(nodes),
         R::CatalogService(instances) | R::HealthService(instances) => Some(instances),
         R::CatalogNode(node) => Some(&mut node.as_mut()?.services),
-        R::HealthNode(checks) | R::HealthChecks(checks) | R::HealthState(checks) => Some(checks),
+        R::HealthNode(checks)
+        | R::HealthChecks(checks)
+        | R::HealthState(checks)
+        | R::MatchingChecks(checks) => Some(checks),
         R::SessionList(sessions) | R::SessionNode(sessions) => Some(sessions),
         R::AclList(tokens) => Some(tokens),
         R::AclObjects(objects) => Some(objects),
@@ -179,6 +183,7 @@ fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List> {
         R::ServiceLookup(service) => Some(&mut service.endpoints),
         // The list of services is shared, so taking its rows would copy more than their encoding.
         R::CatalogServices(_)
+        | R::CatalogUsage(_)
         | R::KvGet(_)
         | R::SessionInfo(_)
         | R::AclInfo(_)

@@ -13,6 +13,7 @@ use crate::watch::WatchSet;
 mod acl;
 mod acl_token;
 mod catalog;
+mod catalog_filter;
 mod coordinate;
 mod health;
 mod key_path;
@@ -25,6 +26,7 @@ mod session;
 mod shuffle;
 mod summary;
 mod txn;
+mod usage;
 
 impl<A> IndexedResponse<A> {
     /// Creates a response that depends on whole tables.

@@ -4,10 +4,12 @@
 
 mod acl;
 mod archive;
+mod catalog_filter;
 mod catalog_txn;
 mod checkpoint;
 mod decode;
 mod kv_replication;
+mod import;
 mod model;
 mod naive;
 mod parts;

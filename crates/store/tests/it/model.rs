@@ -302,6 +302,7 @@ fn run_read(view: &View, request: &ReadRequest) -> ReadResult {
         };
     }
     let (response, found, watch) = each!(
+        MatchingServices MatchingChecks CatalogUsage
         KvGet KvList KvKeys TxnRead CatalogNodes CatalogServices CatalogService CatalogNode
         HealthNode HealthChecks HealthState HealthService SessionInfo SessionList SessionNode
         AclInfo AclList QueryGet QueryList QueryExecute QueryExecuteRemote QueryExplain CoordinateNodes CoordinateLookup
@@ -398,6 +399,7 @@ fn may_concern(command: &Command, request: &ReadRequest, before: &Naive, after: 
         Command::Deregister(_)
         | Command::TombstoneReap(_)
         | Command::KvReplication(_)
+        | Command::AutopilotSet(_)
         | Command::CatalogTxn(_)
         | Command::RestoreBegin(_)
         | Command::RestoreChunk(_)

@@ -154,6 +154,7 @@ impl Naive {
             | Command::CatalogTxn(_)
             | Command::RestoreBegin(_)
             | Command::KvReplication(_)
+            | Command::AutopilotSet(_)
             | Command::RestoreChunk(_)
             | Command::RestoreCommit(_) => Err(()),
         }
@@ -707,6 +708,7 @@ impl Naive {
             | ReadRequest::TokenGet(_)
             | ReadRequest::TokenSelf(_)
             | ReadRequest::TokenList(_)
+            | ReadRequest::CatalogUsage(_)
             | ReadRequest::PolicyGet(_)
             | ReadRequest::PolicyList(_)
             | ReadRequest::RoleGet(_)
@@ -715,6 +717,8 @@ impl Naive {
             | ReadRequest::ServiceSummaries(_)
             | ReadRequest::NodeSummaries(_)
             | ReadRequest::FailingChecks(_)
+            | ReadRequest::MatchingServices(_)
+            | ReadRequest::MatchingChecks(_)
             | ReadRequest::KeySummaries(_) => return Ok(()),
             ReadRequest::CatalogNodes(_)
             | ReadRequest::NodeLookup(_)

@@ -3,7 +3,7 @@
 use model::*;
 use store::{Read, ReadContext, RowBudget, Store, WatchSet};
 
-fn apply(store: &mut Store, command: Command) -> Index {
+pub(crate) fn apply(store: &mut Store, command: Command) -> Index {
     let applied = store.apply(store.freeze().log_index() + 1, 1, LogEntry { at_ms: 0, command });
     applied.result.unwrap();
     store.publish();
@@ -25,7 +25,7 @@ fn register(store: &mut Store, node: &str, id: &str, status: &str) -> Index {
     apply(store, Command::Register(Box::new(Registration { node, service, checks })))
 }
 
-fn catalog() -> Store {
+pub(crate) fn catalog() -> Store {
     let mut store = Store::new();
     for (node, id, status) in [
         ("a", "serfHealth", "passing"),
@@ -42,7 +42,11 @@ fn catalog() -> Store {
     store
 }
 
-fn read<Q: Read>(store: &Store, request: &Q, denied: &[(Resource, &str)]) -> Q::Response {
+pub(crate) fn read<Q: Read>(
+    store: &Store,
+    request: &Q,
+    denied: &[(Resource, &str)],
+) -> Q::Response {
     let rules = denied.iter().map(|(resource, name)| (*resource, Text::from(*name), Access::Deny));
     let permissions = &Permissions::limited(Policy::new(rules, Access::Read), true);
     let (watch, budget) = (&mut WatchSet::disabled(), &RowBudget::unlimited());

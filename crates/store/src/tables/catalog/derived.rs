@@ -28,7 +28,10 @@ impl View {
     pub fn add_derived_fields(&self, response: &mut ReadResponse, budget: &RowBudget) {
         use ReadResponse as R;
         match response {
-            R::HealthNode(checks) | R::HealthChecks(checks) | R::HealthState(checks) => {
+            R::HealthNode(checks)
+            | R::HealthChecks(checks)
+            | R::HealthState(checks)
+            | R::MatchingChecks(checks) => {
                 for check in checks.iter_mut().take_while(|_| budget.spend(DERIVED_ROW)) {
                     self.state().catalog.add_service_tags(check);
                 }

@@ -1,0 +1,126 @@
+//! The [schemas](Schema) of strings, numbers, booleans, lists and maps.
+
+use std::collections::BTreeMap;
+
+use memchr::memmem::Finder;
+use model::{Text, re2, strconv};
+
+use crate::budget::steps_for;
+use crate::condition::Operator::{Contains, Equals, IsEmpty, Matches};
+use crate::parser::check_limit;
+use crate::{Compiled, Condition, Error, Schema};
+
+const REGEX_BYTES_MAX: usize = 1024;
+
+/// The size classes of compiled regular expressions, in bytes.
+const PROGRAM_SIZES: [usize; 4] = [4 << 10, 16 << 10, 64 << 10, 256 << 10];
+
+/// The size of a compiled regular expression that takes one step for each byte of text.
+const PROGRAM_BYTES_PER_STEP: usize = 512;
+
+/// A string.
+pub fn text(condition: Condition<'_>) -> Compiled<[u8]> {
+    match condition.operation()? {
+        (Equals, value) => condition.test(steps_for, move |text: &[u8]| text == value.as_bytes()),
+        (IsEmpty, _) => condition.test(|_| 1, <[u8]>::is_empty),
+        (Contains, value) => {
+            let finder = Finder::new(value.as_bytes()).into_owned();
+            condition.test(steps_for, move |text: &[u8]| finder.find(text).is_some())
+        }
+        (Matches, pattern) => regex(condition, &pattern),
+    }
+}
+
+/// At worst a search takes the product of the sizes of text and program. The `regex` crate doesn't report the latter,
+/// so the first limit that suffices stands in for it.
+fn regex(condition: Condition<'_>, pattern: &[u8]) -> Compiled<[u8]> {
+    check_limit(pattern.len(), REGEX_BYTES_MAX, "bytes in a regular expression")?;
+    for size in PROGRAM_SIZES {
+        match re2::compile_within(pattern, size) {
+            Ok(regex) => {
+                let steps = move |text: &[u8]| (1 + text.len()) * (size / PROGRAM_BYTES_PER_STEP);
+                return condition.test(steps, move |text: &[u8]| regex.is_match(text));
+            }
+            Err(error) if error.is_too_large() => {}
+            Err(error) => return Err(Error(error.to_string())),
+        }
+    }
+    Err(condition.error("has a regular expression that is too large; use fewer repetitions"))
+}
+
+/// An owned string.
+pub fn owned_text<T: AsRef<[u8]> + 'static>(condition: Condition<'_>) -> Compiled<T> {
+    condition.field(text, |value: &T| value.as_ref())
+}
+
+/// An integer.
+pub fn integer(condition: Condition<'_>) -> Compiled<i64> {
+    scalar(condition, "an integer", |text| strconv::parse_int(text).ok())
+}
+
+/// A boolean.
+pub fn boolean(condition: Condition<'_>) -> Compiled<bool> {
+    scalar(condition, "true or false", strconv::parse_bool)
+}
+
+pub(crate) fn scalar<T: PartialEq + Send + Sync + 'static>(
+    condition: Condition<'_>,
+    kind: &str,
+    parse: fn(&str) -> Option<T>,
+) -> Compiled<T> {
+    let (operator, value) = condition.operation()?;
+    match (operator, parse(&value.to_str_lossy())) {
+        (Equals, Some(wanted)) => condition.test(|_| 1, move |value: &T| *value == wanted),
+        _ => Err(condition.error(&format!("takes only == or != with {kind}"))),
+    }
+}
+
+/// A list of strings.
+pub(crate) fn texts(condition: Condition<'_>) -> Compiled<[Text]> {
+    match condition.operation()? {
+        (IsEmpty, _) => condition.test(|_| 1, <[Text]>::is_empty),
+        (Contains, value) => {
+            let each = steps_for(&value);
+            condition
+                .test(move |list: &[Text]| 1 + list.len() * each, move |list| list.contains(&value))
+        }
+        (Equals | Matches, _) => Err(condition.error("is a list; use in, contains or is empty")),
+    }
+}
+
+/// A map of strings.
+pub fn text_map<T>(condition: Condition<'_>) -> Compiled<BTreeMap<T, T>>
+where
+    T: AsRef<[u8]> + From<String> + Ord + Send + Sync + 'static,
+{
+    map(condition, owned_text)
+}
+
+/// A map. The value of a missing key is empty, and equals, contains and matches nothing.
+pub(crate) fn map<K, V: 'static>(
+    condition: Condition<'_>,
+    values: Schema<V>,
+) -> Compiled<BTreeMap<K, V>>
+where
+    K: From<String> + Ord + Send + Sync + 'static,
+{
+    let comparison = condition.comparison;
+    let name = condition.descend().map_or(comparison.value.as_bytes(), |(name, _)| name);
+    let (key, steps) = (K::from(String::from_utf8_lossy(name).into_owned()), steps_for(name));
+    match (condition.descend(), comparison.operator) {
+        (Some((_, inner)), operator) => {
+            let test = values(inner)?;
+            let if_missing = (operator == IsEmpty) != comparison.is_negated;
+            Ok(Box::new(move |map, budget| {
+                budget.spend(steps) && map.get(&key).map_or(if_missing, |value| test(value, budget))
+            }))
+        }
+        (None, IsEmpty) => condition.test(|_| 1, BTreeMap::is_empty),
+        (None, Contains) => {
+            condition.test(move |_| steps, move |map: &BTreeMap<K, V>| map.contains_key(&key))
+        }
+        (None, Equals | Matches) => {
+            Err(condition.error("is a map; select a key, or use in, contains or is empty"))
+        }
+    }
+}
