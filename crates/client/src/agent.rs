@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use reqwest::Method;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::path;
 use crate::request::{ApiRequest, next_chunk};
@@ -20,7 +20,7 @@ struct SelfResponse {
 }
 
 /// A member of a gossip pool.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Member {
     /// Its name; in the WAN pool followed by a dot and its datacenter.
@@ -190,7 +190,22 @@ impl Client {
     /// # Errors
     /// If the request fails, or the response is not the expected one.
     pub async fn agent_members(&self, wan: bool) -> Result<Vec<Member>, Error> {
-        let request = ApiRequest::new(Method::GET, "/v1/agent/members").parameters(pool(wan));
+        self.agent_members_matching(wan, "").await
+    }
+
+    /// Like [`agent_members`](Self::agent_members), with a filter expression; empty for none.
+    ///
+    /// # Errors
+    /// If the request fails, or the expression is invalid.
+    pub async fn agent_members_matching(
+        &self,
+        wan: bool,
+        filter: &str,
+    ) -> Result<Vec<Member>, Error> {
+        let mut request = ApiRequest::new(Method::GET, "/v1/agent/members").parameters(pool(wan));
+        if !filter.is_empty() {
+            request = request.parameter("filter", filter);
+        }
         let response = self.send_ok(request).await?;
         // An agent that isn't in the WAN pool responds with null.
         let members = self.json::<Option<Vec<Member>>>(response).await?;
@@ -212,8 +227,15 @@ impl Client {
     /// # Errors
     /// If the request fails, or the response is not the expected one.
     pub async fn agent_force_leave(&self, node: &str) -> Result<(), Error> {
-        let path = format!("/v1/agent/force-leave/{}", path_segment(node));
-        self.send_ok(ApiRequest::new(Method::PUT, path)).await.map(drop)
+        self.send_ok(force_leave(node)).await.map(drop)
+    }
+
+    /// Like [`Self::agent_force_leave`], and removes the member from the member lists.
+    ///
+    /// # Errors
+    /// If the request fails.
+    pub async fn agent_prune(&self, node: &str) -> Result<(), Error> {
+        self.send_ok(force_leave(node).parameter("prune", "1")).await.map(drop)
     }
 
     /// Makes the agent leave the cluster and stop.
@@ -237,11 +259,24 @@ impl Client {
     /// # Errors
     /// If the request fails, or the level is unknown.
     pub async fn agent_monitor(&self, level: &str) -> Result<LogStream, Error> {
-        let request =
-            ApiRequest::new(Method::GET, "/v1/agent/monitor").parameter("loglevel", level);
-        let response = self.send_ok(request).await?;
-        Ok(LogStream { response })
+        Ok(LogStream { response: self.send_ok(monitor(level)).await? })
     }
+
+    /// Like [`Self::agent_monitor`], with each line as JSON.
+    ///
+    /// # Errors
+    /// If the request fails, or the level is unknown.
+    pub async fn agent_monitor_json(&self, level: &str) -> Result<LogStream, Error> {
+        Ok(LogStream { response: self.send_ok(monitor(level).parameter("logjson", "true")).await? })
+    }
+}
+
+fn force_leave(node: &str) -> ApiRequest {
+    ApiRequest::new(Method::PUT, format!("/v1/agent/force-leave/{}", path_segment(node)))
+}
+
+fn monitor(level: &str) -> ApiRequest {
+    ApiRequest::new(Method::GET, "/v1/agent/monitor").parameter("loglevel", level)
 }
 
 fn pool(wan: bool) -> Vec<(&'static str, String)> {
@@ -249,7 +284,7 @@ fn pool(wan: bool) -> Vec<(&'static str, String)> {
 }
 
 /// Escapes a text as one path_segment of a path.
-fn path_segment(text: &str) -> String {
+pub(crate) fn path_segment(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     path::push(&mut out, text, b"-_.~:[]");
     out

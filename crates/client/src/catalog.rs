@@ -26,6 +26,15 @@ pub struct CatalogNode {
 pub type CatalogServices = BTreeMap<String, Option<Vec<String>>>;
 
 impl Client {
+    /// Returns the names of all datacenters, nearest first.
+    ///
+    /// # Errors
+    /// If the request fails, or the response is not the expected one.
+    pub async fn catalog_datacenters(&self) -> Result<Vec<String>, Error> {
+        let request = ApiRequest::new(Method::GET, "/v1/catalog/datacenters");
+        self.json(self.send_ok(request).await?).await
+    }
+
     /// Returns the nodes of a datacenter.
     ///
     /// # Errors

@@ -20,11 +20,14 @@
 //! # }
 //! ```
 
+mod acl;
 mod acl_replication;
 mod address;
 mod agent;
+mod autopilot;
 mod base64;
 mod catalog;
+mod catalog_filter;
 mod clock;
 mod coordinate;
 mod error;
@@ -46,10 +49,13 @@ mod transport;
 mod watch;
 mod webhook;
 
+pub use acl::{AclKind, AclObject};
 pub use acl_replication::AclReplication;
 pub use address::Address;
 pub use agent::{AgentService, LogStream, Maintenance, Member};
+pub use autopilot::{AutopilotConfiguration, AutopilotState};
 pub use catalog::{CatalogNode, CatalogServices};
+pub use catalog_filter::{CatalogFilter, NodeDetails};
 pub use coordinate::{Coordinate, CoordinateEntry, DatacenterCoordinates};
 pub use error::Error;
 pub use event::{NewEvent, UserEvent};
@@ -64,7 +70,7 @@ pub use request::{Client, Config, Credentials};
 pub use semaphore::{HeldSlot, SEMAPHORE_FLAGS, Semaphore, SemaphoreOptions};
 pub use session::{NewSession, Session, SessionBehavior, SessionEnd, SessionEntry};
 pub use session_lock::{LockError, Loss};
-pub use snapshot::{RestoreOptions, Skipped, SnapshotDownload};
+pub use snapshot::{RestoreOptions, RestoreReport, Skipped, SnapshotDownload};
 pub use tls::Tls;
 pub use transport::{Body, Pieces, Request, Response, Transport};
 pub use watch::{Change, Failure, Plan, PlanError, Source, Watch, Watched};

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use reqwest::Method;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::request::ApiRequest;
@@ -20,7 +21,7 @@ pub struct RaftConfiguration {
 }
 
 /// A server of the Raft configuration.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RaftServer {
     /// Its Raft id, which equals its address.
@@ -41,7 +42,7 @@ pub struct RaftServer {
 }
 
 /// The gossip encryption keys of the members of one pool.
-#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Keyring {
     /// Whether it is the WAN pool.
@@ -103,7 +104,16 @@ impl Client {
         &self,
         options: &QueryOptions,
     ) -> Result<RaftConfiguration, Error> {
-        let mut request = ApiRequest::new(Method::GET, "/v1/operator/raft/configuration")
+        self.operator_read("/v1/operator/raft/configuration", options).await
+    }
+
+    /// Reads from an endpoint that doesn't block.
+    pub(crate) async fn operator_read<T: DeserializeOwned>(
+        &self,
+        path: &'static str,
+        options: &QueryOptions,
+    ) -> Result<T, Error> {
+        let mut request = ApiRequest::new(Method::GET, path)
             .parameters(datacenter_parameter(&options.datacenter))
             .token(&options.token);
         if options.consistency == Consistency::Stale {
@@ -126,6 +136,24 @@ impl Client {
             .parameter("address", address)
             .parameters(datacenter_parameter(&options.datacenter))
             .token(&options.token);
+        self.send_ok(request).await.map(drop)
+    }
+
+    /// Transfers leadership to the server with this id, or to the most suitable one if it is empty.
+    ///
+    /// # Errors
+    /// If the request fails, or no such server can take over.
+    pub async fn raft_transfer_leader(
+        &self,
+        id: &str,
+        options: &WriteOptions,
+    ) -> Result<(), Error> {
+        let mut request = ApiRequest::new(Method::POST, "/v1/operator/raft/transfer-leader")
+            .parameters(datacenter_parameter(&options.datacenter))
+            .token(&options.token);
+        if !id.is_empty() {
+            request = request.parameter("id", id);
+        }
         self.send_ok(request).await.map(drop)
     }
 

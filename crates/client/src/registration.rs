@@ -90,12 +90,34 @@ impl Client {
         self.put_json("/v1/agent/service/register".to_owned(), service).await
     }
 
+    /// Registers or updates a service with any fields of the API. An empty token stands for the client's.
+    ///
+    /// # Errors
+    /// If the request fails or is refused.
+    pub async fn agent_service_register_json(
+        &self,
+        definition: &serde_json::Value,
+        token: &str,
+    ) -> Result<(), Error> {
+        let request = ApiRequest::new(Method::PUT, "/v1/agent/service/register").token(token);
+        self.send_ok(request.body(definition.to_string())).await.map(drop)
+    }
+
     /// Deregisters a service and its checks.
     ///
     /// # Errors
     /// If the request fails or is refused.
     pub async fn agent_service_deregister(&self, id: &str) -> Result<(), Error> {
-        let request = ApiRequest::new(Method::PUT, agent_path("service/deregister", id));
+        self.agent_service_deregister_as(id, "").await
+    }
+
+    /// Deregisters a service with this token; empty for the client's.
+    ///
+    /// # Errors
+    /// If the request fails or is refused.
+    pub async fn agent_service_deregister_as(&self, id: &str, token: &str) -> Result<(), Error> {
+        let request =
+            ApiRequest::new(Method::PUT, agent_path("service/deregister", id)).token(token);
         self.send_ok(request).await.map(drop)
     }
 

@@ -6,6 +6,7 @@
 //!
 //! Each command has one table, a [`Syntax`], for both the parser and the text of `-h`.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -249,6 +250,23 @@ impl Parsed {
     /// Returns the flags on the command line with their values, in order.
     pub fn given_flags(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.given.iter().map(|(name, text)| (*name, text.as_str()))
+    }
+
+    /// Returns all values of a repeatable flag.
+    pub fn values(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.given_flags().filter(move |(given, _)| *given == name).map(|(_, text)| text)
+    }
+
+    /// Returns the pairs of a repeatable flag `-name=key=value`.
+    ///
+    /// # Errors
+    /// If a value has no `=`.
+    pub fn pairs(&self, name: &str) -> Result<BTreeMap<String, String>, String> {
+        let pair = |text: &str| match text.split_once('=') {
+            Some((key, value)) => Ok((key.to_owned(), value.to_owned())),
+            None => Err(format!("invalid value {text:?} for flag -{name}: expected key=value")),
+        };
+        self.values(name).map(pair).collect()
     }
 
     /// Returns the value of a boolean flag.

@@ -28,6 +28,12 @@ pub(super) const AGENT: &[Flag] = &[
         "ACL token of the request. [env: CONSUL_HTTP_TOKEN]",
     ),
     Flag::new(
+        "token-file",
+        Value::Text(""),
+        "file",
+        "File that contains the ACL token; overrides -token. [env: CONSUL_HTTP_TOKEN_FILE]",
+    ),
+    Flag::new(
         "ca-file",
         Value::Text(""),
         "file",
@@ -90,7 +96,7 @@ pub(super) fn client(parsed: &Parsed, console: &mut Console<'_>) -> Result<Clien
 
     let address = flag("http-addr").or_else(|| variable("CONSUL_HTTP_ADDR"));
     let address = address.map_or_else(|| Ok(Address::default()), |text| text.parse())?;
-    let token = flag("token").or_else(|| variable("CONSUL_HTTP_TOKEN")).unwrap_or_default();
+    let token = super::token_file::token(parsed, console)?;
     let file = |name, or| flag(name).or_else(|| variable(or)).map(PathBuf::from);
     let tls = Tls {
         ca_file: file("ca-file", "CONSUL_CACERT"),
@@ -151,6 +157,22 @@ pub(super) fn query_options(parsed: &Parsed) -> QueryOptions {
 /// Returns the options for writes from the flag `-datacenter`.
 pub(super) fn write_options(parsed: &Parsed) -> WriteOptions {
     WriteOptions { datacenter: parsed.text("datacenter").to_owned(), ..WriteOptions::default() }
+}
+
+/// Runs `work` with a client for the agent, prints its error if it fails, and returns the exit status.
+pub(super) fn with_client<'a, 'c>(
+    parsed: &Parsed,
+    console: &'a mut Console<'c>,
+    work: impl AsyncFnOnce(&Client, &mut Console<'c>) -> Result<(), String>,
+) -> u8 {
+    let client = match client(parsed, console) {
+        Ok(client) => client,
+        Err(error) => return fail(console, connect_error(&error)),
+    };
+    match block_on(work(&client, console)) {
+        Ok(()) => super::OK,
+        Err(error) => fail(console, error),
+    }
 }
 
 /// Runs a future to completion on a runtime of its own.

@@ -1,6 +1,6 @@
 //! `consul info`.
 
-use super::{OK, http};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
@@ -10,7 +10,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     summary: "Print debugging information about an agent",
     about: "Print runtime information about an agent for debugging: build, role, Raft state and gossip pools.",
     example: "consul info",
-    flags: &[http::AGENT, http::RPC],
+    flags: &[output::FORMAT, http::AGENT, http::RPC],
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
@@ -22,18 +22,17 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         client.agent_stats().await.map_err(|error| format!("Error querying agent: {error}"))
     });
     match stats {
-        Ok(sections) => {
-            for (section, stats) in sections {
-                let section = console.escape(&section).into_owned();
+        Ok(sections) => output::print(parsed, console, &sections, |console| {
+            for (section, stats) in &sections {
+                let section = console.escape(section).into_owned();
                 console.println(format_args!("{section}:"));
                 for (name, value) in stats {
-                    let (name, value) = (console.escape(&name), console.escape(&value));
+                    let (name, value) = (console.escape(name), console.escape(value));
                     let line = format!("\t{name} = {value}");
                     console.println(line);
                 }
             }
-            OK
-        }
+        }),
         Err(error) => http::fail(console, error),
     }
 }

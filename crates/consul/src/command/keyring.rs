@@ -2,7 +2,7 @@
 
 use client::KeyChange;
 
-use super::{FAILED, OK, http, usage_error};
+use super::{FAILED, OK, http, output, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
@@ -42,6 +42,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
                 "Number of members to relay each response through, from 0 to 5. Accepted for compatibility; not needed.",
             ),
         ],
+        output::FORMAT,
         http::AGENT,
         http::RPC,
     ],
@@ -74,6 +75,13 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         let message = "One of -list, -install, -use or -remove must be specified";
         return usage_error(console, &SYNTAX, message);
     }
+    let is_json = match output::wants_json(parsed) {
+        Ok(true) if !changes.is_empty() => {
+            return usage_error(console, &SYNTAX, "-format=json applies only to the list");
+        }
+        Ok(is_json) => is_json,
+        Err(error) => return usage_error(console, &SYNTAX, error),
+    };
     let client = match http::client_ignoring_rpc_addr(parsed, console) {
         Ok(client) => client,
         Err(error) => return http::fail(console, http::connect_error(&error)),
@@ -95,7 +103,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             console.println("==> Done!");
             OK
         }
-        None => list(&client, console),
+        None => list(&client, is_json, console),
     }
 }
 
@@ -107,8 +115,10 @@ fn error_text(reason: client::Error) -> String {
     }
 }
 
-fn list(client: &client::Client, console: &mut Console<'_>) -> u8 {
-    console.println("==> Gathering installed encryption keys...");
+fn list(client: &client::Client, is_json: bool, console: &mut Console<'_>) -> u8 {
+    if !is_json {
+        console.println("==> Gathering installed encryption keys...");
+    }
     let pools = http::block_on(async {
         let pools = client.keyring().await;
         pools.map_err(error_text)
@@ -118,6 +128,10 @@ fn list(client: &client::Client, console: &mut Console<'_>) -> u8 {
         Err(error) => return http::fail(console, error),
     };
     pools.sort_by(|a, b| (!a.wan, &a.datacenter).cmp(&(!b.wan, &b.datacenter)));
+    if is_json {
+        output::print_json(console, &pools);
+        return if pools.iter().all(|pool| pool.error.is_empty()) { OK } else { FAILED };
+    }
     let mut status = OK;
     for pool in &pools {
         let name = if pool.wan { "WAN".to_owned() } else { format!("{} (LAN)", pool.datacenter) };

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use client::{Client, DeleteCondition, KvPair, KvPut, PutCondition};
 use serde::Serialize;
 
-use super::{OK, http, usage_error};
+use super::http::{self, with_client};
+use super::{output, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 use daemon::config;
@@ -81,6 +82,7 @@ pub(super) const GET: Syntax = Syntax {
                  Set it to an empty string to list all keys.",
             ),
         ],
+        output::FORMAT,
         http::AGENT,
         http::DATACENTER,
         http::STALE,
@@ -159,6 +161,11 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         let options = http::query_options(parsed);
         let failed = |error| format!("Error querying Consul agent: {error}");
         let key = &resolve_key(client, parsed, listing).await?;
+        if output::wants_json(parsed)? {
+            let json = get_json(client, parsed, key).await.map_err(failed)?;
+            console.println(json.ok_or_else(|| no_key(key))?);
+            return Ok(());
+        }
         if parsed.switch("keys") {
             let keys =
                 client.kv_keys(key, parsed.text("separator"), &options).await.map_err(failed)?;
@@ -192,7 +199,7 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             });
         }
         let Some(pair) = client.kv_get(key, &options).await.map_err(failed)?.value else {
-            return Err(format!("Error! No key exists at: {key}"));
+            return Err(no_key(key));
         };
         let value = shown_value(&pair, encode);
         let on_terminal = console.stdout_is_terminal;
@@ -205,6 +212,26 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             }
         })
     })
+}
+
+/// Returns the result of `kv get` as JSON; `None` if the one key doesn't exist.
+async fn get_json(
+    client: &Client,
+    parsed: &Parsed,
+    key: &str,
+) -> Result<Option<String>, client::Error> {
+    let options = &http::query_options(parsed);
+    Ok(if parsed.switch("keys") {
+        Some(output::to_json(&client.kv_keys(key, parsed.text("separator"), options).await?.value))
+    } else if parsed.switch("recurse") {
+        Some(output::to_json(&client.kv_list(key, options).await?.value))
+    } else {
+        client.kv_get(key, options).await?.value.as_ref().map(output::to_json)
+    })
+}
+
+fn no_key(key: &str) -> String {
+    format!("Error! No key exists at: {key}")
 }
 
 pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
@@ -435,24 +462,12 @@ fn batch_len(puts: &[KvPut]) -> usize {
     puts.iter().take(COUNT_MAX).take_while(fits).count().max(1)
 }
 
-/// Runs `work` with a client for the agent, prints its error if it fails, and returns the exit status.
-fn with_client<'a, 'c>(
-    parsed: &Parsed,
-    console: &'a mut Console<'c>,
-    work: impl AsyncFnOnce(&Client, &mut Console<'c>) -> Result<(), String>,
-) -> u8 {
-    let client = match http::client(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
-    match http::block_on(work(&client, console)) {
-        Ok(()) => OK,
-        Err(error) => http::fail(console, error),
-    }
-}
-
 /// Reads a DATA argument: the text itself, or the content of a file or of standard input.
-fn read_data(data: &str, size_max: u64, console: &mut Console<'_>) -> Result<Vec<u8>, String> {
+pub(super) fn read_data(
+    data: &str,
+    size_max: u64,
+    console: &mut Console<'_>,
+) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let read = if data == "-" {
         console.stdin.take(size_max + 1).read_to_end(&mut bytes)

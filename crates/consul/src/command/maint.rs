@@ -2,7 +2,7 @@
 
 use client::{Client, HealthCheck, Maintenance};
 
-use super::{OK, http, usage_error};
+use super::{OK, http, output, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
@@ -32,6 +32,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             ),
             Flag::new("datacenter", Value::Text(""), "name", "Rejected.").hidden(),
         ],
+        output::FORMAT,
         http::AGENT,
     ],
 };
@@ -60,6 +61,13 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         (false, true) => Some(Maintenance::End),
         (false, false) => None,
     };
+    let is_json = match output::wants_json(parsed) {
+        Ok(true) if change.is_some() => {
+            return usage_error(console, &SYNTAX, "-format=json applies only to the list");
+        }
+        Ok(is_json) => is_json,
+        Err(error) => return usage_error(console, &SYNTAX, error),
+    };
     let client = match http::client(parsed, console) {
         Ok(client) => client,
         Err(error) => return http::fail(console, http::connect_error(&error)),
@@ -67,7 +75,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let outcome = http::block_on(async {
         match change {
             Some(change) => set_maintenance(&client, service, change).await,
-            None => list_maintenance(&client, console).await,
+            None => list_maintenance(&client, is_json, console).await,
         }
     });
     match outcome {
@@ -102,13 +110,18 @@ async fn set_maintenance(
 }
 
 /// Lists the node and the services in maintenance mode.
-async fn list_maintenance(client: &Client, console: &Console<'_>) -> Result<Vec<String>, String> {
+async fn list_maintenance(
+    client: &Client,
+    is_json: bool,
+    console: &Console<'_>,
+) -> Result<Vec<String>, String> {
     let checks = client.agent_checks().await;
     let checks = checks.map_err(|error| format!("Error getting checks: {error}"))?;
-    let mut lines = Vec::new();
+    let (mut lines, mut listed) = (Vec::new(), Vec::new());
     let mut entry = |kind: &str, name: String, check: &HealthCheck| {
         let reason = format!("  Reason: {}", console.escape(&check.notes));
         lines.extend([kind.to_owned(), name, reason, String::new()]);
+        listed.push(check.clone());
     };
     for check in checks.values() {
         if check.check_id == "_node_maintenance" {
@@ -117,7 +130,7 @@ async fn list_maintenance(client: &Client, console: &Console<'_>) -> Result<Vec<
             entry("Service:", format!("  ID:     {}", console.escape(&check.service_id)), check);
         }
     }
-    Ok(lines)
+    Ok(if is_json { vec![output::to_json(&listed)] } else { lines })
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use client::Member;
 
 use super::table::Table;
-use super::{OK, http, usage_error};
+use super::{OK, http, output, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
@@ -20,6 +20,12 @@ pub(super) const SYNTAX: Syntax = Syntax {
         &[
             Flag::switch("detailed", false, "Print all gossip tags of each member."),
             Flag::new(
+                "filter",
+                Value::Text(""),
+                "expression",
+                "List only members that match this filter expression.",
+            ),
+            Flag::new(
                 "status",
                 Value::Text(".*"),
                 "regexp",
@@ -27,6 +33,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             ),
             Flag::switch("wan", false, "List the servers of all datacenters instead."),
         ],
+        output::FORMAT,
         http::AGENT,
         http::RPC,
     ],
@@ -48,7 +55,8 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let members = http::block_on(async {
-        let members = client.agent_members(parsed.switch("wan")).await;
+        let members =
+            client.agent_members_matching(parsed.switch("wan"), parsed.text("filter")).await;
         members.map_err(|error| format!("Error retrieving members: {error}"))
     });
     let mut members = match members {
@@ -56,13 +64,13 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Err(error) => return http::fail(console, error),
     };
     members.retain(|member| wanted.is_match(status(member).as_bytes()));
-    if members.is_empty() {
-        return NO_MEMBERS;
-    }
     members.sort_by(|a, b| a.name.cmp(&b.name));
-    let table = if parsed.switch("detailed") { detailed(&members) } else { plain(&members) };
-    table.print(console);
-    OK
+    let status = output::print(parsed, console, &members, |console| match members.as_slice() {
+        [] => {}
+        members if parsed.switch("detailed") => detailed(members).print(console),
+        members => plain(members).print(console),
+    });
+    if status == OK && members.is_empty() { NO_MEMBERS } else { status }
 }
 
 fn plain(members: &[Member]) -> Table {
@@ -141,6 +149,13 @@ mod tests {
         let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&[&["members", &flag], flags].concat(), b"", &[]);
         (printed.status, printed.stdout)
+    }
+
+    #[test]
+    fn the_agent_applies_the_filter() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok("[]"));
+        assert_eq!(mock.run("members", "-filter=Port==1 -format=json"), (2, "[]\n".to_owned()));
+        assert_eq!(mock.request_lines(), ["GET /v1/agent/members?filter=Port%3D%3D1"]);
     }
 
     #[test]

@@ -117,6 +117,14 @@ impl MockAgent {
         Self { address, received, stopping, wake: Box::new(wake), acceptor: Some(acceptor) }
     }
 
+    /// Runs a command against the mock, and returns its exit status and output. Blanks separate the arguments.
+    pub(crate) fn run(&self, command: &str, arguments: &str) -> (u8, String) {
+        let line = format!("{command} -http-addr={} {arguments}", self.address);
+        let words: Vec<_> = line.split_whitespace().collect();
+        let printed = crate::console::tests::consul(&words, b"", &[]);
+        (printed.status, printed.stdout)
+    }
+
     /// Takes the requests recorded since the last call.
     pub(crate) fn requests(&self) -> Vec<ReceivedRequest> {
         std::mem::take(&mut self.received.lock().unwrap())

@@ -2,8 +2,11 @@
 //!
 //! A new command is a file of its name with a `SYNTAX` and a `run`, a variant of [`Command`], and a line in each match below.
 
+mod acl;
 mod acl_replication;
 mod agent;
+mod autopilot;
+mod catalog;
 mod child;
 #[cfg(test)]
 mod compatibility;
@@ -22,16 +25,20 @@ mod leave;
 mod lock;
 mod maint;
 mod members;
+mod migrate;
 #[cfg(test)]
 mod mock_agent;
 mod monitor;
 mod operator;
+mod output;
 mod reload;
 mod remote_session;
 mod rtt;
+mod services;
 mod snapshot;
 mod supervisor;
 mod table;
+mod token_file;
 mod version;
 mod watch;
 
@@ -42,17 +49,27 @@ use std::process::ExitCode;
 
 use crate::console::Console;
 use crate::flags::{self, ParseError, Syntax};
+use client::AclKind;
 use daemon::escape::Terminal;
 
+pub use acl::AclCommand;
 pub use snapshot::agent::has_snapshot_agent_settings;
 
 /// A command of the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Command {
+    /// The subcommands of `acl`, except `replication`
+    Acl(AclCommand),
     /// `acl replication`
     AclReplication,
     /// `agent`
     Agent,
+    /// `catalog datacenters`
+    CatalogDatacenters,
+    /// `catalog nodes`
+    CatalogNodes,
+    /// `catalog services`
+    CatalogServices,
     /// `completion`
     Completion,
     /// `configtest`
@@ -89,14 +106,26 @@ pub enum Command {
     Maint,
     /// `members`
     Members,
+    /// `migrate check`
+    MigrateCheck,
     /// `monitor`
     Monitor,
+    /// `operator autopilot get-config`
+    AutopilotGetConfig,
+    /// `operator autopilot set-config`
+    AutopilotSetConfig,
+    /// `operator autopilot state`
+    AutopilotState,
     /// `operator raft`
     OperatorRaft,
     /// `reload`
     Reload,
     /// `rtt`
     Rtt,
+    /// `services deregister`
+    ServicesDeregister,
+    /// `services register`
+    ServicesRegister,
     /// `snapshot agent`
     SnapshotAgent,
     /// `snapshot decode`
@@ -135,8 +164,29 @@ struct Group {
 impl Command {
     /// All commands, sorted by name.
     pub const ALL: &'static [Self] = &[
+        Self::Acl(AclCommand::Bootstrap),
+        Self::Acl(AclCommand::Create(AclKind::Policy)),
+        Self::Acl(AclCommand::Delete(AclKind::Policy)),
+        Self::Acl(AclCommand::List(AclKind::Policy)),
+        Self::Acl(AclCommand::Read(AclKind::Policy)),
+        Self::Acl(AclCommand::Update(AclKind::Policy)),
         Self::AclReplication,
+        Self::Acl(AclCommand::Create(AclKind::Role)),
+        Self::Acl(AclCommand::Delete(AclKind::Role)),
+        Self::Acl(AclCommand::List(AclKind::Role)),
+        Self::Acl(AclCommand::Read(AclKind::Role)),
+        Self::Acl(AclCommand::Update(AclKind::Role)),
+        Self::Acl(AclCommand::SetAgentToken),
+        Self::Acl(AclCommand::CloneToken),
+        Self::Acl(AclCommand::Create(AclKind::Token)),
+        Self::Acl(AclCommand::Delete(AclKind::Token)),
+        Self::Acl(AclCommand::List(AclKind::Token)),
+        Self::Acl(AclCommand::Read(AclKind::Token)),
+        Self::Acl(AclCommand::Update(AclKind::Token)),
         Self::Agent,
+        Self::CatalogDatacenters,
+        Self::CatalogNodes,
+        Self::CatalogServices,
         Self::Completion,
         Self::Configtest,
         Self::Event,
@@ -155,10 +205,16 @@ impl Command {
         Self::Lock,
         Self::Maint,
         Self::Members,
+        Self::MigrateCheck,
         Self::Monitor,
+        Self::AutopilotGetConfig,
+        Self::AutopilotSetConfig,
+        Self::AutopilotState,
         Self::OperatorRaft,
         Self::Reload,
         Self::Rtt,
+        Self::ServicesDeregister,
+        Self::ServicesRegister,
         Self::SnapshotAgent,
         Self::SnapshotDecode,
         Self::SnapshotDiff,
@@ -177,8 +233,12 @@ impl Command {
     /// Returns the command's flags, arguments and help.
     pub fn syntax(self) -> &'static Syntax {
         match self {
+            Self::Acl(command) => command.syntax(),
             Self::AclReplication => &acl_replication::SYNTAX,
             Self::Agent => &agent::SYNTAX,
+            Self::CatalogDatacenters => &catalog::DATACENTERS,
+            Self::CatalogNodes => &catalog::NODES,
+            Self::CatalogServices => &catalog::SERVICES,
             Self::Completion => &completion::SYNTAX,
             Self::Configtest => &configtest::TEST,
             Self::Event => &event::SYNTAX,
@@ -197,10 +257,16 @@ impl Command {
             Self::Lock => &lock::SYNTAX,
             Self::Maint => &maint::SYNTAX,
             Self::Members => &members::SYNTAX,
+            Self::MigrateCheck => &migrate::CHECK,
             Self::Monitor => &monitor::SYNTAX,
+            Self::AutopilotGetConfig => &autopilot::GET_CONFIG,
+            Self::AutopilotSetConfig => &autopilot::SET_CONFIG,
+            Self::AutopilotState => &autopilot::STATE,
             Self::OperatorRaft => &operator::RAFT,
             Self::Reload => &reload::SYNTAX,
             Self::Rtt => &rtt::SYNTAX,
+            Self::ServicesDeregister => &services::DEREGISTER,
+            Self::ServicesRegister => &services::REGISTER,
             Self::SnapshotAgent => &snapshot::agent::SYNTAX,
             Self::SnapshotDecode => &snapshot::DECODE,
             Self::SnapshotDiff => &snapshot::DIFF,
@@ -219,8 +285,12 @@ impl Command {
 
     fn run(self, parsed: &flags::Parsed, console: &mut Console<'_>) -> u8 {
         match self {
+            Self::Acl(command) => command.run(parsed, console),
             Self::AclReplication => acl_replication::run(parsed, console),
             Self::Agent => agent::run(parsed, console),
+            Self::CatalogDatacenters => catalog::datacenters(parsed, console),
+            Self::CatalogNodes => catalog::nodes(parsed, console),
+            Self::CatalogServices => catalog::services(parsed, console),
             Self::Completion => completion::run(parsed, console),
             Self::Configtest => configtest::test(parsed, console),
             Self::Event => event::run(parsed, console),
@@ -239,10 +309,16 @@ impl Command {
             Self::Lock => lock::run(parsed, console),
             Self::Maint => maint::run(parsed, console),
             Self::Members => members::run(parsed, console),
+            Self::MigrateCheck => migrate::check(parsed, console),
             Self::Monitor => monitor::run(parsed, console),
+            Self::AutopilotGetConfig => autopilot::run(parsed, console, autopilot::get_config),
+            Self::AutopilotSetConfig => autopilot::run(parsed, console, autopilot::set_config),
+            Self::AutopilotState => autopilot::run(parsed, console, autopilot::state),
             Self::OperatorRaft => operator::raft(parsed, console),
             Self::Reload => reload::run(parsed, console),
             Self::Rtt => rtt::run(parsed, console),
+            Self::ServicesDeregister => services::deregister(parsed, console),
+            Self::ServicesRegister => services::register(parsed, console),
             Self::SnapshotAgent => snapshot::agent::run(parsed, console),
             Self::SnapshotDecode => snapshot::decode(parsed, console),
             Self::SnapshotDiff => snapshot::diff(parsed, console),
@@ -254,7 +330,7 @@ impl Command {
             Self::SnapshotShow => snapshot::show(parsed, console),
             Self::SnapshotVerify => snapshot::verify(parsed, console),
             Self::Validate => configtest::validate(parsed, console),
-            Self::Version => version::run(console),
+            Self::Version => version::run(parsed, console),
             Self::Watch => watch::run(parsed, console),
         }
     }
@@ -263,8 +339,28 @@ impl Command {
 const GROUPS: &[Group] = &[
     Group {
         name: "acl",
-        summary: "Inspect and repair the replication of ACL tokens",
-        about: "Inspect and repair the replica of ACL tokens that a datacenter keeps for outages of the ACL datacenter.",
+        summary: "Manage ACL tokens, policies and roles",
+        about: "Bootstrap access control, manage tokens, policies and roles, and inspect their replication.",
+    },
+    Group {
+        name: "acl policy",
+        summary: "Manage ACL policies",
+        about: "Manage policies: named rules that tokens and roles link.",
+    },
+    Group {
+        name: "acl role",
+        summary: "Manage ACL roles",
+        about: "Manage roles: named sets of policies and identities that tokens link.",
+    },
+    Group {
+        name: "acl token",
+        summary: "Manage ACL tokens",
+        about: "Manage tokens. Requests carry the secret ID; commands select by the accessor ID.",
+    },
+    Group {
+        name: "catalog",
+        summary: "List datacenters, nodes and services",
+        about: "List the datacenters, and the nodes and services in the catalog of one of them.",
     },
     Group {
         name: "kv",
@@ -273,10 +369,25 @@ const GROUPS: &[Group] = &[
                 needn't end at a slash.",
     },
     Group {
+        name: "migrate",
+        summary: "Prepare a migration from HashiCorp's Consul",
+        about: "Prepare a migration from HashiCorp's Consul. The state moves with 'consul snapshot'.",
+    },
+    Group {
         name: "operator",
         summary: "Inspect and repair the Raft peers of a cluster",
-        about: "Inspect and repair the set of Raft peers. This is needed only when servers were lost for good; a wrong \
+        about: "Inspect the servers and repair the set of Raft peers. A repair is needed only when servers were lost for good; a wrong \
                 change can cost the cluster its quorum.",
+    },
+    Group {
+        name: "services",
+        summary: "Register and deregister services",
+        about: "Register and deregister the services of an agent. To list services, use consul catalog services.",
+    },
+    Group {
+        name: "operator autopilot",
+        summary: "Configure autopilot and show the health of the servers",
+        about: "Autopilot tracks the health of the servers, promotes new ones, and can remove failed ones.",
     },
     Group {
         name: "snapshot",
@@ -329,18 +440,16 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
     // The original accepts a version flag at any position, even after a command.
     let before_dashes = arguments.iter().take_while(|argument| *argument != "--");
     if before_dashes.into_iter().any(|argument| argument == "-v" || argument == "--version") {
-        return version::run(console);
+        version::print(console);
+        return OK;
     }
 
     let leading = arguments.iter().take_while(|argument| argument.starts_with('-')).count();
     let (flags_before, words) = arguments.split_at(leading);
-    let chosen = Command::ALL.iter().find_map(|command| {
-        let name = command.syntax().name.split(' ');
-        let length = name.clone().count();
-        let named = words.len() >= length && name.zip(words).all(|(name, word)| name == word);
-        named.then(|| (*command, &words[length..]))
-    });
-    let group = words.first().and_then(|word| GROUPS.iter().find(|group| group.name == word));
+    let chosen = (Command::ALL.iter())
+        .find_map(|command| Some((*command, strip_name(words, command.syntax().name)?)));
+    let groups = GROUPS.iter().filter_map(|group| Some((group, strip_name(words, group.name)?)));
+    let group = groups.min_by_key(|(_, rest)| rest.len());
     let wants_help =
         flags_before.iter().any(|flag| matches!(flag.as_str(), "-h" | "-help" | "--help"));
     match (chosen, group) {
@@ -355,10 +464,10 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
             console.eprintln(syntax.hint());
         }
         (Some((command, rest)), _) => return run(command, rest, console),
-        (None, Some(group)) => {
+        (None, Some((group, rest))) => {
             console.eprintln(group_help(group));
-            if let Some(word) = words.get(1).filter(|word| !word.starts_with('-')) {
-                let names = subcommands(group).map(|(name, _)| name);
+            if let Some(word) = rest.first().filter(|word| !word.starts_with('-')) {
+                let names = subcommands(group.name).into_iter().map(|(name, _)| name);
                 unknown_command(&format!("{} ", group.name), word, names, console);
             }
         }
@@ -372,6 +481,12 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
         }
     }
     FAILED
+}
+
+/// Returns the words after the name of a command or group, if they begin with it.
+fn strip_name<'a>(words: &'a [String], name: &str) -> Option<&'a [String]> {
+    let (first, rest) = words.split_at_checked(name.split(' ').count())?;
+    first.iter().eq(name.split(' ')).then_some(rest)
 }
 
 fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> u8 {
@@ -413,21 +528,14 @@ fn unknown_command<'a>(
 
 /// Returns the list of commands; a group is one entry.
 fn usage() -> String {
-    let single = Command::ALL.iter().map(|command| command.syntax());
-    let single = single.filter(|syntax| !syntax.name.contains(' '));
-    let mut lines: Vec<(&str, &str)> = single
-        .map(|syntax| (syntax.name, syntax.summary))
-        .chain(GROUPS.iter().map(|group| (group.name, group.summary)))
-        .collect();
-    lines.sort_unstable();
     format!(
         "usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n{}",
-        listing(&lines)
+        listing(&subcommands(""))
     )
 }
 
 fn group_help(group: &Group) -> String {
-    let members: Vec<(&str, &str)> = subcommands(group).collect();
+    let members = subcommands(group.name);
     format!(
         "Usage: consul {} <subcommand> [options] [args]\n\n{}\nSubcommands:\n\n{}",
         group.name,
@@ -436,13 +544,17 @@ fn group_help(group: &Group) -> String {
     )
 }
 
-/// Returns names and synopses of a group's commands.
-fn subcommands(group: &Group) -> impl Iterator<Item = (&'static str, &'static str)> {
-    let syntaxes = Command::ALL.iter().map(|command| command.syntax());
-    syntaxes.filter_map(|syntax| {
-        let (first, second) = syntax.name.split_once(' ')?;
-        (first == group.name).then_some((second, syntax.summary))
-    })
+/// Returns the sorted names and synopses of the commands and groups directly below `parent`, which may be empty.
+fn subcommands(parent: &str) -> Vec<(&'static str, &'static str)> {
+    let commands = Command::ALL.iter().map(|it| (it.syntax().name, it.syntax().summary));
+    let all = commands.chain(GROUPS.iter().map(|group| (group.name, group.summary)));
+    let below = all.filter_map(|(name, summary)| {
+        let (before, last) = name.rsplit_once(' ').unwrap_or(("", name));
+        (before == parent).then_some((last, summary))
+    });
+    let mut below: Vec<_> = below.collect();
+    below.sort_unstable();
+    below
 }
 
 fn listing(lines: &[(&str, &str)]) -> String {
@@ -493,6 +605,9 @@ mod tests {
         let cases: &[(Command, &[&str])] = &[
             (Command::AclReplication, &[&flag]),
             (Command::Agent, &["-config-file=/nonexistent"]),
+            (Command::CatalogDatacenters, &[&flag]),
+            (Command::CatalogNodes, &[&flag]),
+            (Command::CatalogServices, &[&flag]),
             (Command::Completion, &["nonsense"]),
             (Command::Configtest, &["-config-file=/nonexistent"]),
             (Command::Event, &[&flag, "-name=e"]),
@@ -510,10 +625,16 @@ mod tests {
             (Command::Lock, &[&flag, "p", "true"]),
             (Command::Maint, &[&flag]),
             (Command::Members, &[&flag]),
+            (Command::MigrateCheck, &[&flag]),
             (Command::Monitor, &[&flag]),
+            (Command::AutopilotGetConfig, &[&flag]),
+            (Command::AutopilotSetConfig, &[&flag]),
+            (Command::AutopilotState, &[&flag]),
             (Command::OperatorRaft, &[&flag, "-list-peers"]),
             (Command::Reload, &[&flag]),
             (Command::Rtt, &[&flag, "a", "b"]),
+            (Command::ServicesDeregister, &[&flag, "-id=a"]),
+            (Command::ServicesRegister, &[&flag, "-name=a"]),
             (Command::SnapshotAgent, &["-config-file=/nonexistent.json"]),
             (Command::SnapshotDecode, &["/nonexistent"]),
             (Command::SnapshotDiff, &["/nonexistent", "/nonexistent"]),
@@ -532,6 +653,12 @@ mod tests {
         for command in Command::ALL {
             let line = cases.iter().find(|(listed, _)| listed == command);
             let name: Vec<&str> = command.syntax().name.split(' ').collect();
+            if let Command::Acl(_) = command {
+                let printed = consul(&[&name[..], &[&flag]].concat(), b"", &[]);
+                assert_eq!((printed.status, printed.stdout.as_str()), (1, ""), "{command:?}");
+                assert!(!printed.stderr.is_empty(), "{command:?}");
+                continue;
+            }
             let Some((_, arguments)) = line else {
                 assert!(SELF_SUFFICIENT.contains(command), "{command:?} is not in the table");
                 assert_eq!(consul(&name, b"", &[]).status, 0, "{command:?}");
@@ -655,7 +782,7 @@ mod tests {
         {
             let printed = consul(line, b"", &[]);
             assert_eq!((printed.status, printed.stderr.as_str()), (0, ""), "{line:?}");
-            assert!(printed.stdout.starts_with("Consul v0.7.1\n"), "{}", printed.stdout);
+            assert!(printed.stdout.starts_with("Consul v1.8.0\n"), "{}", printed.stdout);
         }
         assert_eq!(consul(&["nonsense", "--", "--version"], b"", &[]).status, 1);
     }

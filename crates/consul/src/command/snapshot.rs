@@ -2,7 +2,9 @@
 
 pub(super) mod agent;
 mod compare;
+mod convert;
 mod decode;
+mod download;
 mod inspect;
 mod list;
 mod progress;
@@ -19,7 +21,8 @@ pub(super) use redact::{REDACT, redact};
 pub(super) use restore::{RESTORE, restore};
 pub(super) use save::{SAVE, save};
 
-use crate::flags::{Flag, Parsed, Value};
+use super::output::{FORMAT, wants_json};
+use crate::flags::Parsed;
 
 /// Appends the possible values of FILE to the description of a command.
 macro_rules! describe_with_file {
@@ -38,18 +41,6 @@ macro_rules! describe_with_file {
 }
 use describe_with_file;
 
-/// Flag for the output format.
-const FORMAT: &[Flag] =
-    &[Flag::new("format", Value::Text("pretty"), "format", "Output format: pretty or json.")];
-
-fn wants_json(parsed: &Parsed) -> Result<bool, String> {
-    match parsed.text("format") {
-        "json" => Ok(true),
-        "pretty" | "text" => Ok(false),
-        other => Err(format!("Unknown format {other:?}: expected pretty or json")),
-    }
-}
-
 fn file_argument(parsed: &Parsed) -> Result<&str, String> {
     match &parsed.arguments[..] {
         [] => Err("Missing FILE argument".to_owned()),
@@ -60,7 +51,7 @@ fn file_argument(parsed: &Parsed) -> Result<&str, String> {
 }
 
 /// Escapes control characters: names in a file could contain control sequences for the terminal.
-fn printable(name: &str) -> String {
+pub(super) fn printable(name: &str) -> String {
     name.chars()
         .flat_map(|c| {
             let escaped = c.is_control().then(|| c.escape_default());

@@ -5,8 +5,8 @@ use std::fmt;
 
 use crate::console::Console;
 
-/// Rows under a heading.
-#[derive(Debug)]
+/// Rows under an optional heading.
+#[derive(Debug, Default)]
 pub(super) struct Table {
     rows: Vec<Vec<String>>,
 }

@@ -1,0 +1,219 @@
+//! `consul catalog`: datacenters, nodes, services.
+
+use std::collections::BTreeMap;
+
+use client::{CatalogFilter, CatalogServices, Client, NodeDetails};
+use serde::Serialize;
+
+use super::output::{self, FORMAT};
+use super::table::Table;
+use super::{http, usage_error};
+use crate::console::Console;
+use crate::flags::{Flag, Parsed, Syntax, Value};
+
+const CRITERIA: &[Flag] = &[
+    Flag::new(
+        "filter",
+        Value::Text(""),
+        "expression",
+        "List only what matches this filter expression.",
+    ),
+    Flag::new("node-meta", Value::List, "key=value", "Consider only nodes with this metadata."),
+];
+
+pub(super) const DATACENTERS: Syntax = Syntax {
+    name: "catalog datacenters",
+    arguments: "",
+    summary: "List all known datacenters",
+    about: "List the datacenters that the servers know, nearest first.",
+    example: "consul catalog datacenters",
+    flags: &[FORMAT, http::AGENT, http::DATACENTER, http::STALE],
+};
+
+pub(super) const NODES: Syntax = Syntax {
+    name: "catalog nodes",
+    arguments: "",
+    summary: "List the nodes of a datacenter",
+    about: "List the nodes in the catalog. With -service, -filter takes the selectors of /v1/catalog/service.",
+    example: "consul catalog nodes -service=web\nconsul catalog nodes -filter='Meta.rack == r1'",
+    flags: &[
+        &[
+            Flag::switch("detailed", false, "Print whole IDs, tagged addresses and metadata."),
+            Flag::new(
+                "near",
+                Value::Text(""),
+                "node",
+                "Sort by round-trip time from this node, or from _agent.",
+            ),
+            Flag::new(
+                "service",
+                Value::Text(""),
+                "name",
+                "List the node of each instance of this service.",
+            ),
+        ],
+        CRITERIA,
+        FORMAT,
+        http::AGENT,
+        http::DATACENTER,
+        http::STALE,
+    ],
+};
+
+pub(super) const SERVICES: Syntax = Syntax {
+    name: "catalog services",
+    arguments: "",
+    summary: "List the services of a datacenter",
+    about: "List the names of the services in the catalog. With -node, -filter takes the selectors of /v1/catalog/node.",
+    example: "consul catalog services -tags\nconsul catalog services -node-meta=rack=r1",
+    flags: &[
+        &[
+            Flag::new("node", Value::Text(""), "name", "List only the services of this node."),
+            Flag::switch("tags", false, "Print the tags of each service."),
+        ],
+        CRITERIA,
+        FORMAT,
+        http::AGENT,
+        http::DATACENTER,
+        http::STALE,
+    ],
+};
+
+pub(super) fn datacenters(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let read = async |client: &Client, _| client.catalog_datacenters().await;
+    list(&DATACENTERS, parsed, console, read, |names, console| {
+        for name in names {
+            console.println(console.escape(name));
+        }
+    })
+}
+
+pub(super) fn nodes(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let read = async |client: &Client, node_meta| {
+        let filter =
+            CatalogFilter { near: parsed.text("near").to_owned(), ..filter(parsed, node_meta) };
+        let service = Some(parsed.text("service")).filter(|name| !name.is_empty());
+        Ok(client
+            .catalog_nodes_matching(service, &filter, &http::query_options(parsed))
+            .await?
+            .value)
+    };
+    list(&NODES, parsed, console, read, |nodes, console| match nodes.as_slice() {
+        [] => report_no_match("nodes", console),
+        nodes if parsed.switch("detailed") => detailed(nodes).print(console),
+        nodes => plain(nodes).print(console),
+    })
+}
+
+pub(super) fn services(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let read = async |client: &Client, node_meta| {
+        let node = Some(parsed.text("node")).filter(|name| !name.is_empty());
+        let (filter, options) = (filter(parsed, node_meta), http::query_options(parsed));
+        Ok(client.catalog_services_matching(node, &filter, &options).await?.value)
+    };
+    list(&SERVICES, parsed, console, read, |services, console| {
+        print_services(services, parsed.switch("tags"), console)
+    })
+}
+
+fn filter(parsed: &Parsed, node_meta: BTreeMap<String, String>) -> CatalogFilter {
+    CatalogFilter { expression: parsed.text("filter").to_owned(), node_meta, near: String::new() }
+}
+
+/// Reads a list with the pairs of `-node-meta`, and prints it.
+fn list<T: Serialize>(
+    syntax: &Syntax,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+    read: impl AsyncFnOnce(&Client, BTreeMap<String, String>) -> Result<T, client::Error>,
+    pretty: impl FnOnce(&T, &mut Console<'_>),
+) -> u8 {
+    if let count @ 1.. = parsed.arguments.len() {
+        return usage_error(
+            console,
+            syntax,
+            format!("Too many arguments (expected 0, got {count})"),
+        );
+    }
+    let subject = syntax.name.trim_start_matches("catalog ");
+    let result = http::block_on(async {
+        let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
+        let rows = read(&client, parsed.pairs("node-meta")?).await;
+        rows.map_err(|error| format!("Error listing {subject}: {error}"))
+    });
+    match result {
+        Ok(rows) => output::print(parsed, console, &rows, |console| pretty(&rows, console)),
+        Err(error) => http::fail(console, error),
+    }
+}
+
+/// Scripts look for this text of Consul.
+fn report_no_match(subject: &str, console: &mut Console<'_>) {
+    console
+        .eprintln(format_args!("No {subject} match the given query - try expanding your search."));
+}
+
+fn plain(nodes: &[NodeDetails]) -> Table {
+    let mut table = Table::new(["Node", "ID", "Address", "DC"]);
+    for node in nodes {
+        let short_id = node.id.split('-').next().unwrap_or_default();
+        table.row([&node.node, short_id, &node.address, &node.datacenter]);
+    }
+    table
+}
+
+fn detailed(nodes: &[NodeDetails]) -> Table {
+    let pairs = |map: &BTreeMap<String, String>| {
+        map.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(", ")
+    };
+    let mut table = Table::new(["Node", "ID", "Address", "DC", "TaggedAddresses", "Meta"]);
+    for node in nodes {
+        let (addresses, meta) = (pairs(&node.tagged_addresses), pairs(&node.meta));
+        table.row([&node.node, &node.id, &node.address, &node.datacenter, &addresses, &meta]);
+    }
+    table
+}
+
+fn print_services(services: &CatalogServices, with_tags: bool, console: &mut Console<'_>) {
+    if services.is_empty() {
+        return report_no_match("services", console);
+    }
+    let mut table = Table::default();
+    for (name, tags) in services {
+        let mut tags = tags.clone().filter(|_| with_tags).unwrap_or_default();
+        tags.sort();
+        table.row([name, &tags.join(",")]);
+    }
+    table.print(console);
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::command::mock_agent::{MockAgent, MockResponse};
+
+    const NODES: &str =
+        r#"[{"Node":"a","ID":"12-34","Address":"::1","Datacenter":"dc1","NodeMeta":{"k":"v"}}]"#;
+    const NODE: &str = r#"{"Node":{"Meta":{"k":"v"}},"Services":{
+        "1":{"Service":"web","Tags":["b"]},"2":{"Service":"web","Tags":["b","a"]},"3":{"Service":"db"}}}"#;
+
+    #[test]
+    fn sends_the_criteria_and_prints_tables() {
+        let plain = "Node  ID  Address  DC\na     12  ::1      dc1\n";
+        let detailed = "Node  ID     Address  DC   TaggedAddresses  Meta\n\
+                        a     12-34  ::1      dc1                   k=v\n";
+        for (command, flags, target, body, expected) in [
+            ("datacenters", "", "datacenters", r#"["dc2","dc1"]"#, "dc2\ndc1\n"),
+            ("nodes", "-filter=x -near=b", "nodes?filter=x&near=b", NODES, plain),
+            ("nodes", "-service=web -detailed", "service/web", NODES, detailed),
+            ("nodes", "-datacenter=dc2", "nodes?dc=dc2", "[]", ""),
+            ("services", "-node-meta=k=v", "services?node-meta=k%3Av", r#"{"web":["a"]}"#, "web\n"),
+            ("services", "-node=a -tags", "node/a", NODE, "db\nweb  a,b\n"),
+            ("services", "-node=a -node-meta=k=w", "node/a?node-meta=k%3Aw", NODE, ""),
+            ("services", "-node=b", "node/b", "null", ""),
+        ] {
+            let mock = MockAgent::tcp(move |_| MockResponse::ok(body));
+            assert_eq!(mock.run(&format!("catalog {command}"), flags), (0, expected.to_owned()));
+            assert_eq!(mock.request_lines(), [format!("GET /v1/catalog/{target}")]);
+        }
+    }
+}

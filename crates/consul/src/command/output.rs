@@ -1,0 +1,77 @@
+//! The flag `-format`, and output as JSON.
+
+use serde::Serialize;
+
+use super::{OK, http};
+use crate::console::Console;
+use crate::flags::{Flag, Parsed, Value};
+
+/// Flag for the output format.
+pub(super) const FORMAT: &[Flag] =
+    &[Flag::new("format", Value::Text("pretty"), "format", "Output format: pretty or json.")];
+
+pub(super) fn wants_json(parsed: &Parsed) -> Result<bool, String> {
+    match parsed.text("format") {
+        "json" => Ok(true),
+        "pretty" | "text" => Ok(false),
+        other => Err(format!("Unknown format {other:?}: expected pretty or json")),
+    }
+}
+
+/// Prints a value as indented JSON.
+pub(super) fn print_json(console: &mut Console<'_>, value: &impl Serialize) {
+    console.println(to_json(value));
+}
+
+pub(super) fn to_json(value: &impl Serialize) -> String {
+    serde_json::to_string_pretty(value).expect("the keys of all maps are strings")
+}
+
+/// Prints a result as JSON or with `pretty`, as `-format` says, and returns the exit status.
+pub(super) fn print<T: Serialize>(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+    value: &T,
+    pretty: impl FnOnce(&mut Console<'_>),
+) -> u8 {
+    match wants_json(parsed) {
+        Ok(true) => print_json(console, value),
+        Ok(false) => pretty(console),
+        Err(error) => return http::fail(console, error),
+    }
+    OK
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use crate::command::mock_agent::{MockAgent, MockResponse};
+
+    #[test]
+    fn lists_are_printed_as_json() {
+        let pairs = r#"[{"Key":"a","Value":"eA=="}]"#;
+        let checks =
+            r#"{"a":{"CheckID":"a"},"b":{"CheckID":"_service_maintenance:web","Notes":"why"}}"#;
+        for (command, arguments, body, pointer, expected) in [
+            ("members", "", r#"[{"Name":"b"},{"Name":"a"}]"#, "/0/Name", json!("a")),
+            ("info", "", r#"{"Stats":{"raft":{"term":"2"}}}"#, "/raft/term", json!("2")),
+            ("keyring", "-list", r#"[{"Keys":{"k":3}}]"#, "/0/Keys/k", json!(3)),
+            ("maint", "", checks, "/0/Notes", json!("why")),
+            ("kv get", "a", pairs, "/Value", json!("eA==")),
+            ("kv get", "-recurse", pairs, "/0/Key", json!("a")),
+            ("kv get", "-keys", r#"["a"]"#, "", json!(["a"])),
+            ("catalog datacenters", "", r#"["dc1"]"#, "", json!(["dc1"])),
+            ("catalog nodes", "", "[]", "", json!([])),
+            ("catalog services", "", r#"{"web":["a"]}"#, "/web", json!(["a"])),
+        ] {
+            let mock = MockAgent::tcp(move |_| MockResponse::ok(body));
+            let (status, output) = mock.run(command, &format!("-format=json {arguments}"));
+            assert_eq!(status, 0, "{command}: {output}");
+            let value: Value = serde_json::from_str(&output).unwrap();
+            assert_eq!(value.pointer(pointer), Some(&expected), "{command}");
+            let refused = "Unknown format \"xml\": expected pretty or json\n".to_owned();
+            assert_eq!(mock.run(command, &format!("-format=xml {arguments}")), (1, refused));
+        }
+    }
+}

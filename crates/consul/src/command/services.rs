@@ -1,0 +1,231 @@
+//! `consul services`: register, deregister.
+
+use std::path::PathBuf;
+
+use agent::definition::ServiceDefinition;
+use serde_json::{Map, Value as Json, json};
+
+use super::{http, usage_error};
+use crate::console::Console;
+use crate::flags::{Flag, Parsed, Syntax, Value};
+
+/// The flags that define a service.
+const DEFINITION: &[Flag] = &[
+    Flag::new("name", Value::Text(""), "name", "Name of the service."),
+    Flag::new("id", Value::Text(""), "id", "ID of the instance, if it differs from the name."),
+    Flag::new(
+        "address",
+        Value::Text(""),
+        "address",
+        "Address of the instance, if it differs from the node's.",
+    ),
+    Flag::new("port", Value::Uint(0), "port", "Port of the instance."),
+    Flag::new("tag", Value::List, "tag", "Add a tag."),
+    Flag::new("meta", Value::List, "key=value", "Add metadata."),
+    Flag::new("tagged-address", Value::List, "key=host:port", "Add an address such as lan or wan."),
+    Flag::new("kind", Value::Text(""), "kind", "Refused by the agent.").hidden(),
+];
+
+pub(super) const REGISTER: Syntax = Syntax {
+    name: "services register",
+    arguments: "[FILE...]",
+    summary: "Register services with the agent",
+    about: "Register the service that the flags define, or the services of configuration files in HCL or JSON with their \
+            checks. The agent keeps them across restarts. A token in a definition takes precedence over -token.",
+    example: "consul services register -name=web -port=8080 -meta=v=2\nconsul services register web.hcl",
+    flags: &[DEFINITION, http::AGENT],
+};
+
+pub(super) const DEREGISTER: Syntax = Syntax {
+    name: "services deregister",
+    arguments: "[FILE...]",
+    summary: "Deregister services from the agent",
+    about: "Deregister the service with -id, or the services of configuration files, with their checks. A service of the \
+            agent's own configuration returns at its next reload.",
+    example: "consul services deregister -id=web\nconsul services deregister web.hcl",
+    flags: &[&[Flag::new("id", Value::Text(""), "id", "ID of the instance.")], http::AGENT],
+};
+
+/// A service from a file or from flags.
+#[derive(Default)]
+struct Service {
+    id: String,
+    name: String,
+    /// Empty for the token of the command.
+    token: String,
+    body: Json,
+}
+
+pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let has_flags = DEFINITION.iter().any(|flag| parsed.given(flag.name()));
+    let services = match parsed.arguments.as_slice() {
+        [] if !parsed.text("name").is_empty() => from_flags(parsed).map(|service| vec![service]),
+        [_, ..] if !has_flags => from_files(&parsed.arguments),
+        _ => {
+            return usage_error(
+                console,
+                &REGISTER,
+                "Service registration requires either files or flags with -name",
+            );
+        }
+    };
+    http::with_client(parsed, console, async |client, console| {
+        for Service { name, token, body, .. } in services? {
+            let result = client.agent_service_register_json(&body, &token).await;
+            result.map_err(|error| format!("Error registering service {name:?}: {error}"))?;
+            console.println(format_args!("Registered service: {name}"));
+        }
+        Ok(())
+    })
+}
+
+pub(super) fn deregister(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let services = match (parsed.arguments.as_slice(), parsed.text("id")) {
+        ([], id) if !id.is_empty() => Ok(vec![Service { id: id.to_owned(), ..Service::default() }]),
+        ([_, ..], "") => from_files(&parsed.arguments),
+        _ => {
+            return usage_error(
+                console,
+                &DEREGISTER,
+                "Service deregistration requires either files or -id",
+            );
+        }
+    };
+    http::with_client(parsed, console, async |client, console| {
+        for Service { id, token, .. } in services? {
+            let result = client.agent_service_deregister_as(&id, &token).await;
+            result.map_err(|error| format!("Error deregistering service {id:?}: {error}"))?;
+            console.println(format_args!("Deregistered service: {id}"));
+        }
+        Ok(())
+    })
+}
+
+fn from_flags(parsed: &Parsed) -> Result<Service, String> {
+    let addresses = parsed.pairs("tagged-address")?.into_iter();
+    let addresses: Result<Map<_, _>, String> =
+        addresses.map(|(key, text)| Ok((key, tagged_address(&text)?))).collect();
+    let body = json!({
+        "ID": parsed.text("id"),
+        "Name": parsed.text("name"),
+        "Kind": parsed.text("kind"),
+        "Address": parsed.text("address"),
+        "Port": parsed.uint("port"),
+        "Tags": parsed.values("tag").collect::<Vec<_>>(),
+        "Meta": parsed.pairs("meta")?,
+        "TaggedAddresses": addresses?,
+    });
+    Ok(Service { name: parsed.text("name").to_owned(), body, ..Service::default() })
+}
+
+/// Parses a host with an optional port.
+fn tagged_address(text: &str) -> Result<Json, String> {
+    let split =
+        text.rsplit_once(':').filter(|(host, _)| host.ends_with(']') || !host.contains(':'));
+    let (host, port) = split.unwrap_or((text, "0"));
+    let port: u16 =
+        port.parse().map_err(|_| format!("Invalid port in -tagged-address: {text:?}"))?;
+    Ok(json!({"Address": host.trim_matches(['[', ']']), "Port": port}))
+}
+
+fn from_files(files: &[String]) -> Result<Vec<Service>, String> {
+    let paths: Vec<_> = files.iter().map(PathBuf::from).collect();
+    let (written, decoded) =
+        daemon::config::read_services(&paths).map_err(|error| error.to_string())?;
+    if decoded.is_empty() {
+        return Err(format!("No service is defined in {}", files.join(", ")));
+    }
+    Ok(written.iter().filter_map(Json::as_object).zip(&decoded).map(from_definition).collect())
+}
+
+fn from_definition((written, decoded): (&Map<String, Json>, &ServiceDefinition)) -> Service {
+    let service = &decoded.service;
+    let mut body = api_fields(written);
+    // Only files have the legacy field `tag`.
+    if body.remove("tag").is_some() {
+        body.insert(
+            "tags".to_owned(),
+            service.tags.iter().flatten().map(ToString::to_string).collect(),
+        );
+    }
+    body.entry("check").and_modify(convert_checks);
+    body.entry("checks").and_modify(convert_checks);
+    let id = if service.id.is_empty() { &service.name } else { &service.id };
+    Service {
+        id: id.to_string(),
+        name: service.name.to_string(),
+        token: decoded.token.to_string(),
+        body: body.into(),
+    }
+}
+
+fn convert_checks(checks: &mut Json) {
+    if let Json::Array(list) = checks {
+        list.iter_mut().for_each(convert_checks);
+    } else if let Json::Object(fields) = checks {
+        *fields = api_fields(fields);
+        if let Some(id) = fields.remove("id") {
+            fields.insert("checkid".to_owned(), id);
+        }
+    }
+}
+
+/// Spells the fields of a definition for the API, which ignores case but not underscores. Tokens go into a header.
+fn api_fields(fields: &Map<String, Json>) -> Map<String, Json> {
+    let renamed =
+        fields.iter().map(|(name, value)| (name.replace('_', "").to_lowercase(), value.clone()));
+    renamed.filter(|(name, _)| name != "token").collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use crate::command::mock_agent::{MockAgent, MockResponse};
+
+    #[test]
+    fn registers_from_flags() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok(""));
+        let flags = "-name=web -port=80 -tag=a -tag=b -meta=v=x=2 -tagged-address=wan=[::1]:443";
+        assert_eq!(mock.run("services register", flags), (0, "Registered service: web\n".into()));
+        let expected = json!({
+            "ID": "", "Name": "web", "Kind": "", "Address": "", "Port": 80, "Tags": ["a", "b"],
+            "Meta": {"v": "x=2"}, "TaggedAddresses": {"wan": {"Address": "::1", "Port": 443}},
+        });
+        assert_eq!(serde_json::from_slice::<Value>(&mock.requests()[0].body).unwrap(), expected);
+        for flags in
+            ["", "-port=1", "-port=1 web.hcl", "-name=a -meta=v", "-name=a -tagged-address=wan=h:x"]
+        {
+            assert_eq!(mock.run("services register", flags).0, 1, "{flags}");
+        }
+        assert_eq!(mock.requests(), []);
+    }
+
+    #[test]
+    fn registers_and_deregisters_from_a_file() {
+        let file = tempfile::Builder::new().suffix(".hcl").tempfile().unwrap();
+        let definition = r#"service {
+            name = "web"
+            token = "t"
+            enable_tag_override = true
+            meta { Git_Ref = "x" }
+            checks = [{ id = "c", ttl = "5s" }]
+        }"#;
+        std::fs::write(&file, definition).unwrap();
+        let (mock, path) =
+            (MockAgent::tcp(|_| MockResponse::ok("")), file.path().to_str().unwrap());
+        assert_eq!(mock.run("services register", path), (0, "Registered service: web\n".into()));
+        assert_eq!(
+            mock.run("services deregister", path),
+            (0, "Deregistered service: web\n".into())
+        );
+        let requests = mock.requests();
+        let expected = json!({
+            "name": "web", "enabletagoverride": true, "meta": {"Git_Ref": "x"},
+            "checks": [{"checkid": "c", "ttl": "5s"}],
+        });
+        assert_eq!(serde_json::from_slice::<Value>(&requests[0].body).unwrap(), expected);
+        assert_eq!(requests[1].line, "PUT /v1/agent/service/deregister/web");
+        assert!(requests.iter().all(|request| request.headers["x-consul-token"] == "t"));
+    }
+}
