@@ -17,6 +17,8 @@ use ring::hmac;
 use rpc::Cluster;
 use tokio::time::Instant;
 
+use crate::SharedToken;
+
 /// The number of cached tokens. The least recently used one is evicted.
 const TOKENS_MAX: usize = 1024;
 
@@ -82,7 +84,7 @@ pub struct Config {
     pub down_policy: DownPolicy,
     /// The token with full access to this agent, even while no server is reachable; empty (the
     /// default) for none.
-    pub agent_master_token: Text,
+    pub agent_master_token: SharedToken,
     /// Seeds the random generator.
     pub seed: u64,
 }
@@ -106,7 +108,8 @@ struct Inner {
     /// Keys the hashes by which tokens are cached and compared. So neither memory dumps nor timing
     /// reveal a token.
     key: hmac::Key,
-    master: Option<(hmac::Tag, Permissions)>,
+    master_token: SharedToken,
+    master_permissions: Permissions,
     down_policy: DownPolicy,
     /// Never locked across an await.
     cache: Mutex<Cache>,
@@ -151,14 +154,11 @@ impl AclResolver {
         let mut rng = StdRng::seed_from_u64(config.seed);
         let secret: [u8; 32] = rng.random();
         let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
-        let master = (!config.agent_master_token.is_empty()).then(|| {
-            let tag = hmac::sign(&key, &config.agent_master_token);
-            (tag, master_permissions(config.node))
-        });
         Self(Some(Arc::new(Inner {
             cluster,
             key,
-            master,
+            master_token: config.agent_master_token,
+            master_permissions: master_permissions(config.node),
             down_policy: config.down_policy,
             cache: Mutex::new(Cache::default()),
         })))
@@ -174,7 +174,7 @@ impl AclResolver {
             return Ok(Authorization::Unenforced);
         };
         let digest = hmac::sign(&inner.key, token).as_ref().to_vec();
-        if let Some(authorization) = inner.cached(&digest, token) {
+        if let Some(authorization) = inner.cached(&digest) {
             return Ok(authorization);
         }
         match inner.cluster.resolve_token(token.clone()).await {
@@ -223,16 +223,15 @@ impl Inner {
     }
 
     /// Returns the authorization if it is known without a request to the servers.
-    fn cached(&self, digest: &TokenDigest, token: &Text) -> Option<Authorization> {
+    fn cached(&self, digest: &TokenDigest) -> Option<Authorization> {
         let now = Instant::now();
         let mut cache = self.cache();
         if cache.disabled_until.is_some_and(|until| now < until) {
             return Some(Authorization::Unenforced);
         }
-        if let Some((tag, authority)) = &self.master
-            && hmac::verify(&self.key, token, tag.as_ref()).is_ok()
-        {
-            return Some(Authorization::Enforced(authority.clone()));
+        let master = self.master_token.get();
+        if !master.is_empty() && hmac::verify(&self.key, &master, digest).is_ok() {
+            return Some(Authorization::Enforced(self.master_permissions.clone()));
         }
         cache.uses += 1;
         let used = cache.uses;

@@ -8,8 +8,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rpc::{Cluster, OperateOptions};
 
-use crate::Membership;
 use crate::gossip_pool::GossipPool;
+use crate::{Membership, SharedToken};
 
 /// The shortest interval between two updates, as in the original.
 const INTERVAL_MIN: Duration = Duration::from_secs(15);
@@ -20,7 +20,13 @@ const UPDATES_PER_SECOND: u32 = 64;
 /// Sends this node's coordinate to the servers periodically, until it is dropped.
 ///
 /// A failed update is not retried, since the next one replaces it.
-pub async fn send_updates(cluster: Cluster, gossip: Gossip, token: Text, seed: u64) {
+pub async fn send_updates(
+    cluster: Cluster,
+    gossip: Gossip,
+    token: impl Into<SharedToken>,
+    seed: u64,
+) {
+    let token = token.into();
     let mut rng = StdRng::seed_from_u64(seed);
     let node = Text::from(gossip.local().name);
     let pool = GossipPool::new(gossip.clone(), 0);
@@ -33,7 +39,7 @@ pub async fn send_updates(cluster: Cluster, gossip: Gossip, token: Text, seed: u
         };
         let node = node.clone();
         let update = Operation::UpdateCoordinate(Box::new(NodeCoordinate { node, coord }));
-        let options = OperateOptions { token: token.clone(), ..OperateOptions::default() };
+        let options = OperateOptions { token: token.get(), ..OperateOptions::default() };
         if let Err(error) = cluster.operate(update, options).await {
             tracing::debug!("cannot update this node's network coordinate: {error}");
         }

@@ -23,6 +23,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::SharedToken;
 use crate::process::{self, LINGER, ProcessGroup};
 
 /// The user event that starts a job.
@@ -63,7 +64,7 @@ pub struct RemoteExecConfig {
     /// The node's name.
     pub node: Text,
     /// The agent's ACL token, for reading jobs and writing output.
-    pub token: Text,
+    pub token: SharedToken,
     /// The shell that runs commands. Default: `/bin/sh`.
     pub shell: String,
     /// The directory for scripts while they run. Default: the system's directory for temporary
@@ -76,7 +77,7 @@ impl Default for RemoteExecConfig {
         Self {
             enabled: false,
             node: Text::default(),
-            token: Text::default(),
+            token: SharedToken::default(),
             shell: "/bin/sh".to_owned(),
             script_dir: std::env::temp_dir(),
         }
@@ -256,7 +257,7 @@ impl Job {
         for consistency in [Consistency::Stale, Consistency::Default] {
             let query = KvGet { key: Text::from(format!("{}/job", self.key_prefix)) };
             let options = ReadOptions {
-                token: self.exec.config.token.clone(),
+                token: self.exec.config.token.get(),
                 consistency,
                 ..ReadOptions::default()
             };
@@ -380,7 +381,7 @@ impl Job {
             flags: 0,
         };
         let options =
-            WriteOptions { token: self.exec.config.token.clone(), ..WriteOptions::default() };
+            WriteOptions { token: self.exec.config.token.get(), ..WriteOptions::default() };
         let mut attempt = 1;
         loop {
             let command = Command::Kv(op.clone());

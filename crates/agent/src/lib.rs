@@ -16,13 +16,14 @@
 //! - `state.rs`: the services and checks, and the effects of each change, without clock or disk;
 //! - `sync.rs`: anti-entropy, that is, which changes to send to the catalog and when;
 //! - `files.rs`: the registrations persisted across restarts;
-//! - `task.rs`: the event loop that drives the other three.
+//! - `alias.rs`: the checks that follow other services or nodes;
+//! - `task.rs`: the event loop that drives the others.
 //!
 //! [`checks`] runs the checks and reports their results.
 //!
 //! To add a kind of check: add a variant to [`definition::CheckKind`], and its fields to
 //! [`definition::CheckFields`]; a file in `checks/` that runs the check once, and its line in
-//! `checks/mod.rs`; its fields in `local/files.rs`. `CONTRIBUTING.md` lists the other places.
+//! `checks/mod.rs`; its fields in `local/files/`. `CONTRIBUTING.md` lists the other places.
 //! Thresholds, deferred updates, persistence and anti-entropy work for every kind.
 //!
 //! ```
@@ -75,8 +76,10 @@ pub mod coordinates;
 pub mod definition;
 pub mod events;
 pub mod exec;
+pub mod host;
 pub mod join;
 pub mod local;
+pub mod log_json;
 pub mod member_events;
 pub mod process;
 pub mod servers;
@@ -89,6 +92,7 @@ mod membership;
 mod settings;
 mod stats;
 mod telemetry;
+mod tokens;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -111,6 +115,10 @@ pub use membership::{JoinError, Membership};
 pub use settings::{PROTOCOL_DEFAULT, PROTOCOL_MAX, PROTOCOL_MIN, Ports, Settings};
 pub use stats::{Section, Sections, Stats};
 pub use telemetry::{Gauge, Labels, MetricsSnapshot, MetricsSource, SampledValue, Total, Totals};
+pub use tokens::{SharedToken, TokenKind};
+
+/// The date that stands for none where clients expect one. Builds of this program record no date.
+pub const UNKNOWN_BUILD_DATE: &str = "1970-01-01T00:00:01Z";
 
 /// Entry points for the fuzz targets.
 #[doc(hidden)]
@@ -322,9 +330,17 @@ impl Agent {
         self.request(ControlRequest::Reload).await
     }
 
+    /// Replaces one of the agent's own tokens.
+    ///
+    /// # Errors
+    /// Why it could not be persisted. Nothing has changed in that case.
+    pub async fn set_token(&self, kind: TokenKind, token: model::TokenId) -> Result<(), String> {
+        self.request(|reply| ControlRequest::SetToken(kind, token, reply)).await
+    }
+
     async fn request(
         &self,
-        request: fn(oneshot::Sender<Result<(), String>>) -> ControlRequest,
+        request: impl FnOnce(oneshot::Sender<Result<(), String>>) -> ControlRequest,
     ) -> Result<(), String> {
         let (reply, response) = oneshot::channel();
         let stopping = || "the agent is shutting down".to_owned();
@@ -385,6 +401,9 @@ impl Identity {
             ("vsn_max".to_owned(), PROTOCOL_MAX.to_string()),
             ("build".to_owned(), format!("{version}{prerelease}:{revision}")),
         ]);
+        if version != model::LEGACY_VERSION {
+            tags.insert("segment".to_owned(), String::new());
+        }
         if !id.is_empty() {
             tags.insert("id".to_owned(), id.clone());
         }

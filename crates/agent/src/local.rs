@@ -13,12 +13,15 @@ use std::time::Duration;
 use model::{Access, Check, Resource, Service, Text, TextMap};
 use tokio::sync::{Notify, mpsc, oneshot};
 
+use crate::SharedToken;
 use crate::acl::Authorization;
 use crate::checks;
 use crate::definition::{CheckDefinition, ServiceDefinition, Status};
 
+mod alias;
 mod authorize;
 mod files;
+mod lookup;
 #[cfg(test)]
 mod mock_servers;
 mod results;
@@ -27,6 +30,7 @@ mod sync;
 mod task;
 
 pub(crate) use files::fuzz as fuzz_files;
+pub use lookup::{ServiceHealth, content_hash};
 pub use task::LocalStateTask;
 
 use state::State;
@@ -49,10 +53,12 @@ pub struct LocalConfig {
     /// The node's metadata. Only this field can change on a reload.
     pub node_meta: TextMap,
     /// The ACL token for services and checks that were registered without one.
-    pub token: Text,
+    pub token: SharedToken,
+    /// Replaces `token` for those from configuration files, unless it is empty.
+    pub file_token: SharedToken,
     /// The ACL token for the node's own entry, for reading the catalog, and for removing unknown
     /// entries from it.
-    pub agent_token: Text,
+    pub agent_token: SharedToken,
     /// How long an update is deferred that changes only the output of a check: between half and one
     /// and a half of this. Zero disables the delay.
     pub check_update_interval: Duration,
@@ -64,6 +70,9 @@ pub struct LocalConfig {
     pub api_scripts: ApiScripts,
     /// The configuration shared by all checks.
     pub checks: checks::Config,
+    /// Whether checks are those of Consul 0.7.1: without a type, and in a service definition always
+    /// with derived ids and names.
+    pub is_legacy: bool,
     /// Seeds the random generators.
     pub seed: u64,
 }
@@ -168,6 +177,10 @@ struct Shared {
     state: RwLock<State>,
     /// Notified when a server has joined or a leader was elected.
     servers_changed: Notify,
+    /// Wakes all waiters when a service or the status of a check may have changed.
+    changed: Notify,
+    /// Notified when one of the agent's tokens was replaced.
+    tokens_changed: Notify,
 }
 
 impl Shared {
@@ -186,6 +199,7 @@ struct Request {
 /// The changes that a handle can request.
 enum Change {
     RegisterService(Box<ServiceDefinition>),
+    ReplaceService(Box<ServiceDefinition>),
     DeregisterService(Text),
     RegisterCheck(Box<CheckDefinition>),
     DeregisterCheck(Text),
@@ -215,6 +229,8 @@ impl LocalState {
         let shared = Arc::new(Shared {
             state: RwLock::new(State::new(&config)),
             servers_changed: Notify::new(),
+            changed: Notify::new(),
+            tokens_changed: Notify::new(),
         });
         let task = LocalStateTask::new(config, receiver, Arc::clone(&shared));
         let authorization = Authorization::Unenforced;
@@ -284,6 +300,15 @@ impl LocalState {
         self.request(Change::RegisterService(Box::new(definition))).await
     }
 
+    /// Like [`register_service`](Self::register_service), but deregisters the service's checks that
+    /// the definition doesn't contain. Maintenance mode stays.
+    ///
+    /// # Errors
+    /// Those of [`register_service`](Self::register_service).
+    pub async fn replace_service(&self, definition: ServiceDefinition) -> Result<(), LocalError> {
+        self.request(Change::ReplaceService(Box::new(definition))).await
+    }
+
     /// Deregisters a service and its checks. An unknown id is no error.
     ///
     /// # Errors
@@ -311,7 +336,7 @@ impl LocalState {
 
     /// Updates the status of a TTL check.
     ///
-    /// Outputs that are clearly longer than 4,096 bytes are truncated to that size.
+    /// Outputs that are clearly longer than [`output_max`](Self::output_max) are truncated to that size.
     ///
     /// # Errors
     /// If there is no such TTL check.
@@ -374,6 +399,11 @@ impl LocalState {
     /// soon.
     pub fn servers_changed(&self) {
         self.shared.servers_changed.notify_one();
+    }
+
+    /// Starts a full comparison with the catalog, which retries what the former tokens were denied.
+    pub fn tokens_changed(&self) {
+        self.shared.tokens_changed.notify_one();
     }
 
     async fn request(&self, change: Change) -> Result<(), LocalError> {

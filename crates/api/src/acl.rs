@@ -1,4 +1,13 @@
-//! `/v1/acl/`: ACL tokens. Requests go to the authoritative datacenter.
+//! `/v1/acl/`. This file has the legacy endpoints of Consul 0.7.1, whose requests go to the authoritative datacenter.
+
+pub(crate) mod agent_token;
+pub(crate) mod authorize;
+mod body;
+pub(crate) mod policy;
+mod requests;
+pub(crate) mod role;
+mod rows;
+pub(crate) mod token;
 
 use model::{AclInfo, AclList, AclToken, CLIENT, Command, Text, TokenId};
 use rpc::{WithMeta, WriteOptions};
@@ -138,4 +147,7 @@ impl Encode for AclToken {
 
 pub(crate) fn fuzz(bytes: &[u8]) {
     let _ = decode(bytes, read_token);
+    let _ = decode(bytes, agent_token::read_token);
+    let _ = decode(bytes, authorize::read_actions);
+    body::fuzz(bytes);
 }

@@ -3,9 +3,10 @@
 use std::fmt;
 use std::time::Duration;
 
+use ::agent::SharedToken;
 use model::Text;
 
-use crate::UiFiles;
+use crate::{Restrictions, UiFiles};
 
 /// The configuration of the API. [`http::Config`](crate::http::Config) has the limits of connections.
 #[derive(Clone)]
@@ -14,7 +15,7 @@ pub struct Config {
     /// Default: empty.
     pub acl_datacenter: Text,
     /// The ACL token for requests without one. Default: empty.
-    pub acl_token: Text,
+    pub acl_token: SharedToken,
     /// Headers of every response under `/v1/`, including errors, in this order. Default: none.
     ///
     /// Names are sent in `Title-Case`, as in the original. Headers that describe the body, such as `Content-Type`, are
@@ -32,6 +33,14 @@ pub struct Config {
     pub ui: Option<UiFiles>,
     /// Maximum size of a JSON body, in bytes. Default: 2 MiB, enough for the largest valid transaction.
     pub json_bytes_max: usize,
+    /// Maximum size of a key's value, in bytes. Default: 512 KiB.
+    pub value_bytes_max: usize,
+    /// Maximum size of a transaction's body, in bytes. Default: none, and its values together count as one value.
+    pub txn_bytes_max: Option<usize>,
+    /// Requests that are forbidden. Default: none.
+    pub restrictions: Restrictions,
+    /// How stale reads of the catalog may be if they name no consistency mode. Default: the leader answers them.
+    pub discovery_max_stale: Option<Duration>,
     /// Maximum total size of the request bodies in memory, in bytes. Bodies up to 16 KiB don't count. Further bodies are
     /// read when others are done. Default: 256 MiB.
     pub bodies_bytes_max: u32,
@@ -63,13 +72,17 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             acl_datacenter: Text::default(),
-            acl_token: Text::default(),
+            acl_token: SharedToken::default(),
             response_headers: Vec::new(),
             pretty: false,
             legacy_responses: false,
             disable_coordinates: false,
             translate_wan_addrs: false,
             ui: None,
+            value_bytes_max: model::VALUE_MAX,
+            txn_bytes_max: None,
+            restrictions: Restrictions::default(),
+            discovery_max_stale: None,
             json_bytes_max: 2 * 1024 * 1024,
             bodies_bytes_max: 256 * 1024 * 1024,
             wait_default: Duration::from_secs(5 * 60),

@@ -10,6 +10,20 @@ pub(crate) fn cluster_error(error: &Error) -> Response {
     Response::text(status(error), error.to_string())
 }
 
+/// The text of the 401 response if ACLs are disabled.
+pub(crate) const ACLS_DISABLED: &str = "ACL support disabled";
+
+/// Like [`cluster_error`], for the ACL endpoints that Consul added after 0.7.1.
+pub(crate) fn acl_error(error: &Error) -> Response {
+    match error.kind() {
+        Error::Invalid(text) if text == ACLS_DISABLED => {
+            Response::text(StatusCode::UNAUTHORIZED, ACLS_DISABLED)
+        }
+        Error::NotFound(text) => not_found(text),
+        _ => cluster_error(error),
+    }
+}
+
 fn status(error: &Error) -> StatusCode {
     match error.kind() {
         Error::PermissionDenied | Error::PermissionDeniedBecause(_) | Error::AclNotFound => {

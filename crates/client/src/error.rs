@@ -14,7 +14,7 @@ pub enum Error {
     /// The TLS configuration is invalid.
     #[error("{0}")]
     Tls(String),
-    /// A file with certificates or a key can't be used.
+    /// A file with certificates, a key or a token can't be used.
     #[error("{what} {}: {why}", file.display())]
     File {
         /// What the file should contain.

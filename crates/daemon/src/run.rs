@@ -1,6 +1,5 @@
 //! The agent's life cycle: it starts the components, serves until a signal, request or failure, and shuts down.
 
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -33,6 +32,7 @@ mod reload;
 mod runtime_metrics;
 mod stats;
 mod tasks;
+mod tokens;
 mod watches;
 
 use components::Components;
@@ -72,6 +72,7 @@ pub fn agent(
     let raised = open_files::raise_limit();
     open_files::grow_table();
     let log = Log::start(settings.process.log_level)?;
+    log.configure(&settings.process)?;
     let metrics = Registry::start(&settings.telemetry)?;
     metrics.install()?;
     for warning in &settings.diagnostics.warnings {
@@ -121,8 +122,12 @@ async fn run(
     }
     let tls = Tls::load(settings.tls.clone())?;
     let _data_dir_lock = data_dir::open(&settings)?;
-    settings.node.id =
-        node_id::resolve(settings.node.data_dir.as_deref(), settings.node.id.as_deref())?;
+    let configured_id = settings.node.id.take();
+    settings.node.id = node_id::resolve(
+        settings.node.data_dir.as_deref(),
+        configured_id.as_deref(),
+        !settings.api.legacy_responses,
+    )?;
     let watches = watches::Prepared::new(&settings.watches, &settings, &settings.tls)?;
     // Bind before gossip starts, so that other members never see an agent whose port is in use.
     let listeners = Listeners::bind(&settings.network, &tls)?;
@@ -145,12 +150,13 @@ async fn run(
         api: Arc::clone(&components.api),
         watches: Watches::default(),
     };
+    // A reload compares configurations, which lack a generated or stored ID.
+    reload.current.node.id = configured_id;
     reload.watches.start(watches);
     Running { components, servers, reload }.run(&settings, process).await
 }
 
 /// Prints to standard output, where the original's agent prints everything.
 pub fn say(line: &str) {
-    let mut out = std::io::stdout().lock();
-    let _ = writeln!(out, "{line}").and_then(|()| out.flush());
+    logging::print_notice(line);
 }

@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Config;
 use crate::datagrams::{Client, Datagrams};
-use crate::resolver::{Resolver, Response};
+use crate::resolver::{Resolver, Response, TokenSource};
 
 /// The length of the kernel's queue of connections to accept.
 const BACKLOG: i32 = 128;
@@ -121,9 +121,16 @@ impl Listener {
     }
 
     /// Answers requests until `shutdown` resolves, then stops all tasks.
-    pub async fn serve(
+    pub async fn serve(self, config: Config, cluster: Cluster, shutdown: impl Future<Output = ()>) {
+        let token = config.token.clone();
+        self.serve_with_token(config, move || token.clone(), cluster, shutdown).await;
+    }
+
+    /// Like [`serve`](Self::serve), but each lookup calls `token` instead of using [`Config::token`].
+    pub async fn serve_with_token(
         self,
         mut config: Config,
+        token: impl Fn() -> model::Text + Send + Sync + 'static,
         cluster: Cluster,
         shutdown: impl Future<Output = ()>,
     ) {
@@ -131,7 +138,7 @@ impl Listener {
         if let Ok(local) = tcp.local_addr() {
             config.recursors.retain(|it| !is_self(*it, local));
         }
-        let resolver = Arc::new(Resolver::new(config, cluster));
+        let resolver = Arc::new(Resolver::new(config, cluster, TokenSource(Box::new(token))));
         let mut shutdown = pin!(shutdown);
         // A separate task, so that many datagrams can't hold up connections.
         let mut connection_task = JoinSet::new();

@@ -207,7 +207,7 @@ async fn agent_master_token_needs_no_server() {
     }
     assert_eq!(is_allowed(&tokens, "maste").await, (false, false));
     // Without a master token, the empty token is not treated as one.
-    let none = Config { agent_master_token: Text::default(), ..Config::default() };
+    let none = Config { agent_master_token: "".into(), ..Config::default() };
     let tokens = AclResolver::enforced(none, Cluster::new(servers.clone()));
     assert_eq!(is_allowed(&tokens, "").await, (false, false));
 }

@@ -17,12 +17,15 @@ use tokio::time::Instant;
 use super::files::{self, FileChange, PersistedState};
 use super::results::LastResult;
 use super::{ApiScripts, Definitions, LocalConfig, LocalCounts, LocalError, Maintenance};
+use crate::SharedToken;
 use crate::checks;
 use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition, Status};
 
 mod queue;
+mod service_checks;
 
 pub(super) use queue::{Item, Queue};
+pub(super) use service_checks::is_maintenance;
 
 /// The largest number of services, of checks, and of pending removals of each. Further ones are
 /// rejected.
@@ -67,19 +70,27 @@ pub(super) struct State {
     /// This node's entry in the catalog.
     pub(super) node: Node,
     /// The ACL token for services and checks without one of their own.
-    pub(super) token: Text,
+    pub(super) token: SharedToken,
+    /// Replaces `token` for those from configuration files, unless it is empty.
+    pub(super) file_token: SharedToken,
     /// The ACL token for the node's own entry, for removing unknown entries, and for reading the
     /// catalog.
-    pub(super) agent_token: Text,
+    pub(super) agent_token: SharedToken,
     update_interval: Duration,
     pub(super) api_scripts: ApiScripts,
     /// Whether registrations are persisted.
     is_persistent: bool,
+    /// See [`LocalConfig::is_legacy`].
+    is_legacy: bool,
+    /// The limit of all checks' outputs, in bytes.
+    output_max: usize,
+    /// Whether the state has been compared with the catalog since the start.
+    pub(super) was_compared: bool,
     /// The agent's own service.
     own_service: Option<Service>,
     pub(super) services: BTreeMap<Text, LocalService>,
     pub(super) checks: BTreeMap<Text, LocalCheck>,
-    /// The checks by service: the keys of both.
+    /// The checks by service: the keys of both. Checks of the node have an empty service key.
     checks_of: BTreeSet<(Text, Text)>,
     /// Updates to send to the catalog, in order.
     pub(super) queue: Queue,
@@ -108,12 +119,14 @@ pub(super) struct State {
 pub(super) struct LocalService {
     pub(super) service: Arc<Service>,
     pub(super) token: Text,
-    origin: Origin,
+    pub(super) origin: Origin,
     /// The tags of its definition, if the catalog's tags have replaced them.
     defined_tags: Option<Option<Vec<Text>>>,
     /// Whether its tags have changed since the last catalog update. The catalog's tags are outdated
     /// then.
     pub(super) has_new_tags: bool,
+    /// The keys of the checks in its definition, in their order. They are not persisted.
+    defined_checks: Vec<Text>,
 }
 
 /// A registered check.
@@ -121,13 +134,16 @@ pub(super) struct LocalService {
 pub(super) struct LocalCheck {
     pub(super) check: Arc<Check>,
     pub(super) token: Text,
-    origin: Origin,
+    pub(super) origin: Origin,
     /// `None` for a check with a fixed status.
     kind: Option<CheckKind>,
     /// How long it may be critical before its service is deregistered, if at all.
     deregister_after: Option<Duration>,
     success_before_passing: u32,
     failures_before_critical: u32,
+    failures_before_warning: u32,
+    /// The number of bytes of its output that are stored.
+    pub(super) output_max: usize,
     /// Distinguishes reports of its runner from those of earlier ones.
     generation: u64,
     successes: u32,
@@ -153,7 +169,7 @@ struct GoodResult {
 
 /// The source of a registration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Origin {
+pub(super) enum Origin {
     /// The agent itself.
     Own,
     /// A configuration file.
@@ -167,6 +183,8 @@ enum Origin {
 pub(super) struct Removal {
     pub(super) id: Text,
     pub(super) token: Text,
+    /// Selects the token if `token` is empty.
+    pub(super) origin: Origin,
     /// For a service: the checks that the catalog removes with it.
     pub(super) checks: Vec<Text>,
 }
@@ -183,7 +201,7 @@ struct TtlState {
 #[derive(Debug, Clone)]
 pub(super) enum Effect {
     /// Start running a check, and stop its earlier runner.
-    StartCheck { key: Text, id: Text, generation: u64, kind: CheckKind },
+    StartCheck { key: Text, id: Text, generation: u64, kind: CheckKind, output_max: usize },
     /// Stop running a check.
     StopCheck(Text),
     /// Write a change to disk.
@@ -212,10 +230,14 @@ impl State {
                 ..Node::default()
             },
             token: config.token.clone(),
+            file_token: config.file_token.clone(),
             agent_token: config.agent_token.clone(),
             update_interval: config.check_update_interval.min(FOREVER),
             api_scripts: config.api_scripts,
             is_persistent: config.data_dir.is_some(),
+            is_legacy: config.is_legacy,
+            output_max: config.checks.output_max,
+            was_compared: false,
             own_service: config.own_service.clone(),
             services: BTreeMap::new(),
             checks: BTreeMap::new(),
@@ -244,8 +266,8 @@ impl State {
 
     /// The checks by id.
     pub(super) fn checks(&self) -> BTreeMap<Text, Arc<Check>> {
-        let checks = self.checks.values().map(|local_check| &local_check.check);
-        checks.map(|check| (check.check_id.clone(), Arc::clone(check))).collect()
+        let checks = self.checks.values().map(|local_check| self.with_service_tags(local_check));
+        checks.map(|check| (check.check_id.clone(), check)).collect()
     }
 
     /// The numbers of services and checks.
@@ -466,7 +488,7 @@ impl State {
         if self.services.contains_key(&key) {
             self.remove_service(&key);
         } else {
-            self.queue_removal(Item::Service(key), id.clone(), self.agent_token.clone());
+            self.queue_removal(Item::Service(key), id.clone(), Text::default(), Origin::Own);
         }
         Ok(self.queue.last_position())
     }
@@ -483,7 +505,7 @@ impl State {
         if self.checks.contains_key(&key) {
             self.remove_check(&key);
         } else if key != Text::from(SERF_HEALTH).to_lowercase() {
-            self.queue_removal(Item::Check(key), id.clone(), self.agent_token.clone());
+            self.queue_removal(Item::Check(key), id.clone(), Text::default(), Origin::Own);
         }
         Ok(self.queue.last_position())
     }
@@ -506,7 +528,7 @@ impl State {
         }) else {
             return Err(LocalError::NotTtl(id.clone()));
         };
-        let output = checks::truncated(output, OUTPUT_SLACK);
+        let output = checks::truncated(output, local_check.output_max, OUTPUT_SLACK);
         let expires = now + ttl;
         if let Some(before) = local_check.expires.replace(expires) {
             self.ttl_deadlines.remove(&(before, key.clone()));
@@ -558,7 +580,9 @@ impl State {
         if local_check.generation != generation {
             return;
         }
-        let is_accepted = local_check.count_result(status);
+        // An alias has no interval, so it may never repeat a result.
+        let is_accepted = matches!(local_check.kind, Some(CheckKind::Alias(_)))
+            || local_check.count_result(status);
         if is_accepted && status != Status::Critical {
             local_check.good_result = good_result(local_check.kind.as_ref(), now);
         } else if let Some(good) = &mut local_check.good_result {
@@ -566,6 +590,8 @@ impl State {
         }
         if is_accepted {
             self.update(&key, status, output, now);
+        } else if (1..=local_check.failures).contains(&local_check.failures_before_warning) {
+            self.update(&key, Status::Warning, output, now);
         }
     }
 
@@ -715,8 +741,9 @@ impl State {
         if let Some(own) = &self.own_service {
             let key = own.id.to_lowercase();
             let local_service = LocalService {
+                defined_checks: Vec::new(),
                 service: Arc::new(own.clone()),
-                token: self.agent_token.clone(),
+                token: Text::default(),
                 origin: Origin::Own,
                 defined_tags: None,
                 has_new_tags: false,
@@ -853,7 +880,7 @@ impl State {
         }
         (service.create_index, service.modify_index) = (0, 0);
         validate_service(&service)?;
-        let (checks, invalid): (Vec<_>, Vec<_>) =
+        let (mut checks, invalid): (Vec<_>, Vec<_>) =
             checks.into_iter().partition(|check| check.kind.is_some());
         if !invalid.is_empty() {
             // As in the original, which doesn't log it.
@@ -863,10 +890,7 @@ impl State {
                 service.id
             );
         }
-        let checks = checks_of_service(&service, checks, &token);
-        for check in &checks {
-            validate_check(check)?;
-        }
+        self.bind_checks(&service, &mut checks, &token)?;
         let key = service.id.to_lowercase();
         let new_checks =
             checks.iter().filter(|check| !self.checks.contains_key(&check.id.to_lowercase()));
@@ -892,6 +916,7 @@ impl State {
         for check in earlier {
             self.start_reap_timer(&check, now);
         }
+        self.services.entry(key.clone()).and_modify(|it| it.defined_checks.clone_from(&keys));
         Ok((key, keys))
     }
 
@@ -934,7 +959,9 @@ impl State {
                 token: token.clone(),
             }));
         }
-        let local_service = LocalService { service, token, origin, defined_tags, has_new_tags };
+        let defined_checks = Vec::new();
+        let local_service =
+            LocalService { service, token, origin, defined_tags, has_new_tags, defined_checks };
         self.services.insert(key.clone(), local_service);
         self.removals.remove(&Item::Service(key.clone()));
         if !is_same {
@@ -979,10 +1006,6 @@ impl State {
             return Err(LocalError::Refused("CheckID missing".to_owned()));
         }
         let key = definition.id.to_lowercase();
-        if key == Text::from(SERF_HEALTH).to_lowercase() {
-            let text = format!("CheckID \"{SERF_HEALTH}\" is reserved for the leader");
-            return Err(LocalError::Refused(text));
-        }
         validate_check(&definition)?;
         let service = definition.service_id.to_lowercase();
         if !service.is_empty() && !self.services.contains_key(&service) {
@@ -1032,9 +1055,11 @@ impl State {
             // A definition repeated by a reload is no change.
             origin == Origin::File && old.token == definition.token && old.check == check
         });
+        let output_max = self.output_max_of(&definition);
         let unchanged = old
             .as_ref()
-            .filter(|old| previous == PreviousResult::Kept && old.kind == definition.kind);
+            .filter(|old| previous == PreviousResult::Kept && old.kind == definition.kind)
+            .filter(|old| old.output_max == output_max);
         let (generation, passed, failed) = match unchanged {
             Some(old) => (old.generation, old.successes, old.failures),
             None => (self.start_check(&key, &definition), 0, 0),
@@ -1047,6 +1072,8 @@ impl State {
                 .filter(|_| is_bound),
             success_before_passing: definition.success_before_passing,
             failures_before_critical: definition.failures_before_critical,
+            failures_before_warning: definition.failures_before_warning,
+            output_max,
             generation,
             successes: passed,
             failures: failed,
@@ -1074,6 +1101,13 @@ impl State {
         key
     }
 
+    fn output_max_of(&self, definition: &CheckDefinition) -> usize {
+        match definition.output_max_size {
+            0 => self.output_max,
+            size => self.output_max.min(size as usize),
+        }
+    }
+
     /// Adds a check to all indexes, and sets its deadlines.
     fn index_check(&mut self, key: Text, mut local_check: LocalCheck, now: Instant) {
         if let Some(ttl) = local_check.ttl() {
@@ -1087,10 +1121,8 @@ impl State {
         if local_check.deregister_after.is_some() && local_check.check.is_critical() {
             self.untimed.insert(key.clone());
         }
-        if !local_check.check.service_id.is_empty() {
-            let service = local_check.check.service_id.to_lowercase();
-            self.checks_of.insert((service, key.clone()));
-        }
+        let service = local_check.check.service_id.to_lowercase();
+        self.checks_of.insert((service, key.clone()));
         self.checks.insert(key, local_check);
     }
 
@@ -1113,6 +1145,11 @@ impl State {
             service_name: service.map(|service| service.name.clone()).unwrap_or_default(),
             ..Check::default()
         };
+        if !self.is_legacy {
+            let fixed = if is_maintenance(&definition.id) { "maintenance" } else { "" };
+            let kind = definition.kind.as_ref().map_or(fixed, CheckKind::name);
+            check.set_kind(Text::from(kind).to_lowercase());
+        }
         let ttl_state = self.ttl_states.get(&definition.id.to_lowercase());
         if let Some(old) = old.filter(|_| previous == PreviousResult::Kept) {
             check.status = old.check.status.clone();
@@ -1150,6 +1187,7 @@ impl State {
                 id: definition.id.clone(),
                 generation: self.generation,
                 kind: kind.clone(),
+                output_max: self.output_max_of(definition),
             },
         };
         self.effects.push(effect);
@@ -1169,10 +1207,8 @@ impl State {
             self.reap_deadlines.remove(&(due, key.clone()));
         }
         self.untimed.remove(key);
-        if !local_check.check.service_id.is_empty() {
-            let service = local_check.check.service_id.to_lowercase();
-            self.checks_of.remove(&(service, key.clone()));
-        }
+        let service = local_check.check.service_id.to_lowercase();
+        self.checks_of.remove(&(service, key.clone()));
         Some(local_check)
     }
 
@@ -1192,7 +1228,7 @@ impl State {
         {
             self.effects.push(Effect::Persist(FileChange::RemoveState(id.clone())));
         }
-        self.queue_removal(Item::Check(key.clone()), id, local_check.token);
+        self.queue_removal(Item::Check(key.clone()), id, local_check.token, local_check.origin);
     }
 
     /// Removes a service and its checks from this agent, the disk and the catalog. The agent's own
@@ -1205,12 +1241,12 @@ impl State {
         if self.is_persistent && local_service.origin == Origin::Api {
             self.effects.push(Effect::Persist(FileChange::RemoveService(id.clone())));
         }
-        let token = local_service.token.clone();
+        let (token, origin) = (local_service.token.clone(), local_service.origin);
         if self.is_own(key) {
             self.register_own_service();
         } else {
             self.services.remove(key);
-            self.queue_removal(Item::Service(key.clone()), id, token);
+            self.queue_removal(Item::Service(key.clone()), id, token, origin);
         }
         let checks = self.keys_of_checks(key);
         // The checks without pending updates: the catalog removes them with the service.
@@ -1227,9 +1263,9 @@ impl State {
 
     /// Queues the removal of an item from the catalog. Beyond the limit, only the next full
     /// comparison removes it.
-    fn queue_removal(&mut self, item: Item, id: Text, token: Text) {
+    fn queue_removal(&mut self, item: Item, id: Text, token: Text, origin: Origin) {
         if self.removals.len() < 2 * ITEMS_MAX || self.removals.contains_key(&item) {
-            let removal = Removal { id, token, checks: Vec::new() };
+            let removal = Removal { id, token, origin, checks: Vec::new() };
             self.removals.insert(item.clone(), removal);
             self.queue.enqueue(item);
         }
@@ -1333,16 +1369,8 @@ impl LocalService {
 impl LocalCheck {
     /// The time to live, if it is a TTL check.
     fn ttl(&self) -> Option<Duration> {
-        match self.kind {
-            Some(CheckKind::Ttl(ttl)) => Some(ttl.min(FOREVER)),
-            Some(
-                CheckKind::Script { .. }
-                | CheckKind::Http { .. }
-                | CheckKind::Tcp { .. }
-                | CheckKind::Docker { .. },
-            )
-            | None => None,
-        }
+        let Some(CheckKind::Ttl(ttl)) = self.kind else { return None };
+        Some(ttl.min(FOREVER))
     }
 
     /// When its service is deregistered.
@@ -1400,46 +1428,23 @@ fn too_many(what: &str) -> LocalError {
     LocalError::Refused(format!("this node has reached the limit of {ITEMS_MAX} {what}"))
 }
 
-/// Returns the checks of a service definition with derived ids and names.
-fn checks_of_service(
-    service: &Service,
-    checks: Vec<CheckDefinition>,
-    token: &Text,
-) -> Vec<CheckDefinition> {
-    let is_single = checks.len() == 1;
-    let name = [b"Service '", &*service.name, b"' check"].concat();
-    let numbered = checks.into_iter().enumerate();
-    let named = numbered.map(|(index, check)| CheckDefinition {
-        id: id_of_check(&service.id, index, is_single),
-        name: Text::from(name.as_slice()),
-        service_id: service.id.clone(),
-        token: token.clone(),
-        ..check
-    });
-    named.collect()
-}
-
-/// The id of a service's check, given its index and whether it is the only one.
-pub(super) fn id_of_check(service_id: &Text, index: usize, is_single: bool) -> Text {
-    let mut id = [b"service:", &**service_id].concat();
-    if !is_single {
-        id.extend_from_slice(format!(":{}", index + 1).as_bytes());
-    }
-    Text::from(id)
-}
-
 /// Validates the size of a service.
 fn validate_service(service: &Service) -> Result<(), LocalError> {
     let names = [&service.id, &service.name, &service.address];
     let tags = service.tags.iter().flatten();
     let meta = service.meta.iter().flat_map(|(name, value)| [name, value]);
+    let tagged = service.tagged_addresses().iter().flat_map(|(tag, it)| [tag, &it.address]);
     // Each item has some overhead.
-    let size = tags.chain(meta).map(|text| text.len() + 8).sum();
+    let size = tags.chain(meta).chain(tagged).map(|text| text.len() + 8).sum();
     validate_sizes("service", &service.id, &names, size)
 }
 
-/// Validates the size of a check.
+/// Validates the id and the size of a check.
 fn validate_check(check: &CheckDefinition) -> Result<(), LocalError> {
+    if check.id.to_lowercase() == Text::from(SERF_HEALTH).to_lowercase() {
+        let text = format!("CheckID \"{SERF_HEALTH}\" is reserved for the leader");
+        return Err(LocalError::Refused(text));
+    }
     let names = [&check.id, &check.name, &check.service_id];
     let kind = check.kind.as_ref().map_or(0, CheckKind::size);
     validate_sizes("check", &check.id, &names, kind + check.notes.len())

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{
-    Check, Command, DeregisterTarget, Deregistration, Error, Node, NodeServices, Registration,
-    RegistrationMode, SERF_HEALTH, Service, Text,
+    Check, Command, DeregisterTarget, Deregistration, Error, FeatureLevel, Node, NodeServices,
+    Registration, RegistrationMode, SERF_HEALTH, Service, Text,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
-use super::state::{Item, LocalCheck, Removal, State};
+use super::state::{Item, LocalCheck, Origin, Removal, State};
 
 /// The shortest interval between two full comparisons, as in the original.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
@@ -87,7 +87,7 @@ pub(super) fn compare(state: &State, catalog: &Catalog) -> Differences {
     }
     for (key, local_check) in &state.checks {
         let remote = checks.remove(key);
-        if remote.is_none_or(|remote| !is_same_check(local_check, remote)) {
+        if remote.is_none_or(|remote| !is_same_check(state, local_check, remote)) {
             differences.items.insert(Item::Check(key.clone()));
         }
     }
@@ -129,12 +129,16 @@ fn is_same_service(local: &Service, tags: &Option<Vec<Text>>, remote: &Service) 
         && local.port == remote.port
         && local.enable_tag_override == remote.enable_tag_override
         && local.meta == remote.meta
+        && local.details == remote.details
 }
 
-fn is_same_check(local_check: &LocalCheck, remote: &Check) -> bool {
+fn is_same_check(state: &State, local_check: &LocalCheck, remote: &Check) -> bool {
     let local = &local_check.check;
     // A deferred output must not be sent early because of a comparison.
     let is_output_synced = local_check.output_due.is_some() || local.output == remote.output;
+    // Older servers drop the type, so a missing one is sent only once.
+    let is_kind_synced =
+        local.kind() == remote.kind() || (remote.kind().is_empty() && state.was_compared);
     local.check_id == remote.check_id
         && local.name == remote.name
         && local.status == remote.status
@@ -142,6 +146,7 @@ fn is_same_check(local_check: &LocalCheck, remote: &Check) -> bool {
         && local.service_id == remote.service_id
         && local.service_name == remote.service_name
         && is_output_synced
+        && is_kind_synced
 }
 
 /// A command to the servers.
@@ -171,6 +176,7 @@ impl Outcome {
     pub(super) fn of<T>(answer: &Result<T, Error>) -> Self {
         match answer {
             Ok(_) => Self::Done,
+            Err(error) if FeatureLevel::is_refusal(error) => Self::Rejected,
             Err(error) => match error.kind() {
                 Error::PermissionDenied
                 | Error::PermissionDeniedBecause(_)
@@ -220,6 +226,7 @@ impl Push {
 impl State {
     /// Replaces the queue with the differences of a comparison.
     pub(super) fn apply_differences(&mut self, differences: Differences) {
+        self.was_compared = true;
         for (key, tags) in differences.catalog_tags {
             if let Some(local_service) = self.services.get_mut(&key) {
                 local_service.adopt_tags(tags);
@@ -230,11 +237,17 @@ impl State {
             local_service.has_new_tags &= differences.items.contains(&Item::Service(key.clone()));
         }
         let mut removal = std::mem::take(&mut self.removals);
+        // Unknown entries usually come from a file that was removed while the agent was stopped.
+        let has_file_token = !self.effective_token(&Text::default(), Origin::File).is_empty();
+        let unknown = if has_file_token { Origin::File } else { Origin::Own };
         for (item, id) in differences.removals {
-            let token = removal.remove(&item).map(|removal| removal.token);
+            let (token, origin) = removal
+                .remove(&item)
+                .map_or((Text::default(), unknown), |it| (it.token, it.origin));
             let removal = Removal {
                 id,
-                token: token.unwrap_or_default(),
+                token,
+                origin,
                 // The checks removed with it are not among the differences.
                 checks: Vec::new(),
             };
@@ -272,10 +285,12 @@ impl State {
     fn needs_node_first(&self, item: &Item) -> bool {
         let token = match item {
             Item::Node => return false,
-            Item::Service(key) => self.services.get(key).map(|local_service| &local_service.token),
-            Item::Check(key) => self.checks.get(key).map(|local_check| &local_check.token),
+            Item::Service(key) => self.services.get(key).map(|it| (&it.token, it.origin)),
+            Item::Check(key) => self.checks.get(key).map(|it| (&it.token, it.origin)),
         };
-        token.is_some_and(|token| self.effective_token(token) != self.agent_token)
+        token.is_some_and(|(token, origin)| {
+            self.effective_token(token, origin) != self.agent_token.get()
+        })
     }
 
     fn push(&mut self, position: u64, item: Item) -> Option<Push> {
@@ -285,7 +300,7 @@ impl State {
                 Item::Check(_) => DeregisterTarget::Check(removal.id.clone()),
                 Item::Node => return None,
             };
-            let token = self.effective_token(&removal.token);
+            let token = self.effective_token(&removal.token, removal.origin);
             let mut covers = vec![(position, item.clone())];
             for check in &removal.checks {
                 let item = Item::Check(check.clone());
@@ -307,7 +322,7 @@ impl State {
         }
         match &item {
             Item::Node => {
-                let token = self.agent_token.clone();
+                let token = self.agent_token.get();
                 Some(self.registration(None, Vec::new(), token, vec![(position, item)]))
             }
             Item::Service(key) => {
@@ -325,7 +340,7 @@ impl State {
                     return self.push(of_service, service);
                 }
                 let check = Check::clone(&local_check.check);
-                let token = self.effective_token(&local_check.token);
+                let token = self.effective_token(&local_check.token, local_check.origin);
                 self.cancel_deferred_output(&key);
                 Some(self.registration(None, vec![check], token, vec![(position, item)]))
             }
@@ -336,7 +351,7 @@ impl State {
     fn push_service(&mut self, key: &Text, cover: (u64, Item)) -> Option<Push> {
         let local_service = self.services.get(key)?;
         let service = Service::clone(&local_service.service);
-        let token = self.effective_token(&local_service.token);
+        let token = self.effective_token(&local_service.token, local_service.origin);
         let mut covers = vec![cover];
         let mut checks = Vec::new();
         let mut size = 0;
@@ -345,7 +360,9 @@ impl State {
             let Some(local_check) = self.checks.get(&key) else {
                 continue;
             };
-            if !self.queue.contains(&item) || self.effective_token(&local_check.token) != token {
+            if !self.queue.contains(&item)
+                || self.effective_token(&local_check.token, local_check.origin) != token
+            {
                 continue;
             }
             let check = Check::clone(&local_check.check);
@@ -378,12 +395,25 @@ impl State {
         Push { command: Command::Register(Box::new(registration)), token, covers }
     }
 
-    fn effective_token(&self, token: &Text) -> Text {
-        if token.is_empty() { self.token.clone() } else { token.clone() }
+    fn effective_token(&self, token: &Text, origin: Origin) -> Text {
+        match origin {
+            _ if !token.is_empty() => token.clone(),
+            Origin::Own => self.agent_token.get(),
+            Origin::File if !self.file_token.get().is_empty() => self.file_token.get(),
+            Origin::File | Origin::Api => self.token.get(),
+        }
+    }
+
+    /// The token with which a check is registered; the anonymous one for an unknown key.
+    pub(super) fn token_of_check(&self, key: &Text) -> Text {
+        let Some(local_check) = self.checks.get(key) else { return Text::default() };
+        self.effective_token(&local_check.token, local_check.origin)
     }
 
     /// Updates the queue after the outcome of a command.
     pub(super) fn finish_push(&mut self, push: Push, outcome: Outcome) {
+        let agent_token = self.agent_token.get();
+        let has_other_token = !agent_token.is_empty() && agent_token != push.token;
         for (position, item) in push.covers {
             match outcome {
                 Outcome::Failed => self.queue.requeue(position, item),
@@ -394,6 +424,13 @@ impl State {
                     if !matches!(&push.command, Command::Register(it) if is_node_only(it)) {
                         self.queue.requeue(position, item);
                     }
+                }
+                // The item's token may have expired, so the agent's token gets one attempt.
+                Outcome::Rejected if has_other_token && self.removals.contains_key(&item) => {
+                    self.removals
+                        .entry(item.clone())
+                        .and_modify(|it| it.token = agent_token.clone());
+                    self.queue.requeue(position, item);
                 }
                 Outcome::Done | Outcome::Rejected => {
                     self.removals.remove(&item);
@@ -446,6 +483,8 @@ pub(super) struct Schedule {
     retry_at: Option<Instant>,
     /// Whether there are changes that no push was attempted for.
     is_push_requested: bool,
+    /// Whether a comparison is due regardless of the time.
+    is_compare_requested: bool,
     /// Whether the last comparison failed.
     compare_failed: bool,
     /// Whether a server has joined since the last task began.
@@ -469,15 +508,21 @@ impl Schedule {
             compare_at: now,
             retry_at: None,
             is_push_requested: false,
+            is_compare_requested: false,
             compare_failed: false,
             servers_changed: false,
             rng: StdRng::seed_from_u64(seed),
         }
     }
 
+    /// Makes a comparison the next task, even if one is running.
+    pub(super) fn request_compare(&mut self) {
+        self.is_compare_requested = true;
+    }
+
     /// Returns the next task, if no other is running. `pending` is whether items are queued.
     pub(super) fn next(&mut self, now: Instant, pending: bool) -> Option<Task> {
-        if now >= self.compare_at {
+        if std::mem::take(&mut self.is_compare_requested) || now >= self.compare_at {
             self.servers_changed = false;
             return Some(Task::Compare);
         }

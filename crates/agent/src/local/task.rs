@@ -11,19 +11,23 @@ use std::sync::{Arc, PoisonError, RwLockWriteGuard};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use model::{CatalogNode, Command, CommandResponse, DeregisterTarget, Error, HealthNode, Text};
+use model::{
+    CatalogNode, Command, CommandResponse, DeregisterTarget, Error, FeatureLevel, HealthNode, Text,
+};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rpc::{Cluster, ReadOptions, WriteOptions};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::alias::AliasCheck;
 use super::files::{self, Batch, PersistedState};
 use super::results;
 use super::state::{Effect, State};
 use super::sync::{Catalog, Outcome, Push, Schedule, Task, compare};
 use super::{Change, Definitions, LocalConfig, LocalError, Request, Shared};
 use crate::checks::{self, Report, Runner};
+use crate::definition::CheckKind;
 
 /// The number of check reports that may wait. A runner waits with its next run until its report has
 /// been accepted.
@@ -195,6 +199,7 @@ enum Event {
     CheckReport(Report),
     Request(Request),
     ServersChanged,
+    TokensChanged,
     /// A deadline has passed.
     Timer,
     /// The task should stop, or all handles were dropped.
@@ -293,6 +298,7 @@ impl RunningTask {
                 Event::Written(written)
             }
             () = self.shared.servers_changed.notified() => Event::ServersChanged,
+            () = self.shared.tokens_changed.notified() => Event::TokensChanged,
             Some(report) = self.incoming_reports.recv() => Event::CheckReport(report),
             request = self.requests.recv(), if has_capacity => request.map_or(Event::Closed, Event::Request),
             () = sleep_until(timer) => Event::Timer,
@@ -315,6 +321,7 @@ impl RunningTask {
                 self.change(|state| state.report(&id, generation, status, output, now));
             }
             Event::Request(request) => self.handle_request(request, now),
+            Event::TokensChanged => self.schedule.request_compare(),
             Event::ServersChanged => self.schedule.servers_changed(now, members),
             Event::Timer | Event::Closed => {}
         }
@@ -340,6 +347,7 @@ impl RunningTask {
         };
         if has_enqueued {
             self.schedule.request_push();
+            self.shared.changed.notify_waiters();
         }
         for effect in effects {
             self.apply_effect(effect);
@@ -349,14 +357,21 @@ impl RunningTask {
 
     fn apply_effect(&mut self, effect: Effect) {
         match effect {
-            Effect::StartCheck { key, id, generation, kind } => {
+            Effect::StartCheck { key, id, generation, kind, output_max } => {
                 // Stops the earlier runner first, since it may hold resources that the new one
                 // needs.
                 self.runners.remove(&key);
                 let reports = self.reports.clone();
-                let seed = self.rng.random();
-                let config = &self.config.checks;
-                let runner = checks::start(id, generation, &kind, config, reports, seed);
+                let runner = if let CheckKind::Alias(alias) = kind {
+                    let (shared, cluster) = (Arc::clone(&self.shared), self.cluster.clone());
+                    Runner::spawn(
+                        AliasCheck { id, generation, alias, shared, cluster, reports }.run(),
+                    )
+                } else {
+                    let mut config = self.config.checks.clone();
+                    config.output_max = output_max;
+                    checks::start(id, generation, &kind, &config, reports, self.rng.random())
+                };
                 self.runners.insert(key, runner);
             }
             Effect::StopCheck(key) => {
@@ -375,7 +390,12 @@ impl RunningTask {
     /// Applies the change of a request. The reply follows when the change is on disk and in the
     /// catalog.
     fn handle_request(&mut self, request: Request, now: Instant) {
-        let Request { change, authorization, reply } = request;
+        let Request { mut change, authorization, reply } = request;
+        if let Change::UpdateTtl { id, .. } = &mut change
+            && let Some(renamed) = self.state().renamed_check(id)
+        {
+            *id = renamed;
+        }
         let is_reload = matches!(change, Change::Reload { .. });
         let outcome = self.change(|state| {
             state.authorize(&change, &authorization)?;
@@ -447,7 +467,7 @@ impl RunningTask {
         let cluster = self.cluster.clone();
         let (node, token) = {
             let state = self.state();
-            (state.node.name.clone(), state.agent_token.clone())
+            (state.node.name.clone(), state.agent_token.get())
         };
         let read_catalog = async move {
             let options = ReadOptions { token, ..ReadOptions::default() };
@@ -467,6 +487,8 @@ impl RunningTask {
                     let differences = compare(state, &catalog);
                     state.apply_differences(differences);
                 });
+                // A service may have adopted the tags of the catalog.
+                self.shared.changed.notify_waiters();
                 self.schedule.compared(now, members);
             }
             Err(error) => {
@@ -489,7 +511,7 @@ impl RunningTask {
         let oldest = push.oldest();
         let result = async move {
             let options = WriteOptions { token: push.token.clone(), ..WriteOptions::default() };
-            let answer = with_timeout(cluster.write(push.command.clone(), options)).await;
+            let answer = with_timeout(write(&cluster, &push.command, options)).await;
             CallResult::Pushed(Box::new(push), answer)
         };
         Some(ServerCall { first_position: oldest, result: Box::pin(result) })
@@ -538,6 +560,7 @@ impl State {
     fn apply_change(&mut self, change: Change, now: Instant) -> Result<u64, LocalError> {
         match change {
             Change::RegisterService(definition) => self.register_service(*definition, now),
+            Change::ReplaceService(definition) => self.replace_service(*definition, now),
             Change::DeregisterService(id) => self.deregister_service(&id),
             Change::RegisterCheck(definition) => self.register_check(*definition, now),
             Change::DeregisterCheck(id) => self.deregister_check(&id),
@@ -550,6 +573,27 @@ impl State {
                 self.reload(*definitions, node_meta, now).map(|()| 0)
             }
         }
+    }
+}
+
+/// Writes a command. If an older server prevents a service's weights or tagged addresses, it writes
+/// the rest, so that the service and its health stay current. Each comparison tries them again.
+async fn write(
+    cluster: &Cluster,
+    command: &Command,
+    options: WriteOptions,
+) -> Result<CommandResponse, Error> {
+    match (cluster.write(command.clone(), options.clone()).await, command) {
+        (Err(error), Command::Register(registration)) if FeatureLevel::is_refusal(&error) => {
+            let mut reduced = registration.clone();
+            if reduced.service.as_mut().and_then(|service| service.details.take()).is_none() {
+                return Err(error);
+            }
+            let subject = describe(command);
+            tracing::warn!("syncing {subject} without weights and tagged addresses: {error}");
+            cluster.write(Command::Register(reduced), options).await
+        }
+        (outcome, _) => outcome,
     }
 }
 
@@ -578,7 +622,9 @@ fn describe(command: &Command) -> String {
     }
 }
 
-async fn with_timeout<T>(read_catalog: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+pub(super) async fn with_timeout<T>(
+    read_catalog: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
     match tokio::time::timeout(SERVER_TIMEOUT, read_catalog).await {
         Ok(answer) => answer,
         Err(_) => Err(Error::Unavailable(format!(

@@ -6,6 +6,7 @@
 //! # a comment
 //! set acl_datacenter dc1      a setting, for the rest of the file
 //! set legacy_responses off    the fields of a current Consul; a file begins with those of 0.7.1
+//! set local_state on          the agent keeps services and checks from here on
 //! set judged agent:n1=read    the permissions of all tokens, which the agent then enforces
 //! given reply true            the next response of the fake cluster; see `fixtures::response`
 //! > PUT /v1/kv/a?cas=7
@@ -32,6 +33,7 @@ use model::{Command, Peers, ReadRequest, Text, TokenId};
 use rpc::{Consistency, Meta, ReadOptions, WriteOptions};
 use testkit::{FakeCluster, ReceivedRequest};
 
+use crate::agent_services::TestAgent;
 use crate::fixtures;
 
 #[test]
@@ -65,6 +67,9 @@ fn run_script(script: &str) -> String {
     let mut meta = Meta { index: 12, known_leader: true, ..Meta::default() };
     let mut peers = Peers::default();
     let mut grants = None;
+    let mut local = None;
+    // Blocking queries need a runtime with a clock when they are called.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let mut out = Vec::new();
     for block in script.trim_end().split("\n\n") {
         let mut actual = String::new();
@@ -82,6 +87,9 @@ fn run_script(script: &str) -> String {
                 "set" => match rest.split_once(' ') {
                     // The grant of all tokens.
                     Some(("judged", grant)) => grants = Some(fixtures::grant(grant)),
+                    Some(("local_state", _)) => {
+                        local = Some(runtime.block_on(TestAgent::new()).local)
+                    }
                     _ => set(&mut config, &mut meta, &mut peers, rest),
                 },
                 "given" => fake.push_response(fixtures::response(rest, &meta)),
@@ -115,11 +123,11 @@ fn run_script(script: &str) -> String {
             let request =
                 Request::new(&method, target, &headers, body.unwrap_or_default().into()).unwrap();
             let tokens = grants.clone().map_or(AclResolver::unenforced(), fixtures::acl_resolver);
-            // Blocking queries need a runtime with a clock when they are called.
-            let runtime =
-                tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
             let entered = runtime.enter();
-            let agent = fixtures::agent_with_acl(tokens);
+            let agent = match local.clone() {
+                Some(local) => fixtures::agent_with_local_state(local, tokens),
+                None => fixtures::agent_with_acl(tokens),
+            };
             let service = api::service(fake.cluster(), agent, config.clone());
             let service_response = service.call(request);
             drop(entered);
@@ -140,11 +148,18 @@ fn set(config: &mut Config, meta: &mut Meta, peers: &mut Peers, rest: &str) {
     let (name, value) = rest.split_once(' ').unwrap_or((rest, ""));
     match name {
         "acl_datacenter" => config.acl_datacenter = Text::from(value),
-        "acl_token" => config.acl_token = Text::from(value),
+        "acl_token" => config.acl_token = value.into(),
         "legacy_responses" => config.legacy_responses = value == "on",
         "pretty" => config.pretty = value == "on",
         "disable_coordinates" => config.disable_coordinates = value == "on",
         "translate_wan_addrs" => config.translate_wan_addrs = value == "on",
+        "value_bytes_max" => config.value_bytes_max = value.parse().unwrap(),
+        "txn_bytes_max" => config.txn_bytes_max = value.parse().ok(),
+        "block_endpoint" => config.restrictions.block_endpoints.push(value.to_owned()),
+        "allow_write_from" => config.restrictions.allow_write_from.push(value.parse().unwrap()),
+        "discovery_max_stale_ms" => {
+            config.discovery_max_stale = value.parse().ok().map(std::time::Duration::from_millis)
+        }
         "json_bytes_max" => config.json_bytes_max = value.parse().unwrap(),
         "response_header" => {
             let (name, value) = value.split_once(": ").unwrap();
@@ -232,6 +247,7 @@ fn describe_request(received: &ReceivedRequest) -> String {
             let text = match command {
                 // Its `Debug` output omits the id, too.
                 Command::AclDelete(TokenId(id)) => format!("AclDelete({id:?})"),
+                Command::Acl(op) => crate::acl_fixtures::describe(op),
                 // Fields that Consul 0.7.1 lacks appear only if they are set.
                 command => format!("{command:?}")
                     .replace(", details: None", "")

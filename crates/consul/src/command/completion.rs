@@ -51,17 +51,11 @@ struct Candidates {
 /// Returns the candidates for the top level, each group and each command.
 fn all_candidates() -> Vec<Candidates> {
     let syntaxes = || Command::ALL.iter().map(|command| command.syntax());
-    let mut first: Vec<_> = syntaxes()
-        .filter(|syntax| !syntax.name.contains(' '))
-        .map(|syntax| (syntax.name, syntax.summary))
-        .chain(GROUPS.iter().map(|group| (group.name, group.summary)))
-        .collect();
-    first.sort_unstable();
-    let mut places = vec![Candidates { words: "", next: first, flags: Vec::new() }];
+    let mut places = vec![Candidates { words: "", next: subcommands(""), flags: Vec::new() }];
     for group in GROUPS {
         places.push(Candidates {
             words: group.name,
-            next: subcommands(group).collect(),
+            next: subcommands(group.name),
             flags: Vec::new(),
         });
     }
@@ -104,6 +98,7 @@ _consul() {
     local word=${COMP_WORDS[COMP_CWORD]} words= next= flags=
     (( COMP_CWORD > 1 )) && words=${COMP_WORDS[1]}
     (( COMP_CWORD > 2 )) && words+=\" ${COMP_WORDS[2]}\"
+    (( COMP_CWORD > 3 )) && words+=\" ${COMP_WORDS[3]}\"
     case $words in
 "
     .to_owned();
@@ -133,9 +128,9 @@ complete -o default -F _consul consul
     script
 }
 
-/// Returns a shell pattern for the words after `consul`. Arguments may follow the name of a single-word command.
+/// Returns a shell pattern for the words after `consul`. Arguments may follow the name of a command.
 fn pattern(words: &str, rest: &str) -> String {
-    if words.is_empty() || words.contains(' ') || GROUPS.iter().any(|group| group.name == words) {
+    if words.is_empty() || GROUPS.iter().any(|group| group.name == words) {
         format!("'{words}'")
     } else {
         format!("'{words}'|'{words} {rest}")
@@ -151,6 +146,7 @@ _consul() {
     local -a next flags
     (( CURRENT > 2 )) && command=${words[2]}
     (( CURRENT > 3 )) && command+=\" ${words[3]}\"
+    (( CURRENT > 4 )) && command+=\" ${words[4]}\"
     case $command in
 "
     .to_owned();
@@ -284,6 +280,8 @@ mod tests {
             (&["sn"], &["snapshot"]),
             (&["kv", ""], &["delete", "export", "get", "import", "put"]),
             (&["snapshot", "re"], &["redact", "restore"]),
+            (&["acl", "token", "c"], &["clone", "create"]),
+            (&["acl", "token", "read", "-se"], &["-self"]),
             (&["kv", "get", "-det"], &["-detailed"]),
             (&["kv", "get", "-http"], &["-http-addr="]),
             (&["kv", "get", "x", "-http"], &["-http-addr="]),

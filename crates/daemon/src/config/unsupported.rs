@@ -18,7 +18,6 @@ const fn rule(key: &'static str, applies: fn(&Value) -> bool, hint: &'static str
 }
 
 const RULES: &[Rule] = &[
-    rule("allow_write_http_from", is_set, HTTP),
     rule("audit", is_enabled, "requests are not audited"),
     rule("auto_config", is_enabled, "use local configuration files"),
     rule(
@@ -29,8 +28,6 @@ const RULES: &[Rule] = &[
     rule("enable_agent_tls_for_checks", is_true, "checks present no certificate"),
     rule("encrypt_verify_incoming", is_false, GOSSIP),
     rule("encrypt_verify_outgoing", is_false, GOSSIP),
-    rule("http_config.allow_write_http_from", is_set, HTTP),
-    rule("http_config.block_endpoints", is_set, HTTP),
     rule("non_voting_server", is_true, "every server votes"),
     rule("partition", is_not_default, "there is only the default partition"),
     rule("read_replica", is_true, "every server votes"),
@@ -46,7 +43,6 @@ const RULES: &[Rule] = &[
 ];
 
 const GOSSIP: &str = "with a key, gossip is always encrypted and verified";
-const HTTP: &str = "restrict access to the HTTP API with client_addr";
 
 /// Returns an error message if this value of the key requests an unsupported feature.
 pub(super) fn error_for(path: &str, value: &Value) -> Option<String> {
@@ -105,8 +101,9 @@ mod tests {
             (r#"{"encrypt_verify_outgoing": false}"#, "encrypt_verify_outgoing"),
             (r#"{"partition": "default", "segment": ""}"#, ""),
             (r#"{"partition": "a"}"#, "partition"),
-            (r#"{"http_config": {"block_endpoints": ["/v1/kv"]}}"#, "http_config.block_endpoints"),
-            (r#"{"http_config": {"block_endpoints": []}}"#, ""),
+            (r#"{"limits": {"rpc_rate": 10}}"#, ""),
+            (r#"{"limits": {"request_limits": {"mode": "enforcing"}}}"#, ""),
+            (r#"{"limits": {"rpc_rate": -1, "request_limits": {"mode": "disabled"}}}"#, ""),
             (r#"{"auto_encrypt": {"tls": true}}"#, "auto_encrypt"),
             (r#"{"read_replica": true}"#, "read_replica"),
         ] {

@@ -12,6 +12,7 @@ use super::local::{self, LocalTasks};
 use super::node::Node;
 use super::open_files::{http_config, rpc_config};
 use super::tasks::spawn_until;
+use super::tokens::TokenStore;
 use super::{Process, describe, join, join_wan, stats};
 use crate::config::Settings;
 
@@ -23,6 +24,7 @@ pub(super) struct Components {
     pub(super) node: Node,
     pub(super) local_tasks: LocalTasks,
     pub(super) agent: Agent,
+    pub(super) tokens: TokenStore,
     pub(super) api: Arc<Api>,
     pub(super) http: Arc<http::Server<Arc<Api>>>,
     /// Leave and reload requests from the HTTP API.
@@ -42,13 +44,20 @@ impl Components {
     ) -> anyhow::Result<Option<Self>> {
         let (identity, reported) =
             (describe::identity(settings), describe::agent_settings(settings));
-        let starting =
-            Node::start(settings, &identity, &reported, tls, rpc_config(process.open_files));
+        let mut tokens = TokenStore::open(&settings.acl, settings.node.data_dir.as_deref())?;
+        let starting = Node::start(
+            settings,
+            &identity,
+            &reported,
+            tls,
+            &mut tokens,
+            rpc_config(process.open_files),
+        );
         // An interrupted start leaves the same state as a crash, which the node must survive anyway.
         let Some(node) = interruptible(process, Box::pin(starting)).await.transpose()? else {
             return Ok(None);
         };
-        let (local, state_task) = LocalState::new(local::config(settings, &identity));
+        let (local, state_task) = LocalState::new(local::config(settings, &identity, &tokens));
         let mut local_tasks = match LocalTasks::start(settings, &node, &local, state_task).await {
             Ok(local_tasks) => local_tasks,
             Err(error) => {
@@ -65,13 +74,18 @@ impl Components {
             stats: Box::new(stats::collector(&node, settings, &local)),
             metrics: Box::new(process.metrics.clone()),
             local,
-            acl: local::acl_resolver(settings, &node.cluster),
+            acl: local::acl_resolver(settings, &tokens, &node.cluster),
             events: events.clone(),
         };
         let agent = Agent::new(identity, reported, parts);
-        let api = api::service(node.cluster.clone(), agent.clone(), describe::api_config(settings));
-        let limits =
+        let api = api::service(
+            node.cluster.clone(),
+            agent.clone(),
+            describe::api_config(settings, &tokens),
+        );
+        let mut limits =
             http_config(process.open_files, settings.server.enabled, settings.api.connections_max);
+        limits.client_connections_max = settings.api.limits.client_connections_max;
         let http = http::Server::new(Arc::clone(&api), limits);
 
         let joined = interruptible(process, start_join(settings, &node)).await;
@@ -83,11 +97,12 @@ impl Components {
         local_tasks.start_sync();
 
         let (stop, stopped) = watch::channel(false);
-        let exec = RemoteExec::new(local::remote_exec_config(settings), node.cluster.clone());
+        let exec =
+            RemoteExec::new(local::remote_exec_config(settings, &tokens), node.cluster.clone());
         let receive =
             agent::events::receive(node.gossip.clone(), agent.local().clone(), events, exec);
         let user_events = spawn_until(&stopped, receive);
-        Ok(Some(Self { node, local_tasks, agent, api, http, requests, user_events, stop }))
+        Ok(Some(Self { node, local_tasks, agent, tokens, api, http, requests, user_events, stop }))
     }
 }
 

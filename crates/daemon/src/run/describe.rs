@@ -78,7 +78,7 @@ pub(super) fn api_config(settings: &Settings, tokens: &TokenStore) -> api::Confi
         translate_wan_addrs: settings.dns.translate_wan_addrs,
         seed: rand::random(),
         ui: settings.api.ui_dir.clone().map(api::UiFiles::Directory).or(embedded),
-        ..api::Config::default()
+        ..settings.api.limits.api_config()
     }
 }
 

@@ -112,6 +112,7 @@ pub(super) fn config(settings: &Settings, identity: &Identity, tokens: &TokenSto
     let tagged = [("lan", identity.address), ("wan", identity.address_wan)];
     let mut checks = agent::checks::Config::new(|name| std::env::var(name).ok());
     checks.allow_link_local = settings.local.enable_link_local_checks;
+    checks.output_max = settings.local.check_output_max_size;
     checks.follow_redirects = settings.local.follow_redirects;
     LocalConfig {
         node: identity.node.as_str().into(),
@@ -135,10 +136,12 @@ pub(super) fn config(settings: &Settings, identity: &Identity, tokens: &TokenSto
             name: "consul".into(),
             tags: Some(Vec::new()),
             port: settings.network.rpc_advertise.port().into(),
+            meta: model::server_meta(&identity.version),
             ..Service::default()
         }),
         api_scripts: api_scripts(settings),
         checks,
+        is_legacy: settings.api.legacy_responses,
         seed: rand::random(),
     }
 }

@@ -62,7 +62,7 @@ impl Running<'_> {
     /// Serves HTTP, retries joins and handles reloads.
     async fn serve(&mut self, settings: &Settings, process: &mut Process<'_>) -> Exit {
         let Process { signals, notifier, .. } = process;
-        let Components { node, local_tasks, requests, .. } = &mut self.components;
+        let Components { node, local_tasks, requests, agent, tokens, .. } = &mut self.components;
         let mut retry_join = pin!(join::retry_join(settings, &node.gossip));
         let mut retry_join_wan = pin!(join_wan::retry_join(settings, node.wan.as_ref()));
         let serving_as = format!("Serving {} in {}", settings.node.name, settings.node.datacenter);
@@ -78,6 +78,12 @@ impl Running<'_> {
                 Some(request) = requests.recv() => match request {
                     ControlRequest::Leave(reply) => return Exit::Leave(reply),
                     ControlRequest::Reload(reply) => Some(reply),
+                    ControlRequest::SetToken(kind, token, reply) => {
+                        // The client may have disconnected.
+                        let _ = reply.send(tokens.set(kind, token.0.to_string()).await);
+                        agent.local().tokens_changed();
+                        continue;
+                    }
                 },
                 reason = node.failed() => return Exit::Failed(reason),
                 () = local_tasks.ended() => return Exit::Failed("the local state task ended unexpectedly".to_owned()),
@@ -91,7 +97,7 @@ impl Running<'_> {
             let reloaded = tokio::select! {
                 biased;
                 never = notifier.ping_watchdog() => match never {},
-                reloaded = self.reload.run() => reloaded,
+                reloaded = self.reload.run(tokens) => reloaded,
                 signal = signals.next_stop() => return Exit::Signal(signal),
                 reason = node.failed() => return Exit::Failed(reason),
                 result = &mut self.servers.http => return Exit::HttpEnded(result),

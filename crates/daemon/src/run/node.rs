@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use agent::Identity;
 use agent::join::{JoinAddress, JoinHost};
+use agent::{Identity, TokenKind};
 use anyhow::Context as _;
 use consensus::{Disk, MemoryDisk, RealDisk};
 use gossip::Gossip;
@@ -19,6 +19,7 @@ use tokio::task::JoinHandle;
 use super::pools::BoundPool;
 use super::runtime_metrics::{self, CountingHandler};
 use super::tasks::{spawn_until, until};
+use super::tokens::TokenStore;
 use super::{data_dir, join, say};
 use crate::config::Settings;
 use crate::config::settings::GossipConfig;
@@ -69,6 +70,7 @@ impl Node {
         identity: &Identity,
         reported: &agent::Settings,
         tls: &Tls,
+        tokens: &mut TokenStore,
         rpc_config: ListenerConfig,
     ) -> anyhow::Result<Self> {
         if let Some(data_dir) = &settings.node.data_dir {
@@ -93,6 +95,7 @@ impl Node {
         let mut tasks: Vec<_> = wan.iter().chain([&gossip]).map(log_events).collect();
         let (cluster, role) = if let Some(listener) = listener {
             let server = start_server(settings, &gossip, wan.clone(), &pool).await?;
+            tokens.attach_server(server.replication_token());
             let counted = Arc::new(CountingHandler(server.serve()));
             let serving = listener.serve(counted, Some(tls.clone()), until(&stopped));
             tasks.push(tokio::spawn(serving));
@@ -114,7 +117,7 @@ impl Node {
             let updates = agent::coordinates::send_updates(
                 cluster.clone(),
                 gossip.clone(),
-                settings.acl.agent_token.as_str().into(),
+                tokens.shared(TokenKind::Agent),
                 rand::random(),
             );
             tasks.push(spawn_until(&stopped, updates));
@@ -224,6 +227,7 @@ fn server_config(settings: &Settings, scratch_dir: PathBuf) -> server::Config {
         rpc_hold_timeout: server::Config::RPC_HOLD_TIMEOUT,
         scratch_dir,
         kv_replication: settings.server.kv_replication.clone(),
+        autopilot: settings.server.autopilot,
         compress_threads: thread::available_parallelism().map_or(1, usize::from).min(2),
         snapshot_execution: server::SnapshotExecution::OnAThread,
         step_rows_max: server::Config::STEP_ROWS_MAX,

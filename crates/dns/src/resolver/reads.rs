@@ -43,7 +43,7 @@ impl Resolver {
         scope: Scope<'_>,
     ) -> Result<Q::Response, Error> {
         let mut options = ReadOptions {
-            token: self.token.clone(),
+            token: (self.token.0)(),
             datacenter: scope.datacenter.unwrap_or(&self.local_datacenter).clone(),
             consistency: if self.allow_stale { Consistency::Stale } else { Consistency::Default },
             index: 0,

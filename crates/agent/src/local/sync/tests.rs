@@ -211,7 +211,7 @@ fn assert_in_sync(state: &State, model: &ModelCatalog, had_serf_health: bool) {
     }
     assert_eq!(checks.len(), state.checks.len());
     for (key, local_check) in &state.checks {
-        assert!(is_same_check(local_check, &checks[key]), "{:?}", checks[key]);
+        assert!(is_same_check(state, local_check, &checks[key]), "{:?}", checks[key]);
     }
     assert!(state.queue.is_empty() && state.removals.is_empty());
 }
@@ -388,6 +388,21 @@ fn rejected_items_wait_for_a_comparison_and_the_node_uses_the_agent_token() {
     assert!(state.next_push().is_none());
     let differences = compare(&state, &model.catalog());
     assert_eq!(differences.items, [Item::Check("c".into())].into());
+}
+
+#[test]
+fn a_rejected_removal_is_tried_once_with_the_agent_token() {
+    let mut state = State::new(&config());
+    let check = CheckDefinition { id: "c".into(), token: "expired".into(), ..ttl() };
+    state.register_check(check, Instant::now()).unwrap();
+    sync(&mut state, &mut ModelCatalog::default());
+    state.deregister_check(&"c".into()).unwrap();
+    for token in ["expired", "agent"] {
+        let push = state.next_push().unwrap();
+        assert_eq!(push.token, token);
+        state.finish_push(push, Outcome::Rejected);
+    }
+    assert!(state.next_push().is_none() && state.removals.is_empty());
 }
 
 #[test]
@@ -648,4 +663,29 @@ fn new_server_shortens_the_retry_delay() {
         schedule.servers_changed(now, 1);
         assert!(wait(&schedule) >= 60 * SECOND);
     }
+}
+
+#[test]
+fn unknown_entries_are_removed_with_the_first_token_that_is_set() {
+    for (file, default, expected) in
+        [("file", "default", "file"), ("", "default", "default"), ("", "", "agent")]
+    {
+        let config = config();
+        let mut state = State::new(&config);
+        config.file_token.set(file.into());
+        config.token.set(default.into());
+        let mut differences = Differences::default();
+        differences.remove(Item::Service("gone".into()), &"gone".into());
+        state.apply_differences(differences);
+        assert_eq!(state.next_push().unwrap().token, expected);
+    }
+}
+
+#[test]
+fn a_requested_comparison_precedes_its_time() {
+    let now = Instant::now();
+    let mut schedule = Schedule::new(now + COMPARE_INTERVAL, 1);
+    schedule.request_compare();
+    assert_eq!(schedule.next(now, false), Some(Task::Compare));
+    assert_eq!(schedule.next(now, false), None);
 }

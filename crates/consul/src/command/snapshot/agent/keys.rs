@@ -192,6 +192,13 @@ pub(super) const SETTINGS: &[Setting] = &[
     )
     .env(&["CONSUL_HTTP_TOKEN"]),
     text(
+        "token_file",
+        "token-file",
+        "file",
+        "File that contains the ACL token; overrides -token. [env: CONSUL_HTTP_TOKEN_FILE]",
+    )
+    .env(&["CONSUL_HTTP_TOKEN_FILE"]),
+    text(
         "datacenter",
         "datacenter",
         "name",

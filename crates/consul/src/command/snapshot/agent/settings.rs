@@ -13,7 +13,7 @@ use model::GoDuration;
 
 use super::document::{self, Block, Document, Value, Values};
 use super::keys::{self, DESTINATIONS, EnvReader, RETENTION, StorageKind};
-use crate::command::http;
+use crate::command::{http, token_file};
 use crate::console::Console;
 use crate::flags::{Parsed, Value as FlagValue};
 use daemon::config::{self, LogLevel};
@@ -308,6 +308,16 @@ impl<'a> Layers<'a> {
         }
     }
 
+    fn token(&self) -> Result<String, client::Error> {
+        let text = |layer: &'a Values, key: &str| match layer.get(key) {
+            Some(Value::Text(text)) => text.as_str(),
+            _ => "",
+        };
+        let variable = |key| self.env_var(key).unwrap_or_default();
+        let layers = self.layers.iter().map(|&it| (text(it, "token_file"), text(it, "token")));
+        token_file::first(layers.chain([(variable("token_file"), variable("token"))]))
+    }
+
     fn client(&self) -> Result<Config, String> {
         let address = match self.text("http_addr") {
             address if address.is_empty() => Address::default(),
@@ -318,7 +328,7 @@ impl<'a> Layers<'a> {
         let server_name = self.text("tls_server_name");
         Ok(Config {
             address,
-            token: self.text("token"),
+            token: self.token().map_err(|error| error.to_string())?,
             tls: Tls {
                 ca_file: self.path("ca_file"),
                 ca_path: self.path("ca_path"),

@@ -1,0 +1,175 @@
+//! `consul acl`: bootstrap, tokens, policies, roles, and the agent's own tokens.
+
+mod fields;
+mod lookup;
+mod print;
+mod syntax;
+
+use agent::TokenKind;
+use anyhow::{Context as _, Result, bail, ensure};
+use client::AclKind::{self, Policy, Role, Token};
+use client::{AclObject, Client};
+
+use self::lookup::Lookup;
+use self::print::{Format, Outcome};
+use super::{FAILED, OK, http, token_file};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax};
+
+/// A subcommand of `acl`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AclCommand {
+    /// `acl bootstrap`
+    Bootstrap,
+    /// `acl KIND create`
+    Create(AclKind),
+    /// `acl KIND read`
+    Read(AclKind),
+    /// `acl KIND list`
+    List(AclKind),
+    /// `acl KIND update`
+    Update(AclKind),
+    /// `acl KIND delete`
+    Delete(AclKind),
+    /// `acl token clone`
+    CloneToken,
+    /// `acl set-agent-token`
+    SetAgentToken,
+}
+
+impl AclCommand {
+    pub(super) fn syntax(self) -> &'static Syntax {
+        match self {
+            Self::Bootstrap => &syntax::BOOTSTRAP,
+            Self::Create(Policy) => &syntax::POLICY_CREATE,
+            Self::Delete(Policy) => &syntax::POLICY_DELETE,
+            Self::List(Policy) => &syntax::POLICY_LIST,
+            Self::Read(Policy) => &syntax::POLICY_READ,
+            Self::Update(Policy) => &syntax::POLICY_UPDATE,
+            Self::Create(Role) => &syntax::ROLE_CREATE,
+            Self::Delete(Role) => &syntax::ROLE_DELETE,
+            Self::List(Role) => &syntax::ROLE_LIST,
+            Self::Read(Role) => &syntax::ROLE_READ,
+            Self::Update(Role) => &syntax::ROLE_UPDATE,
+            Self::SetAgentToken => &syntax::SET_AGENT_TOKEN,
+            Self::CloneToken => &syntax::TOKEN_CLONE,
+            Self::Create(Token) => &syntax::TOKEN_CREATE,
+            Self::Delete(Token) => &syntax::TOKEN_DELETE,
+            Self::List(Token) => &syntax::TOKEN_LIST,
+            Self::Read(Token) => &syntax::TOKEN_READ,
+            Self::Update(Token) => &syntax::TOKEN_UPDATE,
+        }
+    }
+
+    /// Errors go to standard error, as in a current Consul: scripts redirect the output to keep a secret.
+    pub(super) fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+        let result = http::block_on(async {
+            // The format is checked first, so that a typo doesn't lose a new secret.
+            let format = Format::from_flags(parsed)?;
+            let outcome = self.execute(parsed, console).await;
+            let outcome = outcome.map_err(|error| format!("{}: {error:#}", self.failure()))?;
+            let text = format.render(&outcome, console);
+            console.write(text.as_bytes()).map_err(|error| format!("Error writing output: {error}"))
+        });
+        match result {
+            Ok(()) => OK,
+            Err(error) => {
+                console.eprintln(error);
+                FAILED
+            }
+        }
+    }
+
+    fn failure(self) -> String {
+        match self {
+            Self::Bootstrap => "Failed ACL bootstrapping".to_owned(),
+            Self::Create(kind) => format!("Failed to create new {}", kind.as_str()),
+            Self::Read(kind) => format!("Error reading {}", kind.as_str()),
+            Self::List(kind) => format!("Failed to retrieve the {} list", kind.as_str()),
+            Self::Update(kind) => format!("Failed to update {}", kind.as_str()),
+            Self::Delete(kind) => format!("Error deleting {}", kind.as_str()),
+            Self::CloneToken => "Error cloning token".to_owned(),
+            Self::SetAgentToken => "Failed to set ACL token".to_owned(),
+        }
+    }
+
+    async fn execute(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Outcome> {
+        let arguments_max = self.syntax().arguments.split_whitespace().count();
+        ensure!(
+            parsed.arguments.len() <= arguments_max,
+            "too many arguments; flags must come first\n{}",
+            self.syntax().hint()
+        );
+        let client = http::client(parsed, console)?;
+        let lookup = Lookup { client: &client, options: http::query_options(parsed) };
+        let options = http::write_options(parsed);
+        Ok(match self {
+            Self::Bootstrap => {
+                let secret = bootstrap_secret(parsed, console)?;
+                Outcome::One(Token, client.acl_bootstrap(&secret, &options).await?)
+            }
+            Self::Create(kind) => {
+                let object =
+                    fields::apply(kind, AclObject::new(), parsed, &lookup, console).await?;
+                fields::check_new(kind, &object)?;
+                Outcome::One(kind, client.acl_write(kind, None, object, &options).await?)
+            }
+            Self::Read(kind) => Outcome::One(kind, lookup.selected(kind, parsed).await?),
+            Self::List(kind) => {
+                Outcome::List(kind, client.acl_list(kind, &lookup.options).await?.value)
+            }
+            Self::Update(kind) => {
+                let object = lookup.selected(kind, parsed).await?;
+                let id = lookup::id_of(kind, &object).to_owned();
+                let object = fields::apply(kind, object, parsed, &lookup, console).await?;
+                Outcome::One(kind, client.acl_write(kind, Some(&id), object, &options).await?)
+            }
+            Self::Delete(kind) => {
+                let id = lookup.selected_id(kind, parsed).await?;
+                client.acl_delete(kind, &id, &options).await?;
+                Outcome::Message(format!("{kind:?} {id:?} deleted successfully"))
+            }
+            Self::CloneToken => {
+                let id = lookup.selected_id(Token, parsed).await?;
+                let description = parsed.text("description");
+                Outcome::One(Token, client.acl_clone_token(&id, description, &options).await?)
+            }
+            Self::SetAgentToken => set_agent_token(&client, parsed, console).await?,
+        })
+    }
+}
+
+fn bootstrap_secret(parsed: &Parsed, console: &mut Console<'_>) -> Result<String> {
+    Ok(match parsed.arguments.first().map_or("", String::as_str) {
+        "-" => token_file::read(&mut *console.stdin).context("standard input")?,
+        path => token_file::first([(path, "")])?,
+    })
+}
+
+async fn set_agent_token(
+    client: &Client,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Outcome> {
+    let [name, token] = parsed.arguments.as_slice() else {
+        bail!("expected the arguments TYPE and TOKEN");
+    };
+    let kind = match name.as_str() {
+        "recovery" | "master" => TokenKind::AgentRecovery,
+        name => TokenKind::parse(name).with_context(|| {
+            format!("TYPE must be one of {}", TokenKind::ALL.map(TokenKind::as_str).join(", "))
+        })?,
+    };
+    client.agent_set_token(kind.as_str(), fields::read_text(token, console)?.trim()).await?;
+    Ok(Outcome::Message(format!("ACL token {name:?} set successfully")))
+}
+
+/// Returns the values of a flag, which the command need not have.
+fn values<'a>(parsed: &'a Parsed, flag: &str) -> Vec<&'a str> {
+    parsed.given_flags().filter(|(name, _)| *name == flag).map(|(_, value)| value).collect()
+}
+
+/// Returns whether a switch is on, which the command need not have.
+fn is_on(parsed: &Parsed, flag: &str) -> bool {
+    parsed.given(flag) && parsed.switch(flag)
+}

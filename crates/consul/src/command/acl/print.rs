@@ -1,0 +1,126 @@
+//! Prints tokens, policies and roles with the labels of a current Consul, which scripts match.
+
+use std::fmt::Write as _;
+
+use client::{AclKind, AclObject};
+use serde_json::Value;
+
+use super::is_on;
+use crate::command::output::{to_json, wants_json};
+use crate::console::Console;
+use crate::flags::Parsed;
+
+/// The result of a command.
+pub(super) enum Outcome {
+    One(AclKind, AclObject),
+    List(AclKind, Vec<AclObject>),
+    Message(String),
+}
+
+/// Labels of lines. Without its blanks, each is the name of a field.
+const LINES: [&str; 11] = [
+    "AccessorID",
+    "SecretID",
+    "ID",
+    "Name",
+    "Description",
+    "Datacenters",
+    "Local",
+    "Auth Method",
+    "Create Time",
+    "Expiration Time",
+    "Legacy",
+];
+const META_LINES: [&str; 3] = ["Hash", "Create Index", "Modify Index"];
+const LISTS: [&str; 5] =
+    ["Policies", "Roles", "Service Identities", "Node Identities", "Templated Policies"];
+
+/// The values of `-format` and `-meta`.
+pub(super) struct Format {
+    is_json: bool,
+    shows_meta: bool,
+}
+
+impl Format {
+    pub(super) fn from_flags(parsed: &Parsed) -> Result<Self, String> {
+        let is_json = parsed.given("format") && wants_json(parsed)?;
+        Ok(Self { is_json, shows_meta: is_on(parsed, "meta") })
+    }
+
+    pub(super) fn render(&self, outcome: &Outcome, console: &Console<'_>) -> String {
+        match outcome {
+            Outcome::Message(text) => format!("{text}\n"),
+            Outcome::One(_, object) if self.is_json => to_json(object) + "\n",
+            Outcome::List(_, objects) if self.is_json => to_json(objects) + "\n",
+            Outcome::One(kind, object) => self.describe(*kind, object, false, console),
+            Outcome::List(kind, objects) => {
+                let is_named = *kind != AclKind::Token;
+                let blocks = objects.iter().map(|it| self.describe(*kind, it, is_named, console));
+                blocks.collect::<Vec<_>>().join(if is_named { "" } else { "\n" })
+            }
+        }
+    }
+
+    /// With `has_heading`, the name comes first and the other lines are indented.
+    fn describe(
+        &self,
+        kind: AclKind,
+        object: &AclObject,
+        has_heading: bool,
+        console: &Console<'_>,
+    ) -> String {
+        let field = |label: &str| object.get(&label.replace(' ', "")).unwrap_or(&Value::Null);
+        let width = if kind == AclKind::Token { 18 } else { 14 };
+        let mut lines = Vec::new();
+        if has_heading {
+            lines.push(format!("{}:", plain(field("Name"))));
+        }
+        for label in LINES.into_iter().chain(META_LINES.into_iter().filter(|_| self.shows_meta)) {
+            let is_shown = match label {
+                "ID" => kind != AclKind::Token,
+                "Name" if has_heading => false,
+                "Datacenters" => kind == AclKind::Policy,
+                _ => !field(label).is_null(),
+            };
+            if is_shown {
+                lines.push(format!("{:width$}{}", format!("{label}:"), plain(field(label))));
+            }
+        }
+        for label in LISTS {
+            if let Some(items) = field(label).as_array() {
+                lines.push(format!("{label}:"));
+                lines.extend(items.iter().map(|item| format!("   {}", privilege(item))));
+            }
+        }
+        let lines: Vec<_> = lines.iter().map(|line| console.escape(line.trim_end())).collect();
+        let mut text = lines.join(if has_heading { "\n   " } else { "\n" }) + "\n";
+        if let Some(rules) = field("Rules").as_str().filter(|rules| !rules.is_empty()) {
+            let _ = writeln!(text, "Rules:\n{}", rules.trim_end());
+        }
+        text
+    }
+}
+
+fn privilege(item: &Value) -> String {
+    let text = |field: &str| plain(&item[field]);
+    let scope = item.get("Datacenters").map_or("all".to_owned(), plain);
+    if item.get("ServiceName").is_some() {
+        format!("{} (Datacenters: {scope})", text("ServiceName"))
+    } else if item.get("NodeName").is_some() {
+        format!("{} (Datacenter: {})", text("NodeName"), text("Datacenter"))
+    } else if item.get("TemplateName").is_some() {
+        let name = plain(&item["TemplateVariables"]["Name"]);
+        format!("{} {name} (Datacenters: {scope})", text("TemplateName"))
+    } else {
+        format!("{} - {}", text("ID"), text("Name"))
+    }
+}
+
+fn plain(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        Value::Array(items) => items.iter().map(plain).collect::<Vec<_>>().join(", "),
+        Value::Bool(_) | Value::Number(_) | Value::Object(_) => value.to_string(),
+    }
+}

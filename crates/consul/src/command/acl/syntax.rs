@@ -1,0 +1,248 @@
+//! Flags and help of the `acl` commands. The names are those of a current Consul.
+
+use crate::command::http::{AGENT, DATACENTER, STALE};
+use crate::command::output::FORMAT;
+use crate::flags::{Flag, Syntax, Value};
+
+const fn text(name: &'static str, placeholder: &'static str, help: &'static str) -> Flag {
+    Flag::new(name, Value::Text(""), placeholder, help)
+}
+
+const fn list(name: &'static str, placeholder: &'static str, help: &'static str) -> Flag {
+    Flag::new(name, Value::List, placeholder, help)
+}
+
+const META: &[Flag] =
+    &[Flag::switch("meta", false, "Also show the hash and the indexes of ACL objects.")];
+
+const ACCESSOR: &[Flag] = &[
+    text("accessor-id", "id", "Accessor ID of the token, a unique prefix of it, or anonymous."),
+    text("id", "id", "Former name of -accessor-id.").hidden(),
+];
+
+const ID: &[Flag] = &[text("id", "id", "ID, or a unique prefix of it.")];
+
+const NAME: &[Flag] = &[text("name", "name", "Unique name.")];
+
+const DESCRIPTION: &[Flag] = &[text("description", "text", "Description.")];
+
+const NO_MERGE: &[Flag] =
+    &[Flag::switch("no-merge", false, "Clear the fields that no flag sets, except the name.")];
+
+const RULES: &[Flag] = &[
+    text("rules", "rules", "Rules in HCL or JSON, @FILE, or - for standard input."),
+    list("valid-datacenter", "name", "Datacenter in which the policy applies, instead of all."),
+];
+
+const GRANTS: &[Flag] = &[
+    list("policy-id", "id", "Link the policy with this ID."),
+    list("policy-name", "name", "Link the policy with this name."),
+    list("service-identity", "identity", "Grant a service identity: NAME or NAME:DC1,DC2."),
+    list("node-identity", "identity", "Grant a node identity: NAME:DC."),
+];
+
+const ROLES: &[Flag] = &[
+    list("role-id", "id", "Link the role with this ID."),
+    list("role-name", "name", "Link the role with this name."),
+];
+
+const APPEND: &[Flag] = &[
+    list("append-policy-id", "id", "Like -policy-id, but keep the others."),
+    list("append-policy-name", "name", "Like -policy-name, but keep the others."),
+    list("append-role-id", "id", "Like -role-id, but keep the others."),
+    list("append-role-name", "name", "Like -role-name, but keep the others."),
+    list("append-service-identity", "identity", "Like -service-identity, but keep the others."),
+    list("append-node-identity", "identity", "Like -node-identity, but keep the others."),
+    Flag::switch("merge-policies", false, "Use the -append flags.").hidden(),
+    Flag::switch("merge-roles", false, "Use the -append flags.").hidden(),
+    Flag::switch("merge-service-identities", false, "Use the -append flags.").hidden(),
+    Flag::switch("merge-node-identities", false, "Use the -append flags.").hidden(),
+];
+
+pub(super) const BOOTSTRAP: Syntax = Syntax {
+    name: "acl bootstrap",
+    arguments: "[FILE]",
+    summary: "Create the first management token",
+    about: "Create the first management token. Its secret is generated, or is the UUID in FILE; - reads standard input. This is refused while a management token exists.",
+    example: "consul acl bootstrap -format=json",
+    flags: &[FORMAT, META, DATACENTER, STALE, AGENT],
+};
+
+pub(super) const POLICY_CREATE: Syntax = Syntax {
+    name: "acl policy create",
+    arguments: "",
+    summary: "Create a policy",
+    about: "Create a policy: named rules that tokens and roles can link.",
+    example: "consul acl policy create -name=web -rules=@web.hcl",
+    flags: &[NAME, DESCRIPTION, RULES, FORMAT, META, DATACENTER, STALE, AGENT],
+};
+
+pub(super) const POLICY_DELETE: Syntax = Syntax {
+    name: "acl policy delete",
+    arguments: "",
+    summary: "Delete a policy",
+    about: "Delete a policy by ID or name. Tokens and roles lose its rules.",
+    example: "consul acl policy delete -name=web",
+    flags: &[ID, NAME, DATACENTER, STALE, AGENT],
+};
+
+pub(super) const POLICY_LIST: Syntax = Syntax {
+    name: "acl policy list",
+    arguments: "",
+    summary: "List the policies",
+    about: "List all policies, without their rules.",
+    example: "consul acl policy list -format=json",
+    flags: &[FORMAT, META, DATACENTER, STALE, AGENT],
+};
+
+pub(super) const POLICY_READ: Syntax = Syntax {
+    name: "acl policy read",
+    arguments: "",
+    summary: "Show a policy",
+    about: "Show a policy with its rules, by ID or name.",
+    example: "consul acl policy read -name=web",
+    flags: &[ID, NAME, FORMAT, META, DATACENTER, STALE, AGENT],
+};
+
+pub(super) const POLICY_UPDATE: Syntax = Syntax {
+    name: "acl policy update",
+    arguments: "",
+    summary: "Change a policy",
+    about: "Change the given fields of a policy. With -id, -name renames it.",
+    example: "consul acl policy update -name=web -rules=@web.hcl",
+    flags: &[ID, NAME, DESCRIPTION, RULES, NO_MERGE, FORMAT, META, DATACENTER, STALE, AGENT],
+};
+
+pub(super) const ROLE_CREATE: Syntax = Syntax {
+    name: "acl role create",
+    arguments: "",
+    summary: "Create a role",
+    about: "Create a role: a named set of policies and identities that tokens can link.",
+    example: "consul acl role create -name=shop -policy-name=web -service-identity=cart",
+    flags: &[NAME, DESCRIPTION, GRANTS, FORMAT, META, DATACENTER, STALE, AGENT],
+};
+
+pub(super) const ROLE_DELETE: Syntax = Syntax {
+    name: "acl role delete",
+    arguments: "",
+    summary: "Delete a role",
+    about: "Delete a role by ID or name. Tokens lose what it grants.",
+    example: "consul acl role delete -name=shop",
+    flags: &[ID, NAME, DATACENTER, STALE, AGENT],
+};
+
+pub(super) const ROLE_LIST: Syntax = Syntax {
+    name: "acl role list",
+    arguments: "",
+    summary: "List the roles",
+    about: "List all roles with their policies and identities.",
+    example: "consul acl role list -format=json",
+    flags: &[FORMAT, META, DATACENTER, STALE, AGENT],
+};
+
+pub(super) const ROLE_READ: Syntax = Syntax {
+    name: "acl role read",
+    arguments: "",
+    summary: "Show a role",
+    about: "Show a role by ID or name.",
+    example: "consul acl role read -name=shop",
+    flags: &[ID, NAME, FORMAT, META, DATACENTER, STALE, AGENT],
+};
+
+pub(super) const ROLE_UPDATE: Syntax = Syntax {
+    name: "acl role update",
+    arguments: "",
+    summary: "Change a role",
+    about: "Change the given fields of a role, and add policies and identities. With -id, -name renames it.",
+    example: "consul acl role update -name=shop -policy-name=db",
+    flags: &[ID, NAME, DESCRIPTION, GRANTS, NO_MERGE, FORMAT, META, DATACENTER, STALE, AGENT],
+};
+
+pub(super) const SET_AGENT_TOKEN: Syntax = Syntax {
+    name: "acl set-agent-token",
+    arguments: "TYPE TOKEN",
+    summary: "Replace one of the agent's own tokens",
+    about: "Replace a token of a running agent. TYPE is default, agent, recovery, replication, dns or \
+            config_file_service_registration. TOKEN is the secret, @FILE, or - for standard input. The change \
+            survives a restart only with acl.enable_token_persistence.",
+    example: "consul acl set-agent-token agent @agent.token",
+    flags: &[DATACENTER, STALE, AGENT],
+};
+
+pub(super) const TOKEN_CLONE: Syntax = Syntax {
+    name: "acl token clone",
+    arguments: "",
+    summary: "Copy a token",
+    about: "Create a token with the privileges and the expiration time of another one.",
+    example: "consul acl token clone -accessor-id=6a12 -description=staging",
+    flags: &[ACCESSOR, DESCRIPTION, FORMAT, META, DATACENTER, STALE, AGENT],
+};
+
+pub(super) const TOKEN_CREATE: Syntax = Syntax {
+    name: "acl token create",
+    arguments: "",
+    summary: "Create a token",
+    about: "Create a token with at least one policy, role or identity, and show its secret.",
+    example: "consul acl token create -policy-name=web -expires-ttl=24h",
+    flags: &[
+        DESCRIPTION,
+        GRANTS,
+        ROLES,
+        &[
+            text("accessor", "uuid", "Accessor ID, instead of a generated one."),
+            text("secret", "uuid", "Secret ID, instead of a generated one."),
+            Flag::switch("local", false, "Make the token valid only in this datacenter."),
+            Flag::new("expires-ttl", Value::Duration(""), "duration", "Time until it expires."),
+        ],
+        FORMAT,
+        META,
+        DATACENTER,
+        STALE,
+        AGENT,
+    ],
+};
+
+pub(super) const TOKEN_DELETE: Syntax = Syntax {
+    name: "acl token delete",
+    arguments: "",
+    summary: "Delete a token",
+    about: "Delete a token. Requests with its secret are rejected from then on.",
+    example: "consul acl token delete -accessor-id=6a12",
+    flags: &[ACCESSOR, DATACENTER, STALE, AGENT],
+};
+
+pub(super) const TOKEN_LIST: Syntax = Syntax {
+    name: "acl token list",
+    arguments: "",
+    summary: "List the tokens",
+    about: "List all tokens. Secrets are hidden unless the caller may write ACLs.",
+    example: "consul acl token list -format=json",
+    flags: &[FORMAT, META, DATACENTER, STALE, AGENT],
+};
+
+pub(super) const TOKEN_READ: Syntax = Syntax {
+    name: "acl token read",
+    arguments: "",
+    summary: "Show a token",
+    about: "Show a token. Every token may read itself.",
+    example: "consul acl token read -self",
+    flags: &[
+        ACCESSOR,
+        &[Flag::switch("self", false, "Show the token of this request.")],
+        FORMAT,
+        META,
+        DATACENTER,
+        STALE,
+        AGENT,
+    ],
+};
+
+pub(super) const TOKEN_UPDATE: Syntax = Syntax {
+    name: "acl token update",
+    arguments: "",
+    summary: "Change a token",
+    about: "Change the given fields of a token. Policies, roles and identities replace those of their kind, unless \
+            they are appended. A legacy token that gets any of them loses its rules.",
+    example: "consul acl token update -accessor-id=anonymous -append-policy-name=dns",
+    flags: &[ACCESSOR, DESCRIPTION, GRANTS, ROLES, APPEND, FORMAT, META, DATACENTER, STALE, AGENT],
+};

@@ -1,0 +1,197 @@
+//! Combines the agent's configured tokens with those set over HTTP, and persists the latter.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use agent::{SharedToken, TokenKind};
+use anyhow::Context as _;
+use server::ReplicationToken;
+
+use crate::config::settings::AclConfig;
+
+/// The file in the data directory. Name and format are those of a current Consul.
+const FILE: &str = "acl-tokens.json";
+
+/// The most bytes that are read from the file.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+type Tokens = BTreeMap<TokenKind, String>;
+
+/// The owner of the agent's tokens.
+pub(super) struct TokenStore {
+    config: AclConfig,
+    /// The tokens set over HTTP.
+    overrides: Tokens,
+    /// The data directory, if the overrides are persisted.
+    dir: Option<PathBuf>,
+    /// The tokens in effect, in the order of [`TokenKind::ALL`].
+    shared: [SharedToken; TokenKind::ALL.len()],
+    replication: Option<ReplicationToken>,
+}
+
+impl TokenStore {
+    /// Loads the persisted tokens, if persistence is enabled.
+    pub(super) fn open(config: &AclConfig, data_dir: Option<&Path>) -> anyhow::Result<Self> {
+        let dir = data_dir.filter(|_| config.persist_tokens);
+        let overrides = match dir.map(|dir| dir.join(FILE)) {
+            Some(path) => read(&path).with_context(|| {
+                format!("reading {} (remove it to use the configured tokens)", path.display())
+            })?,
+            None => Tokens::new(),
+        };
+        let store = Self {
+            config: config.clone(),
+            overrides,
+            dir: dir.map(Path::to_owned),
+            shared: Default::default(),
+            replication: None,
+        };
+        store.warn_of_overrides();
+        store.publish();
+        Ok(store)
+    }
+
+    /// Returns a handle to the token in effect.
+    pub(super) fn shared(&self, kind: TokenKind) -> SharedToken {
+        self.shared[kind as usize].clone()
+    }
+
+    /// Keeps the replication token of a server up to date from now on.
+    pub(super) fn attach_server(&mut self, replication: ReplicationToken) {
+        self.replication = Some(replication);
+        self.publish();
+    }
+
+    /// Overrides a token. Nothing changes if it can't be persisted.
+    pub(super) async fn set(&mut self, kind: TokenKind, token: String) -> Result<(), String> {
+        let mut overrides = self.overrides.clone();
+        overrides.insert(kind, token);
+        if let Some(dir) = self.dir.clone() {
+            let (path, tokens) = (dir.join(FILE), overrides.clone());
+            let written = tokio::task::spawn_blocking(move || write(&dir, &tokens)).await;
+            written.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
+                format!("Failed to persist tokens in {}: {error}", path.display())
+            })?;
+        }
+        self.overrides = overrides;
+        self.publish();
+        tracing::info!("updated the agent's ACL token {:?}", kind.as_str());
+        Ok(())
+    }
+
+    /// Applies a reloaded configuration. A changed token replaces its override, unless that is persisted.
+    pub(super) fn reconfigure(&mut self, config: &AclConfig) {
+        self.overrides.retain(|kind, token| {
+            let is_persisted = self.dir.is_some() && !token.is_empty();
+            is_persisted || config.token_of(*kind) == self.config.token_of(*kind)
+        });
+        self.config = config.clone();
+        self.warn_of_overrides();
+        self.publish();
+    }
+
+    fn warn_of_overrides(&self) {
+        for kind in self.overrides.keys().filter(|kind| !self.config.token_of(**kind).is_empty()) {
+            tracing::warn!("a token that was set over HTTP overrides acl.tokens.{}", kind.as_str());
+        }
+    }
+
+    fn token(&self, kind: TokenKind) -> &str {
+        match self.overrides.get(&kind).map_or(self.config.token_of(kind), String::as_str) {
+            "" if kind.falls_back_to_default() => self.token(TokenKind::Default),
+            token => token,
+        }
+    }
+
+    fn publish(&self) {
+        for (kind, shared) in TokenKind::ALL.into_iter().zip(&self.shared) {
+            shared.set(self.token(kind).into());
+        }
+        if let Some(replication) = &self.replication {
+            replication.set(self.token(TokenKind::Replication));
+        }
+    }
+}
+
+fn read(path: &Path) -> anyhow::Result<Tokens> {
+    let file = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Tokens::new()),
+        file => file?,
+    };
+    let mut bytes = Vec::new();
+    file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    // The decoder's error could quote a token.
+    let by_name: BTreeMap<String, String> =
+        serde_json::from_slice(&bytes).ok().context("expected a JSON object of strings")?;
+    let set = by_name.into_iter().filter(|(_, token)| !token.is_empty());
+    Ok(set.filter_map(|(name, token)| Some((TokenKind::parse(&name)?, token))).collect())
+}
+
+/// Replaces the file atomically and durably.
+fn write(dir: &Path, tokens: &Tokens) -> io::Result<()> {
+    let set = tokens.iter().filter(|(_, token)| !token.is_empty());
+    let by_name: BTreeMap<_, _> = set.map(|(kind, token)| (kind.as_str(), token)).collect();
+    let temporary = dir.join(FILE).with_extension("tmp");
+    let mut file =
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+    file.write_all(&serde_json::to_vec(&by_name)?)?;
+    file.sync_data()?;
+    fs::rename(temporary, dir.join(FILE))?;
+    File::open(dir)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    fn config(token: &str, persist_tokens: bool) -> AclConfig {
+        AclConfig { token: token.to_owned(), persist_tokens, ..AclConfig::default() }
+    }
+
+    fn in_effect(store: &TokenStore) -> String {
+        TokenKind::ALL.map(|kind| store.shared(kind).get().to_string()).join(",")
+    }
+
+    #[tokio::test]
+    async fn without_persistence_the_last_change_wins() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = TokenStore::open(&config("a", false), Some(dir.path())).unwrap();
+        assert_eq!(in_effect(&store), "a,a,,,a,a");
+        store.set(TokenKind::Dns, "d".into()).await.unwrap();
+        store.set(TokenKind::Default, "b".into()).await.unwrap();
+        assert_eq!(in_effect(&store), "b,b,,,d,b");
+        store.reconfigure(&config("c", false));
+        assert_eq!(in_effect(&store), "c,c,,,d,c");
+        assert!(!dir.path().join(FILE).exists());
+    }
+
+    #[tokio::test]
+    async fn persisted_tokens_win_until_they_are_cleared() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || TokenStore::open(&config("a", true), Some(dir.path())).unwrap();
+        fs::write(dir.path().join(FILE), r#"{"agent_master":"m"}"#).unwrap();
+        open().set(TokenKind::Default, "b".into()).await.unwrap();
+        assert_eq!(dir.path().join(FILE).metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        let mut store = open();
+        store.reconfigure(&config("c", true));
+        assert_eq!(in_effect(&store), "b,b,m,,b,b");
+        store.set(TokenKind::Default, String::new()).await.unwrap();
+        assert_eq!([in_effect(&store), in_effect(&open())], [",,m,,,", "a,a,m,,a,a"]);
+    }
+
+    #[tokio::test]
+    async fn disk_errors_change_nothing_and_reveal_no_token() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = TokenStore::open(&config("a", true), Some(&dir.path().join("x"))).unwrap();
+        assert!(store.set(TokenKind::Agent, "b".into()).await.unwrap_err().contains(FILE));
+        assert_eq!(in_effect(&store), "a,a,,,a,a");
+        fs::write(dir.path().join(FILE), r#""s3cret""#).unwrap();
+        let error = TokenStore::open(&config("a", true), Some(dir.path())).err().unwrap();
+        assert!(format!("{error:#}").ends_with("tokens): expected a JSON object of strings"));
+    }
+}
