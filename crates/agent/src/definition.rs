@@ -5,14 +5,20 @@
 use std::fmt;
 use std::time::Duration;
 
-use model::{GoDuration, Service, Text};
+use model::{Check, Service, Text};
+
+mod fields;
+
+pub use fields::{
+    CheckFields, HttpRequest, TlsOptions, unsupported_field, unsupported_field_error,
+};
 
 /// The definition of a service.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct ServiceDefinition {
     /// The service. Its indexes are ignored, and an empty id defaults to the name.
     pub service: Service,
-    /// The checks of the service. Their ids and names are derived from the service's.
+    /// The checks of the service. Empty ids and names are derived from the service's.
     pub checks: Vec<CheckDefinition>,
     /// The ACL token for the registration; empty for the agent's own.
     pub token: Text,
@@ -42,9 +48,18 @@ pub struct CheckDefinition {
     pub success_before_passing: u32,
     /// The number of consecutive failures until the status is critical; 0 counts as 1.
     pub failures_before_critical: u32,
+    /// The number of consecutive failures until the status is warning; 0 for no such stage.
+    pub failures_before_warning: u32,
+    /// The number of bytes of the output that are stored, up to the agent's limit; 0 for that limit.
+    pub output_max_size: u32,
 }
 
 impl CheckDefinition {
+    /// Whether the check sends an HTTP request with a body.
+    pub fn sends_body(&self) -> bool {
+        matches!(&self.kind, Some(CheckKind::Http { request, .. }) if !request.body.is_empty())
+    }
+
     /// Whether the check runs a program on this machine or in a container.
     pub fn runs_scripts(&self) -> bool {
         self.kind.as_ref().is_some_and(CheckKind::runs_scripts)
@@ -63,12 +78,14 @@ pub enum CheckKind {
         /// Interval and timeout.
         timing: Timing,
     },
-    /// Sends an HTTP GET request.
+    /// Sends an HTTP request.
     Http {
         /// The URL to request.
         url: String,
-        /// Whether TLS certificates are not verified.
-        tls_skip_verify: bool,
+        /// Method, headers and body.
+        request: Box<HttpRequest>,
+        /// The settings for `https` URLs.
+        tls: TlsOptions,
         /// Interval and timeout.
         timing: Timing,
     },
@@ -76,9 +93,38 @@ pub enum CheckKind {
     Tcp {
         /// The address as `host:port`.
         address: String,
+        /// The settings of TLS; `None` for plain text.
+        tls: Option<TlsOptions>,
         /// Interval and timeout.
         timing: Timing,
     },
+    /// Sends a UDP datagram.
+    Udp {
+        /// The address as `host:port`.
+        address: String,
+        /// Interval and timeout.
+        timing: Timing,
+    },
+    /// Calls the standard gRPC health service.
+    Grpc {
+        /// `host:port` for the whole server, or `host:port/service`.
+        target: String,
+        /// The settings of TLS; `None` for plain text.
+        tls: Option<TlsOptions>,
+        /// Interval and timeout.
+        timing: Timing,
+    },
+    /// Sends an HTTP/2 ping.
+    H2Ping {
+        /// The address as `host:port`.
+        address: String,
+        /// The settings of TLS; `None` for plain text.
+        tls: Option<TlsOptions>,
+        /// Interval and timeout.
+        timing: Timing,
+    },
+    /// Follows the health of another service or node.
+    Alias(Alias),
     /// Runs a program in a Docker container.
     Docker {
         /// The id or name of the container.
@@ -92,103 +138,13 @@ pub enum CheckKind {
     },
 }
 
-/// The fields that select the kind of a check, as a definition has them, complete or not.
-#[derive(Clone, PartialEq, Eq, Default)]
-pub struct CheckFields {
-    /// The time to live of a reported status.
-    pub ttl: GoDuration,
-    /// The interval between two runs.
-    pub interval: GoDuration,
-    /// The timeout of one run.
-    pub timeout: GoDuration,
-    /// The script to run. An empty one counts as absent.
-    pub script: Option<Script>,
-    /// The URL of an HTTP check.
-    pub http: String,
-    /// Whether the HTTP check does not verify TLS certificates.
-    pub tls_skip_verify: bool,
-    /// The address of a TCP check.
-    pub tcp: String,
-    /// The Docker container in which the script runs; empty to run it on this machine.
-    pub docker_container: String,
-    /// The shell in the container.
-    pub shell: String,
-}
-
-impl CheckFields {
-    /// Returns the first kind of check that the fields describe completely, in the original's
-    /// order. Fields of other kinds are ignored.
-    ///
-    /// Negative durations count as set, as in the original, and become zero.
-    pub fn kind(self) -> Option<CheckKind> {
-        if self.ttl != GoDuration(0) {
-            return Some(CheckKind::Ttl(self.ttl.to_std()));
-        }
-        if self.interval == GoDuration(0) {
-            return None;
-        }
-        let timing = Timing { interval: self.interval.to_std(), timeout: self.timeout.to_std() };
-        if !self.http.is_empty() {
-            return Some(CheckKind::Http {
-                url: self.http,
-                tls_skip_verify: self.tls_skip_verify,
-                timing,
-            });
-        }
-        if !self.tcp.is_empty() {
-            let address = self.tcp;
-            return Some(CheckKind::Tcp { address, timing });
-        }
-        let script = self.script.filter(|script| !script.is_empty())?;
-        Some(if self.docker_container.is_empty() {
-            CheckKind::Script { script, timing }
-        } else {
-            CheckKind::Docker {
-                container: self.docker_container,
-                shell: self.shell,
-                script,
-                timing,
-            }
-        })
-    }
-}
-
-/// Check fields of later Consul releases that would change the result of a check: further kinds,
-/// and what an HTTP or TCP check sends or expects. Each has its name in lower case without
-/// underscores, and the documented one.
-const UNSUPPORTED_FIELDS: &[(&str, &str)] = &[
-    ("aliasnode", "AliasNode"),
-    ("aliasservice", "AliasService"),
-    ("body", "Body"),
-    ("disableredirects", "DisableRedirects"),
-    ("grpc", "GRPC"),
-    ("h2ping", "H2PING"),
-    ("header", "Header"),
-    ("method", "Method"),
-    ("osservice", "OSService"),
-    ("tcpusetls", "TCPUseTLS"),
-    ("tlsservername", "TLSServerName"),
-    ("udp", "UDP"),
-];
-
-/// Returns the documented name of a field that later releases support and this one does not. Case
-/// and underscores are ignored.
-pub fn unsupported_field(name: &[u8]) -> Option<&'static str> {
-    let letters = || name.iter().filter(|byte| **byte != b'_');
-    let is_named = |field: &str| {
-        let lower = letters().map(u8::to_ascii_lowercase);
-        lower.eq(field.bytes())
-    };
-    let found = UNSUPPORTED_FIELDS.iter().find(|(field, _)| is_named(field));
-    found.map(|(_, shown)| *shown)
-}
-
-/// The error message for a check with such a field.
-pub fn unsupported_field_error(field: &str) -> String {
-    format!(
-        "{field} is a field of later releases' checks and isn't supported; use TTL, HTTP, TCP, Script or \
-         DockerContainerID without it"
-    )
+/// The target of an alias check.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Alias {
+    /// The name of the node; empty for this one.
+    pub node: Text,
+    /// The id of the service; empty for the node itself.
+    pub service: Text,
 }
 
 impl Script {
@@ -206,13 +162,6 @@ impl Script {
             Self::Shell(line) => line.len(),
             Self::Args(list) => list.iter().map(|part| part.len() + 8).sum(),
         }
-    }
-}
-
-/// Omits the values, which may contain secrets.
-impl fmt::Debug for CheckFields {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CheckFields").finish_non_exhaustive()
     }
 }
 
@@ -234,8 +183,8 @@ pub struct Timing {
     pub timeout: Duration,
 }
 
-/// The status of a check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The status of a check, ordered from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Status {
     /// The service or node is healthy.
     Passing,
@@ -255,6 +204,11 @@ impl Status {
         }
     }
 
+    /// The status of a catalog entry. Unknown ones are critical.
+    pub(crate) fn of(check: &Check) -> Self {
+        Self::from_name(&check.status).unwrap_or(Self::Critical)
+    }
+
     /// Parses a name. Case matters.
     pub fn from_name(name: &[u8]) -> Option<Self> {
         let all = [Self::Passing, Self::Warning, Self::Critical];
@@ -267,45 +221,83 @@ impl CheckKind {
     pub fn runs_scripts(&self) -> bool {
         match self {
             Self::Script { .. } | Self::Docker { .. } => true,
-            Self::Ttl(_) | Self::Http { .. } | Self::Tcp { .. } => false,
+            Self::Ttl(_)
+            | Self::Http { .. }
+            | Self::Tcp { .. }
+            | Self::Udp { .. }
+            | Self::Grpc { .. }
+            | Self::H2Ping { .. }
+            | Self::Alias(_) => false,
         }
     }
 
-    /// Interval and timeout; `None` for a TTL check.
+    /// The name of the variant. In lower case it is the check's `Type` in the catalog.
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::Ttl(_) => "Ttl",
+            Self::Script { .. } => "Script",
+            Self::Http { .. } => "Http",
+            Self::Tcp { .. } => "Tcp",
+            Self::Udp { .. } => "Udp",
+            Self::Grpc { .. } => "Grpc",
+            Self::H2Ping { .. } => "H2Ping",
+            Self::Alias(_) => "Alias",
+            Self::Docker { .. } => "Docker",
+        }
+    }
+
+    /// The settings of TLS, if the check may use it.
+    pub(crate) fn tls(&self) -> Option<&TlsOptions> {
+        match self {
+            Self::Http { tls, .. } => Some(tls),
+            Self::Tcp { tls, .. } | Self::Grpc { tls, .. } | Self::H2Ping { tls, .. } => {
+                tls.as_ref()
+            }
+            Self::Ttl(_)
+            | Self::Script { .. }
+            | Self::Udp { .. }
+            | Self::Alias(_)
+            | Self::Docker { .. } => None,
+        }
+    }
+
+    /// Interval and timeout; `None` for TTL and alias checks.
     pub(crate) fn timing(&self) -> Option<Timing> {
         match self {
-            Self::Ttl(_) => None,
+            Self::Ttl(_) | Self::Alias(_) => None,
             Self::Script { timing, .. }
             | Self::Http { timing, .. }
             | Self::Tcp { timing, .. }
+            | Self::Udp { timing, .. }
+            | Self::Grpc { timing, .. }
+            | Self::H2Ping { timing, .. }
             | Self::Docker { timing, .. } => Some(*timing),
         }
     }
 
     /// The size of its strings in bytes.
     pub(crate) fn size(&self) -> usize {
-        match self {
+        let size = match self {
             Self::Ttl(_) => 0,
             Self::Script { script, .. } => script.size(),
-            Self::Http { url, .. } => url.len(),
-            Self::Tcp { address, .. } => address.len(),
+            Self::Http { url, request, .. } => url.len() + request.size(),
+            Self::Grpc { target, .. } => target.len(),
+            Self::Alias(alias) => alias.node.len() + alias.service.len(),
+            Self::Tcp { address, .. }
+            | Self::Udp { address, .. }
+            | Self::H2Ping { address, .. } => address.len(),
             Self::Docker { container, shell, script, .. } => {
                 container.len() + shell.len() + script.size()
             }
-        }
+        };
+        size + self.tls().map_or(0, |tls| tls.server_name.len())
     }
 }
 
 /// Omits the fields, which may contain secrets: scripts, URLs with passwords, tokens.
 impl fmt::Debug for CheckKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Ttl(_) => "Ttl",
-            Self::Script { .. } => "Script",
-            Self::Http { .. } => "Http",
-            Self::Tcp { .. } => "Tcp",
-            Self::Docker { .. } => "Docker",
-        })
+        f.write_str(self.name())
     }
 }
 
@@ -335,83 +327,5 @@ impl fmt::Debug for CheckDefinition {
             .field("service_id", &self.service_id)
             .field("kind", &self.kind)
             .finish_non_exhaustive()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn fields_of_later_releases() {
-        for (name, shown) in [
-            ("grpc", Some("GRPC")),
-            ("alias_service", Some("AliasService")),
-            ("AliasNode", Some("AliasNode")),
-            ("tcp_use_tls", Some("TCPUseTLS")),
-            ("http", None),
-            ("grp", None),
-            ("", None),
-        ] {
-            assert_eq!(unsupported_field(name.as_bytes()), shown, "{name}");
-        }
-    }
-
-    #[test]
-    fn first_complete_check_kind_wins() {
-        let line = |line: &str| Some(Script::Shell(line.to_owned()));
-        let fields = CheckFields {
-            ttl: GoDuration(5),
-            interval: GoDuration(7),
-            timeout: GoDuration(3),
-            script: line("true"),
-            http: "http://a".to_owned(),
-            tls_skip_verify: true,
-            tcp: "a:1".to_owned(),
-            docker_container: "c".to_owned(),
-            shell: "/bin/bash".to_owned(),
-        };
-        let kind = |change: &dyn Fn(&mut CheckFields)| {
-            let mut fields = fields.clone();
-            change(&mut fields);
-            fields.kind().map(|kind| format!("{kind:?}"))
-        };
-        let without_ttl = |fields: &mut CheckFields| fields.ttl = GoDuration(0);
-        let without_http = |fields: &mut CheckFields| {
-            without_ttl(fields);
-            fields.http.clear();
-        };
-        let without_tcp = |fields: &mut CheckFields| {
-            without_http(fields);
-            fields.tcp.clear();
-        };
-        assert_eq!(kind(&|_| {}).as_deref(), Some("Ttl"));
-        assert_eq!(kind(&without_ttl).as_deref(), Some("Http"));
-        assert_eq!(kind(&without_http).as_deref(), Some("Tcp"));
-        assert_eq!(kind(&without_tcp).as_deref(), Some("Docker"));
-        let script = |script: Option<Script>| {
-            kind(&|fields| {
-                without_tcp(fields);
-                fields.docker_container.clear();
-                fields.script = script.clone();
-            })
-        };
-        assert_eq!(script(line("true")).as_deref(), Some("Script"));
-        assert_eq!(script(Some(Script::Args(vec!["a".to_owned()]))).as_deref(), Some("Script"));
-        for empty in [None, line(""), Some(Script::Args(Vec::new()))] {
-            assert_eq!(script(empty), None);
-        }
-        let never = kind(&|fields| {
-            without_ttl(fields);
-            fields.interval = GoDuration(0);
-        });
-        assert_eq!(never, None);
-        let negative = kind(&|fields| fields.ttl = GoDuration(-1));
-        assert_eq!(negative.as_deref(), Some("Ttl"));
-        let fields = CheckFields { ttl: GoDuration(0), interval: GoDuration(-1), ..fields };
-        match fields.kind() {
-            Some(CheckKind::Http { timing, .. }) => assert_eq!(timing.interval, Duration::ZERO),
-            other => panic!("{other:?}"),
-        }
     }
 }

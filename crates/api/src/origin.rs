@@ -7,9 +7,26 @@
 
 use std::net::IpAddr;
 
+use ::agent::definition::CheckDefinition;
+
 use crate::call::Call;
 use crate::error::forbidden;
 use crate::http::{Request, Response};
+
+/// Returns a function that refuses the checks which the sender of this request may not register.
+pub(crate) fn verifier(
+    call: &Call<'_>,
+) -> impl FnOnce(&[CheckDefinition]) -> Result<(), Response> + Send + use<> {
+    let (rejection, is_browser) = (check_origin(call), call.request.header("Origin").is_some());
+    move |checks| match rejection {
+        Some(response) if checks.iter().any(CheckDefinition::runs_scripts) => Err(response),
+        // Such a check could send the registration of a script to this agent, without an origin.
+        Some(_) if is_browser && checks.iter().any(CheckDefinition::sends_body) => {
+            Err(forbidden("a page of another site cannot register an HTTP check with a Body"))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
 
 /// The response to a script check in this request if another web site may have sent it; `None` if scripts are accepted.
 pub(crate) fn check_origin(call: &Call<'_>) -> Option<Response> {

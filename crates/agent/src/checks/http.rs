@@ -1,4 +1,4 @@
-//! HTTP checks: send a GET request. A 2xx status is passing, 429 is warning, every other status and
+//! HTTP checks: send a request. A 2xx status is passing, 429 is warning, every other status and
 //! a missing response are critical.
 //!
 //! The body is read up to the size of the stored output. If it is incomplete, or the timeout
@@ -21,23 +21,22 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::ops::ControlFlow;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use http::header::{ACCEPT, AUTHORIZATION, CONNECTION, HOST, LOCATION, USER_AGENT};
-use http::{HeaderValue, Request, Response};
+use http::header::LOCATION;
+use http::{HeaderValue, Response};
 use hyper::body::Incoming;
 use hyper::ext::ReasonPhrase;
-use rustls::ClientConfig;
 use tokio::time::timeout;
 
 use super::exchange::Connection;
-use super::tls::Verification;
+use super::http_request::RequestParts;
 use super::url::{self, Scheme, Url};
 use super::{Config, Probe, ProbeResult, Shared, dial, exchange, network_timeout, tls};
-use crate::definition::{Status, Timing};
+use crate::definition::{HttpRequest, Status, Timing, TlsOptions};
 
 /// The number of redirects that are followed.
 const REDIRECTS_MAX: usize = 10;
@@ -51,15 +50,14 @@ pub(super) struct Http {
     url: Result<Url, String>,
     /// The URL without its password, for output.
     redacted_url: String,
-    verification: Verification,
+    request: HttpRequest,
     timeout: Duration,
     user_agent: HeaderValue,
     output_max: usize,
     allow_link_local: bool,
     follow_redirects: bool,
     shared: Arc<Shared>,
-    /// Created when first needed.
-    tls: OnceLock<Arc<ClientConfig>>,
+    tls: tls::Client,
 }
 
 /// The part of a response that has been received so far.
@@ -71,15 +69,17 @@ struct PartialResponse {
 }
 
 impl Http {
-    pub(super) fn new(url: &str, skip_verify: bool, timing: &Timing, config: &Config) -> Self {
+    pub(super) fn new(
+        url: &str,
+        request: &HttpRequest,
+        tls: &TlsOptions,
+        timing: &Timing,
+        config: &Config,
+    ) -> Self {
         Self {
             url: Url::parse(url),
             redacted_url: url::redacted(url).into_owned(),
-            verification: if skip_verify {
-                Verification::Disabled
-            } else {
-                Verification::SystemRoots
-            },
+            request: request.clone(),
             timeout: network_timeout(timing),
             user_agent: HeaderValue::from_str(&config.user_agent)
                 .unwrap_or_else(|_| HeaderValue::from_static("Consul Health Check")),
@@ -87,7 +87,7 @@ impl Http {
             allow_link_local: config.allow_link_local,
             follow_redirects: config.follow_redirects,
             shared: Arc::clone(&config.shared),
-            tls: OnceLock::new(),
+            tls: tls::Client::new(tls),
         }
     }
 
@@ -99,15 +99,19 @@ impl Http {
             Err(_) => format!("no response within {:?}", self.timeout),
         };
         let shown = &self.redacted_url;
+        let (verb, method) = match self.request.method.as_str() {
+            "" => ("Get", "GET"),
+            method => (method, method),
+        };
         let Some((code, text)) = page.status else {
-            return ProbeResult::critical(format!("Get {shown}: {error}"));
+            return ProbeResult::critical(format!("{verb} {shown}: {error}"));
         };
         let status = match code {
             200..300 => Status::Passing,
             429 => Status::Warning,
             _ => Status::Critical,
         };
-        let mut output = format!("HTTP GET {shown}: {text} Output: ").into_bytes();
+        let mut output = format!("HTTP {method} {shown}: {text} Output: ").into_bytes();
         output.extend_from_slice(&page.body);
         ProbeResult { status, output }
     }
@@ -116,16 +120,21 @@ impl Http {
         let url = self.url.clone()?;
         let addresses = self.addresses(&url).await?;
         let mut endpoint = Endpoint { url, addresses };
+        let mut parts = RequestParts::new(&self.request, self.tls.server_name())?;
         for _ in 0..=REDIRECTS_MAX {
-            let (connection, peer) = self.connect(&endpoint).await?;
-            let request = self.request(&endpoint.url)?;
-            let answered = exchange::send(connection, request, async |response| {
-                self.handle_response(&endpoint.url, peer, response, page).await
-            });
-            match answered.await.map_err(|error| error.to_string())? {
-                Some(next) => endpoint = next,
-                None => return Ok(()),
-            }
+            let (connection, peer) = self.connect(&endpoint, parts.server_name).await?;
+            let request = parts.build(&endpoint.url, &self.user_agent)?;
+            let answered =
+                exchange::send(connection, request, async |response: Response<Incoming>| {
+                    (
+                        response.status(),
+                        self.handle_response(&endpoint.url, peer, response, page).await,
+                    )
+                });
+            let (status, next) = answered.await.map_err(|error| error.to_string())?;
+            let Some(next) = next else { return Ok(()) };
+            parts.redirect(status, &endpoint.url, &next.url);
+            endpoint = next;
         }
         Err(format!("stopped after {REDIRECTS_MAX} redirects"))
     }
@@ -139,7 +148,11 @@ impl Http {
     }
 
     /// Connects to one of the addresses, and returns the connection and that address.
-    async fn connect(&self, endpoint: &Endpoint) -> Result<(Box<dyn Connection>, IpAddr), String> {
+    async fn connect(
+        &self,
+        endpoint: &Endpoint,
+        server_name: Option<&str>,
+    ) -> Result<(Box<dyn Connection>, IpAddr), String> {
         let Endpoint { url, addresses } = endpoint;
         let dial = |error| dial_error(url, &error);
         let connection = dial::connect(addresses).await.map_err(dial)?;
@@ -147,31 +160,10 @@ impl Http {
         if url.scheme == Scheme::Http {
             return Ok((Box::new(connection), peer));
         }
-        let config = match self.tls.get() {
-            Some(config) => Arc::clone(config),
-            None => {
-                let config = self.shared.tls.config(self.verification)?;
-                Arc::clone(self.tls.get_or_init(|| config))
-            }
-        };
-        let host = match url.server_name() {
-            "" => "localhost",
-            name => name,
-        };
+        let config = self.tls.config(&self.shared.tls)?;
+        let host = server_name.unwrap_or_else(|| url.server_name());
         let encrypted = tls::encrypt(connection, host, config).await?;
         Ok((Box::new(encrypted), peer))
-    }
-
-    fn request(&self, url: &Url) -> Result<Request<String>, String> {
-        let mut request = Request::get(url.target())
-            .header(HOST, &url.authority)
-            .header(USER_AGENT, &self.user_agent)
-            .header(ACCEPT, "text/plain, text/*, */*")
-            .header(CONNECTION, "close");
-        if let Some((user, password)) = &url.credentials {
-            request = request.header(AUTHORIZATION, authorization(user, password));
-        }
-        request.body(String::new()).map_err(|error| error.to_string())
     }
 
     /// Stores the response, or returns the endpoint of a redirect that is followed.
@@ -184,7 +176,9 @@ impl Http {
     ) -> Option<Endpoint> {
         let code = response.status();
         let location = match code.as_u16() {
-            301 | 302 | 303 | 307 | 308 => response.headers().get(LOCATION),
+            301 | 302 | 303 | 307 | 308 if !self.request.disable_redirects => {
+                response.headers().get(LOCATION)
+            }
             _ => None,
         };
         let next = match location {
@@ -263,14 +257,4 @@ impl Probe for Http {
 
 fn dial_error(url: &Url, error: &std::io::Error) -> String {
     format!("dial tcp {}:{}: {}", url.host, url.port, dial::error_text(error))
-}
-
-/// Creates the header for basic authentication, marked as sensitive.
-fn authorization(user: &[u8], password: &[u8]) -> HeaderValue {
-    let pair = [user, b":", password].concat();
-    let encoded = base64_simd::STANDARD.encode_to_string(&pair);
-    let mut value = HeaderValue::from_str(&format!("Basic {encoded}"))
-        .unwrap_or_else(|_| HeaderValue::from_static("Basic"));
-    value.set_sensitive(true);
-    value
 }

@@ -15,14 +15,19 @@
 mod dial;
 mod docker;
 mod exchange;
+mod grpc;
 mod http;
+mod http2;
+mod http_request;
 mod metadata;
 mod script;
 mod tail;
+mod target;
 mod tcp;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod udp;
 mod url;
 
 use std::sync::Arc;
@@ -39,18 +44,19 @@ use crate::definition::{CheckKind, Status, Timing};
 pub use docker::DockerHost;
 pub(crate) use docker::fuzz as fuzz_docker;
 pub use tail::Tail;
+use target::Target;
 
 /// The shortest interval of a check, whatever its definition says.
 pub(crate) const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// The default timeout of HTTP and TCP checks.
+/// The default timeout of checks over the network.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The default timeout of scripts.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The size of a check's output that is stored, as in the original.
-const OUTPUT_BYTES_MAX: usize = 4096;
+/// The default size of a check's output that is stored, as in the original.
+pub const OUTPUT_BYTES_DEFAULT: usize = 4096;
 
 /// How much a report may exceed that limit, because a runner puts a description of the request
 /// before the truncated output.
@@ -94,7 +100,7 @@ impl Config {
             allow_link_local: false,
             follow_redirects: false,
             user_agent: "Consul Health Check".to_owned(),
-            output_max: OUTPUT_BYTES_MAX,
+            output_max: OUTPUT_BYTES_DEFAULT,
             shared: Arc::default(),
         }
     }
@@ -127,6 +133,13 @@ pub(crate) struct Runner {
     task: Option<JoinHandle<()>>,
 }
 
+impl Runner {
+    /// Runs a check that sends its own reports.
+    pub(crate) fn spawn(check: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self { task: Some(tokio::spawn(check)) }
+    }
+}
+
 impl Drop for Runner {
     fn drop(&mut self) {
         if let Some(task) = &self.task {
@@ -135,7 +148,7 @@ impl Drop for Runner {
     }
 }
 
-/// Starts running a check. The runner of a TTL check does nothing.
+/// Starts running a check. The runner of a TTL or alias check does nothing.
 ///
 /// `random` determines the delay of the first run, so that the checks of many agents are spread.
 /// The next run waits until the previous report has been received.
@@ -151,7 +164,8 @@ pub(crate) fn start(
         return Runner { task: None };
     };
     let interval = timing.interval.max(INTERVAL_MIN);
-    let task = tokio::spawn(async move {
+    let output_max = config.output_max;
+    Runner::spawn(async move {
         sleep(fraction(interval, random)).await;
         loop {
             let ProbeResult { status, output } = probe.check().await;
@@ -161,36 +175,38 @@ pub(crate) fn start(
                 generation,
                 status,
                 // The output may repeat a long definition, and reports wait in a queue.
-                output: truncated(output.into(), REPORT_SLACK),
+                output: truncated(output.into(), output_max, REPORT_SLACK),
             };
             if reports.send(report).await.is_err() {
                 return;
             }
             sleep(interval).await;
         }
-    });
-    Runner { task: Some(task) }
+    })
 }
 
 /// Creates the probe for a kind of check, and returns it with its timing.
 fn new_probe(kind: &CheckKind, config: &Config) -> Option<(Timing, Box<dyn Probe>)> {
-    Some(match kind {
-        CheckKind::Ttl(_) => return None,
-        CheckKind::Script { script, timing } => {
-            (*timing, Box::new(script::Script::new(script, timing, config)))
+    let timing = &kind.timing()?;
+    let target = |address: &str| Target::new(address, kind.tls(), timing, config);
+    let probe: Box<dyn Probe> = match kind {
+        CheckKind::Ttl(_) | CheckKind::Alias(_) => return None,
+        CheckKind::Script { script, .. } => Box::new(script::Script::new(script, timing, config)),
+        CheckKind::Http { url, request, tls, .. } => {
+            Box::new(http::Http::new(url, request, tls, timing, config))
         }
-        CheckKind::Http { url, tls_skip_verify, timing } => {
-            (*timing, Box::new(http::Http::new(url, *tls_skip_verify, timing, config)))
+        CheckKind::Tcp { address, .. } => Box::new(tcp::Tcp(target(address))),
+        CheckKind::Udp { address, .. } => Box::new(udp::Udp(target(address))),
+        CheckKind::H2Ping { address, .. } => Box::new(http2::H2Ping(target(address))),
+        CheckKind::Grpc { target, tls, .. } => {
+            Box::new(grpc::Grpc::new(target, tls.as_ref(), timing, config))
         }
-        CheckKind::Tcp { address, timing } => {
-            (*timing, Box::new(tcp::Tcp::new(address, timing, config)))
-        }
-        CheckKind::Docker { container, shell, script, timing } => {
+        CheckKind::Docker { container, shell, script, .. } => {
             let command = docker::command(script, shell, config);
-            let docker = docker::Docker::new(container, command, timing, config);
-            (*timing, Box::new(docker))
+            Box::new(docker::Docker::new(container, command, timing, config))
         }
-    })
+    };
+    Some((*timing, probe))
 }
 
 /// Runs a check once.
@@ -209,6 +225,10 @@ struct ProbeResult {
 }
 
 impl ProbeResult {
+    fn passing(output: impl Into<Vec<u8>>) -> Self {
+        Self { status: Status::Passing, output: output.into() }
+    }
+
     fn critical(output: impl Into<Vec<u8>>) -> Self {
         Self { status: Status::Critical, output: output.into() }
     }
@@ -223,7 +243,7 @@ fn exit_status(code: Option<i64>) -> Status {
     }
 }
 
-/// The timeout of an HTTP or TCP check. A configured one applies only if it is shorter than the
+/// The timeout of a network check. A configured one applies only if it is shorter than the
 /// interval.
 fn network_timeout(timing: &Timing) -> Duration {
     let interval = timing.interval.max(INTERVAL_MIN);
@@ -248,12 +268,12 @@ fn fraction(whole: Duration, random: u64) -> Duration {
 
 /// Truncates an output to the stored size. A note with the original's wording states how much was
 /// cut off.
-pub(crate) fn truncated(output: Text, slack: usize) -> Text {
-    if output.len() <= OUTPUT_BYTES_MAX + slack {
+pub(crate) fn truncated(output: Text, max: usize, slack: usize) -> Text {
+    if output.len() <= max + slack {
         return output;
     }
-    let end = format!(" ... (captured {OUTPUT_BYTES_MAX} of {} bytes)", output.len());
-    Text::from([&output[..OUTPUT_BYTES_MAX], end.as_bytes()].concat())
+    let end = format!(" ... (captured {max} of {} bytes)", output.len());
+    Text::from([&output[..max], end.as_bytes()].concat())
 }
 
 fn log_status(id: &Text, status: Status) {

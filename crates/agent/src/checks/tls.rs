@@ -1,9 +1,9 @@
-//! TLS configurations of HTTPS checks and of connections to the Docker engine.
+//! TLS configurations of checks and of connections to the Docker engine.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use rustls::ClientConfig;
 use rustls::client::Resumption;
@@ -16,6 +16,7 @@ use tokio_rustls::client::TlsStream;
 use x509::{ExpectedName, InsecureServerVerifier, ServerVerifier};
 
 use super::dial;
+use crate::definition::TlsOptions;
 
 /// The largest certificate file that is read.
 const FILE_SIZE_MAX: u64 = 1 << 20;
@@ -57,6 +58,44 @@ impl TlsConfigs {
         let config = Arc::new(without_resumption(config));
         *cached = Arc::downgrade(&config);
         Ok(config)
+    }
+}
+
+/// The TLS settings of one check.
+#[derive(Debug)]
+pub(super) struct Client {
+    options: TlsOptions,
+    /// Created when first needed.
+    config: OnceLock<Arc<ClientConfig>>,
+}
+
+impl Client {
+    pub(super) fn new(options: &TlsOptions) -> Self {
+        Self { options: options.clone(), config: OnceLock::new() }
+    }
+
+    pub(super) fn config(&self, shared: &TlsConfigs) -> Result<Arc<ClientConfig>, String> {
+        let skips = self.options.skip_verify;
+        let config = shared.config(if skips {
+            Verification::Disabled
+        } else {
+            Verification::SystemRoots
+        })?;
+        Ok(Arc::clone(self.config.get_or_init(|| config)))
+    }
+
+    /// The configured server name.
+    pub(super) fn server_name(&self) -> Option<&str> {
+        Some(self.options.server_name.as_str()).filter(|name| !name.is_empty())
+    }
+}
+
+/// A host as certificates contain it: without the zone of an IPv6 address.
+pub(super) fn name_of_host(host: &str) -> &str {
+    match host.split_once('%') {
+        Some((address, _)) => address,
+        None if host.is_empty() => "localhost",
+        None => host,
     }
 }
 

@@ -133,10 +133,7 @@ impl Url {
 
     /// The host without the zone of an IPv6 address, as certificates contain it.
     pub(super) fn server_name(&self) -> &str {
-        match self.host.split_once('%') {
-            Some((address, _)) => address,
-            None => &self.host,
-        }
+        super::tls::name_of_host(&self.host)
     }
 }
 
@@ -283,7 +280,7 @@ fn percent_encoded(text: &str, is_literal: fn(u8) -> bool) -> Cow<'_, str> {
 }
 
 /// Decodes percent-encoded bytes. Invalid sequences are preserved.
-fn percent_decoded(text: &str) -> Vec<u8> {
+pub(super) fn percent_decoded(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((first, after)) = rest.split_first() {

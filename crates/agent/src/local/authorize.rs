@@ -5,7 +5,7 @@
 
 use model::{Access, Resource, Text};
 
-use super::state::{State, id_of_check};
+use super::state::State;
 use super::{ApiScripts, Change, LocalError};
 use crate::acl::Authorization;
 use crate::definition::CheckDefinition;
@@ -22,7 +22,7 @@ impl State {
         authorization: &Authorization,
     ) -> Result<(), LocalError> {
         match change {
-            Change::RegisterService(definition) => {
+            Change::RegisterService(definition) | Change::ReplaceService(definition) => {
                 let service = &definition.service;
                 let id = if service.id.is_empty() { &service.name } else { &service.id };
                 authorization.require(Resource::Service, &service.name, Access::Write)?;
@@ -30,9 +30,7 @@ impl State {
                     let name = &replaced.service.name;
                     authorization.require(Resource::Service, name, Access::Write)?;
                 }
-                let checks = definition.checks.iter();
-                let count = checks.filter(|check| check.kind.is_some()).count();
-                let mut ids = (0..count).map(|index| id_of_check(id, index, count == 1));
+                let mut ids = self.ids_of_checks(id, &definition.checks).into_iter();
                 ids.try_for_each(|id| self.authorize_existing_check(&id, authorization))?;
                 if definition.checks.iter().any(CheckDefinition::runs_scripts) {
                     self.authorize_scripts(authorization, &definition.token)?;

@@ -21,14 +21,16 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use md5::{Digest, Md5};
-use model::{Check, GoDuration, Service, Text};
+use model::{Check, Service, ServiceAddress, Text, Weights};
 use serde::{Deserialize, Serialize};
 
 use super::results::{self, LastResult};
 use super::state::ITEMS_MAX;
-use crate::definition::{
-    CheckDefinition, CheckFields, CheckKind, Script, ServiceDefinition, Status,
-};
+use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition, Status};
+
+mod check_type;
+
+use check_type::KindShape;
 
 /// The largest file that is read. The agent writes no file of this size.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -374,7 +376,7 @@ pub(super) fn digest(kind: &CheckKind) -> String {
     md5(&json(&KindShape::from(kind)))
 }
 
-fn md5(bytes: &[u8]) -> String {
+pub(super) fn md5(bytes: &[u8]) -> String {
     let mut digits = String::with_capacity(32);
     for byte in Md5::digest(bytes) {
         let _ = write!(digits, "{byte:02x}");
@@ -413,9 +415,13 @@ struct ServiceShape<'a> {
     port: i64,
     #[serde(default)]
     enable_tag_override: bool,
-    /// Not in 0.7.1; written only if present.
+    /// Not in 0.7.1; written only if present. So are the next two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     meta: Option<BTreeMap<String, String>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    weights: Option<WeightsShape>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tagged_addresses: Option<BTreeMap<String, AddressShape>>,
     #[serde(default)]
     create_index: u64,
     #[serde(default)]
@@ -458,39 +464,18 @@ struct CheckShape<'a> {
     modify_index: u64,
 }
 
-/// The definition of a check. Durations are in nanoseconds.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct KindShape {
-    script: String,
-    /// Not in 0.7.1; written only if present. So are two fields below.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    args: Vec<String>,
-    #[serde(rename = "HTTP")]
-    http: String,
-    #[serde(rename = "TCP")]
-    tcp: String,
-    interval: i64,
-    #[serde(rename = "DockerContainerID")]
-    docker_container_id: String,
-    shell: String,
-    #[serde(rename = "TLSSkipVerify")]
-    tls_skip_verify: bool,
-    timeout: i64,
-    #[serde(rename = "TTL")]
-    ttl: i64,
-    deregister_critical_service_after: i64,
-    status: String,
-    notes: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    success_before_passing: u32,
-    #[serde(skip_serializing_if = "is_zero")]
-    failures_before_critical: u32,
+struct WeightsShape {
+    passing: i64,
+    warning: i64,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_zero(number: &u32) -> bool {
-    *number == 0
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct AddressShape {
+    address: String,
+    port: i64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -515,11 +500,15 @@ fn text(text: &str) -> Text {
     Text::from(text)
 }
 
-fn service_json(service: &Service, token: &Text) -> Vec<u8> {
+pub(super) fn service_json(service: &Service, token: &Text) -> Vec<u8> {
     let tags = service.tags.as_ref();
     let pairs = service.meta.iter();
     let meta: BTreeMap<_, _> =
         pairs.map(|(name, value)| (name.to_string(), value.to_string())).collect();
+    let weights = Some(service.weights()).filter(|weights| *weights != Weights::default());
+    let tagged = service.tagged_addresses().iter().map(|(tag, it)| {
+        (tag.to_string(), AddressShape { address: it.address.to_string(), port: it.port })
+    });
     json(&ServiceFile {
         token: token.to_str_lossy(),
         service: ServiceShape {
@@ -530,6 +519,9 @@ fn service_json(service: &Service, token: &Text) -> Vec<u8> {
             port: service.port,
             enable_tag_override: service.enable_tag_override,
             meta: (!meta.is_empty()).then_some(meta),
+            weights: weights
+                .map(|it| WeightsShape { passing: it.passing.into(), warning: it.warning.into() }),
+            tagged_addresses: (tagged.len() > 0).then(|| tagged.collect()),
             create_index: 0,
             modify_index: 0,
         },
@@ -546,7 +538,7 @@ fn parse_service(bytes: &[u8]) -> Result<(Text, ServiceDefinition), String> {
     };
     let tags = shape.tags;
     let meta = shape.meta.unwrap_or_default();
-    let service = Service {
+    let mut service = Service {
         id: id.clone(),
         name,
         tags: tags.map(|tags| tags.into_iter().map(Text::from).collect()),
@@ -556,6 +548,12 @@ fn parse_service(bytes: &[u8]) -> Result<(Text, ServiceDefinition), String> {
         meta: meta.into_iter().map(|(name, value)| (Text::from(name), Text::from(value))).collect(),
         ..Service::default()
     };
+    let weights = shape.weights.unwrap_or_default();
+    service.set_weights(Weights::new(weights.passing, weights.warning)?);
+    let tagged = shape.tagged_addresses.into_iter().flatten().map(|(tag, it)| {
+        (Text::from(tag), ServiceAddress { address: it.address.into(), port: it.port })
+    });
+    service.set_tagged_addresses(tagged.collect());
     let definition = ServiceDefinition { service, checks: Vec::new(), token: text(&file.token) };
     Ok((id, definition))
 }
@@ -574,59 +572,9 @@ fn check_json(check: &Check, definition: &CheckDefinition) -> Vec<u8> {
             create_index: 0,
             modify_index: 0,
         },
-        chk_type: definition.kind.as_ref().map(|kind| KindShape {
-            deregister_critical_service_after: nanoseconds(definition.deregister_after),
-            status: definition.status.map_or_else(String::new, |status| status.name().to_owned()),
-            notes: definition.notes.to_string(),
-            success_before_passing: definition.success_before_passing,
-            failures_before_critical: definition.failures_before_critical,
-            ..KindShape::from(kind)
-        }),
+        chk_type: KindShape::of(definition),
         token: definition.token.to_str_lossy(),
     })
-}
-
-impl From<&CheckKind> for KindShape {
-    fn from(kind: &CheckKind) -> Self {
-        let mut shape = Self::default();
-        let timing = match kind {
-            CheckKind::Ttl(ttl) => {
-                shape.ttl = explicit_nanoseconds(*ttl);
-                return shape;
-            }
-            CheckKind::Script { script, timing } => {
-                shape.set_script(script);
-                timing
-            }
-            CheckKind::Http { url, tls_skip_verify, timing } => {
-                shape.http.clone_from(url);
-                shape.tls_skip_verify = *tls_skip_verify;
-                timing
-            }
-            CheckKind::Tcp { address, timing } => {
-                shape.tcp.clone_from(address);
-                timing
-            }
-            CheckKind::Docker { container, shell, script, timing } => {
-                shape.docker_container_id.clone_from(container);
-                shape.shell.clone_from(shell);
-                shape.set_script(script);
-                timing
-            }
-        };
-        shape.interval = explicit_nanoseconds(timing.interval);
-        shape.timeout = nanoseconds(timing.timeout);
-        shape
-    }
-}
-
-impl KindShape {
-    fn set_script(&mut self, script: &Script) {
-        match script {
-            Script::Shell(line) => self.script.clone_from(line),
-            Script::Args(list) => self.args.clone_from(list),
-        }
-    }
 }
 
 fn parse_check(bytes: &[u8]) -> Result<(Text, CheckDefinition), String> {
@@ -641,29 +589,7 @@ fn parse_check(bytes: &[u8]) -> Result<(Text, CheckDefinition), String> {
         ..CheckDefinition::default()
     };
     if let Some(shape) = file.chk_type {
-        definition.status = Status::from_name(shape.status.as_bytes());
-        let after = GoDuration(shape.deregister_critical_service_after);
-        definition.deregister_after = after.to_std();
-        definition.success_before_passing = shape.success_before_passing;
-        definition.failures_before_critical = shape.failures_before_critical;
-        let script = if shape.args.is_empty() {
-            Script::Shell(shape.script)
-        } else {
-            Script::Args(shape.args)
-        };
-        let fields = CheckFields {
-            ttl: GoDuration(shape.ttl),
-            interval: GoDuration(shape.interval),
-            timeout: GoDuration(shape.timeout),
-            script: Some(script),
-            http: shape.http,
-            tls_skip_verify: shape.tls_skip_verify,
-            tcp: shape.tcp,
-            docker_container: shape.docker_container_id,
-            shell: shape.shell,
-        };
-        let kind = fields.kind().ok_or("incomplete check definition")?;
-        definition.kind = Some(kind);
+        definition = shape.complete(definition)?;
     }
     Ok((id, definition))
 }
@@ -716,19 +642,6 @@ pub(crate) fn fuzz(bytes: &[u8]) {
         let written = state_json(&id, read.status, &read.output, expires);
         assert_eq!(parse_state(&written, now), Ok((id, read)));
     }
-}
-
-/// Converts a configured duration. Zero, which results from negative durations, becomes -1, because
-/// 0 would mean that none is set.
-fn explicit_nanoseconds(span: Duration) -> i64 {
-    match nanoseconds(span) {
-        0 => -1,
-        span => span,
-    }
-}
-
-fn nanoseconds(duration: Duration) -> i64 {
-    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

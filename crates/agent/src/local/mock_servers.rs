@@ -102,6 +102,8 @@ pub(super) struct Inner {
     pub(super) error: Option<Error>,
     /// The token whose writes are denied.
     pub(super) refused: Option<Text>,
+    /// Whether a server is too old for named features.
+    pub(super) is_older: bool,
     /// The delay of writes.
     pub(super) delay: Duration,
     /// All requests in order, with their tokens.
@@ -148,6 +150,10 @@ impl Inner {
         }
         if self.refused.as_ref() == Some(token) {
             return Err(Error::PermissionDenied.into_remote());
+        }
+        if let Some(feature) = command.feature().filter(|_| self.is_older) {
+            let text = format!("{feature} need all servers on this release; s2 is older");
+            return Err(Error::Unavailable(text));
         }
         self.model.apply(command).map(|()| CommandResponse::Nothing)
     }

@@ -17,6 +17,7 @@ use crate::fixtures;
 pub(crate) struct TestAgent {
     api: std::sync::Arc<api::Api>,
     cluster: FakeCluster,
+    pub(crate) local: LocalState,
     _task: JoinHandle<()>,
 }
 
@@ -60,10 +61,10 @@ impl TestAgent {
         let running = task.run(fake.cluster(), Definitions::default(), || 1, started);
         let task = tokio::spawn(running);
         is_started.await.unwrap().unwrap();
-        let agent = fixtures::agent_with_local_state(local, tokens);
+        let agent = fixtures::agent_with_local_state(local.clone(), tokens);
         let config = api::Config { legacy_responses: true, ..api::Config::default() };
         let api = api::service(fake.cluster(), agent, config);
-        Self { api, cluster: fake, _task: task }
+        Self { api, cluster: fake, local, _task: task }
     }
 
     /// Sends a request and returns status and body. `line` is a method and a path below `/v1/agent/`, such as

@@ -158,7 +158,8 @@ pub fn read_services(
     let arguments = Arguments { sources: sources.to_vec(), ..Arguments::default() };
     let Loaded { document, files, .. } = sources::read(&arguments)?;
     let written = document.get("services").and_then(Value::as_array).cloned().unwrap_or_default();
-    let decoded = definitions::services(&written, &mut Vec::new())
+    let decoded = definitions::validate_keys(&document)
+        .and_then(|()| definitions::services(&written, &mut Vec::new()))
         .map_err(|problem| ConfigError::Invalid(files.explain(&problem, &arguments.flags)))?;
     Ok((written, decoded))
 }

@@ -1,14 +1,16 @@
-//! Logging in the original's line format, to standard output, `consul monitor` and syslog.
+//! Logging in the original's line format or in JSON, to standard output, a file, `consul monitor` and syslog.
 
+mod file;
 mod syslog;
 
 use std::borrow::Cow;
 use std::fmt::{self, Write as _};
 use std::io::{self, Write};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use agent::{LogBuffer, Severity};
+use agent::{LogBuffer, Severity, log_json};
+use anyhow::Context as _;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
@@ -17,8 +19,10 @@ use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::reload;
 
 use crate::config::LogLevel;
+use crate::config::settings::ProcessConfig;
 use crate::escape;
 
+pub use file::LogFileConfig;
 pub use syslog::{Facility, SYSLOG_PATHS, Syslog};
 
 /// The most output that is buffered until the startup banner is printed. Further lines are dropped.
@@ -26,7 +30,10 @@ const PENDING_BYTES_MAX: usize = 256 * 1024;
 
 /// Libraries that are limited to errors unless the level is TRACE. They log internals, such as
 /// warnings about ordinary elections.
-const NOISY_LIBRARIES: [&str; 3] = ["openraft", "hyper", "reqwest"];
+const NOISY_LIBRARIES: [&str; 4] = ["openraft", "h2", "hyper", "reqwest"];
+
+/// Whether the lines of this process are JSON, including those that bypass the logger.
+static IS_JSON: AtomicBool = AtomicBool::new(false);
 
 /// A handle to the process's logger. Standard output is buffered until [`Log::release`], so that
 /// the startup banner comes first.
@@ -37,6 +44,7 @@ pub struct Log {
     buffer: LogBuffer,
     /// Set once syslog is connected.
     syslog: Arc<OnceLock<Syslog>>,
+    file: Arc<OnceLock<file::LogFile>>,
 }
 
 #[derive(Debug)]
@@ -85,7 +93,13 @@ impl Log {
             shared.apply();
         });
         let pending = Pending { lines: Some(String::new()) };
-        Self { pending: Arc::new(Mutex::new(pending)), levels, buffer, syslog: Arc::default() }
+        Self {
+            pending: Arc::new(Mutex::new(pending)),
+            levels,
+            buffer,
+            syslog: Arc::default(),
+            file: Arc::default(),
+        }
     }
 
     /// Installs the global logger. Each line is prefixed with its component.
@@ -128,14 +142,29 @@ impl Log {
         &self.buffer
     }
 
+    /// Sets the format and opens the log file.
+    pub(crate) fn configure(&self, config: &ProcessConfig) -> anyhow::Result<()> {
+        IS_JSON.store(config.log_json, Ordering::Relaxed);
+        if let Some(config) = &config.log_file {
+            let file = file::LogFile::open(config.clone())
+                .with_context(|| format!("opening log_file {}", config.path.display()))?;
+            // Only the first call has an effect.
+            let _ = self.file.set(file);
+        }
+        Ok(())
+    }
+
     /// Also sends printed lines to `syslog`.
     pub fn set_syslog(&self, syslog: Syslog) {
         // Only the first call has an effect.
         let _ = self.syslog.set(syslog);
     }
 
-    /// Flushes and closes syslog. Later lines are only printed.
+    /// Flushes the log file, and flushes and closes syslog.
     pub fn finish(&self) {
+        if let Some(file) = self.file.get() {
+            file.flush();
+        }
         if let Some(syslog) = self.syslog.get() {
             syslog.finish();
         }
@@ -155,8 +184,14 @@ impl Log {
         if !self.levels.prints(level) {
             return;
         }
+        let text = line[text_offset..].trim_end();
+        let json = json_line(level, text);
         if let Some(syslog) = self.syslog.get() {
-            syslog.send(level, line[text_offset..].trim_end());
+            syslog.send(level, json.as_deref().map_or(text, str::trim_end));
+        }
+        let line = json.as_deref().unwrap_or(line);
+        if let Some(file) = self.file.get() {
+            file.send(line.trim_start());
         }
         let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
         match &mut pending.lines {
@@ -166,6 +201,24 @@ impl Log {
             None => print(line),
         }
     }
+}
+
+/// Encodes `component: message` as a line, if the log is JSON.
+fn json_line(level: Severity, text: &str) -> Option<String> {
+    IS_JSON
+        .load(Ordering::Relaxed)
+        .then(|| log_json::encode(&jiff::Zoned::now(), level, text) + "\n")
+}
+
+/// Prints a line of the banner or about the life cycle, at any log level.
+pub(crate) fn print_notice(line: &str) {
+    let text = line.trim().trim_start_matches("==> ");
+    let level = match text {
+        _ if text.starts_with("Error") => Severity::Err,
+        _ if text.starts_with("WARNING") => Severity::Warn,
+        _ => Severity::Info,
+    };
+    print(&json_line(level, &format!("consul: {text}")).unwrap_or_else(|| format!("{line}\n")));
 }
 
 /// Writes to standard output. Errors are ignored: a closed pipe must not stop the agent.
@@ -215,7 +268,7 @@ struct FormatLayer {
 impl<S: Subscriber> Layer<S> for FormatLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut line = String::with_capacity(128);
-        let now = jiff::Zoned::now().strftime("%Y/%m/%d %H:%M:%S").to_string();
+        let now = jiff::Zoned::now().strftime(log_json::TEXT_TIME).to_string();
         let metadata = event.metadata();
         let level = level(metadata);
         let _ = write!(line, "    {now} [{}]", level.name());

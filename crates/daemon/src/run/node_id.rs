@@ -1,7 +1,7 @@
 //! Persists the node ID in the data directory.
 
 use std::fs;
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -12,24 +12,44 @@ const FILE: &str = "node-id";
 /// The maximum number of bytes read: enough for an ID and a line break.
 const LENGTH_MAX: u64 = 64;
 
-/// Persists and returns the configured ID, or else returns the persisted one. It never generates an ID.
+/// Persists and returns the configured ID, or else returns the persisted one.
+///
+/// Without either, it creates and persists a random ID if `generates` is set.
 ///
 /// # Errors
 /// If the file cannot be read or written, or does not contain a UUID.
 pub(super) fn resolve(
     data_dir: Option<&Path>,
     configured: Option<&str>,
+    generates: bool,
 ) -> anyhow::Result<Option<String>> {
-    let Some(path) = data_dir.map(|data_dir| data_dir.join(FILE)) else {
-        return Ok(configured.map(str::to_owned));
-    };
-    if let Some(id) = configured {
-        fs::write(&path, id)
-            .with_context(|| format!("writing the node ID to {}", path.display()))?;
-        return Ok(Some(id.to_owned()));
+    let path = data_dir.map(|data_dir| data_dir.join(FILE));
+    if let (Some(path), None) = (&path, configured)
+        && let Some(stored) = read(path)?
+    {
+        return Ok(Some(stored));
     }
+    let random = || uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string();
+    let id = configured.map(str::to_owned).or_else(|| generates.then(random));
+    if let (Some(path), Some(id)) = (&path, &id) {
+        write(path, id).with_context(|| format!("writing the node ID to {}", path.display()))?;
+    }
+    Ok(id)
+}
+
+/// Replaces the file atomically, because a partial one would prevent the next start.
+fn write(path: &Path, id: &str) -> io::Result<()> {
+    let temporary = path.with_extension("tmp");
+    let mut file = fs::File::create(&temporary)?;
+    file.write_all(id.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(temporary, path)?;
+    path.parent().map_or(Ok(()), |directory| fs::File::open(directory)?.sync_all())
+}
+
+fn read(path: &Path) -> anyhow::Result<Option<String>> {
     let mut stored = String::new();
-    match fs::File::open(&path) {
+    match fs::File::open(path) {
         Ok(file) => file.take(LENGTH_MAX).read_to_string(&mut stored),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => Err(error),
@@ -49,19 +69,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_generated_id_is_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let generate = |data_dir| resolve(data_dir, None, true).unwrap().unwrap();
+        let id = generate(Some(dir.path()));
+        assert_eq!(generate(Some(dir.path())), id);
+        assert_ne!(generate(None), id);
+    }
+
+    #[test]
     fn a_configured_id_is_persisted() {
         let dir = tempfile::tempdir().unwrap();
         let data_dir = Some(dir.path());
         let id = "40e4a748-2192-161a-0510-9bf59fe950b5";
-        assert_eq!(resolve(data_dir, None).unwrap(), None);
-        assert_eq!(resolve(data_dir, Some(id)).unwrap().as_deref(), Some(id));
-        assert_eq!(resolve(data_dir, None).unwrap().as_deref(), Some(id));
+        assert_eq!(resolve(data_dir, None, false).unwrap(), None);
+        assert_eq!(resolve(data_dir, Some(id), false).unwrap().as_deref(), Some(id));
+        assert_eq!(resolve(data_dir, None, false).unwrap().as_deref(), Some(id));
         fs::write(dir.path().join(FILE), "x".repeat(1000)).unwrap();
-        let reason = resolve(data_dir, None).unwrap_err().to_string();
+        let reason = resolve(data_dir, None, false).unwrap_err().to_string();
         assert!(
             reason.ends_with("does not contain a valid UUID; correct or remove it"),
             "{reason}"
         );
-        assert_eq!(resolve(None, None).unwrap(), None);
+        assert_eq!(resolve(None, None, false).unwrap(), None);
     }
 }

@@ -57,6 +57,8 @@ pub fn difference(
     for check in checks {
         let mut check = Check::clone(check);
         (check.create_index, check.modify_index) = (0, 0);
+        // The oracle does not predict the type and the service tags, which are derived.
+        check.details = None;
         if let Some(wanted) = expected.checks.get(&check.check_id)
             && !expected.compares_outputs
         {

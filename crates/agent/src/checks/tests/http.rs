@@ -15,7 +15,12 @@ const SHORT: Duration = Duration::from_millis(300);
 const HEAD_TIME: Duration = Duration::from_secs(2);
 
 fn http(url: &str, timeout: Duration) -> CheckKind {
-    CheckKind::Http { url: url.to_owned(), tls_skip_verify: false, timing: timing(timeout) }
+    CheckKind::Http {
+        url: url.to_owned(),
+        request: Box::default(),
+        tls: TlsOptions::default(),
+        timing: timing(timeout),
+    }
 }
 
 /// Runs a check of `url`, and returns its status and output.
@@ -24,11 +29,11 @@ async fn result_and_output(url: &str, timeout: Duration) -> (Status, String) {
     (result.status, String::from_utf8(result.output).unwrap())
 }
 
-fn answer(status: &str, body: &str) -> Vec<Action> {
+pub(super) fn answer(status: &str, body: &str) -> Vec<Action> {
     send(format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len()))
 }
 
-fn moved(status: &str, location: &str) -> Vec<Action> {
+pub(super) fn moved(status: &str, location: &str) -> Vec<Action> {
     send(format!("HTTP/1.1 {status} Moved\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n"))
 }
 
@@ -363,7 +368,7 @@ async fn dns_rebinding_to_a_forbidden_address_is_blocked() {
 }
 
 /// Accepts TLS connections with a self-signed certificate.
-fn self_signed() -> TlsAcceptor {
+pub(super) fn self_signed() -> TlsAcceptor {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     acceptor(made.cert.into(), &made.signing_key)
 }
@@ -385,7 +390,8 @@ async fn certificates_are_verified_unless_skipped() {
     let config = Config::default();
     let check = |skip, path: &str| CheckKind::Http {
         url: format!("https://localhost:{}{path}", target.address.port()),
-        tls_skip_verify: skip,
+        request: Box::default(),
+        tls: TlsOptions { skip_verify: skip, ..TlsOptions::default() },
         timing: timing(Duration::ZERO),
     };
     let result = run_check(&check(true, "/ok"), &config).await;
@@ -477,7 +483,8 @@ async fn running_checks_share_a_tls_configuration() {
     let config = Config::default();
     let check = CheckKind::Http {
         url: format!("https://{}/ok", target.address),
-        tls_skip_verify: true,
+        request: Box::default(),
+        tls: TlsOptions { skip_verify: true, ..TlsOptions::default() },
         timing: timing(Duration::ZERO),
     };
     let shared = || config.shared.tls.config(crate::checks::tls::Verification::Disabled).unwrap();

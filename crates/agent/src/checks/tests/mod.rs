@@ -2,9 +2,12 @@
 
 mod docker;
 mod http;
+mod http2;
+mod http_request;
 mod script;
 mod tcp;
 mod test_server;
+mod udp;
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -13,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, timeout};
 
 use super::*;
-use crate::definition::Script;
+use crate::definition::{Script, TlsOptions};
 
 /// The timeout of a test step.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -56,6 +59,7 @@ fn closed_port() -> (SocketAddr, tokio::net::TcpSocket) {
 fn failing_check(interval: Duration) -> CheckKind {
     CheckKind::Tcp {
         address: "nowhere".to_owned(),
+        tls: None,
         timing: Timing { interval, timeout: Duration::ZERO },
     }
 }
@@ -93,7 +97,8 @@ async fn next_probe_starts_one_interval_after_a_result() {
 #[tokio::test(start_paused = true)]
 async fn report_size_is_bounded() {
     let (sender, mut reports) = mpsc::channel(1);
-    let kind = CheckKind::Tcp { address: "x".repeat(500_000), timing: timing(Duration::ZERO) };
+    let kind =
+        CheckKind::Tcp { address: "x".repeat(500_000), tls: None, timing: timing(Duration::ZERO) };
     let _runner = start("c".into(), 0, &kind, &Config::default(), sender, 0);
     let output = reports.recv().await.unwrap().output.to_string();
     assert!(output.starts_with("dial tcp missing port in address xxx"));

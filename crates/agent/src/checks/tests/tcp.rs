@@ -3,7 +3,7 @@ use tokio::net::TcpListener;
 use super::*;
 
 fn tcp(address: &str, timeout: Duration) -> CheckKind {
-    CheckKind::Tcp { address: address.to_owned(), timing: timing(timeout) }
+    CheckKind::Tcp { address: address.to_owned(), tls: None, timing: timing(timeout) }
 }
 
 #[tokio::test]

@@ -90,6 +90,7 @@ async fn every_change_needs_the_rule_of_what_it_changes() {
         (register(service("", "new", vec![])), &new, Ok(())),
         (register(service("", "x", vec![])), &web, denied("service \"x\"")),
         // Replacing a service or check also requires access to the replaced one.
+        (register(service("w", "web", vec![ttl("of-db", "")])), &web, denied("service \"db\"")),
         (register(service("db", "web", vec![])), &web, denied("service \"db\"")),
         (register(service("", "new", vec![ttl("", "")])), &new, denied("node \"n1\"")),
         (register(service("", "new", vec![ttl("", ""), ttl("", "")])), &new, Ok(())),

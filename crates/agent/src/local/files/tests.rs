@@ -1,7 +1,7 @@
 use std::fs;
 
 use super::*;
-use crate::definition::Timing;
+use crate::definition::{Alias, HttpRequest, Script, Timing, TlsOptions};
 
 fn written(batch: Batch) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
@@ -58,8 +58,13 @@ fn kinds() -> Vec<CheckKind> {
         CheckKind::Ttl(Duration::from_secs(10)),
         CheckKind::Script { script: line(), timing },
         CheckKind::Script { script: list(), timing },
-        CheckKind::Http { url: "http://localhost/".to_owned(), tls_skip_verify: true, timing },
-        CheckKind::Tcp { address: "localhost:22".to_owned(), timing },
+        CheckKind::Http {
+            url: "http://localhost/".to_owned(),
+            request: Box::default(),
+            tls: TlsOptions { skip_verify: true, ..TlsOptions::default() },
+            timing,
+        },
+        CheckKind::Tcp { address: "localhost:22".to_owned(), tls: None, timing },
         CheckKind::Docker {
             container: "c".to_owned(),
             shell: "/bin/zsh".to_owned(),
@@ -159,7 +164,7 @@ fn persisted_state_round_trips() {
 fn check_with_a_negative_interval_round_trips() {
     let timing = Timing { interval: Duration::ZERO, timeout: Duration::ZERO };
     let address = "localhost:22".to_owned();
-    for kind in [CheckKind::Ttl(Duration::ZERO), CheckKind::Tcp { address, timing }] {
+    for kind in [CheckKind::Ttl(Duration::ZERO), CheckKind::Tcp { address, tls: None, timing }] {
         let definition = definition("c", Some(kind));
         let file = check_json(&check("c"), &definition);
         assert_eq!(parse_check(&file), Ok(("c".into(), definition)));
@@ -306,4 +311,31 @@ fn service_is_written_after_its_checks_and_removed_before_them() {
         .collect();
     let expected = [(CHECKS, true), (SERVICES, true), (SERVICES, false), (CHECKS, false)];
     assert_eq!(order, expected.map(|(directory, persisted)| (directory.to_owned(), persisted)));
+}
+
+#[test]
+fn later_fields_round_trip_and_later_kinds_expire_in_older_releases() {
+    let timing = Timing { interval: Duration::from_secs(2), timeout: Duration::from_secs(1) };
+    let tls = || TlsOptions { skip_verify: true, server_name: "n".into() };
+    let request = Box::new(HttpRequest {
+        method: "PUT".into(),
+        header: [("A".into(), vec!["b".into()])].into(),
+        body: "c".into(),
+        disable_redirects: true,
+    });
+    for (ttl, kind) in [
+        (0, CheckKind::Http { url: "u".into(), request, tls: tls(), timing }),
+        (0, CheckKind::Tcp { address: "a".into(), tls: Some(tls()), timing }),
+        (-1, CheckKind::Udp { address: "a".into(), timing }),
+        (-1, CheckKind::Grpc { target: "a/b".into(), tls: Some(tls()), timing }),
+        (-1, CheckKind::H2Ping { address: "a".into(), tls: None, timing }),
+        (-1, CheckKind::Alias(Alias { node: "n".into(), service: "s".into() })),
+    ] {
+        let mut expected = definition("c", Some(kind));
+        (expected.failures_before_warning, expected.output_max_size) = (1, 9);
+        let bytes = check_json(&check("c"), &expected);
+        assert_eq!(parse_check(&bytes).unwrap().1, expected);
+        let file: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
+        assert_eq!(file["ChkType"]["TTL"], ttl);
+    }
 }

@@ -1,6 +1,8 @@
 use super::*;
 use crate::definition::{Script, Timing};
 
+mod options;
+
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A local state with its own clock.
@@ -149,7 +151,11 @@ fn timing() -> Timing {
 
 fn tcp(id: &str) -> CheckDefinition {
     CheckDefinition {
-        kind: Some(CheckKind::Tcp { address: "127.0.0.1:1".to_owned(), timing: timing() }),
+        kind: Some(CheckKind::Tcp {
+            address: "127.0.0.1:1".to_owned(),
+            tls: None,
+            timing: timing(),
+        }),
         ..ttl(id)
     }
 }
@@ -174,7 +180,7 @@ fn critical() -> (String, String) {
 
 #[test]
 fn a_service_names_its_checks() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::with(&LocalConfig { is_legacy: true, ..config() });
     fixture.service("one", vec![ttl("ignored")]);
     let incomplete = CheckDefinition::default();
     fixture.service("two", vec![ttl(""), incomplete, tcp("x")]);
@@ -211,13 +217,13 @@ fn ids_default_to_names() {
 #[test]
 fn reregistered_service_keeps_its_check_results() {
     let mut fixture = Fixture::new();
-    fixture.service("web", vec![ttl("a"), ttl("b")]);
+    fixture.service("web", vec![ttl(""), ttl("")]);
     fixture.update_ttl("service:web:1", Status::Passing, "fine");
-    fixture.service("web", vec![tcp("a"), ttl("b"), ttl("c")]);
+    fixture.service("web", vec![tcp(""), ttl(""), ttl("")]);
     assert_eq!(fixture.status_and_output("service:web:1"), ("passing".into(), "fine".into()));
     assert_eq!(fixture.status_and_output("service:web:3"), critical());
     // Checks that the new definition doesn't contain remain.
-    fixture.service("web", vec![ttl("a")]);
+    fixture.service("web", vec![ttl("")]);
     assert_eq!(fixture.ids().len(), 5);
 }
 
@@ -866,7 +872,11 @@ fn a_good_result_counts_until_the_first_one_after_a_restart() {
 
     // A result does not apply to a changed definition.
     let changed = CheckDefinition {
-        kind: Some(CheckKind::Tcp { address: "127.0.0.1:2".to_owned(), timing: timing() }),
+        kind: Some(CheckKind::Tcp {
+            address: "127.0.0.1:2".to_owned(),
+            tls: None,
+            timing: timing(),
+        }),
         ..tcp("well")
     };
     let next = restarted(&fixture, Definitions::default(), &[changed]);

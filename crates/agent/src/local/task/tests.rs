@@ -12,6 +12,9 @@ use super::super::{LocalState, Maintenance};
 use super::*;
 use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition, Status, Timing};
 
+mod alias;
+mod details;
+
 const SECOND: Duration = Duration::from_secs(1);
 
 /// An agent with mock servers.
@@ -260,6 +263,7 @@ async fn checks_are_run_and_stopped() {
     let check = CheckDefinition {
         kind: Some(CheckKind::Tcp {
             address: taken.local_addr().unwrap().to_string(),
+            tls: None,
             timing: Timing { interval: SECOND, timeout: SECOND },
         }),
         ..ttl("tcp")
@@ -353,6 +357,7 @@ async fn restart_restores_all_registrations() {
         status: Some(Status::Passing),
         kind: Some(CheckKind::Tcp {
             address: "127.0.0.1:1".to_owned(),
+            tls: None,
             timing: Timing { interval: 1000 * SECOND, timeout: SECOND },
         }),
         ..ttl("tcp")
@@ -404,6 +409,7 @@ async fn clean_stop_persists_check_results() {
         status: Some(Status::Passing),
         kind: Some(CheckKind::Tcp {
             address: "127.0.0.1:1".to_owned(),
+            tls: None,
             timing: Timing { interval: 100_000 * SECOND, timeout: SECOND },
         }),
         ..ttl("tcp")

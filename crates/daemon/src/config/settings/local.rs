@@ -3,11 +3,15 @@
 use std::time::Duration;
 
 use agent::Definitions;
+use agent::checks::OUTPUT_BYTES_DEFAULT;
 
 use super::values::Values;
 use crate::config::definitions;
 use crate::config::location::Problem;
 use crate::config::reload::{Changes, Live};
+
+/// The largest `check_output_max_size`. Every server keeps every output in memory.
+const OUTPUT_BYTES_MAX: u32 = 512 << 10;
 
 /// The node's services and checks, and the limits on what it may run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,6 +20,8 @@ pub struct LocalConfig {
     pub definitions: Definitions,
     /// The approximate delay before changed check output is synced to the catalog; zero syncs at once. Default: 5 minutes.
     pub check_update_interval: Duration,
+    /// The number of bytes of a check's output that are stored. Default: 4,096.
+    pub check_output_max_size: usize,
     /// Whether script checks may be registered over HTTP even if other hosts can reach the API. Default: no.
     pub enable_script_checks: bool,
     /// Whether ACLs that deny by default may stand in for `enable_script_checks`. They never do in later releases,
@@ -30,12 +36,16 @@ pub struct LocalConfig {
 }
 
 pub(super) fn read(values: Values<'_>, warnings: &mut Vec<String>) -> Result<LocalConfig, Problem> {
+    definitions::validate_keys(values.0)?;
     let definitions = Definitions {
         services: definitions::services(values.list("services"), warnings)?,
-        checks: definitions::checks(values.list("checks"), warnings)?,
+        checks: definitions::checks(values.list("checks"))?,
     };
     Ok(LocalConfig {
         definitions,
+        check_output_max_size: values
+            .size_limit("check_output_max_size", OUTPUT_BYTES_MAX, warnings)?
+            .unwrap_or(OUTPUT_BYTES_DEFAULT),
         check_update_interval: values
             .duration("check_update_interval")
             .unwrap_or(Duration::from_secs(5 * 60)),
@@ -66,6 +76,10 @@ pub(super) fn compare(old: &LocalConfig, new: &LocalConfig, changes: &mut Change
     changes.restart_if(
         "enable_link_local_checks",
         old.enable_link_local_checks != new.enable_link_local_checks,
+    );
+    changes.restart_if(
+        "check_output_max_size",
+        old.check_output_max_size != new.check_output_max_size,
     );
     changes.restart_if("follow_redirects", old.follow_redirects != new.follow_redirects);
 }

@@ -1,0 +1,85 @@
+//! Reads of single services of the local state, and of their health.
+
+use std::sync::Arc;
+
+use model::{Access, Check, Error, Resource, Service, Text};
+
+use super::state::is_maintenance;
+use super::{LocalState, files};
+use crate::definition::Status;
+
+/// The health of a service on this node.
+#[derive(Debug, Clone)]
+pub struct ServiceHealth {
+    /// The service.
+    pub service: Arc<Service>,
+    /// The checks of the service, and those of the node if the authorization may read it.
+    pub checks: Vec<Arc<Check>>,
+    /// The worst status of all checks of the service and the node.
+    pub status: Status,
+    /// Whether the service or the node is in maintenance mode.
+    pub is_in_maintenance: bool,
+}
+
+/// Returns a hash of the fields of a service, which is the same after a restart.
+pub fn content_hash(service: &Service) -> String {
+    files::md5(&files::service_json(service, &Text::default()))[..16].to_owned()
+}
+
+impl LocalState {
+    /// Returns the service with this id, ignoring case.
+    ///
+    /// # Errors
+    /// If the authorization may not read it.
+    pub fn service(&self, id: &Text) -> Result<Option<Arc<Service>>, Error> {
+        let state = self.shared.state();
+        let Some(found) = state.services.get(&id.to_lowercase()) else { return Ok(None) };
+        self.authorization.require(Resource::Service, &found.service.name, Access::Read)?;
+        Ok(Some(Arc::clone(&found.service)))
+    }
+
+    /// Returns the services with exactly this name.
+    ///
+    /// # Errors
+    /// If the authorization may not read them.
+    pub fn services_named(&self, name: &Text) -> Result<Vec<Arc<Service>>, Error> {
+        self.authorization.require(Resource::Service, name, Access::Read)?;
+        let state = self.shared.state();
+        let services = state.services.values().map(|local_service| &local_service.service);
+        Ok(services.filter(|service| service.name == *name).cloned().collect())
+    }
+
+    /// Waits until this service is changed or deregistered.
+    pub async fn service_changed(&self, known: &Arc<Service>) {
+        loop {
+            let changed = self.shared.changed.notified();
+            if !matches!(self.service(&known.id), Ok(Some(current)) if current == *known) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Returns the health of the service with this id, ignoring case.
+    ///
+    /// # Errors
+    /// If the authorization may not read it.
+    pub fn service_health(&self, id: &Text) -> Result<Option<ServiceHealth>, Error> {
+        let (state, key) = (self.shared.state(), id.to_lowercase());
+        let Some(found) = state.services.get(&key) else { return Ok(None) };
+        let service = Arc::clone(&found.service);
+        self.authorization.require(Resource::Service, &service.name, Access::Read)?;
+        let mut checks = state.checks_affecting(&key);
+        let status = checks.iter().map(|check| Status::of(check)).max().unwrap_or(Status::Passing);
+        let is_in_maintenance = checks.iter().any(|check| is_maintenance(&check.check_id));
+        if !self.authorization.allows(Resource::Node, &state.node.name, Access::Read) {
+            checks.retain(|check| !check.service_id.is_empty());
+        }
+        Ok(Some(ServiceHealth { service, checks, status, is_in_maintenance }))
+    }
+
+    /// Returns how many bytes of a check's output are stored; `None` for an unknown id.
+    pub fn output_max(&self, id: &Text) -> Option<usize> {
+        self.shared.state().checks.get(&id.to_lowercase()).map(|check| check.output_max)
+    }
+}

@@ -1,0 +1,142 @@
+//! The checks of a service: their ids, their replacement, and which ones decide its health.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::{Check, Service, Text};
+use tokio::time::Instant;
+
+use super::{LocalCheck, NODE_MAINTENANCE, Origin, SERVICE_MAINTENANCE, State, validate_check};
+use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition};
+use crate::local::LocalError;
+
+impl State {
+    /// Like [`register_service`](Self::register_service), but removes the service's other checks.
+    pub(in crate::local) fn replace_service(
+        &mut self,
+        definition: ServiceDefinition,
+        now: Instant,
+    ) -> Result<u64, LocalError> {
+        let (key, kept) = self.put_service(definition, Origin::Api, now)?;
+        let kept = BTreeSet::from_iter(kept);
+        for check in self.keys_of_checks(&key) {
+            if !kept.contains(&check) && !is_maintenance(&check) {
+                self.remove_check(&check);
+            }
+        }
+        Ok(self.queue.last_position())
+    }
+
+    /// The ids of the complete checks in a service definition.
+    pub(in crate::local) fn ids_of_checks(
+        &self,
+        service_id: &Text,
+        checks: &[CheckDefinition],
+    ) -> Vec<Text> {
+        let complete = || checks.iter().filter(|check| check.kind.is_some());
+        let is_single = complete().count() == 1;
+        let ids = complete().zip(1..).map(|(check, number)| {
+            let suffix = if is_single { String::new() } else { format!(":{number}") };
+            self.given_or(&check.id, &[b"service:", service_id, suffix.as_bytes()])
+        });
+        ids.collect()
+    }
+
+    /// Returns the check that `service:ID` or `service:ID:N` stands for if a file gives it another id.
+    ///
+    /// Releases before 0.2.0 ignored that id, so applications update their TTL under the derived one.
+    pub(in crate::local) fn renamed_check(&self, derived_id: &Text) -> Option<Text> {
+        let key = derived_id.to_lowercase();
+        let rest = key.strip_prefix(b"service:").filter(|_| !self.checks.contains_key(&key))?;
+        let checks_of = |id: &[u8]| {
+            let service = self.services.get(&Text::from(id)).filter(|it| it.origin == Origin::File);
+            service.map(|it| it.defined_checks.as_slice())
+        };
+        if let Some([single]) = checks_of(rest) {
+            return Some(single.clone());
+        }
+        let (id, number) = str::from_utf8(rest).ok()?.rsplit_once(':')?;
+        let several = checks_of(id.as_bytes()).filter(|checks| checks.len() > 1)?;
+        several.get(number.parse::<usize>().ok()?.checked_sub(1)?).cloned()
+    }
+
+    fn given_or(&self, given: &Text, derived: &[&[u8]]) -> Text {
+        if self.is_legacy || given.is_empty() { derived.concat().into() } else { given.clone() }
+    }
+
+    /// Binds the complete checks of a service definition to their service, and validates them.
+    pub(super) fn bind_checks(
+        &self,
+        service: &Service,
+        checks: &mut [CheckDefinition],
+        token: &Text,
+    ) -> Result<(), LocalError> {
+        let mut kinds = BTreeMap::new();
+        for (id, check) in self.ids_of_checks(&service.id, checks).into_iter().zip(checks) {
+            check.id = id;
+            check.name = self.given_or(&check.name, &[b"Service '", &service.name, b"' check"]);
+            check.service_id = service.id.clone();
+            check.token = token.clone();
+            validate_check(check)?;
+            let earlier = kinds.insert(check.id.to_lowercase(), &check.kind);
+            if earlier.is_some_and(|earlier| *earlier != check.kind) {
+                let text = format!("two different checks have the CheckID \"{}\"", check.id);
+                return Err(LocalError::Refused(text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a check with the tags of its service, for a response.
+    pub(super) fn with_service_tags(&self, local_check: &LocalCheck) -> Arc<Check> {
+        let mut check = Arc::clone(&local_check.check);
+        let service = self.services.get(&check.service_id.to_lowercase());
+        if let Some(tags @ [_, ..]) = service.and_then(|it| it.service.tags.as_deref()) {
+            Arc::make_mut(&mut check).set_service_tags(tags);
+        }
+        check
+    }
+
+    /// The checks of the node and of this service.
+    pub(in crate::local) fn checks_affecting(&self, service_key: &Text) -> Vec<Arc<Check>> {
+        let keys = [self.keys_of_checks(&Text::default()), self.keys_of_checks(service_key)];
+        let checks = keys.iter().flatten().filter_map(|key| self.checks.get(key));
+        checks.map(|check| self.with_service_tags(check)).collect()
+    }
+
+    /// The checks that an alias of this service follows. Local aliases among them are replaced by
+    /// their targets, because aliases in a cycle would keep each other critical.
+    ///
+    /// # Errors
+    /// The id of a service that is not registered.
+    pub(in crate::local) fn aliased_checks(&self, id: &Text) -> Result<Vec<Arc<Check>>, Text> {
+        let own_name = self.node.name.to_lowercase();
+        let is_local = |node: &Text| node.is_empty() || node.to_lowercase() == own_name;
+        let (mut visited, mut found) = (BTreeSet::new(), Vec::new());
+        let mut pending = vec![Text::default(), id.clone()];
+        while let Some(id) = pending.pop() {
+            let key = id.to_lowercase();
+            if !key.is_empty() && !self.services.contains_key(&key) {
+                return Err(id);
+            }
+            if !visited.insert(key.clone()) {
+                continue;
+            }
+            for check in self.keys_of_checks(&key).iter().filter_map(|key| self.checks.get(key)) {
+                match &check.kind {
+                    Some(CheckKind::Alias(alias)) if is_local(&alias.node) => {
+                        // An alias that is a check of the node says nothing about other services.
+                        pending.extend((!key.is_empty()).then(|| alias.service.clone()));
+                    }
+                    Some(_) | None => found.push(Arc::clone(&check.check)),
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Whether this is the id of a check that maintenance mode adds.
+pub(in crate::local) fn is_maintenance(id: &Text) -> bool {
+    *id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE.as_bytes())
+}

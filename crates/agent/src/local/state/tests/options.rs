@@ -1,0 +1,61 @@
+//! The options of checks that Consul added after 0.7.1.
+
+use super::*;
+
+#[test]
+fn failures_warn_before_they_are_critical() {
+    let mut fixture = Fixture::new();
+    let check = CheckDefinition { failures_before_warning: 2, ..tcp("c") };
+    fixture.check(CheckDefinition { failures_before_critical: 4, ..check });
+    let fail = |fixture: &mut Fixture| {
+        [(); 4].map(|()| {
+            fixture.report("c", Status::Critical);
+            fixture.status("c")
+        })
+    };
+    assert_eq!(fail(&mut fixture), ["critical"; 4], "a failure never improves the status");
+    fixture.report("c", Status::Passing);
+    assert_eq!(fail(&mut fixture), ["passing", "warning", "warning", "critical"]);
+}
+
+#[test]
+fn a_check_can_only_lower_the_output_size() {
+    let mut fixture = Fixture::new();
+    for (output_max_size, expected) in [(0, 4096), (10, 10), (9000, 4096)] {
+        fixture.service("web", vec![CheckDefinition { output_max_size, ..tcp("c") }]);
+        let started = fixture.state.take_effects().into_iter().any(
+            |it| matches!(it, Effect::StartCheck { output_max, .. } if output_max == expected),
+        );
+        assert!(started, "{output_max_size}");
+    }
+}
+
+#[test]
+fn replaced_checks_leave_the_disk_and_the_catalog() {
+    let mut fixture = Fixture::new();
+    fixture.service("web", vec![ttl("a"), ttl("b")]);
+    fixture.check(ttl("node"));
+    fixture.drain_queue();
+    fixture.state.replace_service(service("web", vec![ttl("b")]), fixture.now).unwrap();
+    assert_eq!(fixture.ids(), ["web", "b", "node"]);
+    assert_eq!(fixture.drain_queue(), ["web", "check b", "-check a"]);
+    assert!(fixture.file_changes().contains(&FileChange::RemoveCheck("a".into())));
+}
+
+#[test]
+fn derived_ids_find_the_checks_that_a_file_has_named() {
+    let Fixture { mut state, now, .. } = Fixture::new();
+    for defined in [service("db:1", vec![ttl("up")]), service("web", vec![ttl(""), ttl("b")])] {
+        state.put_service(defined, Origin::File, now).unwrap();
+    }
+    for (derived, expected) in [
+        ("service:db:1", Some("up")),
+        ("service:WEB:2", Some("b")),
+        ("service:web:1", None),
+        ("service:web:0", None),
+        ("service:web", None),
+        ("service:db:1:1", None),
+    ] {
+        assert_eq!(state.renamed_check(&derived.into()), expected.map(Text::from), "{derived}");
+    }
+}

@@ -1,0 +1,61 @@
+//! Weights, tagged addresses and check types, on disk and in the catalog.
+
+use model::{ServiceAddress, Weights};
+
+use super::*;
+
+fn weighted() -> ServiceDefinition {
+    let mut web = service("web", 80);
+    web.service.meta = [("v".into(), "2".into())].into();
+    web.service.set_weights(Weights { passing: 5, warning: 0 });
+    let wan = ServiceAddress { address: "192.0.2.1".into(), port: 443 };
+    web.service.set_tagged_addresses([("wan".into(), wan)].into());
+    web
+}
+
+#[tokio::test]
+async fn details_survive_a_restart() {
+    let (servers, dir) = (MockServers::default(), tempfile::tempdir().unwrap());
+    let agent = Agent::start(&servers, config_with_data_dir(dir.path())).await;
+    agent.local.register_service(weighted()).await.unwrap();
+    agent.kill().await;
+    let agent = Agent::start(&servers, config_with_data_dir(dir.path())).await;
+    assert_eq!(*agent.local.service(&"web".into()).unwrap().unwrap(), weighted().service);
+}
+
+#[tokio::test(start_paused = true)]
+async fn older_servers_get_the_service_now_and_its_details_after_their_upgrade() {
+    let servers = MockServers::default();
+    servers.with(|inner| inner.is_older = true);
+    let agent = Agent::start(&servers, config()).await;
+    agent.local.register_service(weighted()).await.unwrap();
+    let stored = || servers.with(|inner| inner.model.services[b"web".as_slice()].clone());
+    assert_eq!(stored(), Service { details: None, ..weighted().service });
+    assert_eq!(servers.with(|inner| inner.model.lines()), ["web 80", "service:web critical"]);
+    servers.with(|inner| inner.is_older = false);
+    until("weighted", || stored() == weighted().service).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missing_check_type_is_sent_once_after_a_start() {
+    let servers = MockServers::default();
+    let check = CheckDefinition { kind: Some(CheckKind::Ttl(9999 * SECOND)), ..ttl("c") };
+    let definitions = Definitions { checks: vec![check], ..Definitions::default() };
+    let take_kind = || {
+        servers.with(|inner| {
+            let check = inner.model.checks.get_mut(b"c".as_slice()).unwrap();
+            let kind = Text::from(check.kind());
+            check.set_kind(Text::default());
+            kind
+        })
+    };
+    for (is_legacy, expected) in [(true, ""), (false, "ttl")] {
+        let config = LocalConfig { is_legacy, ..config() };
+        let agent = Agent::start_with(&servers, config, definitions.clone()).await.unwrap();
+        sleep(SECOND).await;
+        assert_eq!(take_kind(), expected);
+        sleep(500 * SECOND).await;
+        assert_eq!(take_kind(), "");
+        agent.kill().await;
+    }
+}
