@@ -673,11 +673,8 @@ fn a_reload_makes_nothing_flap() {
     less.services.pop();
     less.checks[1] = tcp("d");
     fixture.reload(less).unwrap();
-    assert_eq!(
-        fixture.drain_queue(),
-        ["kept", "-dropped"],
-        "the status survives a change of the check's kind"
-    );
+    assert_eq!(fixture.drain_queue(), ["kept", "check d", "-dropped"], "d has a new type");
+    assert_eq!(fixture.status("d"), "warning", "the status survives a change of the check's kind");
     assert_eq!(fixture.runs(), ["run d", "halt on dropped", "halt service:dropped"]);
     for id in ["service:kept", "c", "service:api"] {
         assert_eq!(fixture.status(id), "passing");
