@@ -5,7 +5,7 @@
 //! | names of nodes, services, checks, keys, sessions, queries and tokens; addresses, ports, ids of sessions and queries | |
 //! | keys, their flags, locks and indexes | values: as many `x` as there were bytes |
 //! | status of checks | output, notes and the strings in definitions of checks: as many `x` |
-//! | policies and roles; of tokens all but the secret | secret ids, also in queries: replaced by the same random id everywhere; `anonymous` is kept |
+//! | policies and roles; of tokens all but the secret, and the accessor of a chosen one | secret ids, also in queries: replaced by the same random id everywhere; `anonymous` is kept |
 //! | tags; of a tag such as `version=2` the part before the `=` | the part after it, and metadata values: a short hash, the same for equal values |
 //! | metadata of the snapshot, coordinates, tombstones | records of types that this release doesn't know, since they may contain secrets |
 //!
@@ -14,19 +14,18 @@
 //! The result is a valid snapshot: it can be inspected, compared and restored.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufWriter, Read, Seek, Write};
-use std::time::SystemTime;
+use std::io::{self, BufWriter, Read, Write};
 
-use model::{ANONYMOUS, Check, DefinitionValue, KvParts, Text, TextMap, Uuid};
+use model::{ANONYMOUS, AclToken, Check, DefinitionValue, KvParts, Text, TextMap, Uuid};
 use rand::Rng;
 use sha2::{Digest, Sha256};
-use store::archive::{Record, RecordValidator, is_known};
-use wire::archive::{Compression, Contents, Meta, Writer};
+use store::archive::{Record, RecordFilter, RecordValidator};
+use wire::archive::{Contents, Meta};
 use wire::msgpack::{RecordError, RecordReader};
 use zeroize::Zeroizing;
 
 use crate::items::{SnapshotError, rejection_text};
-use crate::pipe::{PipeReader, unpack};
+use crate::pipe::{PipeReader, repack, unpack};
 
 /// The result of redacting a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,34 +59,23 @@ pub fn redact(input: impl Read, output: impl Write) -> Result<Redacted, RedactEr
     let state = BufWriter::with_capacity(256 << 10, &mut scratch);
     let (contents, rewritten) = unpack(input, |records| rewrite(records, state));
     let Contents { meta, .. } = contents.map_err(SnapshotError::from)?;
-    let Rewritten { size, omitted: left_out } = rewritten?;
-
-    let meta = Meta { size: i64::try_from(size).map_err(io::Error::other)?, ..meta };
-    let now =
-        SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    scratch.rewind()?;
-    let mut writer = Writer::new(output, &meta, now, Compression::default())?;
-    io::copy(&mut scratch, &mut writer)?;
-    writer.finish()?.flush()?;
-    Ok(Redacted { meta, omitted: left_out })
+    let omitted = rewritten?;
+    Ok(Redacted { meta: repack(scratch, meta, output)?, omitted })
 }
 
-struct Rewritten {
-    size: u64,
-    omitted: BTreeMap<u8, u64>,
-}
-
-fn rewrite(state: &mut PipeReader, mut out: impl Write) -> Result<Rewritten, RedactError> {
+/// Writes the redacted state, and returns the number of omitted records by type.
+fn rewrite(state: &mut PipeReader, mut out: impl Write) -> Result<BTreeMap<u8, u64>, RedactError> {
     let cut = |reason: RecordError| SnapshotError::State(reason.to_string());
     let mut reader = RecordReader::open(state).map_err(cut)?;
     let mut rules = RecordValidator::default();
     let mut redactor = Redactor::new();
-    let mut rewritten = Rewritten { size: reader.header().len() as u64, omitted: BTreeMap::new() };
+    let mut omitted = BTreeMap::new();
     out.write_all(reader.header())?;
     let mut bytes = Vec::new();
+    let mut filter = RecordFilter::default();
     while let Some(record) = reader.next_record().map_err(cut)? {
-        if !is_known(record.kind) {
-            *rewritten.omitted.entry(record.kind).or_default() += 1;
+        if !filter.keeps(&record).map_err(|error| SnapshotError::State(error.to_string()))? {
+            *omitted.entry(record.kind).or_default() += 1;
             continue;
         }
         let mut taken = rules
@@ -95,11 +83,10 @@ fn rewrite(state: &mut PipeReader, mut out: impl Write) -> Result<Rewritten, Red
             .map_err(|refusal| SnapshotError::State(rejection_text(&record, refusal)))?;
         bytes.clear();
         redactor.redact_record(&mut taken, &mut bytes);
-        rewritten.size += bytes.len() as u64;
         out.write_all(&bytes)?;
     }
     out.flush()?;
-    Ok(rewritten)
+    Ok(omitted)
 }
 
 /// Replaces secrets, consistently within one snapshot.
@@ -131,7 +118,7 @@ impl Redactor {
                 let covered = KvParts { value: self.filler(entry.value.len()), ..*entry };
                 return Record::Kv(covered).encode(out);
             }
-            Record::Acl(row) => row.id = self.redact_token(&row.id),
+            Record::Acl(row) => self.redact_acl(row),
             Record::Query(row) => {
                 row.token = self.redact_token(&row.token);
                 self.redact_tags(row.service.tags.as_deref_mut());
@@ -145,6 +132,15 @@ impl Redactor {
             | Record::ReplicatedKey(_) => {}
         }
         record.encode(out);
+    }
+
+    fn redact_acl(&self, row: &mut AclToken) {
+        if row.has_chosen_secret()
+            && let Some(details) = &mut row.details
+        {
+            details.accessor = Uuid::from_bytes(self.hash(b"accessor", &row.id));
+        }
+        row.id = self.redact_token(&row.id);
     }
 
     /// URLs, headers, bodies and arguments in a definition may contain credentials.
@@ -222,7 +218,7 @@ impl Redactor {
 
 #[cfg(test)]
 mod tests {
-    use model::{AclToken, Node, PreparedQuery, QueryService, Registration, Service};
+    use model::{Node, PreparedQuery, QueryService, Registration, Service};
 
     use super::*;
     use crate::fixtures::{archive_of, sound};
@@ -243,8 +239,9 @@ mod tests {
     fn each_record(state: &[u8], mut each: impl FnMut(Record<'_>)) {
         let mut reader = RecordReader::open(state).unwrap();
         let mut rules = RecordValidator::default();
+        let mut filter = RecordFilter::default();
         while let Some(record) = reader.next_record().unwrap() {
-            if is_known(record.kind) {
+            if filter.keeps(&record).unwrap() {
                 each(rules.validate(record.kind, record.bytes).unwrap());
             }
         }
@@ -290,6 +287,16 @@ mod tests {
         let text = String::from_utf8_lossy(&bytes);
         let kept = ["X-Key", "s3cret", "db.example", "ping"].map(|word| text.contains(word));
         assert_eq!(kept, [true, false, false, false]);
+    }
+
+    #[test]
+    fn accessors_that_could_reveal_a_secret_are_replaced() {
+        let accessor = Uuid::from_u128(300);
+        for (id, is_kept) in [("root", false), ("0e4c0b04-7d5c-4a5f-9a4d-4a1a4f5b3e11", true)] {
+            let mut row = AclToken { id: id.into(), ..AclToken::default() }.with_accessor(accessor);
+            Redactor::new().redact_acl(&mut row);
+            assert_eq!(row.details.unwrap().accessor == accessor, is_kept, "{id}");
+        }
     }
 
     #[test]
@@ -356,7 +363,8 @@ mod tests {
         let report = crate::inspect(&archive[..], &crate::Options::default()).unwrap();
         let skipped: u64 = report.skipped.iter().map(|tally| tally.count).sum();
         assert!(skipped > 0);
-        assert_eq!(redacted.omitted.values().sum::<u64>(), skipped);
+        // A sidecar proxy and its two checks are omitted too.
+        assert_eq!(redacted.omitted.values().sum::<u64>(), skipped + 3);
         let report = crate::inspect(&out[..], &crate::Options::default()).unwrap();
         assert!(report.skipped.is_empty() && report.fault.is_none());
     }

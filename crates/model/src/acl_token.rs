@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    Access, AclPolicy, AclRole, AclToken, CLIENT, GLOBAL_MANAGEMENT_ID, Index, MANAGEMENT,
-    Permissions, Privileges, REDACTED_TOKEN, Resource, Row, Text, TokenId,
+    ANONYMOUS, Access, AclPolicy, AclRole, AclToken, CLIENT, GLOBAL_MANAGEMENT_ID, Index,
+    MANAGEMENT, Permissions, Privileges, REDACTED_TOKEN, Resource, Row, Text, TokenId, parse_uuid,
 };
 
 /// The accessor of the anonymous token.
@@ -45,7 +45,17 @@ impl TokenDetails {
     }
 }
 
+/// Returns whether a secret may be guessable. Its accessor is confidential then, since it may be a hash of the secret.
+fn is_chosen(secret: &Text) -> bool {
+    *secret != ANONYMOUS && parse_uuid(secret).is_none()
+}
+
 impl AclToken {
+    /// Returns whether its secret is not a UUID, so that the accessor could help to guess it.
+    pub fn has_chosen_secret(&self) -> bool {
+        is_chosen(&self.id)
+    }
+
     /// Returns what the token grants; `None` for a legacy token.
     pub fn privileges(&self) -> Option<&Privileges> {
         self.details.as_ref().filter(|_| self.kind.is_empty()).map(|details| &details.privileges)
@@ -223,7 +233,11 @@ impl Row for Arc<Token> {
 
     fn redact(&mut self, permissions: &Permissions) {
         if !permissions.is_management() {
-            Self::make_mut(self).secret = TokenId(REDACTED_TOKEN.into());
+            let token = Self::make_mut(self);
+            if is_chosen(&token.secret.0) {
+                token.details.accessor = Uuid::nil();
+            }
+            token.secret = TokenId(REDACTED_TOKEN.into());
         }
     }
 }

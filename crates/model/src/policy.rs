@@ -105,6 +105,8 @@ pub struct Policy {
     /// The rules for exact names, which take precedence over prefixes.
     exact: RuleTable,
     pub(crate) default_access: Access,
+    /// Whether the rules come from policies and identities, not from a legacy token.
+    pub(crate) is_merged: bool,
 }
 
 type RuleTable = BTreeMap<Resource, BTreeMap<Text, Access>>;
@@ -114,20 +116,29 @@ type RuleTable = BTreeMap<Resource, BTreeMap<Text, Access>>;
 struct SerializedPolicy {
     rules: Vec<(Resource, Text, Access)>,
     default_access: Access,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    exact: RuleTable,
+    /// `None` for the rules of a legacy token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    exact: Option<RuleTable>,
 }
 
 impl From<SerializedPolicy> for Policy {
     fn from(serialized: SerializedPolicy) -> Self {
-        Self { exact: serialized.exact, ..Self::new(serialized.rules, serialized.default_access) }
+        Self {
+            is_merged: serialized.exact.is_some(),
+            exact: serialized.exact.unwrap_or_default(),
+            ..Self::new(serialized.rules, serialized.default_access)
+        }
     }
 }
 
 impl From<Policy> for SerializedPolicy {
     fn from(policy: Policy) -> Self {
         let rules = policy.prefix_rules().collect();
-        Self { rules, default_access: policy.default_access, exact: policy.exact }
+        Self {
+            rules,
+            default_access: policy.default_access,
+            exact: policy.is_merged.then_some(policy.exact),
+        }
     }
 }
 
@@ -154,12 +165,12 @@ impl Policy {
             let is_denied = access.min(*merged) == Access::Deny;
             *merged = if is_denied { Access::Deny } else { access.max(*merged) };
         }
-        Self::from_tables(prefixes, exact, default_access)
+        Self { is_merged: true, ..Self::from_tables(prefixes, exact, default_access) }
     }
 
     fn from_tables(prefixes: RuleTable, exact: RuleTable, default_access: Access) -> Self {
         let rules = prefixes.into_iter().map(|(kind, rules)| (kind, PrefixRules::new(rules)));
-        Self { rules: rules.collect(), exact, default_access }
+        Self { rules: rules.collect(), exact, default_access, is_merged: false }
     }
 
     fn prefix_rules(&self) -> impl Iterator<Item = (Resource, Text, Access)> {

@@ -8,7 +8,6 @@ use model::{
 
 use crate::budget::RowBudget;
 use crate::state::State;
-use crate::tables::acl_accessor::create_index_in;
 use crate::tables::acl_token::EXPIRED_MAX;
 
 /// The cost of writing a key, relative to reading a row.
@@ -47,6 +46,7 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
         }
         Command::SessionCreate(_)
         | Command::AclSet(_)
+        | Command::AutopilotSet(_)
         | Command::AclDelete(_)
         | Command::QuerySet(_)
         | Command::QueryDelete(_) => estimate.add(INDEXED_ROW),
@@ -72,14 +72,8 @@ impl Estimate<'_> {
     }
 
     fn acl(&self, op: &AclOp) {
-        self.add(INDEXED_ROW);
-        let accessor = match op {
-            AclOp::TokenUpdate(token) => token.details.accessor,
-            AclOp::TokenClone { source: id, .. } | AclOp::TokenDelete(id) => *id,
-            AclOp::TokensExpire { .. } => return self.add(INDEXED_ROW * EXPIRED_MAX),
-            _ => return,
-        };
-        self.each(self.state.acls.group_members(create_index_in(accessor)), INDEXED_ROW);
+        let rows = if matches!(op, AclOp::TokensExpire { .. }) { EXPIRED_MAX } else { 1 };
+        self.add(INDEXED_ROW * rows);
     }
 
     fn kv(&self, op: &KvOp) {

@@ -135,7 +135,7 @@ mod tests {
         let lines = log.lines();
         assert_eq!(lines.len(), 1, "{lines:?}");
         assert!(lines[0].starts_with("WARN a rule of the token named "), "{lines:?}");
-        assert!(lines[0].contains("key_prefix rules belong to later releases"), "{lines:?}");
+        assert!(lines[0].contains("key_prefix rules belong in a policy"), "{lines:?}");
         assert!(!lines[0].contains("secret"), "{lines:?}");
     }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use model::{
-    AclOp, AclPolicy, AclRole, Command, Error, Privileges, Text, Token, TokenDetails, TokenId,
-    Uuid, parse_uuid,
+    ANONYMOUS, AclOp, AclPolicy, AclRole, Command, Error, Privileges, Text, Token, TokenDetails,
+    TokenId, Uuid, parse_uuid,
 };
 
 use super::{BOOTSTRAP_TOKEN_NAME, bootstrap};
@@ -77,7 +77,7 @@ fn deletion(core: &Core, accessor: Uuid, caller: &Text) -> Result<Command, Error
     if let Some(token) = view.token_by_accessor(accessor) {
         let error = "Deletion of the request's authorization token is not permitted";
         ensure(token.id != *caller, error)?;
-        if view.is_plain_token(token) {
+        if token.details.is_none() && token.id != ANONYMOUS {
             return Ok(Command::AclDelete(TokenId(token.id.clone())));
         }
     }

@@ -249,7 +249,7 @@ impl ItemVisitor {
         let without_indexes = AclToken { create_index: 0, modify_index: 0, ..row.clone() };
         let content = self.content(|out| {
             if row.fits_original() {
-                // The accessor of a legacy token derives from its index, even if it is stored.
+                // A legacy token is the same with and without a stored accessor.
                 acl::encode(out, &AclToken { details: None, ..without_indexes });
             } else {
                 acl_token::encode_record(out, &without_indexes);

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use model::{
-    ANONYMOUS, AclObject, AclObjects, AclRole, AclToken, OwnToken, PolicyGet, PolicyList, RoleGet,
-    RoleList, TokenGet, TokenList, TokenSelf, Uuid,
+    ANONYMOUS, AclObjects, AclRole, AclToken, OwnToken, PolicyGet, PolicyList, RoleGet, RoleList,
+    TokenGet, TokenList, TokenSelf, Uuid,
 };
 
 use crate::AclDefinitions;
 use crate::tables::Table;
-use crate::tables::acl_accessor::create_index_in;
+use crate::tables::acl_accessor::accessor;
 use crate::tables::acl_token::describe;
 use crate::view::{IndexedResponse, Read, ReadContext, View};
 
@@ -24,18 +24,12 @@ impl View {
 
     /// Returns copies of all tokens that contain their accessors.
     pub fn acl_tokens(&self) -> impl Iterator<Item = AclToken> {
-        self.state().acls.with_accessors().map(|(accessor, row)| row.with_accessor(accessor))
+        self.tokens().map(|row| row.with_accessor(accessor(row)))
     }
 
     /// Returns the token with this accessor.
     pub fn token_by_accessor(&self, accessor: Uuid) -> Option<&Arc<AclToken>> {
         self.state().acls.by_accessor(accessor)
-    }
-
-    /// Returns whether the legacy command deletes this token without changing the accessors of others.
-    pub fn is_plain_token(&self, token: &AclToken) -> bool {
-        let mut group = self.state().acls.group_members(token.create_index);
-        token.details.is_none() && token.id != ANONYMOUS && group.nth(1).is_none()
     }
 
     /// Returns when the next local or global token expires, in milliseconds since 1970.
@@ -57,10 +51,8 @@ fn respond<T: Default>(
 
 impl Read for TokenGet {
     fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
-        let state = view.state();
-        respond(view, cx, state.acls.group_members(create_index_in(self.0)), || {
-            Some(describe(state, self.0, state.acls.by_accessor(self.0)?))
-        })
+        let row = view.token_by_accessor(self.0);
+        respond(view, cx, row.iter(), || Some(describe(view.state(), row?)))
     }
 }
 
@@ -68,10 +60,7 @@ impl Read for TokenSelf {
     fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let (state, secret) = (view.state(), &self.0.0);
         let row = view.token(if secret.is_empty() { ANONYMOUS.as_bytes() } else { secret });
-        let group = row.into_iter().flat_map(|row| state.acls.group_members(row.create_index));
-        respond(view, cx, group, || {
-            Some(OwnToken(describe(state, state.acls.accessor(row?)?, row?)))
-        })
+        respond(view, cx, row.iter(), || Some(OwnToken(describe(state, row?))))
     }
 }
 
@@ -79,8 +68,7 @@ impl Read for TokenList {
     fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let state = view.state();
         respond(view, cx, view.tokens(), || {
-            let rows = state.acls.with_accessors();
-            let mut tokens: Vec<_> = rows.map(|(id, row)| describe(state, id, row)).collect();
+            let mut tokens: Vec<_> = view.tokens().map(|row| describe(state, row)).collect();
             tokens.sort_by_key(|token| (token.create_index, token.details.accessor));
             tokens
         })
@@ -125,11 +113,6 @@ impl Read for RoleList {
 impl Read for AclObjects {
     fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let rows = view.tokens().map(drop).chain(view.stored_acl_definitions().map(drop));
-        respond(view, cx, rows, || {
-            // A replica has other create indexes, so it stores the accessors.
-            let global = view.acl_tokens().filter(|token| !token.is_local());
-            let tokens = global.map(|token| AclObject::Token(Arc::new(token)));
-            view.stored_acl_definitions().chain(tokens).collect()
-        })
+        respond(view, cx, rows, || view.acl_objects().collect())
     }
 }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use model::{
-    ANONYMOUS, AclToken, ApplyResult, CLIENT, CommandResponse, Error, Index, MANAGEMENT,
-    RestoreMode, Text, Uuid,
+    ANONYMOUS, AclToken, ApplyResult, CLIENT, CommandResponse, Error, MANAGEMENT, RestoreMode,
+    Text, Uuid,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -13,7 +13,7 @@ use crate::apply::Applier;
 use crate::changes::ChangeKind;
 use crate::restore::deletes_missing;
 use crate::tables::Table;
-use crate::tables::acl_accessor::{Accessors, stored_accessor};
+use crate::tables::acl_accessor::accessor;
 use crate::tables::acl_replica::AclReplica;
 
 /// The tokens, by id.
@@ -23,13 +23,14 @@ pub(crate) struct Acls {
     /// The tokens by the hash of their id, for all lookups of ids from requests. The time of a lookup by the id itself would
     /// reveal how much of a secret was guessed correctly.
     by_digest: OrdMap<Digest, Arc<AclToken>>,
-    accessors: Accessors,
+    /// An accessor can occur twice in a replica that retains the tokens of a former source.
+    accessors: OrdSet<(Uuid, Digest)>,
     /// The tokens that expire, by whether they are local and by time.
     expiring: OrdMap<(bool, u64, Digest), Arc<AclToken>>,
 }
 
 /// The SHA-256 hash of a token's id.
-pub(super) type Digest = [u8; 32];
+type Digest = [u8; 32];
 
 fn digest(id: &[u8]) -> Digest {
     Sha256::digest(id).into()
@@ -41,7 +42,7 @@ impl Acls {
         self.remove(&token.id);
         let (digest, token) = (digest(&token.id), Arc::new(token));
         self.by_digest.insert(digest, Arc::clone(&token));
-        self.accessors.insert(&token, digest);
+        self.accessors.insert((accessor(&token), digest));
         if let Some(at_ms) = token.expires_ms() {
             self.expiring.insert((token.is_local(), at_ms, digest), Arc::clone(&token));
         }
@@ -52,7 +53,7 @@ impl Acls {
     pub(crate) fn remove(&mut self, id: &[u8]) -> Option<Arc<AclToken>> {
         let digest = digest(id);
         let token = self.by_digest.remove(&digest)?;
-        self.accessors.remove(&token, digest);
+        self.accessors.remove(&(accessor(&token), digest));
         if let Some(at_ms) = token.expires_ms() {
             self.expiring.remove(&(token.is_local(), at_ms, digest));
         }
@@ -69,37 +70,16 @@ impl Acls {
         self.rows.values()
     }
 
-    /// Returns the token with this accessor.
+    /// Returns the digests of the tokens with this accessor.
+    pub(super) fn holders(&self, accessor: Uuid) -> impl Iterator<Item = &Digest> {
+        let range = (accessor, [0_u8; 32])..=(accessor, [u8::MAX; 32]);
+        self.accessors.range(range).map(|(_, digest)| digest)
+    }
+
+    /// Returns the token with this accessor. An ambiguous accessor finds nothing.
     pub(crate) fn by_accessor(&self, accessor: Uuid) -> Option<&Arc<AclToken>> {
-        self.by_digest.get(self.accessors.find(accessor)?)
-    }
-
-    /// Returns the accessor of a token of this table.
-    pub(crate) fn accessor(&self, token: &AclToken) -> Option<Uuid> {
-        stored_accessor(token).or_else(|| {
-            let (own, mut group) = (digest(&token.id), self.accessors.group(token.create_index));
-            group.find(|(_, digest)| **digest == own).map(|(accessor, _)| accessor)
-        })
-    }
-
-    /// Returns all tokens with their accessors.
-    pub(crate) fn with_accessors(&self) -> impl Iterator<Item = (Uuid, &Arc<AclToken>)> {
-        self.accessors.iter().filter_map(|(id, digest)| Some((id, self.by_digest.get(digest)?)))
-    }
-
-    /// Returns an item for each token that derives its accessor from this create index.
-    pub(crate) fn group_members(&self, index: Index) -> impl Iterator<Item = ()> {
-        self.accessors.members(index).map(|_| ())
-    }
-
-    /// Stores the accessors of those tokens, so that they survive the removal of one from the group.
-    pub(super) fn store_accessors(&mut self, index: Index) {
-        let with_accessor =
-            |(id, digest): (Uuid, &Digest)| Some(self.by_digest.get(digest)?.with_accessor(id));
-        let tokens: Vec<AclToken> = self.accessors.group(index).filter_map(with_accessor).collect();
-        for token in tokens {
-            self.insert(token);
-        }
+        let mut holders = self.holders(accessor);
+        self.by_digest.get(holders.next().filter(|_| holders.next().is_none())?)
     }
 
     /// Returns the local or global tokens that expire, with their times, earliest first.
@@ -125,7 +105,9 @@ impl Applier<'_> {
             return Err(Error::PermissionDeniedBecause("Cannot modify root ACL".to_owned()));
         }
         let before = self.state.acls.get(&token.id);
-        if before.and_then(|token| token.privileges()).is_some_and(|it| !it.is_empty()) {
+        // As a legacy token, it would lose these limits in a legacy clone.
+        let has_limits = before.is_some_and(|it| it.is_local() || it.expires_ms().is_some());
+        if has_limits || before.and_then(|it| it.privileges()).is_some_and(|it| !it.is_empty()) {
             return Err(Error::invalid(
                 "Cannot use legacy endpoint to modify a non-legacy token; use /v1/acl/token",
             ));
@@ -168,18 +150,20 @@ impl Applier<'_> {
         loaded.iter().try_for_each(|token| self.make_accessor_unique(&token.id))
     }
 
-    /// Handles a restored token whose accessor another token has. Only a legacy token can get a new one.
+    /// Handles a restored token whose accessor another token has. Only a legacy token can drop a stored one.
     fn make_accessor_unique(&mut self, id: &Text) -> Result<(), Error> {
         let acls = &self.state.acls;
         let Some(token) = acls.get(id).filter(|_| *id != ANONYMOUS) else { return Ok(()) };
-        let is_shared = |accessor: &Uuid| acls.accessors.holders(*accessor).nth(1).is_some();
-        let Some(accessor) = stored_accessor(token).filter(is_shared) else { return Ok(()) };
-        if !token.fits_original() {
+        let accessor = accessor(token);
+        if acls.by_accessor(accessor).is_some() {
+            return Ok(());
+        }
+        if token.details.is_none() || !token.fits_original() {
             return Err(Error::Invalid(format!(
                 "two tokens would have the accessor {accessor}; delete one of them first"
             )));
         }
-        self.put_token(AclToken { details: None, create_index: self.index, ..(**token).clone() });
+        self.put_token(AclToken { details: None, ..(**token).clone() });
         Ok(())
     }
 

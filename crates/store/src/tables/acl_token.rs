@@ -8,6 +8,7 @@ use model::{
     parse_uuid,
 };
 
+use super::acl_accessor::accessor;
 use super::acl_policy::not_found;
 use super::acl_replica::acl_index;
 use crate::apply::Applier;
@@ -17,7 +18,8 @@ use crate::state::State;
 pub(crate) const EXPIRED_MAX: usize = 100;
 
 /// Returns a token as the current API shows it.
-pub(crate) fn describe(state: &State, accessor: Uuid, row: &AclToken) -> Arc<Token> {
+pub(crate) fn describe(state: &State, row: &AclToken) -> Arc<Token> {
+    let accessor = accessor(row);
     let row = row.with_accessor(accessor);
     let mut details = *row.details.unwrap_or_default();
     if row.kind == MANAGEMENT {
@@ -98,8 +100,9 @@ impl Applier<'_> {
     fn add_token(&mut self, row: AclToken, details: TokenDetails) -> Result<AclWritten, Error> {
         // Accessors are public, so none may equal a secret.
         let acls = &self.state.acls;
-        let is_taken =
-            |id: &[u8]| acls.get(id).or_else(|| acls.by_accessor(parse_uuid(id)?)).is_some();
+        let is_taken = |id: &[u8]| {
+            acls.get(id).is_some() || parse_uuid(id).is_some_and(|id| acls.holders(id).count() > 0)
+        };
         if is_taken(details.accessor.to_string().as_bytes()) {
             return Err(Error::invalid("Invalid Token: AccessorID is already in use"));
         }
@@ -118,14 +121,12 @@ impl Applier<'_> {
         }
         row.name = token.description;
         let details = TokenDetails { privileges, ..*row.details.take().unwrap_or_default() };
-        self.state.acls.store_accessors(row.create_index);
         Ok(self.write_token(row, details))
     }
 
     fn write_token(&mut self, row: AclToken, details: TokenDetails) -> AclWritten {
-        let accessor = details.accessor;
         let row = AclToken { details: Some(Box::new(details)), modify_index: self.index, ..row };
-        let written = describe(self.state, accessor, &row);
+        let written = describe(self.state, &row);
         self.put_token(row);
         AclWritten::Token(written)
     }
@@ -135,7 +136,6 @@ impl Applier<'_> {
             return Err(Error::invalid("Delete operation not permitted on the anonymous token"));
         }
         let row = self.require_token(accessor)?;
-        self.state.acls.store_accessors(row.create_index);
         self.remove_token(&row.id);
         Ok(())
     }

@@ -43,32 +43,35 @@ fn accessors(view: &View) -> BTreeMap<Text, Uuid> {
 }
 
 #[test]
-fn the_accessor_of_a_legacy_token_does_not_depend_on_its_secret() {
+fn the_accessor_of_a_legacy_token_depends_only_on_its_secret() {
     let accessor =
         |id, index| accessors(&restored(&state_of(&[legacy(id, index)]))).pop_first().unwrap().1;
-    assert_eq!(accessor("root", 5), accessor("other", 5));
-    assert_ne!(accessor("root", 5), accessor("root", 6));
+    let root = accessor("root", 5);
+    // printf 'consul token accessor:root' | sha256sum
+    assert_eq!(root.to_string(), "96cb99cb-8a45-f651-cf36-2bf89fab8801");
+    assert_eq!(root, accessor("root", 6));
+    assert_ne!(root, accessor("other", 5));
     let foreign = AclToken { id: "foreign".into(), ..AclToken::default() };
-    let both = [legacy("root", 5), Record::Acl(foreign.with_accessor(accessor("root", 5)))];
-    assert_eq!(accessors(&restored(&state_of(&both))).len(), 2);
+    let both = [legacy("root", 5), Record::Acl(foreign.with_accessor(root))];
+    assert!(restored(&state_of(&both)).token_by_accessor(root).is_none());
 }
 
 #[test]
 fn an_accessor_never_moves_to_another_token_of_its_restore() {
     let mut store = Store::new();
     merge(&mut store, &["a", "b", "c", "d"].map(|id| legacy(id, 1))).result.unwrap();
-    let before = accessors(&store.freeze());
+    let mut rest = accessors(&store.freeze());
     let mut apply = |log_index, command| {
         store.apply(log_index, 1, LogEntry { at_ms: 0, command }).result.unwrap();
         store.freeze()
     };
     let view = apply(4, Command::AclDelete(TokenId("a".into())));
-    assert!(before.values().all(|accessor| view.token_by_accessor(*accessor).is_none()));
-    let mut rest = accessors(&view);
+    assert!(view.token_by_accessor(rest.pop_first().unwrap().1).is_none());
+    assert_eq!(accessors(&view), rest);
     let view = apply(5, Command::Acl(Box::new(AclOp::TokenDelete(rest.pop_first().unwrap().1))));
     assert_eq!(accessors(&view), rest);
     assert_eq!(accessors(&restored(&written(&view))), rest);
-    assert!(decode_state(&written(&view)).1.iter().all(|record| record.kind == 4));
+    assert!(view.tokens().all(|token| token.details.is_none()));
 }
 
 /// Returns a token, a policy and a role that use every field.

@@ -1,6 +1,9 @@
 //! Policies and local tokens in two datacenters, and with older servers.
 
-use model::{AclRole, AclToken, PolicyGet, TokenList};
+use model::{
+    AclRole, AclToken, DeregisterTarget, Deregistration, Node, PolicyGet, Registration, Service,
+    TokenList,
+};
 use tokio::time::sleep;
 
 use super::*;
@@ -95,4 +98,20 @@ async fn listing_and_deleting_legacy_tokens_writes_nothing_new() {
     let mut tokens = root.read(TokenList).await.unwrap();
     root.apply(AclOp::TokenDelete(tokens.pop().unwrap().details.accessor)).await;
     assert_eq!(root.read(TokenList).await.unwrap(), tokens);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_policy_for_a_node_allows_deregistering_its_services() {
+    let (_env, primary, secondary) = federate(|config| config.acl = settings()).await;
+    primary.policy(policy("p", r#"node_prefix "own" { policy = "write" }"#)).await;
+    let token = primary.token(create(linking(&["p"]), None)).await;
+    for (root, name) in [(&primary, "own"), (&secondary, "own"), (&primary, "other")] {
+        let node = Node { name: name.into(), address: "10.0.0.1".into(), ..Node::default() };
+        let service = Some(Service { name: "web".into(), ..Service::default() });
+        let registration = Registration { node, service, checks: Vec::new() };
+        root.write(Command::Register(Box::new(registration))).await.unwrap();
+        let target = DeregisterTarget::Service("web".into());
+        let command = Command::Deregister(Deregistration { node: name.into(), target });
+        assert_eq!(root.with(&token).write(command).await.is_ok(), name == "own");
+    }
 }

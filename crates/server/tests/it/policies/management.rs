@@ -27,6 +27,10 @@ async fn acl_rules_decide_who_manages_tokens_and_sees_secrets() {
         seen.extend(caller.read(TokenGet(token.details.accessor)).await.unwrap_or_default());
         assert_eq!(seen.is_empty(), !reads);
         assert!(seen.iter().all(|token| (token.secret.0 != "<hidden>") == writes));
+        for token in &seen {
+            let is_guessable = token.description == "Master Token";
+            assert_eq!(token.details.accessor.is_nil(), is_guessable && !writes);
+        }
         assert_eq!(caller.read(AclList).await.is_ok(), writes);
         assert_eq!(caller.read(AclObjects).await.is_ok(), writes);
         let command = Command::Acl(Box::new(create(linking(&[]), None)));
@@ -94,7 +98,9 @@ async fn policies_end_the_rules_of_a_legacy_token() {
 
     let shown = root.read(AclInfo { id: "old".into() }).await.unwrap().unwrap();
     assert!(shown.details.is_none() && root.read(AclList).await.unwrap().contains(&shown));
-    for token in [legacy, AclToken { id: Text::default(), ..(*shown).clone() }] {
+    let expiring = root.token(create(linking(&[]), Some(MINUTE))).await;
+    let expiring = AclToken { id: expiring.secret.0, ..legacy.clone() };
+    for token in [legacy, expiring, AclToken { id: Text::default(), ..(*shown).clone() }] {
         let error = root.write(Command::AclSet(Box::new(token))).await.unwrap_err();
         assert!(error.to_string().contains("non-legacy token"), "{error}");
     }
