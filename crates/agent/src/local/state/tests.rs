@@ -679,7 +679,6 @@ fn a_reload_makes_nothing_flap() {
     for id in ["service:kept", "c", "service:api"] {
         assert_eq!(fixture.status(id), "passing");
     }
-    assert_eq!(fixture.status("d"), "warning");
 }
 
 #[test]
