@@ -59,6 +59,8 @@ pub struct KvPage {
     pub reaped_index: Index,
     /// The suffix at which the next page starts; `None` on the last page.
     pub next: Option<Text>,
+    /// The datacenter and target prefix of each replication that writes to the requested keys, directly or through others.
+    pub upstream: Vec<(Text, Text)>,
     /// The sorted keys that were deleted after the last restore.
     pub deleted: Vec<Text>,
     /// The written entries, sorted by key.

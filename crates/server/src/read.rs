@@ -121,7 +121,7 @@ async fn read_local(
         }
     };
     core.timers.add_expiry(&mut result.response);
-    kv_replication::identify_source(core, &mut result.response);
+    kv_replication::identify_source(core, request, &mut result.response);
     failover::fail_over(core, request, options, &mut result).await;
     Ok(result)
 }

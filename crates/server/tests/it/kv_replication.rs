@@ -149,3 +149,23 @@ async fn a_token_that_lost_its_access_deletes_nothing() {
     assert!(status.last_error.contains("requires read on key \"gen/a\""), "{status:?}");
     assert_eq!((copies(&env).await.len(), status.held), (1, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_cycle_stops_unless_the_copies_are_excluded() {
+    for (exclude, state) in [("other/", Failing), ("copy/", Current)] {
+        let env = Federation::start_with(&[1, 1], move |config| {
+            let datacenter = if config.datacenter == "dc1" { "dc2" } else { "dc1" }.into();
+            let source = KvSource { datacenter, prefix: "".into(), exclude: vec![exclude.into()] };
+            config.kv_replication =
+                vec![KvReplication { source, target_prefix: "copy/".into(), token: "".into() }];
+        })
+        .await;
+        write(&env, 1, set("a", "x")).await;
+        sleep(20 * SECOND).await;
+        let status = wait_for(&env, |status| status.state == state).await;
+        assert_eq!(status.last_error.contains("forms a cycle"), state == Failing, "{status:?}");
+        let copies = copies(&env).await;
+        assert!(copies.iter().all(|copy| copy.key() == b"copy/a"), "{copies:?}");
+        assert!(state == Failing || copies.len() == 1);
+    }
+}

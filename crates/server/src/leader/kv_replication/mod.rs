@@ -16,6 +16,7 @@ use crate::core::Core;
 use crate::write::propose;
 use crate::{directory, read};
 
+mod cycle;
 mod status;
 
 pub(crate) use self::status::{ProgressTable, status};
@@ -60,9 +61,10 @@ impl std::fmt::Debug for KvReplication {
     }
 }
 
-/// Adds this cluster's identity to a page that it serves as a source.
-pub(crate) fn identify_source(core: &Core, response: &mut ReadResponse) {
-    if let ReadResponse::KvChanges(page) = response {
+/// Adds this cluster's identity and replications to a page that it serves as a source.
+pub(crate) fn identify_source(core: &Core, request: &ReadRequest, response: &mut ReadResponse) {
+    if let (ReadRequest::KvChanges(read), ReadResponse::KvChanges(page)) = (request, response) {
+        page.upstream = cycle::upstream(core, &read.source);
         page.history.servers = core.consensus.status().voters.iter().map(|peer| peer.id).collect();
     }
 }
@@ -128,6 +130,8 @@ impl<'a> Replicator<'a> {
         let (revision, cursor) = self.position();
         let limit = self.core.config.step_rows_max.saturating_mul(2);
         let page = self.read_page(&cursor, limit).await?;
+        self.reporter.set_upstream(&page.upstream);
+        cycle::check(self.core, self.setting, &page)?;
         if cursor.from.is_empty() {
             self.reporter.pass_started();
         }

@@ -22,6 +22,11 @@ impl ProgressTable {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Text, Progress>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// Returns the replications that write to the source of the one with this target prefix.
+    pub(super) fn upstream(&self, target_prefix: &Text) -> Vec<(Text, Text)> {
+        self.lock().get(target_prefix).map(|it| it.upstream.clone()).unwrap_or_default()
+    }
 }
 
 #[derive(Clone)]
@@ -32,6 +37,8 @@ struct Progress {
     /// When the copies were last known to be current.
     current_at: Instant,
     error: String,
+    /// The replications that the last page named.
+    upstream: Vec<(Text, Text)>,
 }
 
 impl Progress {
@@ -77,7 +84,13 @@ pub(super) struct Reporter<'a> {
 impl<'a> Reporter<'a> {
     pub(super) fn new(core: &'a Core, setting: &'a KvReplication) -> Self {
         let (state, now) = (KvReplicationState::Copying, Instant::now());
-        let progress = Progress { state, index: None, current_at: now, error: String::new() };
+        let progress = Progress {
+            state,
+            index: None,
+            current_at: now,
+            error: String::new(),
+            upstream: Vec::new(),
+        };
         let mut reporter =
             Self { core, setting, progress, pass_started_at: now, warned_at: None, held: 0 };
         reporter.pass_continues();
@@ -86,6 +99,14 @@ impl<'a> Reporter<'a> {
 
     pub(super) fn is_current(&self) -> bool {
         self.progress.state == KvReplicationState::Current
+    }
+
+    /// Publishes the replications that a page names. Call it before the page's keys become readable.
+    pub(super) fn set_upstream(&mut self, upstream: &[(Text, Text)]) {
+        if self.progress.upstream != upstream {
+            self.progress.upstream = upstream.to_vec();
+            self.publish(self.progress.state, self.progress.error.clone());
+        }
     }
 
     /// Records the arrival of the first page of a pass.
