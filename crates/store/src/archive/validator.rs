@@ -50,6 +50,7 @@ impl Record<'_> {
             Self::Acl(token) if token.details.is_some() => Some("tokens with accessors"),
             Self::AclPolicy(_) => Some("policies"),
             Self::AclRole(_) => Some("roles"),
+            Self::ReplicatedKey(_) => Some("records of replicated keys"),
             _ => None,
         }
     }
@@ -58,13 +59,20 @@ impl Record<'_> {
     ///
     /// The result may be several records, since the original writes one for each service and check of a node.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_in(b"", out);
+    }
+
+    /// Like [`Record::encode`], with the name of the datacenter, which a current Consul stores with each node.
+    pub fn encode_in(&self, datacenter: &[u8], out: &mut Vec<u8>) {
         match self {
             Self::Register(Registration { node, service, checks }) => {
                 if service.is_some() || checks.is_empty() {
-                    catalog::encode(begin(out, RecordKind::Register), node, service.as_ref(), None);
+                    let out = begin(out, RecordKind::Register);
+                    catalog::encode_in(out, datacenter, node, service.as_ref(), None);
                 }
                 for check in checks {
-                    catalog::encode(begin(out, RecordKind::Register), node, None, Some(check));
+                    let out = begin(out, RecordKind::Register);
+                    catalog::encode_in(out, datacenter, node, None, Some(check));
                 }
             }
             Self::Kv(entry) => kv::encode(begin(out, RecordKind::Kvs), entry),
