@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use model::{
-    Command, CommandResponse, Error, Operation, OperationResponse, ReadRequest, ReadResponse,
+    Command, CommandResponse, Error, Operation, OperationResponse, ReadRequest, ReadResponse, Text,
 };
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::{
@@ -17,6 +18,8 @@ use crate::{
     RestoreOptions, RestoreSummary, RpcClient, SaveOptions, ServerAddress, ServerError, ServerList,
     SnapshotStream, WithMeta, WriteOptions, call_with_level,
 };
+
+mod wan_path;
 
 /// How long a request is retried until a server responds. The original holds requests as long while there is no leader.
 pub const RPC_HOLD_TIMEOUT: Duration = Duration::from_secs(7);
@@ -33,6 +36,8 @@ pub struct RemoteBackend {
     client: Arc<dyn RpcClient>,
     servers: Arc<Mutex<ServerList>>,
     hold_timeout: Duration,
+    /// The last datacenter that a server could not reach.
+    unreachable: watch::Sender<Text>,
 }
 
 impl std::fmt::Debug for RemoteBackend {
@@ -44,7 +49,12 @@ impl std::fmt::Debug for RemoteBackend {
 impl RemoteBackend {
     /// Creates a backend that calls the servers of this list.
     pub fn new(client: Arc<dyn RpcClient>, servers: ServerList) -> Self {
-        Self { client, servers: Arc::new(Mutex::new(servers)), hold_timeout: RPC_HOLD_TIMEOUT }
+        Self {
+            client,
+            servers: Arc::new(Mutex::new(servers)),
+            hold_timeout: RPC_HOLD_TIMEOUT,
+            unreachable: watch::Sender::default(),
+        }
     }
 
     /// Locks the list of servers, to read or to change it. Don't hold the lock across an `await`.
@@ -52,10 +62,14 @@ impl RemoteBackend {
         self.servers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Shuffles the servers every few minutes, for as long as it is polled.
+    /// Shuffles the servers every few minutes and avoids those without a WAN path, for as long as it is polled.
     ///
     /// `members` returns the size of the gossip pool: in large pools the order is kept for longer.
     pub async fn rebalance(&self, members: impl Fn() -> usize) {
+        futures::future::join(self.keep_shuffling(&members), self.search_wan_paths(&members)).await;
+    }
+
+    async fn keep_shuffling(&self, members: impl Fn() -> usize) {
         loop {
             let after = self.servers().rebalance_after(members());
             tokio::time::sleep(after).await;
@@ -93,6 +107,9 @@ impl RemoteBackend {
     /// Converts the error of a snapshot request, and prefers another server if this one is at fault.
     fn snapshot_error(&self, server: &ServerAddress, datacenter: &[u8], error: CallError) -> Error {
         let is_foreign = server.is_outside(datacenter);
+        if is_foreign {
+            self.note_wan_error(datacenter, &error);
+        }
         if is_server_fault(&error, is_foreign) {
             self.servers().mark_failed(server);
         }
@@ -121,6 +138,9 @@ impl RemoteBackend {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
+            if is_foreign {
+                self.note_wan_error(build().datacenter(), &error);
+            }
             let is_retryable = match &error {
                 // Nothing was done in either case. `NotLeader` can't occur, because it is returned for forwarded requests only.
                 CallError::NotSent(_) | CallError::Server(ServerError::NotLeader) => true,

@@ -54,6 +54,7 @@ async fn execute_remotely(
     {
         return None;
     }
+    datacenters::probe_failed(core);
     let datacenters = failover_order(&datacenters::nearest(core), &query.service);
     let timeout = match execute.options.detail {
         ResultDetail::Full => HTTP_TIMEOUT,

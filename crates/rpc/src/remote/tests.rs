@@ -264,3 +264,23 @@ async fn a_dry_run_is_not_sent_to_older_servers() {
     let refused = remote.restore(options, crate::byte_stream().1).await.unwrap_err();
     assert!(FeatureLevel::is_refusal(&refused), "{refused}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_server_without_a_wan_path_is_replaced_in_the_background() {
+    let no_path = || Outcome::Failed(Error::NoPath);
+    let script = ScriptedClient::default().then(NOW, no_path());
+    let script = script.then(NOW, no_path()).then(NOW, Outcome::Done).then(NOW, no_path());
+    let remote = remote(&script, &["a", "old", "b"]);
+    remote.servers().set_levels(["a", "b"].map(|it| (it.to_owned(), FeatureLevel::Three)).into());
+    let background = remote.clone();
+    tokio::spawn(async move { background.rebalance(|| 3).await });
+    tokio::task::yield_now().await;
+
+    // The second failure comes too soon for another search.
+    for expected in [&["a", "a", "b"][..], &["b"]] {
+        let options = ReadOptions { datacenter: "dc2".into(), ..ReadOptions::default() };
+        assert!(remote.read(KvGet { key: "k".into() }.into(), options).await.is_err());
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(names(script.asked()), expected);
+    }
+}

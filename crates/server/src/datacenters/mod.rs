@@ -60,6 +60,18 @@ pub(crate) fn known(core: &Core) -> Vec<Text> {
     Table::current(core).by_name.keys().cloned().collect()
 }
 
+/// Probes the datacenters whose servers have all failed in gossip, so that [`nearest`] lists those
+/// that still respond.
+pub(crate) fn probe_failed(core: &Core) {
+    let table = Table::current(core);
+    for datacenter in table.by_name.values().filter(|it| it.servers.iter().all(|it| it.is_failed)) {
+        let _demand = datacenter.demand.begin();
+        for path in datacenter.paths() {
+            path.activate(core);
+        }
+    }
+}
+
 /// Returns the hop with which the pipelines serve a member's request for `datacenter`.
 ///
 /// A request from the WAN is refused unless it is for this datacenter. That happens when this server

@@ -1,13 +1,15 @@
 //! Prepared queries that fail over to other datacenters.
 
+use std::time::Duration;
+
 use model::{
     Command, ExecuteOptions, Node, PreparedQuery, QueryExecute, QueryService, QuerySet,
     QuerySource, RecordType, Registration, ResultDetail, Service,
 };
 use rpc::{ReadOptions, WriteOptions};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use crate::federation::Federation;
+use crate::federation::{Federation, wan_address};
 
 /// Starts three datacenters: the first has the query, and the others an instance each.
 async fn with_query() -> Federation {
@@ -27,15 +29,18 @@ async fn with_query() -> Federation {
     env
 }
 
+fn execute(detail: ResultDetail) -> QueryExecute {
+    let source = QuerySource { datacenter: "dc1".into(), ..QuerySource::default() };
+    let options = ExecuteOptions { datacenter: "dc1".into(), source, limit: 0, detail, seed: 1 };
+    QueryExecute { query: "q".into(), options }
+}
+
 #[tokio::test(start_paused = true)]
 async fn datacenters_that_drop_packets_are_skipped_in_time() {
     let dns = ResultDetail::Endpoints { record_type: RecordType::A, translate_wan: false };
     for (detail, millis_max) in [(ResultDetail::Full, 2000), (dns, 900)] {
         let env = with_query().await;
-        let source = QuerySource { datacenter: "dc1".into(), ..QuerySource::default() };
-        let options =
-            ExecuteOptions { datacenter: "dc1".into(), source, limit: 0, detail, seed: 1 };
-        let request = QueryExecute { query: "q".into(), options };
+        let request = execute(detail);
         for (cut, answered, failovers) in
             [(None, "dc3", 1), (Some(3), "dc2", 2), (Some(2), "dc1", 2)]
         {
@@ -49,5 +54,19 @@ async fn datacenters_that_drop_packets_are_skipped_in_time() {
             assert_eq!((found.datacenter, found.failovers), (answered.into(), failovers));
             assert_eq!(found.instances.is_empty(), answered == "dc1");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_datacenter_that_failed_only_in_gossip_is_used() {
+    let (env, all) = (with_query().await, [11, 21, 31].map(wan_address));
+    env.wan_net.cut(&all, &all);
+    env.dc(1).wait_until("the others have failed", || env.dc(1).wan[&11].stats().failed == 2).await;
+    // The first query starts the probes and doesn't wait for them.
+    for answered in ["dc1", "dc3"] {
+        let result =
+            env.cluster(11).read(execute(ResultDetail::Full), ReadOptions::default()).await;
+        assert_eq!(result.unwrap().response.unwrap().datacenter, answered);
+        sleep(Duration::from_secs(1)).await;
     }
 }
