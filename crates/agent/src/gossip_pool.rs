@@ -91,6 +91,11 @@ impl Membership for GossipPool {
         Box::pin(async move { gossip.force_leave(&node).await })
     }
 
+    fn prune(&self, node: String) -> BoxFuture<'static, ()> {
+        let gossip = self.gossip.clone();
+        Box::pin(async move { gossip.prune(&node).await })
+    }
+
     fn wan(&self) -> Option<&dyn Membership> {
         Some(self.wan.as_deref()?)
     }

@@ -36,6 +36,11 @@ pub trait Membership: Send + Sync + 'static {
     /// Forces a failed member into the left state. Does nothing if the member is alive or unknown.
     fn force_leave(&self, node: String) -> BoxFuture<'static, ()>;
 
+    /// Like [`force_leave`](Self::force_leave), and removes the member from the list where the pool can.
+    fn prune(&self, node: String) -> BoxFuture<'static, ()> {
+        self.force_leave(node)
+    }
+
     /// The WAN pool, if this is the LAN pool of a server that has one.
     fn wan(&self) -> Option<&dyn Membership> {
         None

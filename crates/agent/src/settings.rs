@@ -1,6 +1,7 @@
 //! The active configuration without secrets, as `/v1/agent/self` shows it.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// The oldest supported version of the Consul protocol.
@@ -31,6 +32,8 @@ pub struct Settings {
     pub client_addr: String,
     /// The port numbers.
     pub ports: Ports,
+    /// The addresses of the DNS server. Default: none.
+    pub dns_addrs: Vec<SocketAddr>,
     /// The announced protocol version, 2 or 3. Default: 2.
     pub protocol: u8,
     /// The log level. Default: `INFO`.
@@ -96,6 +99,7 @@ impl Default for Settings {
             bind_addr: "0.0.0.0".to_owned(),
             client_addr: "127.0.0.1".to_owned(),
             ports: Ports::default(),
+            dns_addrs: Vec::new(),
             protocol: PROTOCOL_DEFAULT,
             log_level: "INFO".to_owned(),
             pid_file: String::new(),

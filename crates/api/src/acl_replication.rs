@@ -11,7 +11,8 @@ use crate::json::{Encode, object};
 
 /// Returns the status of ACL replication.
 pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let (cluster, options, pretty) = (call.api.cluster.clone(), options(&call), call.pretty());
+    let (cluster, options, pretty) =
+        (call.api.cluster.clone(), leader_options(&call), call.pretty());
     Ok(ResponseFuture::new(async move {
         match cluster.operate(Operation::AclReplication, options).await {
             Ok(OperationResponse::AclReplication(status)) => Ok(json(&*status, pretty)),
@@ -27,7 +28,8 @@ pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Deletes the tokens that the replica has retained after the ACL datacenter lost them.
 pub(crate) fn accept_loss(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let (cluster, options, pretty) = (call.api.cluster.clone(), options(&call), call.pretty());
+    let (cluster, options, pretty) =
+        (call.api.cluster.clone(), leader_options(&call), call.pretty());
     Ok(ResponseFuture::new(async move {
         let result = cluster.operate(Operation::AclReplicationAcceptLoss, options).await;
         result.map_err(|error| cluster_error(&error))?;
@@ -35,8 +37,8 @@ pub(crate) fn accept_loss(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }))
 }
 
-/// Ignores `?stale`, since only the leader replicates.
-fn options(call: &Call<'_>) -> OperateOptions {
+/// The options of an operation that only the leader can answer, so that `?stale` is ignored.
+pub(crate) fn leader_options(call: &Call<'_>) -> OperateOptions {
     OperateOptions { token: call.token(), datacenter: call.datacenter(), stale: false }
 }
 
@@ -60,7 +62,7 @@ impl Encode for AclReplicationStatus {
 }
 
 /// Formats a time in whole seconds, and `None` as Go's zero time.
-fn rfc3339(ms: Option<u64>) -> String {
+pub(crate) fn rfc3339(ms: Option<u64>) -> String {
     let time = ms.and_then(|ms| Timestamp::from_second(i64::try_from(ms / 1000).ok()?).ok());
     time.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |time| time.to_string())
 }

@@ -78,7 +78,7 @@ impl Call<'_> {
         options: ReadOptions,
         show: impl FnOnce(Q::Response) -> Response + Send + 'static,
     ) -> ResponseFuture {
-        let cluster = self.api.cluster.clone();
+        let cluster = self.read_cluster();
         ResponseFuture::new(async move {
             match cluster.read(request, options).await {
                 Ok(WithMeta { response: result, meta }) => Ok(with_meta(show(result), &meta)),

@@ -1,8 +1,6 @@
 //! `/v1/kv/`: keys and values.
 
-use model::{
-    Command, CommandResponse, KvEntry, KvGet, KvKeys, KvList, KvOp, KvVerb, Text, VALUE_MAX,
-};
+use model::{Command, CommandResponse, KvEntry, KvGet, KvKeys, KvList, KvOp, KvVerb, Text};
 use rpc::{Meta, WithMeta};
 
 use crate::call::{Call, ResponseFuture, json, json_list, with_meta};
@@ -118,12 +116,13 @@ fn write(call: Call<'_>, verb: KvVerb, flags: u64) -> Result<ResponseFuture, Res
     let key = Text::from(call.path_param);
     let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
+    let limit = call.api.config.value_bytes_max;
     let has_value =
         matches!(verb, KvVerb::Set | KvVerb::Cas(_) | KvVerb::Lock(_) | KvVerb::Unlock(_));
     // As in the original, unconditional writes always return true.
     let is_unconditional = matches!(verb, KvVerb::Set | KvVerb::Delete | KvVerb::DeleteTree);
     Ok(ResponseFuture::new(async move {
-        let value = if has_value { read_value(call.body).await? } else { Text::default() };
+        let value = if has_value { read_value(call.body, limit).await? } else { Text::default() };
         let op = KvOp { verb, key, value, flags };
         let result = cluster.write(Command::Kv(op), options).await;
         let response = result.map_err(|error| cluster_error(&error))?;
@@ -131,11 +130,11 @@ fn write(call: Call<'_>, verb: KvVerb, flags: u64) -> Result<ResponseFuture, Res
     }))
 }
 
-/// Reads the body as a value of at most [`VALUE_MAX`] bytes.
-async fn read_value(body: Body) -> Result<Text, Response> {
-    let bytes = body.collect(VALUE_MAX).await;
-    let bytes = bytes
-        .map_err(|error| body_error(error, || format!("Value exceeds {VALUE_MAX} byte limit")))?;
+/// Reads the body as a value of at most `limit` bytes.
+async fn read_value(body: Body, limit: usize) -> Result<Text, Response> {
+    let bytes = body.collect(limit).await;
+    let bytes =
+        bytes.map_err(|error| body_error(error, || format!("Value exceeds {limit} byte limit")))?;
     Ok(Text::from(&*bytes))
 }
 

@@ -23,8 +23,15 @@ pub(crate) fn raft_configuration(call: Call<'_>) -> Result<ResponseFuture, Respo
 
 /// Removes a server from the Raft configuration.
 pub(crate) fn raft_remove_peer(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let Some(address) = call.query.non_empty("address") else {
-        return Err(bad_request("Must specify ?address with IP:port of peer to remove"));
+    // The Raft id of a server is its address.
+    let address = match (call.query.non_empty("address"), call.query.non_empty("id")) {
+        (Some(address), Some(id)) if address != id => {
+            return Err(bad_request("Must specify only one of ?id or ?address"));
+        }
+        (Some(address), _) | (None, Some(address)) => address,
+        (None, None) => {
+            return Err(bad_request("Must specify ?address with IP:port of peer to remove"));
+        }
     };
     let address = String::from_utf8_lossy(address).into_owned();
     Ok(operate(&call, Operation::RaftRemovePeer(address), |_| Response::new(StatusCode::OK)))

@@ -10,7 +10,7 @@ use crate::call::{
     Call, ResponseFuture, collect_json, json_rows, mark_filtered, set_contact_headers,
 };
 use crate::catalog::{EncodeRow, RowFormat};
-use crate::error::{bad_request, cluster_error};
+use crate::error::{bad_request, cluster_error, too_large};
 use crate::http::{Response, StatusCode};
 use crate::json::{Encode, Envelope, Object, decode, object};
 use crate::kv::encode_entry;
@@ -34,15 +34,17 @@ pub(crate) fn txn(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let api = call.api.clone();
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
+        if let Some(limit) = api.config.txn_bytes_max.filter(|limit| body.len() > *limit) {
+            return Err(too_large(format!(
+                "Request body exceeds limits.txn_max_req_len, {limit} bytes"
+            )));
+        }
         let operations = decode(&body, TxnBody::read);
         drop(body);
         let operations =
             operations.map_err(|error| bad_request(format!("Failed to parse body: {error}")))?;
-        operations.check_sizes(if output.format.is_legacy {
-            LEGACY_OPS_MAX
-        } else {
-            TXN_OPS_MAX
-        })?;
+        let ops_max = if output.format.is_legacy { LEGACY_OPS_MAX } else { TXN_OPS_MAX };
+        operations.check_sizes(ops_max, &api.config)?;
         let is_write = operations.is_write();
         match operations.into_ops() {
             Err(errors) => Ok(to_response::<TxnResult>(
@@ -165,6 +167,6 @@ impl Encode for TxnError {
 }
 
 pub(crate) fn fuzz(bytes: &[u8]) {
-    let _ =
-        decode(bytes, TxnBody::read).map(|operations| operations.check_sizes(TXN_OPS_MAX).is_ok());
+    let _ = decode(bytes, TxnBody::read)
+        .map(|operations| operations.check_sizes(TXN_OPS_MAX, &crate::Config::default()).is_ok());
 }

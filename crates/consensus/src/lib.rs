@@ -18,6 +18,7 @@ mod consensus;
 mod machine;
 mod members;
 mod peer;
+mod progress;
 mod transport;
 
 pub mod disk;
@@ -56,5 +57,6 @@ pub use machine::{
     ApplyFuture, ApplyResponse, Committed, MachineError, Payload, StateMachine, StateView,
 };
 pub use peer::{NodeId, Peer};
+pub use progress::Progress;
 pub use recovery::DirectoryInfo;
 pub use transport::{NoTransport, Transport, TransportError, TransportFuture};

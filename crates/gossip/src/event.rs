@@ -9,6 +9,9 @@ use tokio::sync::Notify;
 
 use crate::member::Member;
 
+/// The name of the event that reaps the member in its payload, if that has left. Releases before 0.2.0 only pass it on.
+pub(crate) const PRUNE: &str = "_prune";
+
 /// Maximum number of queued events per subscriber. Beyond it the oldest are dropped and counted in
 /// [`Event::Missed`].
 pub const EVENTS_QUEUED_MAX: usize = 2048;

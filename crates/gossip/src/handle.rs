@@ -207,6 +207,18 @@ impl Gossip {
         .await;
     }
 
+    /// Like [`force_leave`](Self::force_leave), and then removes the member from the lists of all members.
+    pub async fn prune(&self, name: &str) {
+        if self.member(name).is_none() {
+            return;
+        }
+        self.force_leave(name).await;
+        let payload = Bytes::from(name.to_owned());
+        if let Err(error) = self.user_event(crate::event::PRUNE, payload, false).await {
+            tracing::warn!("cannot prune member '{name}': {error}");
+        }
+    }
+
     /// Sends a user event to all members, this one included. Returns its Lamport time.
     pub async fn user_event(
         &self,

@@ -4,9 +4,10 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    AclOp, AclReplicate, AclToken, AclWritten, CONSUL, CatalogTxnOutcome, Deregistration, Error,
-    Index, KvOp, KvReplicationOp, NodeCoordinate, QuerySet, Registration, RestoreBegin,
-    RestoreChunk, RestoreCommit, Session, Text, TokenCheck, TokenId, TxnOp, TxnOutcome,
+    AclOp, AclReplicate, AclToken, AclWritten, AutopilotSet, CONSUL, CatalogTxnOutcome,
+    Deregistration, Error, Index, KvOp, KvReplicationOp, NodeCoordinate, QuerySet, Registration,
+    RestoreBegin, RestoreChunk, RestoreCommit, Session, Text, TokenCheck, TokenId, TxnOp,
+    TxnOutcome,
 };
 
 /// A change of the replicated state. The variant's name is its tag in the log and must never change.
@@ -61,6 +62,8 @@ pub enum Command {
     KvReplication(KvReplicationOp),
     /// Changes a token, policy or role. Returns [`CommandResponse::Acl`], or nothing for a deletion.
     Acl(Box<AclOp>),
+    /// Replaces the rules of autopilot. Returns [`CommandResponse::Applied`].
+    AutopilotSet(Box<AutopilotSet>),
 }
 
 impl Command {
@@ -86,6 +89,7 @@ impl Command {
             | Self::Txn(_)
             | Self::CatalogTxn(_)
             | Self::KvReplication(_)
+            | Self::AutopilotSet(_)
             | Self::QuerySet(_)
             | Self::QueryDelete(_) => TokenCheck::Exists,
             Self::Deregister(_) | Self::SessionCreate(_) | Self::SessionDestroy(_) => {

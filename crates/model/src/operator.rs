@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    AclReplicationStatus, AclVersion, DatacenterCoordinates, Index, KvReplicationStatus, NewEvent,
-    NodeCoordinate, ResolvedToken, Session, Text, TokenCheck,
+    AclReplicationStatus, AclVersion, AutopilotConfig, ClusterHealth, DatacenterCoordinates, Index,
+    KvReplicationStatus, NewEvent, NodeCoordinate, ResolvedToken, Session, Text, TokenCheck,
 };
 
 /// A request to a server that is neither a read of the state nor a [`Command`](crate::Command) of the caller's own.
@@ -69,6 +69,10 @@ pub enum Operation {
     Probe,
     /// Returns the status of the replication of keys, as [`OperationResponse::KvReplication`].
     KvReplication,
+    /// Returns the rules of autopilot, as [`OperationResponse::AutopilotConfig`].
+    AutopilotConfig,
+    /// Returns the health of the servers, as [`OperationResponse::AutopilotHealth`].
+    AutopilotHealth,
 }
 
 /// The response to an [`Operation`].
@@ -100,6 +104,10 @@ pub enum OperationResponse {
     Role(ServerRole),
     /// The status of each replication of keys.
     KvReplication(Vec<KvReplicationStatus>),
+    /// The rules of autopilot.
+    AutopilotConfig(AutopilotConfig),
+    /// The health of the servers.
+    AutopilotHealth(ClusterHealth),
 }
 
 impl Operation {
@@ -121,6 +129,8 @@ impl Operation {
             | Self::RaftRemovePeer(_)
             | Self::TransferLeader(_)
             | Self::KvReplication
+            | Self::AutopilotConfig
+            | Self::AutopilotHealth
             | Self::Keyring(_)
             | Self::PoolKeyring { .. }
             | Self::FireEvent(_) => TokenCheck::Exists,
@@ -134,6 +144,8 @@ impl Operation {
             | Self::RaftRemovePeer(_)
             | Self::TransferLeader(_)
             | Self::KvReplication
+            | Self::AutopilotConfig
+            | Self::AutopilotHealth
             | Self::SessionRenew(_)
             | Self::AclVersion(_)
             | Self::AclReplication

@@ -98,6 +98,8 @@ impl Request {
                 | Operation::Probe
                 | Operation::RaftConfiguration
                 | Operation::KvReplication
+                | Operation::AutopilotConfig
+                | Operation::AutopilotHealth
                 | Operation::Keyring(_)
                 | Operation::PoolKeyring { .. }
                 | Operation::ResolveToken

@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::ByteStream;
 
+mod max_stale;
+
 /// The consistency mode of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Consistency {
@@ -134,6 +136,8 @@ pub struct WithMeta<A> {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RestoreSummary {
     /// The types of skipped records, each with its count.
+    ///
+    /// An entry with the count 0 is the text of a warning: older members could not decode another field.
     pub skipped: Vec<(String, u64)>,
     /// What a dry run would change, by kind of object.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use model::{DefaultPolicy, DownPolicy};
+use model::{AutopilotConfig, DefaultPolicy, DownPolicy};
 
 /// Settings of a server.
 #[derive(Clone)]
@@ -23,6 +23,8 @@ pub struct Config {
     pub acl: Acl,
     /// The keys that the leader copies from other datacenters.
     pub kv_replication: Vec<crate::KvReplication>,
+    /// The rules of autopilot while this server leads, until an operator writes others.
+    pub autopilot: AutopilotConfig,
     /// The shortest TTL that a session may have; default 10 s.
     pub session_ttl_min: Duration,
     /// How long a request is held while there is no leader; default 7 s.

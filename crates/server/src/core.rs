@@ -25,8 +25,10 @@ use crate::datacenters::Datacenters;
 use crate::handlers::{LocalBackend, MemberHandler};
 use crate::leader::SessionTimers;
 use crate::leader::acl_replication::ReplicationToken;
+use crate::leader::autopilot::HealthChanges;
 use crate::leader::kv_replication::ProgressTable;
 use crate::machine::Machine;
+use crate::node_locks::NodeLocks;
 use crate::read_executor::ReadExecutor;
 use crate::route::Leader;
 use crate::timeline::{self, Timeline};
@@ -148,7 +150,9 @@ pub(crate) struct Core {
     /// Notified when an interrupted restore is left open.
     pub(crate) restore_abandoned: Notify,
     pub(crate) coordinates: CoordinateBuffer,
+    pub(crate) node_locks: NodeLocks,
     pub(crate) kv_replication: ProgressTable,
+    pub(crate) health_changes: HealthChanges,
     pub(crate) resolver: Resolver,
     pub(crate) replication_token: ReplicationToken,
     pub(crate) acl_replication: leader::acl_replication::Progress,
@@ -436,7 +440,9 @@ impl Server {
             restoring: Mutex::new(()),
             restore_abandoned: Notify::new(),
             coordinates: CoordinateBuffer::default(),
+            node_locks: NodeLocks::new(),
             kv_replication: ProgressTable::default(),
+            health_changes: HealthChanges::default(),
             resolver: Resolver::default(),
             acl_replication: leader::acl_replication::Progress::default(),
             timers,

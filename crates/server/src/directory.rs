@@ -169,6 +169,11 @@ pub(crate) fn level_of(core: &Core, name: &str) -> Option<FeatureLevel> {
     Some(FeatureLevel::from_tag(server.tags.get(FeatureLevel::TAG).map(String::as_str)))
 }
 
+/// Returns the Consul version in a member's `build` tag; empty without one.
+pub(crate) fn version(member: &Member) -> &str {
+    member.tags.get("build").and_then(|build| build.split(':').next()).unwrap_or_default()
+}
+
 /// Whether this member is a server or client agent of the datacenter.
 pub(crate) fn is_agent_of(member: &Member, datacenter: &str) -> bool {
     let tag = |name: &str| member.tags.get(name).map(String::as_str);

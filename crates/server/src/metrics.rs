@@ -85,6 +85,7 @@ static FSM_QUERY_UPDATE: Timing =
 static FSM_QUERY_DELETE: Timing =
     LazyLock::new(|| histogram!("consul.fsm.prepared-query", "op" => "delete"));
 static FSM_KV_REPLICATION: Timing = LazyLock::new(|| histogram!("consul.fsm.kv_replication"));
+static FSM_AUTOPILOT: Timing = LazyLock::new(|| histogram!("consul.fsm.autopilot"));
 static FSM_RESTORE: Timing = LazyLock::new(|| histogram!("consul.fsm.restore"));
 
 /// Records the time since `started` in milliseconds, the unit of the original's timers.
@@ -109,6 +110,7 @@ pub(crate) fn write_timer(command: &Command) -> Option<&'static Histogram> {
         | Command::AclReplicate(_)
         | Command::TombstoneReap(_)
         | Command::KvReplication(_)
+        | Command::AutopilotSet(_)
         | Command::RestoreBegin(_)
         | Command::RestoreChunk(_)
         | Command::RestoreCommit(_) => return None,
@@ -137,6 +139,7 @@ pub(crate) fn apply_timer(command: &Command) -> &'static Histogram {
             | KvVerb::CheckNotExists => &FSM_TXN,
         },
         Command::Txn(_) | Command::CatalogTxn(_) => &FSM_TXN,
+        Command::AutopilotSet(_) => &FSM_AUTOPILOT,
         Command::KvReplication(_) => &FSM_KV_REPLICATION,
         Command::SessionCreate(_) => &FSM_CREATE,
         Command::SessionDestroy(_) | Command::SessionExpire { .. } => &FSM_DESTROY,

@@ -14,7 +14,7 @@ use crate::core::Core;
 use crate::datacenters;
 use crate::directory::{self, ServerInfo};
 use crate::keyring;
-use crate::leader::{self, acl_replication};
+use crate::leader::{self, acl_replication, autopilot};
 use crate::route::{self, ForwardOutcome, LeaderRequest, Target};
 
 /// Executes an operation, on the leader if it needs one.
@@ -85,11 +85,19 @@ async fn operate_local(
             }
             Ok(OperationResponse::RaftConfiguration(configuration))
         }
-        Operation::RaftRemovePeer(address) => {
-            remove_peer(core, address).await.map(|()| OperationResponse::Nothing)
+        Operation::AutopilotConfig => {
+            Ok(OperationResponse::AutopilotConfig(autopilot::config(core)))
         }
+        Operation::AutopilotHealth if !core.leads() => Err(Error::NoLeader),
+        Operation::AutopilotHealth => {
+            Ok(OperationResponse::AutopilotHealth(autopilot::evaluate(core)))
+        }
+        Operation::RaftRemovePeer(address) => remove_peer(core, &resolve_node_id(core, address))
+            .await
+            .map(|()| OperationResponse::Nothing),
         Operation::TransferLeader(address) => {
             directory::require_level(core, operation.level())?;
+            let address = address.as_deref().map(|address| resolve_node_id(core, address));
             transfer_leader(core, address.as_deref()).await.map(|()| OperationResponse::Nothing)
         }
         Operation::Keyring(verb) => {
@@ -207,6 +215,18 @@ async fn fire_event(core: &Core, event: &NewEvent) -> Result<Uuid, Error> {
         EventError::Closed => Error::Unavailable(error.to_string()),
     })?;
     Ok(id)
+}
+
+/// Returns the address of the server with this node ID, which is the Raft id in a current Consul. Other texts stay as they are.
+fn resolve_node_id(core: &Core, text: &str) -> String {
+    let find = || {
+        let members = directory::server_members(core.gossip.as_ref()?);
+        let member = members.iter().find(|it| it.tags.get("id").is_some_and(|id| id == text))?;
+        let (id, status) = (ServerInfo::from_member(member)?.id?, core.consensus.status());
+        let peer = status.voters.into_iter().chain(status.learners).find(|peer| peer.id == id)?;
+        Some(core.addresses.resolve(peer).address)
+    };
+    find().unwrap_or_else(|| text.to_owned())
 }
 
 /// Removes the server at `address` from the Raft configuration.

@@ -83,6 +83,7 @@ pub(crate) fn prepare(core: &Core, command: &mut Command) -> Result<(), Error> {
             Err(Error::invalid("batches of replicated keys are internal to the leader"))
         }
         Command::KvReplication(_)
+        | Command::AutopilotSet(_)
         | Command::SessionDestroy(_)
         | Command::AclDelete(_)
         | Command::Acl(_)

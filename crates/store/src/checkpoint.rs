@@ -58,6 +58,7 @@ mod kind {
     pub(super) const ACL_ROLE: u8 = 16;
     pub(super) const KV_REPLICA: u8 = 20;
     pub(super) const REPLICATED_KEY: u8 = 21;
+    pub(super) const AUTOPILOT: u8 = 22;
     pub(super) const END: u8 = 255;
 }
 
@@ -187,6 +188,9 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
         }
     }
     write_kv_replicas(state, &mut out)?;
+    if let Some(config) = &state.autopilot {
+        out.record(kind::AUTOPILOT, config)?;
+    }
     out.end()
 }
 
@@ -368,6 +372,7 @@ fn insert(
             let replica = state.kv_replicas.entry(prefix);
             (replica.revision, replica.cursor) = (revision, cursor);
         }
+        kind::AUTOPILOT => state.autopilot = Some(row(record)?),
         kind::REPLICATED_KEY => state.kv_replicas.insert_key(row(record)?),
         kind => {
             return Err(LoadError::UnknownKind { number: record.number, kind });

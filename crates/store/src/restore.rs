@@ -112,6 +112,7 @@ impl OpenRestore {
         if let Some(part) = self.part {
             return Ok(RestoredState::Part(state, part));
         }
+        state.autopilot.clone_from(&live.autopilot);
         // Rows may have higher indexes than the header claims, and blocking queries compare with those.
         let newest = state.indexes.newest();
         check_index(newest)?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::Index;
+use model::{AutopilotConfig, Index};
 
 use crate::changes::Changes;
 use crate::tables::Indexes;
@@ -51,6 +51,7 @@ pub(crate) struct State {
     pub(crate) coordinates: Coordinates,
     pub(crate) queries: Queries,
     pub(crate) lock_delays: LockDelays,
+    pub(crate) autopilot: Option<Arc<AutopilotConfig>>,
 }
 
 impl State {

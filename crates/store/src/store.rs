@@ -74,6 +74,7 @@ impl Store {
             | Command::Txn(_)
             | Command::CatalogTxn(_)
             | Command::KvReplication(_)
+            | Command::AutopilotSet(_)
             | Command::SessionCreate(_)
             | Command::SessionDestroy(_)
             | Command::SessionExpire { .. }

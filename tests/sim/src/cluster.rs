@@ -268,6 +268,7 @@ impl Cluster {
             rpc_hold_timeout: server::Config::RPC_HOLD_TIMEOUT,
             scratch_dir: std::env::temp_dir(),
             kv_replication: Vec::new(),
+            autopilot: model::AutopilotConfig::default(),
             compress_threads: 1,
             snapshot_execution: SnapshotExecution::InPlace,
             step_rows_max: step_rows_max(slot),

@@ -21,6 +21,8 @@ pub(super) struct Agent {
     folder: PathBuf,
     process: Option<Child>,
     pub(super) is_new: bool,
+    /// Whether the new program starts with the responses of the old one, so that they can be compared.
+    pub(super) is_legacy: bool,
 }
 
 impl Agent {
@@ -37,7 +39,15 @@ impl Agent {
         settings["encrypt"] = json!("pUqJrVyVRj5jsiYEkM/tFQ==");
         settings["acl_datacenter"] = json!("dc1");
         std::fs::write(folder.join(format!("{name}.json")), settings.to_string())?;
-        Ok(Self { name, is_server, ip, folder: folder.to_owned(), process: None, is_new: false })
+        Ok(Self {
+            name,
+            is_server,
+            ip,
+            folder: folder.to_owned(),
+            process: None,
+            is_new: false,
+            is_legacy: true,
+        })
     }
 
     pub(super) fn http(&self) -> SocketAddr {
@@ -54,6 +64,7 @@ impl Agent {
             .args(["--pdeathsig", "KILL", "--"])
             .arg(program)
             .arg("agent")
+            .args((is_new && self.is_legacy).then_some("-compatible-version=0.7.1"))
             .arg("-config-file")
             .arg(self.folder.join(format!("{}.json", self.name)))
             .stdin(Stdio::null())
@@ -64,6 +75,14 @@ impl Agent {
         self.process = Some(child);
         self.is_new = is_new;
         Ok(())
+    }
+
+    /// Returns whether the process has exited with an error.
+    pub(super) fn has_failed(&mut self) -> Result<bool> {
+        let child = self.process.as_mut().context("the agent has exited without an error")?;
+        let Some(status) = child.try_wait()? else { return Ok(false) };
+        self.process = None;
+        Ok(!status.success())
     }
 
     /// Stops the agent with SIGTERM, as a service manager does.

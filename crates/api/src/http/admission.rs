@@ -79,20 +79,28 @@ impl Admission {
 
 /// Returns the response to a request that the class of its connection doesn't allow.
 pub(super) fn unavailable() -> Response {
-    Response::text(StatusCode::SERVICE_UNAVAILABLE, REASON)
-        .with_header("Retry-After", RETRY_AFTER_SECONDS)
+    retry_later(StatusCode::SERVICE_UNAVAILABLE, REASON)
+}
+
+fn retry_later(status: StatusCode, reason: &'static str) -> Response {
+    Response::text(status, reason).with_header("Retry-After", RETRY_AFTER_SECONDS)
 }
 
 /// Responds 503 without waiting, and closes the connection. This is the last resort when all reserves are full.
 pub(super) fn reject_at_once(accepted: Accepted) {
+    close_with(accepted, StatusCode::SERVICE_UNAVAILABLE, REASON);
+}
+
+/// Responds without reading a request, and closes the connection.
+pub(super) fn close_with(accepted: Accepted, status: StatusCode, reason: &'static str) {
     // A response would need a TLS handshake.
     if matches!(accepted, Accepted::Tls(..)) {
         return;
     }
     let options = ResponseOptions { is_http11: true, head_only: false, keep_alive: false };
     let mut response = Vec::new();
-    unavailable().into_parts().0.render(options, &mut response);
-    response.extend_from_slice(REASON.as_bytes());
+    retry_later(status, reason).into_parts().0.render(options, &mut response);
+    response.extend_from_slice(reason.as_bytes());
     // This bypasses tokio, whose `try_write` sends nothing until the reactor has seen the socket.
     let socket = accepted.socket();
     if let Err(error) = socket.send(&response) {

@@ -8,6 +8,8 @@ pub struct Config {
     /// Maximum number of open connections, over all listeners and threads of the server. Further
     /// ones use the reserves, where blocking queries get `503 Service Unavailable`. Default: 16,384.
     pub connections_max: usize,
+    /// Maximum number of open connections from one IP address. Further ones get `429 Too Many Requests`. Default: no limit.
+    pub client_connections_max: Option<usize>,
     /// Number of open file descriptors of the process from which new connections use the reserves. Default: no limit.
     pub descriptors_max: usize,
     /// Number of connections in each of the [reserves](Self::RESERVES). Default: 32.
@@ -41,6 +43,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             connections_max: 16_384,
+            client_connections_max: None,
             descriptors_max: usize::MAX,
             reserve_size: 32,
             head_bytes_max: 64 << 10,

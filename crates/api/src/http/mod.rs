@@ -18,6 +18,7 @@
 
 mod admission;
 mod body;
+mod client_limit;
 mod config;
 mod connection;
 mod framing;

@@ -9,17 +9,19 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 use tokio::task::{JoinError, JoinSet, yield_now};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
-use super::Service;
 use super::admission::{self, Admission, Class};
+use super::client_limit::{self, ClientCounts, ClientPermit};
 use super::config::Config;
 use super::connection;
 use super::listener::{Accepted, Acceptor, Listener};
+use super::{Service, StatusCode};
 
 /// Delay after an error of `accept`. The usual cause is a lack of file descriptors, so an immediate
 /// retry would fail as well.
@@ -37,6 +39,7 @@ pub struct Server<S> {
     pub(super) service: S,
     pub(super) config: Config,
     admission: Admission,
+    clients: Arc<ClientCounts>,
     /// The time of the last warning about the limit.
     warned_at: Mutex<Option<Instant>>,
 }
@@ -48,6 +51,7 @@ impl<S: Service> Server<S> {
             service,
             config,
             admission: Admission::default(),
+            clients: Arc::default(),
             warned_at: Mutex::default(),
         })
     }
@@ -137,19 +141,44 @@ impl<S: Service> Server<S> {
         }
         let Some(class) = class else { return admission::reject_at_once(accepted) };
         let guard = ConnectionGuard { server: Arc::clone(self), class };
+        let mut permit = None;
+        if let Some(limit) = self.config.client_connections_max
+            && let Accepted::Tcp(_, peer) | Accepted::Tls(_, peer, _) = &accepted
+        {
+            permit = self.clients.acquire(peer.ip().to_canonical(), limit);
+            if permit.is_none() {
+                return admission::close_with(
+                    accepted,
+                    StatusCode::TOO_MANY_REQUESTS,
+                    client_limit::REASON,
+                );
+            }
+        }
         let signal = Arc::clone(signal);
         match accepted {
             Accepted::Tcp(stream, peer) => {
-                into.spawn(connection::run(guard, signal, stream, Some(peer)));
+                spawn(into, permit, connection::run(guard, signal, stream, Some(peer)));
             }
             Accepted::Tls(stream, peer, incoming) => {
-                into.spawn(connection::run_tls(guard, signal, stream, peer, incoming));
+                spawn(into, permit, connection::run_tls(guard, signal, stream, peer, incoming));
             }
             Accepted::Unix(stream) => {
-                into.spawn(connection::run(guard, signal, stream, None));
+                spawn(into, permit, connection::run(guard, signal, stream, None));
             }
         }
     }
+}
+
+/// Spawns a connection. Only one with a permit needs memory for it.
+fn spawn(
+    into: &mut JoinSet<()>,
+    permit: Option<ClientPermit>,
+    connection: impl Future<Output = ()> + Send + 'static,
+) {
+    match permit {
+        None => into.spawn(connection),
+        Some(permit) => into.spawn(connection.map(move |()| drop(permit))),
+    };
 }
 
 async fn join_all(connections: &mut JoinSet<()>) {

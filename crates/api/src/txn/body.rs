@@ -2,9 +2,7 @@
 
 use std::borrow::Cow;
 
-use model::{
-    CatalogRow, Check, KvOp, KvVerb, Node, Service, TXN_OPS_MAX, Text, TxnError, TxnOp, VALUE_MAX,
-};
+use model::{CatalogRow, Check, KvOp, KvVerb, Node, Service, TXN_OPS_MAX, Text, TxnError, TxnOp};
 
 use super::catalog_op;
 use crate::catalog::skip_or_refuse;
@@ -25,8 +23,6 @@ pub(super) struct TxnBody {
     ops: Vec<TxnOp>,
     /// The number of all elements, including empty ones and those beyond the limit.
     count: usize,
-    /// Key and size of the first value that exceeds its limit.
-    oversized: Option<(Text, usize)>,
     /// The total size of the values.
     size: usize,
     /// The errors of invalid operations.
@@ -57,9 +53,6 @@ impl TxnBody {
                 self.keyless.push(TxnError { op_index, what: "Must provide key".to_owned() });
             }
             self.size += op.value.len();
-            if op.value.len() > VALUE_MAX && self.oversized.is_none() {
-                self.oversized = Some((op.key.clone(), op.value.len()));
-            }
         }
         self.ops.push(op);
     }
@@ -80,22 +73,31 @@ impl TxnBody {
         Ok(keys.collect::<Option<_>>().map_or(Ops::Catalog(self.ops), Ops::Keys))
     }
 
-    pub(super) fn check_sizes(&self, ops_max: usize) -> Result<(), Response> {
+    pub(super) fn check_sizes(
+        &self,
+        ops_max: usize,
+        config: &crate::Config,
+    ) -> Result<(), Response> {
         if self.count > ops_max {
             return Err(too_large(format!(
                 "Transaction contains too many operations ({} > {ops_max})",
                 self.count
             )));
         }
-        if let Some((key, size)) = &self.oversized {
+        let limit = config.value_bytes_max;
+        let oversized = self.ops.iter().find_map(|op| match op {
+            TxnOp::Kv(op) => (op.value.len() > limit).then_some((&op.key, op.value.len())),
+            TxnOp::Catalog(..) => None,
+        });
+        if let Some((key, size)) = oversized {
             return Err(too_large(format!(
-                "Value for key {:?} is too large ({size} > {VALUE_MAX} bytes)",
+                "Value for key {:?} is too large ({size} > {limit} bytes)",
                 key.to_str_lossy()
             )));
         }
-        if self.size > VALUE_MAX {
+        if self.size > limit && config.txn_bytes_max.is_none() {
             return Err(too_large(format!(
-                "Cumulative size of key data is too large ({} > {VALUE_MAX} bytes)",
+                "Cumulative size of key data is too large ({} > {limit} bytes)",
                 self.size
             )));
         }

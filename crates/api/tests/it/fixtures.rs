@@ -44,6 +44,10 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         "wait" => return FakeResponse::Delay,
         "error" => return FakeResponse::Error(error(rest)),
         "reply" => return FakeResponse::Write(command_response(rest)),
+        "restored-with-warning" => {
+            let skipped = vec![("Intention".to_owned(), 2), ("a proxy is left out".to_owned(), 0)];
+            return FakeResponse::Restore(rpc::RestoreSummary { skipped, preview: None });
+        }
         "restored" => {
             let skipped = rest.split_whitespace().map(|kind| (kind.to_owned(), 3)).collect();
             return FakeResponse::Restore(rpc::RestoreSummary { skipped, preview: None });

@@ -988,6 +988,24 @@ async fn connections_over_the_limit_are_rejected() {
 }
 
 #[tokio::test]
+async fn one_address_has_a_limit_of_its_own() {
+    let listener = loopback();
+    let running =
+        run(Config { client_connections_max: Some(1), ..Config::default() }, listener.clone());
+    for _ in 0..2 {
+        let mut first = connect_tcp(&listener).await;
+        first.assert_open().await;
+        let response = connect_tcp(&listener).await.response().await;
+        assert!(
+            response.starts_with("429 ") && response.ends_with("conns_per_client"),
+            "{response}"
+        );
+        drop(first);
+        wait_until(|| running.world.engine.connections() == 0).await;
+    }
+}
+
+#[tokio::test]
 async fn a_handler_that_panics_takes_only_its_connection_along() {
     let listener = loopback();
     let service = |request: Request| -> ServiceResponse {

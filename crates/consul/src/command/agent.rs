@@ -152,6 +152,18 @@ const LATER: &str = "Ignored: flag of a later release.";
 /// Other flags.
 pub(super) const REST: &[Flag] = &[
     text("log-level", "level", "Log level: TRACE, DEBUG, INFO, WARN or ERR. [default: INFO]"),
+    switch("log-json", "Write the log as JSON."),
+    text("log-file", "path", "Log to this file as well, or to consul.log if it ends with a slash."),
+    int("log-rotate-bytes", "number", "Rotate the log file at this size."),
+    text("log-rotate-duration", "time", "Rotate the log file at this age. [default: 24h]"),
+    int("log-rotate-max-files", "number", "Rotated log files to keep; 0 keeps all, -1 none."),
+    text("default-query-time", "time", "Wait of a blocking query without ?wait. [default: 5m]"),
+    text("max-query-time", "time", "Longest wait of a blocking query. [default: 10m]"),
+    text(
+        "compatible-version",
+        "version",
+        "Consul version to announce; 0.7.1 gives that release's responses. [default: 1.8.0]",
+    ),
     text("pid-file", "path", "File to write the agent's process ID to."),
     switch("syslog", "Log to syslog as well."),
     switch("ui", "Enable the built-in web UI."),
@@ -159,7 +171,6 @@ pub(super) const REST: &[Flag] = &[
     text("atlas", "name", "Ignored: the service was shut down.").hidden(),
     // Flags of later releases that can be ignored without a difference.
     switch("auto-reload-config", LATER).hidden(),
-    text("default-query-time", "time", LATER).hidden(),
     switch("disable-host-node-id", LATER).hidden(),
     switch(
         "enable-local-script-checks",
@@ -171,12 +182,6 @@ pub(super) const REST: &[Flag] = &[
     ),
     text("grpc-port", "port", LATER).hidden(),
     text("grpc-tls-port", "port", LATER).hidden(),
-    text("log-file", "path", LATER).hidden(),
-    switch("log-json", LATER).hidden(),
-    text("log-rotate-bytes", "number", LATER).hidden(),
-    text("log-rotate-duration", "time", LATER).hidden(),
-    text("log-rotate-max-files", "number", LATER).hidden(),
-    text("max-query-time", "time", LATER).hidden(),
     text("raft-protocol", "number", LATER).hidden(),
     text("ui-content-path", "path", LATER).hidden(),
     switch("atlas-join", "Ignored: the service was shut down.").hidden(),
@@ -198,6 +203,7 @@ const FLAG_KEYS: &[(&str, &str)] = &[
     ("bootstrap", "bootstrap"),
     ("bootstrap-expect", "bootstrap_expect"),
     ("client", "client_addr"),
+    ("compatible-version", "compatible_version"),
     ("data-dir", "data_dir"),
     ("datacenter", "datacenter"),
     ("default-query-time", "default_query_time"),

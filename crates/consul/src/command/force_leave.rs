@@ -2,7 +2,7 @@
 
 use super::{OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax};
+use crate::flags::{Flag, Parsed, Syntax};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "force-leave",
@@ -11,7 +11,11 @@ pub(super) const SYNTAX: Syntax = Syntax {
     about: "Force a failed member into the left state. The leader then removes its node from the catalog immediately \
             instead of after three days. A member that is still alive rejoins the cluster.",
     example: "consul force-leave db-3",
-    flags: &[http::AGENT, http::RPC],
+    flags: &[
+        &[Flag::switch("prune", false, "Also remove the member from the member lists.")],
+        http::AGENT,
+        http::RPC,
+    ],
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
@@ -24,7 +28,11 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let done = http::block_on(async {
-        let done = client.agent_force_leave(node).await;
+        let done = if parsed.switch("prune") {
+            client.agent_prune(node).await
+        } else {
+            client.agent_force_leave(node).await
+        };
         done.map_err(|error| format!("Error force leaving: {error}"))
     });
     match done {
@@ -44,7 +52,11 @@ mod tests {
         let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&["force-leave", &flag, "db 3"], b"", &[]);
         assert_eq!((printed.status, printed.stdout.as_str()), (0, ""));
-        assert_eq!(mock.request_lines(), ["PUT /v1/agent/force-leave/db%203"]);
+        assert_eq!(consul(&["force-leave", &flag, "-prune", "a"], b"", &[]).status, 0);
+        assert_eq!(
+            mock.request_lines(),
+            ["PUT /v1/agent/force-leave/db%203", "PUT /v1/agent/force-leave/a?prune=1"]
+        );
         assert_eq!(consul(&["force-leave", &flag], b"", &[]).status, 1);
     }
 }

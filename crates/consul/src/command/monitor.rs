@@ -12,12 +12,15 @@ pub(super) const SYNTAX: Syntax = Syntax {
             The log level is independent of the agent's own, so this can show more than the agent prints.",
     example: "consul monitor -log-level=debug",
     flags: &[
-        &[Flag::new(
-            "log-level",
-            Value::Text("INFO"),
-            "level",
-            "Minimum log level: trace, debug, info, warn or err.",
-        )],
+        &[
+            Flag::new(
+                "log-level",
+                Value::Text("INFO"),
+                "level",
+                "Minimum log level: trace, debug, info, warn or err.",
+            ),
+            Flag::switch("log-json", false, "Print each line as JSON."),
+        ],
         http::AGENT,
         http::RPC,
     ],
@@ -38,7 +41,12 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     };
     let level = parsed.text("log-level").to_uppercase();
     let ended = http::block_on(async {
-        let mut lines = client.agent_monitor(&level).await.map_err(|error| match error {
+        let lines = if parsed.switch("log-json") {
+            client.agent_monitor_json(&level).await
+        } else {
+            client.agent_monitor(&level).await
+        };
+        let mut lines = lines.map_err(|error| match error {
             client::Error::Unexpected { code: 400, body } => {
                 format!("Error starting monitor: {body}")
             }
@@ -56,6 +64,10 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         http::until_signal(follow).await
     });
     match ended {
+        Ok(Some(StreamEnd::Disconnected)) if parsed.switch("log-json") => {
+            console.eprintln("Remote side ended the monitor");
+            FAILED
+        }
         Ok(Some(StreamEnd::Disconnected)) => {
             console.println("\nRemote side ended the monitor! This usually means that the\nremote side has exited or crashed.");
             FAILED
@@ -78,6 +90,14 @@ mod tests {
         assert_eq!(printed.status, 1);
         assert!(printed.stdout.starts_with("one\ntwo\n\nRemote side ended the monitor!"));
         assert_eq!(mock.request_lines(), ["GET /v1/agent/monitor?loglevel=DEBUG"]);
+    }
+
+    #[test]
+    fn json_output_has_nothing_else() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok("{}\n"));
+        let flag = format!("-http-addr={}", mock.address);
+        assert_eq!(consul(&["monitor", &flag, "-log-json"], b"", &[]).stdout, "{}\n");
+        assert_eq!(mock.request_lines(), ["GET /v1/agent/monitor?loglevel=INFO&logjson=true"]);
     }
 
     #[test]

@@ -1,17 +1,19 @@
 //! `consul operator raft`.
 
+use client::Client;
+
 use super::table::Table;
-use super::{FAILED, OK, http};
+use super::{FAILED, OK, http, output};
 use crate::console::Console;
 use crate::flags::{Flag, ParseError, Parsed, Syntax, Value};
 
 pub(super) const RAFT: Syntax = Syntax {
     name: "operator raft",
-    arguments: "[list-peers | remove-peer]",
-    summary: "List and remove Raft peers",
-    about: "List the Raft peers, or remove one. To remove a failed server, use force-leave; use remove-peer only for a \
-            server that is no longer a member but still a Raft peer. The action can be a flag or, as in later releases, \
-            a subcommand in front of the flags.",
+    arguments: "[list-peers | remove-peer | transfer-leader]",
+    summary: "List and remove Raft peers, or transfer leadership",
+    about: "List the Raft peers, remove one, or transfer leadership. To remove a failed server, use force-leave; use remove-peer only for a \
+            server that is no longer a member but still a Raft peer. The actions list-peers and remove-peer can \
+            also be flags.",
     example: "consul operator raft -list-peers\nconsul operator raft -remove-peer -address=10.0.0.3:8300",
     flags: &[
         &[
@@ -22,9 +24,10 @@ pub(super) const RAFT: Syntax = Syntax {
                 "id",
                 Value::Text(""),
                 "id",
-                "ID of the server to remove, which is its address.",
+                "Raft ID or node ID of the server to remove, or of the new leader.",
             ),
         ],
+        output::FORMAT,
         http::STALE,
         http::DATACENTER,
         http::AGENT,
@@ -35,6 +38,7 @@ pub(super) const RAFT: Syntax = Syntax {
 enum Action {
     List,
     Remove,
+    Transfer,
 }
 
 pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
@@ -63,6 +67,7 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let action = match word {
         Some("list-peers") => Action::List,
         Some("remove-peer") => Action::Remove,
+        Some("transfer-leader") => Action::Transfer,
         Some(other) => return fail(console, format_args!("unknown subcommand {other:?}")),
         None if parsed.switch("list-peers") => Action::List,
         None if parsed.switch("remove-peer") => Action::Remove,
@@ -75,48 +80,60 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Ok(client) => client,
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };
-    match action {
-        Action::List => {
-            let options = http::query_options(parsed);
-            let listed = http::block_on(async {
-                let listed = client.raft_configuration(&options).await;
-                listed.map_err(|error| error.to_string())
-            });
-            let configuration = match listed {
-                Ok(configuration) => configuration,
-                Err(error) => return fail(console, error),
-            };
-            let mut table = Table::new(["Node", "ID", "Address", "State", "Voter"]);
-            for server in &configuration.servers {
-                let state = if server.leader { "leader" } else { "follower" };
-                let voter = if server.voter { "true" } else { "false" };
-                table.row([&server.node, &server.id, &server.address, state, voter]);
-            }
-            table.print(console);
-            OK
+    let done = http::block_on(async {
+        match action {
+            Action::List => list(&client, parsed, console).await,
+            Action::Remove => remove(&client, parsed, console).await,
+            Action::Transfer => transfer(&client, parsed, console).await,
         }
-        Action::Remove => {
-            let address = match (parsed.text("address"), parsed.text("id")) {
-                ("", "") => {
-                    return fail(console, "an address is required for the peer to remove");
-                }
-                ("", id) => id,
-                (address, _) => address,
-            };
-            let options = http::write_options(parsed);
-            let removed = http::block_on(async {
-                let removed = client.raft_remove_peer(address, &options).await;
-                removed.map_err(|error| error.to_string())
-            });
-            match removed {
-                Ok(()) => {
-                    console.println(format_args!("Removed peer with address {address:?}"));
-                    OK
-                }
-                Err(error) => fail(console, error),
-            }
-        }
+    });
+    done.map_or_else(|error| fail(console, error), |()| OK)
+}
+
+async fn list(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Result<(), String> {
+    let is_json = output::wants_json(parsed)?;
+    let listed = client.raft_configuration(&http::query_options(parsed)).await;
+    let servers = listed.map_err(|error| error.to_string())?.servers;
+    if is_json {
+        output::print_json(console, &servers);
+        return Ok(());
     }
+    let mut table = Table::new(["Node", "ID", "Address", "State", "Voter"]);
+    for server in &servers {
+        let state = if server.leader { "leader" } else { "follower" };
+        let voter = if server.voter { "true" } else { "false" };
+        table.row([&server.node, &server.id, &server.address, state, voter]);
+    }
+    table.print(console);
+    Ok(())
+}
+
+async fn remove(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Result<(), String> {
+    let address = peer(parsed).ok_or("an address is required for the peer to remove")?;
+    let removed = client.raft_remove_peer(address, &http::write_options(parsed)).await;
+    removed.map_err(|error| error.to_string())?;
+    console.println(format_args!("Removed peer with address {address:?}"));
+    Ok(())
+}
+
+async fn transfer(
+    client: &Client,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<(), String> {
+    if let Some(argument) = parsed.arguments.iter().find(|word| *word != "transfer-leader") {
+        return Err(format!("unexpected argument {argument:?}: name the new leader with -id"));
+    }
+    let id = peer(parsed).unwrap_or_default();
+    let transferred = client.raft_transfer_leader(id, &http::write_options(parsed)).await;
+    transferred.map_err(|error| error.to_string())?;
+    console.println("Success");
+    Ok(())
+}
+
+/// Returns the server that the flags name.
+fn peer(parsed: &Parsed) -> Option<&str> {
+    [parsed.text("address"), parsed.text("id")].into_iter().find(|text| !text.is_empty())
 }
 
 fn fail(console: &mut Console<'_>, reason: impl std::fmt::Display) -> u8 {

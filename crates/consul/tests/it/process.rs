@@ -14,6 +14,9 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum attempts to start an agent if another process takes one of its ports before it does.
 const STARTS_MAX: usize = 5;
 
+/// The flag for the responses of the original.
+pub(crate) const LEGACY: &str = "-compatible-version=0.7.1";
+
 /// Flags of a single-server cluster.
 const SERVER: &[&str] = &["-server", "-bootstrap"];
 

@@ -129,7 +129,7 @@ fn runs_as_a_daemon_and_cleans_up() {
     // The output is that of the original.
     let log = snapshot_agent.log();
     let banner = "==> Consul snapshot agent running!\n\
-        \x20            Version: v0.7.1\n\
+        \x20            Version: v1.8.0\n\
         \x20         Datacenter: (default)\n\
         \x20           Interval: \"1h0m0s\"\n\
         \x20             Retain: 30\n\

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::process::Agent;
+use crate::process::{Agent, LEGACY};
 
 fn fixtures() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fixtures/snapshots")
@@ -28,7 +28,7 @@ fn start_with_tokens(dir: &Path, node: &str) -> Agent {
         r#"{"acl_datacenter": "dc1", "acl_master_token": "root", "acl_token": "root"}"#,
     )
     .unwrap();
-    Agent::start_as(dir, node, &[&format!("-config-file={}", tokens.display())])
+    Agent::start_as(dir, node, &[LEGACY, &format!("-config-file={}", tokens.display())])
 }
 
 /// Repeats the recorded requests and compares the responses.
@@ -110,7 +110,7 @@ fn saving_a_restored_snapshot_preserves_its_records() {
             "large-10k" => "large-server",
             _ => "empty-server",
         };
-        let agent = Agent::start_as(dir.path(), node, &[]);
+        let agent = Agent::start_as(dir.path(), node, &[LEGACY]);
         agent.request_ok("PUT", "/v1/snapshot", &read(&snapshot));
         let saved = dir.path().join("saved.snap");
         std::fs::write(&saved, agent.request_ok("GET", "/v1/snapshot", b"")).unwrap();
@@ -228,17 +228,34 @@ fn edge_cases_are_accepted_or_rejected_like_in_the_original() {
 }
 
 #[test]
-fn snapshots_of_a_later_release_require_skip_unknown() {
+fn snapshots_of_a_later_release_are_restored() {
     let dir = tempfile::tempdir().unwrap();
     let agent = Agent::start_as(dir.path(), "v14", &[]);
     let snapshot = read(&fixtures().join("from-1.4.0.snap"));
-    let refused = agent.request("PUT", "/v1/snapshot", &snapshot);
-    assert_eq!(refused.status, 500, "{}", refused.text());
-    agent.request_ok("PUT", "/v1/snapshot?skip-unknown", &snapshot);
+    agent.request_ok("PUT", "/v1/snapshot", &snapshot);
     let expected = fixtures().join("from-1.4.0.expected/at-save/v1_kv_recurse.json");
     let keys: Value =
         serde_json::from_slice(&agent.request_ok("GET", "/v1/kv/?recurse", b"")).unwrap();
     assert_eq!(keys, read_json(&expected));
+}
+
+#[test]
+fn a_restore_lists_what_it_leaves_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = start_with_tokens(dir.path(), "s1");
+    let file = fixtures().join("from-1.7.3.snap");
+    let (status, output) = snapshot(&agent, &["restore", file.to_str().unwrap()]);
+    assert_eq!(status, Some(0), "{output}");
+    for line in [
+        "Skipped 1 records of type ConfigEntry",
+        "Warning: service \"web-sidecar-proxy\" of kind \"connect-proxy\" is left out",
+        "Warning: prepared query \"db-v2\" is left out",
+        "Warning: token c72d7a97-b05c-e7b8-0869-f86cf1652159 is from auth method \"k8s\"",
+    ] {
+        assert!(output.contains(line), "{output}");
+    }
+    assert_eq!(agent.request("GET", "/v1/query/db-v2/execute", b"").status, 404);
+    agent.request_ok("GET", "/v1/query/db/execute", b"");
 }
 
 /// Runs `consul snapshot` against an agent; returns exit status and output.

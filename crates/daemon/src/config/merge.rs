@@ -41,7 +41,8 @@ fn rule(path: &str) -> Rule {
         return *rule;
     }
     // These groups come from later releases, where `false` is a value like any other.
-    let is_in_later_group = path.starts_with("acl.") || path.starts_with("tls.");
+    let is_in_later_group =
+        ["acl.", "autopilot.", "tls."].iter().any(|group| path.starts_with(group));
     match keys::find(path).map(|key| key.shape) {
         Some(Shape::Bool | Shape::Duration) if is_in_later_group => Rule::Replace,
         Some(Shape::List | Shape::Definitions | Shape::Definition) => Rule::Append,

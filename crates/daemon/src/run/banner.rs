@@ -14,7 +14,7 @@ pub(super) fn print(settings: &Settings, node: &Node, tls: &Tls) {
     let ports = &settings.network.ports;
     say("==> Consul agent running!");
     let lines = [
-        ("Version", format!("'v{}'", release::COMPATIBLE_VERSION)),
+        ("Version", format!("'v{}'", settings.api.compatible_version)),
         ("Build", format!("'{}'", release::BUILD)),
         ("Node name", format!("'{}'", settings.node.name)),
         ("Datacenter", format!("'{}'", settings.node.datacenter)),

@@ -536,6 +536,7 @@ impl Pool {
         let kept = if left { self.tombstone_timeout } else { self.reconnect_timeout };
         let age = Duration::from_secs(u64::from(member.age));
         if age >= kept
+            || (left && self.was_pruned(&member.alive.record.name))
             || self.entries.len() >= MEMBERS_MAX
             || !is_plausible(member.alive.identity.generation, 0)
             || !is_plausible(member.alive.record.revision, 0)

@@ -406,6 +406,10 @@ impl Pool {
         let leave = Leave { generation: known.0, revision: known.1, ..leave };
         self.broadcast(Subject::Leave(leave.id), &Item::Leave(leave));
         self.update_status(now, leave.id);
+        // The event that prunes the member may have overtaken its leave.
+        if self.entries.get(&leave.id).is_some_and(|entry| self.was_pruned(&entry.record.name)) {
+            self.prune(leave.id);
+        }
     }
 
     /// Handles a user event, whether local, gossiped or from a sync.
@@ -429,7 +433,24 @@ impl Pool {
         }
         let subject = Subject::User(key.ltime, key.hash);
         self.broadcast(subject, &Item::User(event.clone()));
-        self.emit(Event::User(event));
+        if event.name == crate::event::PRUNE {
+            self.prune(Id::of(&String::from_utf8_lossy(&event.payload)));
+        } else {
+            self.emit(Event::User(event));
+        }
+    }
+
+    /// Whether a recent event has pruned this name. A sync with a member that missed it must not bring it back.
+    pub(super) fn was_pruned(&self, name: &str) -> bool {
+        self.events
+            .values()
+            .any(|event| event.name == crate::event::PRUNE && event.payload == name.as_bytes())
+    }
+
+    fn prune(&mut self, id: Id) {
+        if self.entries.get(&id).is_some_and(|entry| entry.status == Status::Left) {
+            self.remove_member(id);
+        }
     }
 
     pub(super) fn witness_member_time(&mut self, time: u64) {

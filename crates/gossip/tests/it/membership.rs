@@ -443,3 +443,26 @@ fn a_seed_replays() {
     assert_eq!(run(100), run(100));
     assert_ne!(run(100).0, run(101).0);
 }
+
+#[test]
+fn pruning_removes_only_failed_members_and_lets_them_return() {
+    simulate(async {
+        let mut pool = Pool::of(3, 5).await;
+        pool.net.kill(address(4));
+        pool.wait_for_status(0..4, [4], Status::Failed).await;
+        pool.members[1].prune("m3").await;
+        pool.members[1].prune("m4").await;
+        for seconds in [5, 120] {
+            sleep(Duration::from_secs(seconds)).await;
+            for viewer in 0..4 {
+                assert_eq!(
+                    (pool.status(viewer, 3), pool.status(viewer, 4)),
+                    (Some(Status::Alive), None)
+                );
+            }
+        }
+        pool.restart(4, config(78, 4)).await;
+        pool.join(4, 0).await;
+        pool.wait_for_status(0..5, 0..5, Status::Alive).await;
+    });
+}

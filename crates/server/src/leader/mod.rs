@@ -2,6 +2,7 @@
 
 mod acl;
 pub(crate) mod acl_replication;
+pub(crate) mod autopilot;
 pub(crate) mod kv_replication;
 mod lock_delays;
 mod peers;
@@ -101,6 +102,7 @@ async fn lead(core: &Core, term: u64) {
             // restarted.
             () = sessions::run(core, term) => {}
             () = lock_delays::run(core) => {}
+            () = autopilot::run(core) => {}
             () = run_restartable_duties(core) => {}
         }
     };

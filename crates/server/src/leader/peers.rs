@@ -15,7 +15,7 @@ use gossip::{Event, Events, Gossip, Status};
 use model::{Operation, OperationResponse, Peers};
 use rpc::{Hop, OperateOptions, Request, Response};
 
-use super::{INTERVAL, RETRY};
+use super::{INTERVAL, RETRY, autopilot};
 use crate::BootstrapMode;
 use crate::core::Core;
 use crate::directory::{self, ServerInfo};
@@ -340,11 +340,11 @@ async fn execute(core: &Core, members: &Members<'_>, step: &Step) -> Result<(), 
             check_same_cluster(core, members, server).await?;
             tracing::info!("adding server '{}' at {}", server.name, server.address);
             match server.peer() {
-                Some(peer) => consensus.add_voter(peer).await.map_err(describe),
+                Some(peer) => add_voter(core, peer).await,
                 None => Ok(()),
             }
         }
-        Step::Promote(peer) => consensus.add_voter(peer.clone()).await.map_err(describe),
+        Step::Promote(peer) => add_voter(core, peer.clone()).await,
         Step::Replace(old, server) => {
             check_same_cluster(core, members, server).await?;
             tracing::info!(
@@ -369,6 +369,18 @@ async fn execute(core: &Core, members: &Members<'_>, step: &Step) -> Result<(), 
         }
         Step::Refuse(_, reason) => Err(reason.clone()),
     }
+}
+
+/// Makes a server a voter. It stays a learner until it has been healthy for the stabilization time.
+async fn add_voter(core: &Core, peer: Peer) -> Result<(), String> {
+    let time = autopilot::config(core).server_stabilization_time;
+    if !time.is_zero() {
+        core.consensus.add_learner(peer.clone()).await.map_err(|error| error.to_string())?;
+        if !autopilot::is_stable(core, peer.id, time) {
+            return Err(format!("it votes once it has been healthy for {time:?}"));
+        }
+    }
+    core.consensus.add_voter(peer).await.map_err(|error| error.to_string())
 }
 
 /// Fails if `server` belongs to another cluster, whose log would conflict with ours.

@@ -43,6 +43,8 @@ pub(super) struct CatalogMember {
     address: IpAddr,
     /// The RPC port, if the member is a server.
     server_port: Option<u16>,
+    /// The Consul version that it announces.
+    version: String,
     /// The tagged addresses, which are known only for the local server.
     tagged_addresses: Option<TextMap>,
     state: State,
@@ -66,6 +68,7 @@ impl CatalogMember {
             name: config.node_name.clone(),
             address: config.advertise_address,
             server_port: Some(config.server_port),
+            version: String::new(),
             tagged_addresses: Some(tagged.into()),
             state: State::Alive,
         }
@@ -82,15 +85,17 @@ impl CatalogMember {
             Status::Left => State::Gone,
             Status::Leaving => return None,
         };
+        let version = directory::version(member).to_owned();
         if member.name == config.node_name {
             // The next leader deregisters this server.
-            return (state == State::Alive).then(|| Self::local(config));
+            return (state == State::Alive).then(|| Self { version, ..Self::local(config) });
         }
         Some(Self {
             name: member.name.clone(),
             address: member.address.ip(),
             server_port: ServerInfo::from_member(member).map(|server| server.address.port()),
             tagged_addresses: None,
+            version,
             state,
         })
     }
@@ -105,7 +110,13 @@ impl CatalogMember {
 /// Updates the catalog for one member.
 pub(super) async fn reconcile_member(core: &Core, subject: &CatalogMember) -> Result<(), Error> {
     let started = Instant::now();
-    if let Some(command) = plan(subject, &core.state.view()) {
+    let mut planned = plan(subject, &core.state.view());
+    let mut node_lock = None;
+    if let Some(Command::Register(registration)) = &planned {
+        node_lock = Some(core.node_locks.of(&registration.node.name).write().await);
+        planned = plan(subject, &core.state.view());
+    }
+    if let Some(command) = planned {
         match &command {
             Command::Register(_) if subject.state == State::Failed => {
                 tracing::info!("member '{}' failed, marking health critical", subject.name);
@@ -117,6 +128,7 @@ pub(super) async fn reconcile_member(core: &Core, subject: &CatalogMember) -> Re
         }
         propose(core, command).await?;
     }
+    drop(node_lock);
     metrics::record(&metrics::MEMBER, started);
     Ok(())
 }
@@ -162,6 +174,7 @@ fn plan(subject: &CatalogMember, view: &View) -> Option<Command> {
                 name: Text::from(CONSUL),
                 tags: Some(Vec::new()),
                 port: i64::from(port),
+                meta: model::server_meta(&subject.version),
                 ..Service::default()
             });
             (PASSING, "Agent alive and reachable", service)
@@ -345,6 +358,7 @@ mod tests {
             rpc_hold_timeout: Config::RPC_HOLD_TIMEOUT,
             scratch_dir: std::path::PathBuf::new(),
             kv_replication: Vec::new(),
+            autopilot: model::AutopilotConfig::default(),
             compress_threads: 1,
             snapshot_execution: crate::SnapshotExecution::InPlace,
             step_rows_max: Config::STEP_ROWS_MAX,

@@ -31,6 +31,7 @@ pub(crate) fn config(node: &str) -> Config {
         rpc_hold_timeout: Config::RPC_HOLD_TIMEOUT,
         scratch_dir: std::env::temp_dir(),
         kv_replication: Vec::new(),
+        autopilot: model::AutopilotConfig::default(),
         compress_threads: 1,
         snapshot_execution: server::SnapshotExecution::OnAThread,
         step_rows_max: Config::STEP_ROWS_MAX,

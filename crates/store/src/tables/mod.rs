@@ -10,6 +10,7 @@ pub(crate) mod acl_accessor;
 pub(crate) mod acl_policy;
 pub(crate) mod acl_replica;
 pub(crate) mod acl_token;
+mod autopilot;
 pub(crate) mod catalog;
 pub(crate) mod coordinate;
 pub(crate) mod kv;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use super::http_limits::{self, HttpLimits};
 use super::values::Values;
 use crate::config::location::{Problem, Step};
 use crate::config::reload::{Changes, Live};
@@ -20,19 +21,26 @@ pub struct ApiConfig {
     pub response_headers: BTreeMap<String, String>,
     /// The limit on connections; `None` for as many as the limit on open files allows.
     pub connections_max: Option<usize>,
+    /// Further limits, and forbidden requests.
+    pub limits: HttpLimits,
     /// Whether to serve the built-in web console.
     pub ui: bool,
     /// The directory to serve in its place, regardless of `ui`.
     pub ui_dir: Option<PathBuf>,
 }
 
-pub(super) fn read(values: Values<'_>, dev: bool) -> Result<ApiConfig, Problem> {
+pub(super) fn read(
+    values: Values<'_>,
+    dev: bool,
+    warnings: &mut Vec<String>,
+) -> Result<ApiConfig, Problem> {
     let version = compatible_version(values)?;
     Ok(ApiConfig {
         compatible_version: version.to_owned(),
         legacy_responses: version == model::LEGACY_VERSION,
         response_headers: response_headers(values)?,
         connections_max: connections_max(values)?,
+        limits: http_limits::read(values, warnings)?,
         ui: values.boolean("ui").unwrap_or(dev),
         ui_dir: values.text("ui_dir").map(PathBuf::from),
     })
@@ -42,6 +50,7 @@ pub(super) fn compare(old: &ApiConfig, new: &ApiConfig, changes: &mut Changes) {
     changes.live_if(Live::ResponseHeaders, old.response_headers != new.response_headers);
     changes.restart_if(MAX_CONNECTIONS, old.connections_max != new.connections_max);
     changes.restart_if("compatible_version", old.compatible_version != new.compatible_version);
+    http_limits::compare(&old.limits, &new.limits, changes);
     changes.restart_if("ui", old.ui != new.ui);
     changes.restart_if("ui_dir", old.ui_dir != new.ui_dir);
 }
@@ -51,7 +60,7 @@ fn compatible_version(values: Values<'_>) -> Result<&str, Problem> {
     let version = values.text(KEY).unwrap_or(crate::release::COMPATIBLE_VERSION);
     let number = |text: &str| text.parse().ok().filter(|number: &u16| number.to_string() == text);
     match version.split('.').map(number).collect::<Option<Vec<_>>>().as_deref() {
-        Some([0, 7, 1] | [1.., _, _]) => Ok(version),
+        Some([0, 7, 1] | [1..=u16::MAX, _, _]) => Ok(version),
         _ => Err(Problem::of(
             KEY,
             format!("{KEY} must be 0.7.1, or 1.0.0 or later, not {version:?}"),

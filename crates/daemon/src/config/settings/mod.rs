@@ -9,6 +9,7 @@ mod client_addresses;
 mod dns;
 mod gossip;
 mod gossip_timing;
+mod http_limits;
 mod kv_replication;
 mod local;
 mod network;
@@ -27,6 +28,7 @@ pub use self::acl::AclConfig;
 pub use self::api::ApiConfig;
 pub use self::client_addresses::{ClientAddr, Listener};
 pub use self::gossip::{EncryptKey, GossipConfig, Pool};
+pub use self::http_limits::HttpLimits;
 pub use self::local::LocalConfig;
 pub use self::network::{NetworkConfig, Ports, UnixSockets};
 pub use self::node::NodeConfig;
@@ -110,7 +112,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
     }
     let local = local::read(values, &mut warnings)?;
     let gossip = gossip::read(values, &network)?;
-    let api = api::read(values, dev)?;
+    let api = api::read(values, dev, &mut warnings)?;
     let telemetry = telemetry::read(values, host, &mut warnings)?;
     let diagnostics = Diagnostics {
         undefined_services: Vec::new(),

@@ -1,17 +1,22 @@
 //! Logging, the PID file and the reaction to signals.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::values::Values;
 use crate::config::location::{InKey as _, Problem};
 use crate::config::reload::{Changes, Live};
-use crate::logging::Facility;
+use crate::logging::{Facility, LogFileConfig};
 
 /// The settings of the agent as an operating system process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProcessConfig {
     /// The minimum level that is logged. Default: INFO; DEBUG in development mode.
     pub log_level: LogLevel,
+    /// Whether log lines are JSON. Default: no.
+    pub log_json: bool,
+    /// The file that also receives the log. Default: none.
+    pub log_file: Option<LogFileConfig>,
     /// The syslog facility; `None` if syslog is disabled, which is the default.
     pub syslog: Option<Facility>,
     /// Where to write the process id once running.
@@ -67,6 +72,8 @@ pub(super) fn read(values: Values<'_>, dev: bool, server: bool) -> Result<Proces
     };
     Ok(ProcessConfig {
         log_level,
+        log_json: values.is_true("log_json"),
+        log_file: log_file(values),
         syslog: syslog(values).in_key("syslog_facility")?,
         pid_file: values.text("pid_file").map(PathBuf::from),
         leave_on_terminate: values.boolean("leave_on_terminate").unwrap_or(!server),
@@ -81,6 +88,11 @@ pub(super) fn compare(old: &ProcessConfig, new: &ProcessConfig, changes: &mut Ch
         Live::SkipLeaveOnInterrupt,
         old.skip_leave_on_interrupt != new.skip_leave_on_interrupt,
     );
+    changes.restart_if("log_json", old.log_json != new.log_json);
+    changes.restart_if(
+        "log_file, log_rotate_bytes, log_rotate_duration or log_rotate_max_files",
+        old.log_file != new.log_file,
+    );
     changes.restart_if("pid_file", old.pid_file != new.pid_file);
     changes.restart_if("enable_syslog or syslog_facility", old.syslog != new.syslog);
 }
@@ -91,4 +103,19 @@ fn syslog(values: Values<'_>) -> Result<Option<Facility>, String> {
         None => Facility::LOCAL0,
     };
     Ok(values.is_true("enable_syslog").then_some(facility))
+}
+
+fn log_file(values: Values<'_>) -> Option<LogFileConfig> {
+    let text = values.text("log_file")?;
+    let path = PathBuf::from(text);
+    let age_max = values.duration("log_rotate_duration").filter(|age| !age.is_zero());
+    Some(LogFileConfig {
+        path: if text.ends_with('/') { path.join("consul.log") } else { path },
+        bytes_max: values.int("log_rotate_bytes").and_then(|bytes| u64::try_from(bytes).ok()),
+        age_max: age_max.unwrap_or(Duration::from_secs(24 * 60 * 60)),
+        // Zero keeps all files, and a negative number none.
+        files_max: values
+            .int("log_rotate_max_files")
+            .map(|count| usize::try_from(count).unwrap_or(0)),
+    })
 }

@@ -92,7 +92,7 @@ mod tests {
         assert_eq!(
             render(&args, "{}", &[s3]),
             "==> Consul snapshot agent running!\n\
-             \x20            Version: v0.7.1\n\
+             \x20            Version: v1.8.0\n\
              \x20         Datacenter: (default)\n\
              \x20           Interval: \"1h0m0s\"\n\
              \x20             Retain: 30\n\
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(
             render(&[], files, &["A", "B"]),
             "==> Consul snapshot agent running!\n\
-             \x20            Version: v0.7.1\n\
+             \x20            Version: v1.8.0\n\
              \x20         Datacenter: \"dc2\"\n\
              \x20           Interval: \"0s\"\n\
              \x20             Retain: 30, daily: 7\n\

@@ -1,0 +1,163 @@
+//! `consul operator autopilot`.
+
+use client::{AutopilotConfiguration, Client};
+
+use super::table::Table;
+use super::{OK, http, output};
+use crate::console::Console;
+use crate::flags::{Flag, Parsed, Syntax, Value};
+
+pub(super) const GET_CONFIG: Syntax = Syntax {
+    name: "operator autopilot get-config",
+    arguments: "",
+    summary: "Show the rules of autopilot",
+    about: "Show the rules by which the leader promotes new servers and removes failed ones.",
+    example: "consul operator autopilot get-config",
+    flags: &[output::FORMAT, http::STALE, http::DATACENTER, http::AGENT],
+};
+
+pub(super) const SET_CONFIG: Syntax = Syntax {
+    name: "operator autopilot set-config",
+    arguments: "",
+    summary: "Change the rules of autopilot",
+    about: "Change the rules that the flags name, and keep the others. From then on the servers ignore the autopilot \
+            settings of their configuration files.",
+    example: "consul operator autopilot set-config -cleanup-dead-servers -min-quorum=3",
+    flags: &[
+        &[
+            Flag::switch("cleanup-dead-servers", false, "Remove failed servers automatically."),
+            Flag::new(
+                "last-contact-threshold",
+                Value::Duration(""),
+                "time",
+                "How late a healthy server may respond.",
+            ),
+            Flag::new(
+                "max-trailing-logs",
+                Value::Uint(0),
+                "number",
+                "Log entries that a healthy server may lack.",
+            ),
+            Flag::new(
+                "min-quorum",
+                Value::Uint(0),
+                "number",
+                "Voters that the cleanup leaves at least.",
+            ),
+            Flag::new(
+                "server-stabilization-time",
+                Value::Duration(""),
+                "time",
+                "How long a new server must be healthy before it votes.",
+            ),
+        ],
+        http::DATACENTER,
+        http::AGENT,
+    ],
+};
+
+pub(super) const STATE: Syntax = Syntax {
+    name: "operator autopilot state",
+    arguments: "",
+    summary: "Show the health of the servers",
+    about: "Show the health of each server as the leader sees it, and how many may fail.",
+    example: "consul operator autopilot state",
+    flags: GET_CONFIG.flags,
+};
+
+/// Connects to the agent and runs a subcommand.
+pub(super) fn run(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+    action: impl AsyncFnOnce(&Client, &Parsed, &mut Console<'_>) -> Result<(), String>,
+) -> u8 {
+    let done = http::block_on(async {
+        // `-cleanup-dead-servers false` would otherwise turn the cleanup on.
+        if let Some(argument) = parsed.arguments.first() {
+            return Err(format!("Unexpected argument {argument:?}: write flags as -name=value"));
+        }
+        let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
+        action(&client, parsed, console).await
+    });
+    done.map_or_else(|error| http::fail(console, error), |()| OK)
+}
+
+async fn read(
+    client: &Client,
+    options: &client::QueryOptions,
+) -> Result<AutopilotConfiguration, String> {
+    let rules = client.autopilot_configuration(options).await;
+    rules.map_err(|error| format!("Error querying Autopilot configuration: {error}"))
+}
+
+pub(super) async fn get_config(
+    client: &Client,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<(), String> {
+    let rules = read(client, &http::query_options(parsed)).await?;
+    if output::wants_json(parsed)? {
+        output::print_json(console, &rules);
+        return Ok(());
+    }
+    console.println(format_args!("CleanupDeadServers = {}", rules.cleanup_dead_servers));
+    console.println(format_args!("LastContactThreshold = {}", rules.last_contact_threshold));
+    console.println(format_args!("MaxTrailingLogs = {}", rules.max_trailing_logs));
+    console.println(format_args!("MinQuorum = {}", rules.min_quorum));
+    console.println(format_args!("ServerStabilizationTime = {}", rules.server_stabilization_time));
+    Ok(())
+}
+
+pub(super) async fn set_config(
+    client: &Client,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<(), String> {
+    let options = http::write_options(parsed);
+    let query =
+        client::QueryOptions { datacenter: options.datacenter.clone(), ..Default::default() };
+    let mut rules = read(client, &query).await?;
+    for (name, text) in parsed.given_flags() {
+        match name {
+            "cleanup-dead-servers" => rules.cleanup_dead_servers = parsed.switch(name),
+            "last-contact-threshold" => rules.last_contact_threshold = text.to_owned(),
+            "max-trailing-logs" => rules.max_trailing_logs = parsed.uint(name),
+            "min-quorum" => rules.min_quorum = parsed.uint(name),
+            "server-stabilization-time" => rules.server_stabilization_time = text.to_owned(),
+            _ => {}
+        }
+    }
+    let is_written = client.autopilot_cas(&rules, &options).await;
+    if !is_written.map_err(|error| format!("Error setting Autopilot configuration: {error}"))? {
+        return Err("Configuration could not be atomically updated, please try again".to_owned());
+    }
+    console.println("Configuration updated!");
+    Ok(())
+}
+
+pub(super) async fn state(
+    client: &Client,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<(), String> {
+    const COLUMNS: [&str; 8] =
+        ["Name", "ID", "Status", "NodeStatus", "Healthy", "LastContact", "LastIndex", "Version"];
+    let state = client.autopilot_state(&http::query_options(parsed)).await;
+    let state = state.map_err(|error| format!("Error querying Autopilot state: {error}"))?;
+    if output::wants_json(parsed)? {
+        output::print_json(console, &state);
+        return Ok(());
+    }
+    console.println(format_args!("Healthy:            {}", state.healthy));
+    console.println(format_args!("Failure Tolerance:  {}", state.failure_tolerance));
+    console.println(format_args!("Leader:             {}\n", state.leader));
+    let mut table = Table::new(COLUMNS);
+    for server in state.servers.values() {
+        let cell = |name: &str| {
+            server[name].as_str().map_or_else(|| server[name].to_string(), str::to_owned)
+        };
+        table.row(COLUMNS.map(cell).each_ref().map(String::as_str));
+    }
+    table.print(console);
+    Ok(())
+}

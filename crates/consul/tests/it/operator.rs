@@ -1,0 +1,101 @@
+//! The version, autopilot, limits and log file of a running agent.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::process::{Agent, LEGACY};
+
+fn consul(agent: &Agent, line: &str) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_consul"));
+    command.env("CONSUL_HTTP_ADDR", agent.address.to_string()).args(line.split(' '));
+    String::from_utf8(command.output().unwrap().stdout).unwrap()
+}
+
+fn consul_json(agent: &Agent, line: &str) -> Value {
+    serde_json::from_str(&consul(agent, &format!("{line} -format=json"))).unwrap()
+}
+
+fn get(agent: &Agent, path: &str) -> Value {
+    serde_json::from_slice(&agent.request_ok("GET", path, b"")).unwrap()
+}
+
+#[test]
+fn every_place_has_the_same_version() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start_as(dir.path(), "one", &[LEGACY]);
+    let own = get(&agent, "/v1/agent/self");
+    assert_eq!((&own["Config"]["Version"], own.get("DebugConfig")), (&json!("0.7.1"), None));
+    agent.kill();
+
+    let agent = Agent::start(dir.path());
+    let own = get(&agent, "/v1/agent/self");
+    let tags = &own["Member"]["Tags"];
+    assert_eq!(own["Config"]["Version"], "1.8.0");
+    assert_eq!([&tags["build"], &tags["segment"]], ["1.8.0:", ""]);
+    assert_eq!(tags["id"], own["Config"]["NodeID"]);
+    assert_eq!(own["DebugConfig"]["DNSAddrs"][1], format!("udp://{}", agent.dns_address));
+    assert_eq!(get(&agent, "/v1/agent/version")["HumanVersion"], "1.8.0");
+    assert_eq!(get(&agent, "/v1/operator/autopilot/health")["Servers"][0]["Version"], "1.8.0");
+    let version = consul_json(&agent, "version");
+    assert_eq!([&version["Version"], &version["Build"]], ["1.8.0", "0.2.0"]);
+    agent.wait_for_body("/v1/catalog/service/consul", r#""ServiceMeta":{"version":"1.8.0"}"#);
+}
+
+#[test]
+fn operator_commands() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start_as(dir.path(), "one", &["-hcl=autopilot { min_quorum = 3 }"]);
+    let snapshot = agent.request_ok("GET", "/v1/snapshot", b"");
+    let set = "operator autopilot set-config -server-stabilization-time=90s -cleanup-dead-servers";
+    assert!(consul(&agent, &format!("{set} false")).starts_with("Unexpected argument"));
+    assert_eq!(consul(&agent, set), "Configuration updated!\n");
+    agent.request_ok("PUT", "/v1/snapshot", &snapshot);
+    assert_eq!(
+        consul(&agent, "operator autopilot get-config"),
+        "CleanupDeadServers = true\nLastContactThreshold = 200ms\nMaxTrailingLogs = 250\nMinQuorum = 3\n\
+         ServerStabilizationTime = 1m30s\n"
+    );
+    let address = agent.rpc_address.to_string();
+    let state = consul(&agent, "operator autopilot state");
+    assert!(state.contains(&format!("one   {address}  leader  alive       true")), "{state}");
+    assert_eq!(consul_json(&agent, "operator autopilot state")["Voters"], json!([address]));
+    assert_eq!(consul_json(&agent, "operator raft list-peers")[0]["ID"], address);
+    let own = get(&agent, "/v1/agent/self");
+    let id = own["Config"]["NodeID"].as_str().unwrap();
+    assert_eq!(consul(&agent, &format!("operator raft transfer-leader -id={id}")), "Success\n");
+
+    for node in ["a", "b"] {
+        let body = json!({"Node": node, "Address": "127.0.0.1", "Service": {"Service": "web"}});
+        agent.request_ok("PUT", "/v1/catalog/register", body.to_string().as_bytes());
+    }
+    let usage = r#"{"Nodes":3,"Services":2,"ServiceInstances":3,"BillableServiceInstances":2}"#;
+    agent.wait_for_body("/v1/operator/usage?global", usage);
+    let host = get(&agent, "/v1/agent/host?pretty");
+    assert!(host["Errors"].is_null() && host["Memory"]["total"].as_u64() > Some(0), "{host}");
+}
+
+#[test]
+fn limits_and_the_log_file_take_effect() {
+    let dir = tempfile::tempdir().unwrap();
+    let settings = r#"-hcl=limits { kv_max_value_size = 2097152 }
+        http_config { block_endpoints = ["/v1/session"] allow_write_http_from = ["127.0.0.0/8"] }"#;
+    let file = format!("-log-file={}/", dir.path().display());
+    let agent =
+        Agent::start_as(dir.path(), "one", &[settings, &file, "-log-json", "-max-query-time=1ms"]);
+    assert_eq!(agent.request("GET", "/v1/session/list", b"").status, 403);
+    agent.request_ok("PUT", "/v1/kv/large", &vec![0; 2 << 20]);
+    agent.request_ok("PUT", "/v1/snapshot", &agent.request_ok("GET", "/v1/snapshot", b""));
+    assert_eq!(agent.request_ok("GET", "/v1/kv/large?raw&index=99999", b"").len(), 2 << 20);
+
+    agent.signal(rustix::process::Signal::TERM);
+    let (_, printed) = agent.wait_for_exit();
+    for log in [printed, std::fs::read_to_string(dir.path().join("consul.log")).unwrap()] {
+        let events: Vec<Value> =
+            log.lines().map(|it| serde_json::from_str(it).expect(it)).collect();
+        assert!(
+            events.iter().any(|it| it["@module"] == "server" && it["@level"] == "info"),
+            "{log}"
+        );
+    }
+}

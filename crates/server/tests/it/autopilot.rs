@@ -1,0 +1,72 @@
+//! Autopilot on servers with gossip.
+
+use std::time::Duration;
+
+use model::{
+    AutopilotConfig, AutopilotSet, ClusterHealth, Command, CommandResponse, Operation,
+    OperationResponse,
+};
+use tokio::time::sleep;
+
+use crate::servers::{TestServers, peer};
+
+async fn configure(env: &TestServers, config: AutopilotConfig, cas: Option<u64>) -> bool {
+    let command = Command::AutopilotSet(Box::new(AutopilotSet { config, cas }));
+    env.write(env.leader().await, command).await.unwrap() == CommandResponse::Applied(true)
+}
+
+async fn health_after(env: &TestServers, seconds: u64) -> ClusterHealth {
+    sleep(Duration::from_secs(seconds)).await;
+    match env.operate(env.follower().await, Operation::AutopilotHealth, false).await {
+        Ok(OperationResponse::AutopilotHealth(health)) => health,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_server_is_removed_once_its_successor_is_stable() {
+    let mut env = TestServers::expecting(3).await;
+    let rules = AutopilotConfig {
+        cleanup_dead_servers: true,
+        min_quorum: 3,
+        server_stabilization_time: Duration::from_secs(10),
+        ..AutopilotConfig::default()
+    };
+    assert!(configure(&env, rules, None).await);
+    let health = health_after(&env, 1).await;
+    assert_eq!((health.is_healthy(), health.failure_tolerance()), (true, 1), "{health:?}");
+
+    let dead = env.follower().await;
+    env.kill(dead).await;
+    // Raft notices the failure before gossip does.
+    let health = health_after(&env, 1).await;
+    assert_eq!((health.is_healthy(), health.failure_tolerance()), (false, 0));
+    let health = health_after(&env, 20).await;
+    assert!(
+        health.voters().any(|it| it.server.node == peer(dead).name && it.serf_status == "failed")
+    );
+
+    env.run(4).await;
+    env.join(4).await;
+    let health = health_after(&env, 9).await;
+    assert!(health.servers.iter().any(|it| it.healthy && !it.server.voter), "{health:?}");
+    env.voters(3).await;
+    let health = health_after(&env, 1).await;
+    assert_eq!((health.is_healthy(), health.failure_tolerance()), (true, 1), "{health:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn rules_are_compared_by_index_and_survive_a_checkpoint() {
+    let mut env = TestServers::start(1).await;
+    let rules = AutopilotConfig { min_quorum: 5, ..AutopilotConfig::default() };
+    assert!(!configure(&env, rules, Some(1)).await);
+    assert!(configure(&env, rules, Some(0)).await);
+    assert!(!configure(&env, AutopilotConfig::default(), Some(0)).await);
+    env.servers[&1].consensus().checkpoint().await.unwrap();
+    env.kill(1).await;
+    env.run(1).await;
+    let result = env.operate(1, Operation::AutopilotConfig, false).await;
+    let Ok(OperationResponse::AutopilotConfig(stored)) = result else { panic!("{result:?}") };
+    assert_eq!(stored.min_quorum, 5);
+    assert!(configure(&env, rules, Some(stored.modify_index)).await);
+}
