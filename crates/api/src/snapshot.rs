@@ -1,7 +1,7 @@
 //! `/v1/snapshot`: saves and restores snapshots. Archives are streamed and never held in memory as a whole.
 
 use futures::StreamExt;
-use model::{PartParams, RestorePart};
+use model::{PartParams, RestorePart, Text};
 use rpc::{
     ByteSender, Cluster, RestoreOptions, RestoreSummary, SaveOptions, StreamError, byte_stream,
 };
@@ -76,7 +76,7 @@ fn restore_archive(call: Call<'_>, part: Option<RestorePart>) -> Result<Response
     let (cluster, pretty) = (call.api.cluster.clone(), call.pretty());
     Ok(ResponseFuture::new(async move {
         let restored = upload(&cluster, options, call.body).await?;
-        if !has_body {
+        if !has_body && restored.skipped.is_empty() {
             return Ok(Response::new(StatusCode::OK));
         }
         Ok(json(&Skipped(&restored.skipped), pretty))
@@ -113,14 +113,19 @@ pub(crate) async fn upload(
     outcome.map_err(|error| cluster_error(&error))
 }
 
-/// The body of the response to a partial restore, or one with `?skip-unknown`: the number of skipped records by type.
+/// The body of the response to a restore: the number of skipped records by type, and any warnings.
 struct Skipped<'a>(&'a [(String, u64)]);
 
 impl Encode for Skipped<'_> {
     fn encode(&self, out: &mut Vec<u8>) {
-        let kinds: Vec<SkippedKind<'_>> = self.0.iter().map(SkippedKind).collect();
+        let (warnings, kinds): (Vec<_>, Vec<_>) = self.0.iter().partition(|(_, count)| *count == 0);
+        let kinds = Vec::from_iter(kinds.into_iter().map(SkippedKind));
+        let warnings = Vec::from_iter(warnings.iter().map(|(text, _)| Text::from(text.as_str())));
         object(out, |o| {
             o.field("Skipped", &kinds);
+            if !warnings.is_empty() {
+                o.field("Warnings", &warnings);
+            }
         });
     }
 }

@@ -49,14 +49,23 @@ fn decode_records(state: &mut PipeReader, mut output: impl Write) -> Result<(), 
     let mut reader = RecordReader::open(state).map_err(|reason| refused(&reason))?;
     while let Some(record) = reader.next_record().map_err(|reason| refused(&reason))? {
         let is_key = record.kind == RecordKind::Kvs.byte();
-        let data = value(&mut Decoder::new(record.bytes), is_key, DEPTH_MAX)
-            .map_err(|reason| refused(&reason))?;
+        let mut object = unwrap_config_entry(&record).unwrap_or_else(|| Decoder::new(record.bytes));
+        let data = value(&mut object, is_key, DEPTH_MAX).map_err(|reason| refused(&reason))?;
         let line = json!({"Data": data, "Type": TypeName(record.kind).to_string()});
         serde_json::to_writer(&mut output, &line).map_err(io::Error::from)?;
         output.write_all(b"\n")?;
     }
     output.flush()?;
     Ok(())
+}
+
+/// Returns the object of a configuration entry, whose record is a string of two encoded values: its kind and the object.
+fn unwrap_config_entry<'a>(record: &wire::msgpack::Record<'a>) -> Option<Decoder<'a>> {
+    const CONFIG_ENTRY: u8 = 22;
+    let bytes = Decoder::new(record.bytes).bytes().ok().filter(|_| record.kind == CONFIG_ENTRY)?;
+    let mut inner = Decoder::new(bytes);
+    inner.raw().ok()?;
+    Some(inner)
 }
 
 /// Decodes the next value. The value of a key is binary; old snapshots don't distinguish binary from text.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use store::archive::{ItemVisitor, Loader, is_known};
+use store::archive::{ItemVisitor, Loader, RecordFilter};
 use store::diff::Fingerprints;
 use wire::archive::{Contents, Meta};
 use wire::msgpack::RecordReader;
@@ -77,8 +77,9 @@ fn load(state: &mut PipeReader) -> Result<Loaded, String> {
     let mut loader = Loader::new(1);
     let mut visitor = ItemVisitor::default();
     let mut received = Fingerprints::default();
+    let mut filter = RecordFilter::default();
     while let Some(record) = reader.next_record().map_err(|error| error.to_string())? {
-        if is_known(record.kind) {
+        if filter.keeps(&record).map_err(|error| error.to_string())? {
             loader
                 .add_with(record.kind, record.bytes, |record| {
                     visitor.visit_record(record, &mut |item| received.add(item));

@@ -45,6 +45,8 @@ pub struct Report {
     pub types: Vec<Usage>,
     /// The records of other releases, by type, largest total first.
     pub skipped: Vec<Usage>,
+    /// The objects that a restore leaves out, or that behave differently afterwards.
+    pub warnings: Vec<String>,
     /// The keys by prefix, largest total first; empty unless requested.
     pub keys: Vec<Usage>,
 }
@@ -73,7 +75,7 @@ pub fn inspect(input: impl Read, options: &Options) -> Result<Report, ArchiveErr
         let contents = archive::unpack(input, &mut TeeWriter(to_counting, to_judging));
         // Joining resumes a thread's panic: that is a bug of this program, not a damaged file.
         let counts = join_thread(counting);
-        let fault = join_thread(judging);
+        let verdict = join_thread(judging);
         let Contents { meta, state_size } = contents?;
         let (types, skipped) = counts
             .kinds
@@ -82,7 +84,8 @@ pub fn inspect(input: impl Read, options: &Options) -> Result<Report, ArchiveErr
         Ok(Report {
             meta,
             state_size,
-            fault,
+            fault: verdict.as_ref().err().cloned(),
+            warnings: verdict.unwrap_or_default(),
             types: sorted(types.into_iter().map(named)),
             skipped: sorted(skipped.into_iter().map(named)),
             keys: sorted(counts.keys),
@@ -100,11 +103,11 @@ fn sorted(tallies: impl IntoIterator<Item = Usage>) -> Vec<Usage> {
     tallies
 }
 
-/// Returns why a restore would reject the state, if it would.
-fn verify_state(mut state: PipeReader) -> Option<String> {
+/// Returns the warnings of a restore, or why it would reject the state.
+fn verify_state(mut state: PipeReader) -> Result<Vec<String>, String> {
     let verdict = store::archive::verify(&mut state, UnknownRecords::Skip);
     state.drain();
-    verdict.err().map(|error| error.to_string())
+    verdict.map(|verified| verified.warnings).map_err(|error| error.to_string())
 }
 
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use store::archive::{InvalidRecord, Item, ItemReader, RecordPosition, StateError, is_known};
+use store::archive::{InvalidRecord, Item, ItemReader, RecordFilter, RecordPosition, StateError};
 use wire::archive::{ArchiveError, Contents};
 use wire::msgpack::{Record, RecordReader};
 
@@ -47,8 +47,9 @@ pub(crate) fn for_each_item(
 fn read_records(state: &mut PipeReader, each: &mut impl FnMut(Item<'_>)) -> Result<(), String> {
     let mut reader = RecordReader::open(state).map_err(|error| error.to_string())?;
     let mut items = ItemReader::default();
+    let mut filter = RecordFilter::default();
     while let Some(record) = reader.next_record().map_err(|error| error.to_string())? {
-        if !is_known(record.kind) {
+        if !filter.keeps(&record).map_err(|error| error.to_string())? {
             continue;
         }
         items

@@ -17,6 +17,7 @@
 //! ```
 
 pub mod agent;
+mod convert;
 mod decode;
 mod diff;
 mod digest;
@@ -36,6 +37,7 @@ mod retention;
 pub mod seal;
 pub mod stores;
 
+pub use convert::{ConvertError, Release, convert};
 pub use decode::{DecodeError, decode};
 pub use diff::diff;
 pub use digest::{Digest, SnapshotDigest, digest, verify_restore};

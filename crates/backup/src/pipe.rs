@@ -1,12 +1,14 @@
 //! Pipes that pass an archive between threads: one thread unpacks it, others process its state in chunks.
 
-use std::io::{self, Read, Write};
+use std::fs::File;
+use std::io::{self, Read, Seek, Write};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
+use std::time::SystemTime;
 
 use bytes::{Buf, Bytes};
 use tokio::sync::mpsc;
-use wire::archive::{self, ArchiveError, Contents};
+use wire::archive::{self, ArchiveError, Compression, Contents, Meta, Writer};
 
 /// The capacity of a pipe, in chunks. A few keep both threads busy; when it is full, the sender waits.
 const CHUNKS_MAX: usize = 8;
@@ -29,6 +31,18 @@ pub(crate) fn unpack<T: Send>(
         let contents = archive::unpack(input, &mut PipeWriter(sender));
         (contents, join_thread(taking))
     })
+}
+
+/// Writes an archive of a rewritten state. Returns its metadata, which is `meta` with the new size.
+pub(crate) fn repack(mut state: File, meta: Meta, output: impl Write) -> io::Result<Meta> {
+    let size = i64::try_from(state.metadata()?.len()).map_err(io::Error::other)?;
+    let meta = Meta { size, ..meta };
+    let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
+    state.rewind()?;
+    let mut writer = Writer::new(output, &meta, now, Compression::default())?;
+    io::copy(&mut state, &mut writer)?;
+    writer.finish()?.flush()?;
+    Ok(meta)
 }
 
 /// Joins a thread and resumes its panic, if any: that is a bug of this program, not a damaged file.

@@ -30,10 +30,15 @@ pub struct Skipped {
     pub count: u64,
 }
 
-#[derive(serde::Deserialize)]
+/// The result of a restore.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Restored {
-    skipped: Vec<Skipped>,
+pub struct RestoreReport {
+    /// The records that were left out.
+    pub skipped: Vec<Skipped>,
+    /// The objects of a later Consul release that were left out or behave differently.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// Options of a restore.
@@ -41,7 +46,7 @@ struct Restored {
 pub struct RestoreOptions {
     /// The datacenter and token.
     pub write: WriteOptions,
-    /// Whether records of unknown types are skipped instead of refused.
+    /// Whether servers before release 0.2.0 skip the record types of later Consul releases, as newer ones always do.
     pub skip_unknown: bool,
     /// The part to restore; `None` for everything.
     pub part: Option<RestorePart>,
@@ -99,6 +104,18 @@ impl Client {
     where
         S: TryStream<Ok = Bytes, Error = io::Error> + Send + 'static,
     {
+        Ok(self.snapshot_restore_with_report(archive, options).await?.skipped)
+    }
+
+    /// Like [`Client::snapshot_restore`], and also returns the warnings.
+    ///
+    /// # Errors
+    /// As [`Client::snapshot_restore`].
+    pub async fn snapshot_restore_with_report(
+        &self,
+        archive: impl TryStream<Ok = Bytes, Error = io::Error> + Send + 'static,
+        options: &RestoreOptions,
+    ) -> Result<RestoreReport, Error> {
         // A server without support for parts would restore everything if the request went to the usual path.
         let (path, of_part) = match &options.part {
             None => ("/v1/snapshot", Vec::new()),
@@ -117,17 +134,12 @@ impl Client {
             Err(Error::Unexpected { code: 404, .. }) if is_part => return Err(Error::NoParts),
             response => response?,
         };
-        if !options.skip_unknown && !is_part {
-            return Ok(Vec::new());
-        }
-        // A server of the original returns no body: it doesn't support this option, and skips nothing.
+        // A whole restore has succeeded by its status; there may be no report if nothing was skipped.
         let body = self.bytes(response).await?;
-        if body.is_empty() && !is_part {
-            return Ok(Vec::new());
+        if !body.starts_with(b"{") && !is_part {
+            return Ok(RestoreReport::default());
         }
-        let answer: Restored =
-            serde_json::from_slice(&body).map_err(|error| Error::Decode(error.to_string()))?;
-        Ok(answer.skipped)
+        serde_json::from_slice(&body).map_err(|error| Error::Decode(error.to_string()))
     }
 }
 

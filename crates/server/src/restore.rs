@@ -12,9 +12,7 @@ use model::{
     TokenCheck,
 };
 use rpc::{ByteStream, CallError, Hop, RestoreOptions, RestoreSummary, ServerError};
-use store::archive::{
-    Chunks, StateError, TypeName, UnknownRecords, Verified, is_newer, verify_part,
-};
+use store::archive::{Chunks, TypeName, UnknownRecords, Verified, verify_part};
 use uuid::Uuid;
 use wire::archive;
 
@@ -90,22 +88,13 @@ async fn restore_local(
         crate::directory::require_level(core, FeatureLevel::Three)
             .map_err(|error| FeatureLevel::name_feature(error, feature))?;
     }
-    for (kind, tally) in &checked.verified.skipped {
-        tracing::warn!(
-            "not restored: {} records of unsupported type {}",
-            tally.count,
-            TypeName(*kind)
-        );
-    }
     // Lock only after verification, so that a slow upload blocks no other restore.
     let Ok(_one_at_a_time) = core.restoring.try_lock() else {
         return Err(Error::Unavailable(
             "another restore is under way; wait until it is done".to_owned(),
         ));
     };
-    let skipped = &checked.verified.skipped;
-    let skipped = skipped.iter().map(|(kind, tally)| (TypeName(*kind).to_string(), tally.count));
-    let restored = RestoreSummary { skipped: skipped.collect(), preview: None };
+    let restored = summarize(&checked.verified);
     let id = core.generate_id();
     let mut open = OpenRestore { core, is_closed: false };
     let sent = send(core, id, checked).await;
@@ -119,6 +108,20 @@ async fn restore_local(
     sent.map(|()| restored)
 }
 
+/// Logs and returns what a restore leaves out.
+fn summarize(verified: &Verified) -> RestoreSummary {
+    let mut skipped = Vec::new();
+    for (kind, tally) in &verified.skipped {
+        tracing::warn!("not restored: {} records of type {}", tally.count, TypeName(*kind));
+        skipped.push((TypeName(*kind).to_string(), tally.count));
+    }
+    if let [first, more @ ..] = &verified.warnings[..] {
+        tracing::warn!("restore: {first} ({} more in 'consul snapshot inspect')", more.len());
+    }
+    skipped.extend(verified.warnings.iter().map(|text| (text.clone(), 0)));
+    RestoreSummary { skipped, preview: None }
+}
+
 /// Receives and verifies an archive, off the event loop.
 pub(crate) async fn verify_upload(
     core: &Core,
@@ -126,18 +129,16 @@ pub(crate) async fn verify_upload(
     archive: ByteStream,
 ) -> Result<VerifiedArchive, Error> {
     let scratch = core.config.scratch_dir.clone();
-    let unknown = if options.skip_unknown { UnknownRecords::Skip } else { UnknownRecords::Refuse };
     let upload = UploadReader { archive, rest: Bytes::new() };
     let part = options.part;
     match core.config.snapshot_execution {
         SnapshotExecution::OnAThread => {
-            let checked =
-                tokio::task::spawn_blocking(move || verify(&scratch, upload, unknown, part)).await;
+            let checked = tokio::task::spawn_blocking(move || verify(&scratch, upload, part)).await;
             checked.map_err(|_| {
                 Error::Internal("snapshot verification panicked; nothing was changed".to_owned())
             })?
         }
-        SnapshotExecution::InPlace => verify(&scratch, upload.whole().await?, unknown, part),
+        SnapshotExecution::InPlace => verify(&scratch, upload.whole().await?, part),
     }
 }
 
@@ -260,7 +261,6 @@ pub(crate) struct VerifiedArchive {
 fn verify(
     scratch: &Path,
     archive: impl Read,
-    unknown: UnknownRecords,
     part: Option<RestorePart>,
 ) -> Result<VerifiedArchive, Error> {
     let failed = |error: io::Error| {
@@ -281,22 +281,13 @@ fn verify(
         .map_err(|error| Error::Invalid(error.to_string()))?;
     state.rewind().map_err(failed)?;
     let reader = BufReader::with_capacity(READ_SIZE, &mut state);
-    let verified = verify_part(reader, unknown, part.as_ref()).map_err(|error| {
-        let hint = if is_of_a_later_release(&error) {
-            "; skip unsupported record types with -skip-unknown (over HTTP ?skip-unknown)"
-        } else {
-            ""
-        };
+    let verified = verify_part(reader, UnknownRecords::Skip, part.as_ref()).map_err(|error| {
         Error::Invalid(format!(
-            "Raft error when restoring snapshot: failed to restore snapshot: {error}{hint}"
+            "Raft error when restoring snapshot: failed to restore snapshot: {error}"
         ))
     })?;
     state.rewind().map_err(failed)?;
     Ok(VerifiedArchive { state, snapshot_index: meta.index, verified, part })
-}
-
-fn is_of_a_later_release(error: &StateError) -> bool {
-    matches!(error, StateError::Invalid { error: store::archive::InvalidRecord::Unrecognized(kind), .. } if is_newer(*kind))
 }
 
 /// Free disk space that an upload must leave. The Raft log shares the disk, and a server that

@@ -4,6 +4,7 @@
 
 mod agent;
 mod datacenters;
+mod features;
 mod requests;
 
 use std::net::SocketAddr;
@@ -289,6 +290,7 @@ fn upgrade(old: &Path, new: &Path) -> Result<()> {
 fn upgrade_in(old: &Path, new: &Path, folder: &Path) -> Result<()> {
     let mut cluster = Cluster::start(old, new, folder)?;
     println!("three servers and two client agents run the old program");
+    features::write_before(&cluster)?;
     let before = cluster.responses()?;
     let stop = Arc::new(AtomicBool::new(false));
     let writer = write(cluster.agents[3].http(), Arc::clone(&stop));
@@ -302,6 +304,7 @@ fn upgrade_in(old: &Path, new: &Path, folder: &Path) -> Result<()> {
         cluster.depose(first)?;
     }
     let mut differences = compare(&cluster, &before)?;
+    features::expect_refusals(&cluster)?;
     datacenters::federate(&cluster, folder, 7)?;
     transfer(&cluster)?;
 
@@ -315,6 +318,7 @@ fn upgrade_in(old: &Path, new: &Path, folder: &Path) -> Result<()> {
         cluster.depose(leader)?;
     }
     differences.extend(compare(&cluster, &before)?);
+    features::expect_refusals(&cluster)?;
     datacenters::federate(&cluster, folder, 8)?;
     transfer(&cluster)?;
 
@@ -324,12 +328,14 @@ fn upgrade_in(old: &Path, new: &Path, folder: &Path) -> Result<()> {
     transfer(&cluster)?;
     let after = cluster.responses()?;
 
-    // A downgrade of one server and one client agent.
+    // A downgrade of one server and one client agent, before the first use of a new feature.
     let leader = cluster.leader()?;
     let back = cluster.find(|at, agent| agent.is_server && at != leader)?;
     cluster.replace(back, false)?;
     cluster.replace(4, false)?;
     differences.extend(compare(&cluster, &before)?);
+    features::expect_refusals(&cluster)?;
+    features::use_and_downgrade(&mut cluster, back)?;
 
     stop.store(true, Ordering::Relaxed);
     let (acknowledged, failed) =

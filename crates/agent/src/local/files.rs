@@ -403,6 +403,9 @@ struct ServiceFile<'a> {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct ServiceShape<'a> {
+    /// Set by a current Consul for proxies and gateways.
+    #[serde(default, skip_serializing)]
+    kind: String,
     #[serde(rename = "ID", default, borrow)]
     id: Cow<'a, str>,
     #[serde(borrow)]
@@ -512,6 +515,7 @@ pub(super) fn service_json(service: &Service, token: &Text) -> Vec<u8> {
     json(&ServiceFile {
         token: token.to_str_lossy(),
         service: ServiceShape {
+            kind: String::new(),
             id: service.id.to_str_lossy(),
             service: service.name.to_str_lossy(),
             tags: tags.map(|tags| tags.iter().map(Text::to_string).collect()),
@@ -531,6 +535,9 @@ pub(super) fn service_json(service: &Service, token: &Text) -> Vec<u8> {
 fn parse_service(bytes: &[u8]) -> Result<(Text, ServiceDefinition), String> {
     let file: ServiceFile<'_> = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
     let shape = file.service;
+    if !shape.kind.is_empty() {
+        return Err(format!("its Kind is {:?}, and there is no service mesh", shape.kind));
+    }
     let name = text(&shape.service);
     let id = match &*shape.id {
         "" => name.clone(),

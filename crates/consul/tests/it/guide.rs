@@ -1,4 +1,4 @@
-//! Executes the commands of `docs/snapshots.md`, in order, in one directory.
+//! Executes the commands of a guide in `docs/`, in order, in one directory.
 //!
 //! A block `sh run` must succeed, `sh run=2` must exit with that status, `sh run=until` is repeated until it succeeds,
 //! and `sh run=starts` keeps running in the background. A comment `<!-- run: … -->` prepares the next step.
@@ -171,9 +171,18 @@ impl Drop for Sandbox {
 
 #[test]
 fn the_commands_of_the_snapshot_guide_work() {
-    let page = fs::read_to_string(root().join("docs/snapshots.md")).unwrap();
+    run_guide("docs/snapshots.md", 20);
+}
+
+#[test]
+fn the_commands_of_the_migration_guide_work() {
+    run_guide("docs/migrate.md", 8);
+}
+
+fn run_guide(path: &str, steps_min: usize) {
+    let page = fs::read_to_string(root().join(path)).unwrap();
     let mut left = VecDeque::from(steps(&page));
-    assert!(left.len() > 20, "the page has too few steps: {left:?}");
+    assert!(left.len() > steps_min, "the page has too few steps: {left:?}");
     let mut dir = Sandbox::new();
     while let Some(step) = left.pop_front() {
         match step {
@@ -183,7 +192,9 @@ fn the_commands_of_the_snapshot_guide_work() {
                 fs::remove_dir_all(dir.folder.path().join("data")).unwrap();
             }
             Step::CopyFile(file, name) => {
-                fs::copy(root().join(file), dir.folder.path().join(name)).unwrap();
+                let target = dir.folder.path().join(name);
+                fs::create_dir_all(target.parent().unwrap()).unwrap();
+                fs::copy(root().join(file), target).unwrap();
             }
         }
     }

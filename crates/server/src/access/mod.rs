@@ -11,27 +11,26 @@ use model::{
 use rpc::Hop;
 use scheduler::Priority;
 use store::View;
+use store::rules::legacy as rules;
 
 use crate::core::Core;
 
 mod generations;
 mod policy_cache;
-mod policy_rules;
 mod privileges;
 mod privileges_cache;
 mod remote;
 mod resolve;
-mod rules;
 pub(crate) mod source;
 mod token_cache;
 
 use policy_cache::PolicyCache;
-pub(crate) use policy_rules::parse as parse_policy;
-pub(crate) use privileges::RuleSources;
 use privileges_cache::PrivilegesCache;
 use remote::RemoteTokens;
 pub(crate) use remote::{ask_source, has_replica, reaches_source, refresh_tokens, within};
 use resolve::{Resolved, resolve};
+pub(crate) use store::rules::RuleSources;
+pub(crate) use store::rules::policy::parse as parse_policy;
 
 /// Ids that name built-in policies of the original and can't be used as tokens.
 pub(crate) const ROOT_IDS: [&str; 3] = ["allow", "deny", "manage"];

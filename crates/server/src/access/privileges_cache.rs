@@ -10,7 +10,7 @@ use model::{AclToken, DefaultPolicy, Error, Index, Permissions, Privileges, Rule
 use store::{AclDefinitions, View};
 
 use super::generations::Generations;
-use super::privileges::RuleSources;
+use super::{RuleSources, privileges};
 
 /// The conditions under which a token is evaluated.
 pub(super) struct Scope {
@@ -102,7 +102,9 @@ impl PrivilegesCache {
             return compiled;
         }
         let (size, input) = (sources.size(), sources.clone());
-        let compiled = super::parsing(size, move || input.compile(default_policy, version_8)).await;
+        let compiled =
+            super::parsing(size, move || privileges::compile(&input, default_policy, version_8))
+                .await;
         self.entries().by_sources.insert(key, (sources, compiled.clone()), size);
         compiled
     }

@@ -129,16 +129,12 @@ async fn a_bad_snapshot_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_of_later_releases_are_skipped_only_on_request() {
+async fn records_of_later_releases_are_skipped_and_counted() {
     let server = SingleServer::start(config("one")).await;
     server.put("was-here", "x").await;
     let archive = fixture("from-1.4.0.snap");
-    let error = server.restore(&archive).await.unwrap_err();
-    assert!(error.to_string().contains("-skip-unknown"), "{error}");
-    assert!(server.read(key("was-here")).await.response.is_some());
-    let skip = rpc::RestoreOptions { skip_unknown: true, ..rpc::RestoreOptions::default() };
     let archive = crate::setup::stream(archive);
-    let restored = server.cluster.restore(skip, archive).await.unwrap();
+    let restored = server.cluster.restore(rpc::RestoreOptions::default(), archive).await.unwrap();
     let intentions = ("Intention".to_owned(), 1);
     assert!(restored.skipped.contains(&intentions), "{restored:?}");
     assert!(server.read(key("was-here")).await.response.is_none());

@@ -43,6 +43,17 @@ pub(super) fn encode(
     service: Option<&Service>,
     check: Option<&Check>,
 ) {
+    encode_in(out, b"", node, service, check);
+}
+
+/// Like [`encode`], with the name of the node's datacenter.
+pub(super) fn encode_in(
+    out: &mut Vec<u8>,
+    datacenter: &[u8],
+    node: &Node,
+    service: Option<&Service>,
+    check: Option<&Check>,
+) {
     let (id, meta) = (!node.id.is_empty(), !node.meta.is_empty());
     let mut out = Encoder::new(out);
     out.map_len(8 + usize::from(id) + usize::from(meta));
@@ -55,7 +66,7 @@ pub(super) fn encode(
         }
     }
     out.raw(b"Checks").nil();
-    out.raw(b"Datacenter").raw(b"");
+    out.raw(b"Datacenter").raw(datacenter);
     if id {
         out.raw(b"ID").raw(&node.id);
     }

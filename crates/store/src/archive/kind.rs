@@ -132,12 +132,14 @@ pub const fn type_name(byte: u8) -> Option<&'static str> {
         41 => "RaftLogVerifierCheckpoint",
         42 => "ResourceOperation",
         43 => "UpdateVirtualIP",
+        44 => "Census",
+        45 => "FeatureGate",
         100 => "ReplicatedKey",
         _ => return None,
     })
 }
 
-/// Returns whether the type was introduced after 0.7.1. Such records can be skipped on request.
+/// Returns whether the type was introduced after 0.7.1. A restore skips and counts such records.
 ///
 /// Bytes from 128 have a flag that is only used in the log. Like the original, a restore rejects them.
 pub const fn is_newer(byte: u8) -> bool {
@@ -157,7 +159,7 @@ mod tests {
                     assert_eq!(kind.to_string(), type_name(byte).unwrap());
                     assert!(!is_newer(byte));
                 }
-                None => assert_eq!(is_newer(byte), (9..=43).contains(&byte), "{byte}"),
+                None => assert_eq!(is_newer(byte), (9..=45).contains(&byte), "{byte}"),
             }
         }
         assert_eq!(TypeName(99).to_string(), "Unknown(99)");

@@ -28,6 +28,7 @@ mod coordinate;
 mod error;
 mod fields;
 mod health;
+mod import;
 mod invalid_record;
 mod items;
 mod kind;
@@ -42,6 +43,7 @@ mod verify;
 
 pub use crate::tables::kv_replication::ReplicatedKey;
 pub use error::{RecordPosition, StateError};
+pub use import::{RecordFilter, Warnings};
 pub use invalid_record::{InvalidRecord, RowError, UuidError};
 pub use items::{Item, ItemKind, ItemReader, ItemVisitor, is_known};
 pub use kind::{RecordKind, TypeName, is_newer, type_name};

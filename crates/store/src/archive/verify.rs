@@ -9,6 +9,7 @@ use wire::msgpack::{Record, RecordReader};
 
 use super::decode_header;
 use super::error::{RecordPosition, StateError};
+use super::import::RecordFilter;
 use super::invalid_record::{InvalidRecord, RowError};
 use super::kind::{RecordKind, is_newer};
 use super::loader::Loader;
@@ -57,6 +58,8 @@ pub struct Verified {
     pub hash: [u8; 32],
     /// The first [feature](super::Record::feature) among the records that will be restored.
     pub feature: Option<&'static str>,
+    /// The objects of a later release that are left out or will behave differently.
+    pub warnings: Vec<String>,
 }
 
 /// Validates all records like a [`Loader`](super::Loader).
@@ -88,21 +91,19 @@ pub fn verify_part(
         chunks: 0,
         hash: [0; 32],
         feature: None,
+        warnings: Vec::new(),
     };
     if verified.last_index > INDEX_MAX {
         let index = verified.last_index;
         return Err(StateError::Header(format!("{}", RowError::Index(index))));
     }
-    let mut rules = RecordValidator::default();
+    let (mut filter, mut rules) = (RecordFilter::default(), RecordValidator::default());
     let mut hash = Sha256::new();
     let mut packing = ChunkSplitter::default();
     let mut room = Vec::new();
     while let Some(record) = reader.next_record()? {
         let len = 1 + record.bytes.len();
-        let Some(kind) = RecordKind::from_byte(record.kind) else {
-            if unknown == UnknownRecords::Refuse || !is_newer(record.kind) {
-                return Err(refused(&record, InvalidRecord::Unrecognized(record.kind)));
-            }
+        let Some(kind) = kind_if_kept(&record, unknown, &mut filter)? else {
             verified.skipped.entry(record.kind).or_default().add(len);
             continue;
         };
@@ -110,7 +111,7 @@ pub fn verify_part(
             return Err(refused(&record, InvalidRecord::TooLarge(len)));
         }
         let validated = rules.validate(record.kind, record.bytes);
-        let feature = validated.map_err(|refusal| refused(&record, refusal))?.feature();
+        let validated = validated.map_err(|refusal| refused(&record, refusal))?;
         let Some(object) = (match part {
             None => Some(record.bytes),
             Some(part) => convert_record(part, kind, record.bytes, &mut room)
@@ -122,7 +123,8 @@ pub fn verify_part(
         if len > RESTORE_RECORD_MAX {
             return Err(refused(&record, InvalidRecord::TooLarge(len)));
         }
-        verified.feature = verified.feature.or(feature);
+        verified.feature = verified.feature.or(validated.feature());
+        filter.review(&validated);
         verified.records.entry(kind).or_default().add(len);
         hash.update([record.kind]);
         hash.update(object);
@@ -131,6 +133,7 @@ pub fn verify_part(
         }
     }
     verified.hash = hash.finalize().into();
+    verified.warnings = filter.into_warnings();
     Ok(verified)
 }
 
@@ -145,13 +148,10 @@ pub fn load(
 ) -> Result<Loader, StateError> {
     let mut reader = RecordReader::open(state)?;
     let mut loader = Loader::new(decode_header(reader.header())?.min(INDEX_MAX));
-    let mut rules = RecordValidator::default();
+    let (mut filter, mut rules) = (RecordFilter::default(), RecordValidator::default());
     let mut room = Vec::new();
     while let Some(record) = reader.next_record()? {
-        let Some(kind) = RecordKind::from_byte(record.kind) else {
-            if unknown == UnknownRecords::Refuse || !is_newer(record.kind) {
-                return Err(refused(&record, InvalidRecord::Unrecognized(record.kind)));
-            }
+        let Some(kind) = kind_if_kept(&record, unknown, &mut filter)? else {
             continue;
         };
         let Some(part) = part else {
@@ -168,7 +168,20 @@ pub fn load(
     Ok(loader)
 }
 
-fn refused(record: &Record<'_>, refusal: InvalidRecord) -> StateError {
+/// Returns the type of a record; `None` if the record is skipped.
+fn kind_if_kept(
+    record: &Record<'_>,
+    unknown: UnknownRecords,
+    filter: &mut RecordFilter,
+) -> Result<Option<RecordKind>, StateError> {
+    match RecordKind::from_byte(record.kind) {
+        Some(kind) => Ok(filter.keeps(record)?.then_some(kind)),
+        None if unknown == UnknownRecords::Skip && is_newer(record.kind) => Ok(None),
+        None => Err(refused(record, InvalidRecord::Unrecognized(record.kind))),
+    }
+}
+
+pub(super) fn refused(record: &Record<'_>, refusal: InvalidRecord) -> StateError {
     let position =
         RecordPosition { number: record.number, kind: record.kind, offset: record.offset };
     StateError::Invalid { error: refusal, position }
@@ -198,6 +211,7 @@ impl ChunkSplitter {
 pub struct Chunks<R> {
     reader: RecordReader<R>,
     part: Option<RestorePart>,
+    filter: RecordFilter,
     splitter: ChunkSplitter,
     /// The first record of the next chunk.
     next: Vec<u8>,
@@ -220,6 +234,7 @@ impl<R: Read> Chunks<R> {
         Ok(Self {
             reader: RecordReader::open(state)?,
             part,
+            filter: RecordFilter::default(),
             splitter: ChunkSplitter::default(),
             next: Vec::new(),
         })
@@ -236,6 +251,9 @@ impl<R: Read> Chunks<R> {
             let Some(kind) = RecordKind::from_byte(record.kind) else {
                 continue;
             };
+            if !self.filter.keeps(&record)? {
+                continue;
+            }
             let Some(object) = (match &self.part {
                 None => Some(record.bytes),
                 Some(part) => convert_record(part, kind, record.bytes, &mut room)

@@ -9,7 +9,7 @@ use wire::msgpack::RecordReader;
 
 use super::{Change, Difference, Fingerprint, Fingerprints, Mark, NamedChange, compare};
 use crate::archive::{
-    Item, ItemKind, ItemReader, ItemVisitor, UnknownRecords, Verified, is_known, load,
+    Item, ItemKind, ItemReader, ItemVisitor, RecordFilter, UnknownRecords, Verified, load,
 };
 use crate::view::View;
 
@@ -98,8 +98,9 @@ impl<R: Read + Seek> Items for StateFile<R> {
         self.0.rewind().map_err(unreadable)?;
         let mut reader = RecordReader::open(&mut self.0).map_err(unreadable)?;
         let mut items = ItemReader::default();
+        let mut filter = RecordFilter::default();
         while let Some(record) = reader.next_record().map_err(unreadable)? {
-            if is_known(record.kind) {
+            if filter.keeps(&record).map_err(unreadable)? {
                 items.read(record.kind, record.bytes, &mut each).map_err(unreadable)?;
             }
         }

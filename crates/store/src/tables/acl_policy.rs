@@ -157,6 +157,16 @@ pub(super) fn not_found(kind: &str, id: Uuid) -> Error {
 }
 
 impl AclDefinitions {
+    /// Returns the built-in and the stored policies.
+    pub fn all_policies(&self) -> impl Iterator<Item = &AclPolicy> {
+        self.policies.iter().map(Arc::as_ref)
+    }
+
+    /// Returns the roles.
+    pub fn all_roles(&self) -> impl Iterator<Item = &AclRole> {
+        self.roles.iter().map(Arc::as_ref)
+    }
+
     /// Returns the policy with this id, which may be built in.
     pub fn policy(&self, id: Uuid) -> Option<&Arc<AclPolicy>> {
         self.policies.get(id)

@@ -101,6 +101,8 @@ fn after_restore(state: &[u8]) -> (u64, Vec<Decoded>) {
     let expected = records
         .into_iter()
         .filter(|record| RecordKind::from_byte(record.kind).is_some())
+        // Proxies and their checks are left out.
+.filter(|record| record.kind != 0 || !record.object.to_string().contains("sidecar-proxy"))
         .map(|mut record| {
             if record.kind == RecordKind::Register.byte() {
                 let row = record.object.as_object_mut().unwrap();
@@ -284,6 +286,7 @@ fn later_types_are_refused_or_skipped_and_counted() {
         ("ConnectCAProviderState", 1),
         ("Index", 17),
         ("Intention", 1),
+        ("Register", 3),
     ];
     assert_eq!(skipped, expected.map(|(name, count)| (name.to_owned(), count)).into());
     let counted: u64 =

@@ -339,3 +339,9 @@ fn later_fields_round_trip_and_later_kinds_expire_in_older_releases() {
         assert_eq!(file["ChkType"]["TTL"], ttl);
     }
 }
+
+#[test]
+fn a_proxy_of_a_current_consul_is_not_loaded() {
+    let file = br#"{"Service":{"Kind":"connect-proxy","Service":"web-sidecar-proxy"}}"#;
+    assert!(parse_service(file).unwrap_err().contains("no service mesh"));
+}

@@ -3,23 +3,20 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::File;
-use std::io::Write as _;
 
 use backup::seal::Identities;
 use backup::{Change, Difference, ItemKind, SnapshotDigest, SnapshotError};
 use client::{Client, QueryOptions};
-use futures::TryStreamExt;
 use model::RestorePart;
 use serde_json::json;
 
 use super::progress::Progress;
 use super::source::{self, SnapshotCopy, Source};
-use super::{FORMAT, describe_with_file, file_argument, printable, save, wants_json};
+use super::{FORMAT, describe_with_file, file_argument, printable, wants_json};
 use crate::command::kv::pretty_json;
 use crate::command::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
-use daemon::config::reason;
 
 /// Exit status if the snapshots differ.
 const DIFFERENT: u8 = 2;
@@ -215,13 +212,7 @@ async fn download(
         .snapshot_save(options)
         .await
         .map_err(|error| format!("Error saving snapshot: {error}"))?;
-    let writing = |error| format!("Error saving snapshot: {}", reason(&error));
-    let mut scratch = tempfile::tempfile().map_err(writing)?;
-    let mut pieces = save::verified_content(download, progress);
-    while let Some(piece) = pieces.try_next().await.map_err(|error| error.to_string())? {
-        scratch.write_all(&piece).map_err(writing)?;
-    }
-    Ok(scratch)
+    super::download::to_file(download, progress).await
 }
 
 fn compare(

@@ -109,10 +109,11 @@ fn as_text(report: &Report, options: &Options) -> String {
         text.push_str(&table("Key Name", &report.keys));
     }
     if !report.skipped.is_empty() {
-        text.push_str(
-            "\nSkipped: record types of other releases. A restore requires -skip-unknown.\n",
-        );
+        text.push_str("\nSkipped: record types of other releases, which a restore leaves out.\n");
         text.push_str(&table("Type", &report.skipped));
+    }
+    for warning in &report.warnings {
+        text.push_str(&format!("\nWarning: {}", printable(warning)));
     }
     if let Err(error) = meta.check_restorable(report.state_size) {
         text.push_str(&format!("\nThis snapshot can't be restored: {error}\n"));
@@ -164,6 +165,9 @@ fn as_json(report: &Report, options: &Options) -> String {
     if options.keys.is_some() {
         value["StatsKV"] = list(&report.keys);
         value["TotalSizeKV"] = json!(total_size(&report.keys));
+    }
+    if !report.warnings.is_empty() {
+        value["Warnings"] = json!(report.warnings);
     }
     pretty_json(&value, b"   ")
 }

@@ -1,13 +1,10 @@
 //! `consul snapshot redact`: removes the secrets from a snapshot, to share it with support.
 
-use std::fs::File;
-use std::io::{self, BufWriter, Read, Seek};
+use std::io::{self, BufWriter, Seek};
 
-use backup::stores::Content;
 use backup::{Redacted, TypeName};
-use bytes::Bytes;
-use futures::{StreamExt, stream};
 
+use super::download::read_chunks;
 use super::source::{self, Source};
 use super::{describe_with_file, save};
 use crate::command::{FAILED, OK, http, usage_error};
@@ -73,20 +70,6 @@ fn write_redacted(
     scratch.rewind().map_err(writing)?;
     http::block_on(save::store(read_chunks(scratch), &recipients, &to, console))?;
     Ok(redacted)
-}
-
-/// Returns the rest of a file as a stream. The errors are complete messages for the user.
-fn read_chunks(file: File) -> Content {
-    const PIECE_SIZE: usize = 256 << 10;
-    let pieces = stream::try_unfold(file, async |mut file| {
-        let mut piece = vec![0; PIECE_SIZE];
-        let read = file.read(&mut piece).map_err(|error| {
-            io::Error::other(format!("Error writing snapshot file: {}", reason(&error)))
-        })?;
-        piece.truncate(read);
-        Ok((read > 0).then(|| (Bytes::from(piece), file)))
-    });
-    pieces.boxed()
 }
 
 /// Formats the result, with the number of omitted records.

@@ -4,13 +4,13 @@ use std::io::{self, Read};
 use std::thread;
 
 use bytes::{Bytes, BytesMut};
-use client::{Client, RestoreOptions, Skipped};
+use client::{Client, RestoreOptions, RestoreReport, Skipped};
 use model::{PartError, PartParams, RestorePart};
 use tokio::sync::mpsc;
 
 use super::progress::Progress;
 use super::source::{self, Source};
-use super::{compare, describe_with_file, file_argument};
+use super::{compare, describe_with_file, file_argument, printable};
 use crate::command::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
@@ -106,7 +106,7 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
         &[Flag::switch(
             "skip-unknown",
             false,
-            "Skip records of types that only other releases have, instead of rejecting the snapshot.",
+            "Make servers before release 0.2.0 skip the record types of later Consul releases, as newer servers always do.",
         )],
         source::IDENTITY,
         http::AGENT,
@@ -141,11 +141,14 @@ pub(in crate::command) fn restore(parsed: &Parsed, console: &mut Console<'_>) ->
         restore_from(source.reader, &client, &options, progress)
     })();
     match outcome {
-        Ok(skipped) => {
+        Ok(RestoreReport { skipped, warnings }) => {
             console.println(done);
             for Skipped { r#type, count } in skipped {
                 console
                     .println(format_args!("Skipped {count} records of type {type}", type = r#type));
+            }
+            for warning in warnings {
+                console.println(format_args!("Warning: {}", printable(&warning)));
             }
             OK
         }
@@ -159,7 +162,7 @@ fn restore_from(
     client: &Client,
     options: &RestoreOptions,
     progress: Progress,
-) -> Result<Vec<Skipped>, String> {
+) -> Result<RestoreReport, String> {
     // A few chunks keep the connection busy; reading pauses when the channel is full.
     let (sender, receiver) = mpsc::channel(4);
     let body = futures::stream::unfold(receiver, async |mut receiver| {
@@ -169,7 +172,7 @@ fn restore_from(
     let (read, restored) = thread::scope(|scope| {
         let reading = scope.spawn(move || send(source, &sender, progress));
         let restored = http::block_on(async {
-            let restored = client.snapshot_restore(body, options).await;
+            let restored = client.snapshot_restore_with_report(body, options).await;
             restored.map_err(|error| format!("Error restoring snapshot: {error}"))
         });
         let read = reading.join();

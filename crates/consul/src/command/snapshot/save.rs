@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 
 use backup::seal::{Recipient, encrypt};
 use backup::stores::{Content, Upload};
-use backup::{ArchiveError, Location, Options, Report};
+use backup::{Location, Release};
 use bytes::Bytes;
-use client::{Client, SnapshotDownload};
-use futures::{StreamExt, TryStreamExt};
+use client::Client;
+use futures::TryStreamExt;
 use tempfile::NamedTempFile;
-use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use tokio::sync::oneshot;
 
+use super::download::{self, read_chunks, verified_content};
 use super::progress::Progress;
-use super::{describe_with_file, file_argument, source};
+use super::{convert, describe_with_file, file_argument, source};
 use crate::command::{FAILED, OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
@@ -42,10 +42,12 @@ pub(in crate::command) const SAVE: Syntax = Syntax {
     ),
     example: "consul snapshot save backup.snap\n\
               consul snapshot save -append-filename=dc,version backup.snap\n\
+              consul snapshot save -for=current back.snap\n\
               consul snapshot save -encrypt-to=age1… s3://backups/dc1.snap.age\n\
               consul snapshot save - | gpg --encrypt -r ops > backup.snap.gpg",
     flags: &[
         ENCRYPT_TO,
+        convert::FOR,
         &[Flag::new(
             "append-filename",
             Value::Text(""),
@@ -91,6 +93,7 @@ struct SaveRequest {
     location: Location,
     recipients: Vec<Recipient>,
     name_parts: Vec<NamePart>,
+    release: Option<Release>,
 }
 
 impl SaveRequest {
@@ -107,7 +110,7 @@ impl SaveRequest {
         if location == Location::Standard && !name_parts.is_empty() {
             return Err("-append-filename can't be used with standard output".to_owned());
         }
-        Ok(Self { location, recipients, name_parts })
+        Ok(Self { location, recipients, name_parts, release: convert::release(parsed)? })
     }
 }
 
@@ -203,7 +206,7 @@ async fn save_to(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<String, String> {
-    let SaveRequest { mut location, recipients, name_parts } = request;
+    let SaveRequest { mut location, recipients, name_parts, release } = request;
     let saving = |error| format!("Error saving snapshot: {error}");
     let has_parts = !name_parts.is_empty();
     if has_parts {
@@ -218,9 +221,23 @@ async fn save_to(
     let download = client.snapshot_save(&http::query_options(parsed)).await.map_err(saving)?;
     let index = download.meta.index;
     let progress = Progress::new("Saving", None, console);
-    store(verified_content(download, progress), &recipients, &location, console).await?;
-    let saved = format!("Saved and verified snapshot to index {index}");
-    Ok(if has_parts { format!("{saved} in {location}") } else { saved })
+    let place = if has_parts { format!(" in {location}") } else { String::new() };
+    let mut lines = vec![format!("Saved and verified snapshot to index {index}{place}")];
+    if let Some(release) = release {
+        let snapshot = download::to_file(download, progress).await?;
+        let datacenter = convert::datacenter(client, parsed).await?;
+        let (converted, losses) = convert::convert(snapshot, release, &datacenter)?;
+        store(read_chunks(converted), &recipients, &location, console).await?;
+        lines.extend(losses);
+    } else {
+        let (sender, mut report) = oneshot::channel();
+        let content = verified_content(download, progress, |report| drop(sender.send(report)));
+        store(content, &recipients, &location, console).await?;
+        if let Some(notice) = report.try_recv().ok().as_ref().and_then(convert::notice) {
+            console.eprintln(notice);
+        }
+    }
+    Ok(lines.join("\n"))
 }
 
 fn create_error(file: &Path, cause: &io::Error) -> String {
@@ -272,78 +289,6 @@ async fn write_content(sink: &mut Sink, mut content: Content) -> Result<(), Stri
         sink.write(piece).await?;
     }
     Ok(())
-}
-
-/// Returns the stream of a download that ends with an error unless the snapshot is valid.
-///
-/// The errors are complete messages for the user.
-pub(super) fn verified_content(download: SnapshotDownload, progress: Progress) -> Content {
-    let state = (download, progress, Some(Verifier::begin()));
-    let pieces = futures::stream::try_unfold(state, async |(mut download, mut progress, check)| {
-        // The verifier is gone once it has accepted the snapshot.
-        let Some(mut check) = check else {
-            return Ok(None);
-        };
-        let piece = download
-            .chunk()
-            .await
-            .map_err(|error| io::Error::other(format!("Error writing snapshot file: {error}")))?;
-        if let Some(piece) = &piece
-            && check.feed(piece.clone()).await
-        {
-            progress.advance(piece.len());
-            let state = (download, progress, Some(check));
-            return Ok(Some((piece.clone(), state)));
-        }
-        progress.finish();
-        check.finish().await?;
-        match piece {
-            None => Ok(None),
-            // The verifier stopped reading early but found no error.
-            Some(_) => Err(io::Error::other("Error verifying snapshot file: trailing data")),
-        }
-    });
-    pieces.boxed()
-}
-
-/// A thread that verifies a snapshot while it is downloaded.
-struct Verifier {
-    sender: Option<mpsc::Sender<Bytes>>,
-    result: JoinHandle<Result<Report, ArchiveError>>,
-}
-
-impl Verifier {
-    fn begin() -> Self {
-        let (sender, pieces) = backup::pipe_to_thread();
-        let work = move || backup::inspect(pieces, &Options::default());
-        Self { sender: Some(sender), result: tokio::task::spawn_blocking(work) }
-    }
-
-    /// Passes a chunk to the thread; returns false if it has stopped reading.
-    async fn feed(&mut self, piece: Bytes) -> bool {
-        match &self.sender {
-            Some(sender) => sender.send(piece).await.is_ok(),
-            None => false,
-        }
-    }
-
-    async fn finish(mut self) -> io::Result<()> {
-        self.sender = None;
-        let fault = match self.result.await {
-            Ok(Ok(report)) => report.fault,
-            Ok(Err(reason)) => Some(reason.to_string()),
-            Err(ended) => match ended.try_into_panic() {
-                Ok(panic) => std::panic::resume_unwind(panic),
-                Err(ended) => Some(ended.to_string()),
-            },
-        };
-        match fault {
-            None => Ok(()),
-            Some(reason) => {
-                Err(io::Error::other(format!("Error verifying snapshot file: {reason}")))
-            }
-        }
-    }
 }
 
 /// The temporary destination of a snapshot until it is verified.

@@ -135,6 +135,22 @@ fn saves_to_standard_output_and_devices() {
 }
 
 #[test]
+fn saves_for_another_release() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("a.snap");
+    let save = |source: &Path, release: &str| {
+        let mock = saving(MockResponse::ok(fs::read(source).unwrap()));
+        run(&mock, &["save", "-datacenter=dc1", "-for", release, file.to_str().unwrap()], b"")
+    };
+    let later = fixture("from-1.7.3.snap");
+    assert!(save(&later, "1.0").stdout.starts_with("Unknown release") && !file.exists());
+    assert!(save(&later, "0.7.1").stdout.contains("\n  Weights of services: 2\n"));
+    assert_eq!(save(&file, "").stderr, "");
+    assert_eq!(save(&file, "current").stdout, "Saved and verified snapshot to index 68\n");
+    assert!(save(&file, "").stderr.starts_with("Note: Consul 0.7.1 can't restore this file"));
+}
+
+#[test]
 fn restores_from_a_file_or_standard_input() {
     let mock = MockAgent::tcp(|_| MockResponse::ok(""));
     let path = fixture("large-10k.snap");

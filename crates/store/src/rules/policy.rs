@@ -8,14 +8,15 @@ const ENTERPRISE: [&str; 3] = ["namespace", "partition", "sentinel"];
 
 /// The rules of a policy.
 #[derive(Debug, Default)]
-pub(crate) struct Parsed {
-    pub(crate) rules: Vec<Rule>,
+pub struct Parsed {
+    /// The rules, in the order of the text.
+    pub rules: Vec<Rule>,
     /// Describes the first unknown keyword. New policies must have none, but those of a snapshot may.
-    pub(crate) unknown: Option<String>,
+    pub unknown: Option<String>,
 }
 
 /// Parses rules in HCL or JSON. The error has the line and column.
-pub(crate) fn parse(text: &[u8]) -> Result<Parsed, String> {
+pub fn parse(text: &[u8]) -> Result<Parsed, String> {
     let mut parser = Parser { text, parsed: Parsed::default() };
     for item in hcl::read(text).map_err(|error| error.to_string())? {
         parser.item(&item)?;

@@ -1,0 +1,151 @@
+//! Rewrites a snapshot for a release of HashiCorp's Consul; `docs/migrate.md` describes the result.
+//!
+//! Records are streamed, except tokens, policies and roles, which refer to each other and are written last.
+
+mod current;
+mod original;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::io::{self, BufWriter, Read, Write};
+
+use model::{Access, AclToken, Resource, Text, go_quoted};
+use store::archive::{Loader, Record, RecordFilter, RecordValidator, TypeName, Warnings};
+use wire::msgpack::RecordReader;
+
+use crate::items::{SnapshotError, rejection_text};
+use crate::pipe::{PipeReader, repack, unpack};
+
+/// The release that is to restore a snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Release {
+    /// Consul 0.7.1, which has only legacy tokens.
+    Original,
+    /// A current Consul, which has no legacy tokens.
+    Current,
+}
+
+/// Why converting a snapshot failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ConvertError {
+    /// The snapshot is invalid or can't be read.
+    #[error(transparent)]
+    Unreadable(#[from] SnapshotError),
+    /// The result can't be written.
+    #[error("cannot write the converted snapshot: {0}")]
+    Write(#[from] io::Error),
+}
+
+/// Writes a copy of a snapshot of `datacenter` that `release` can restore. Returns what the copy lacks, without secrets.
+///
+/// The converted state passes through an unnamed temporary file.
+///
+/// # Errors
+/// If `input` is invalid or can't be read, or `output` can't be written. Any output is then incomplete.
+pub fn convert(
+    input: impl Read,
+    output: impl Write,
+    release: Release,
+    datacenter: &str,
+) -> Result<Vec<String>, ConvertError> {
+    let mut scratch = tempfile::tempfile()?;
+    let out = BufWriter::with_capacity(256 << 10, &mut scratch);
+    let datacenter = Text::from(datacenter);
+    let (contents, losses) = unpack(input, |state| rewrite(state, out, release, &datacenter));
+    let (meta, losses) = (contents.map_err(SnapshotError::from)?.meta, losses?);
+    repack(scratch, meta, output)?;
+    Ok(losses)
+}
+
+fn rewrite(
+    state: &mut PipeReader,
+    mut out: impl Write,
+    release: Release,
+    datacenter: &Text,
+) -> Result<Vec<String>, ConvertError> {
+    let mut reader = RecordReader::open(state).map_err(invalid)?;
+    out.write_all(reader.header())?;
+    let (mut filter, mut validator) = (RecordFilter::default(), RecordValidator::default());
+    let (mut acls, mut catalog) = (Loader::new(0), current::Catalog::default());
+    let (mut losses, mut bytes) = (Losses::default(), Vec::new());
+    while let Some(raw) = reader.next_record().map_err(invalid)? {
+        if !filter.keeps(&raw).map_err(invalid)? {
+            losses.count(&format!("records of type {}", TypeName(raw.kind)));
+            continue;
+        }
+        let record = validator.validate(raw.kind, raw.bytes);
+        match (record.map_err(|error| invalid(rejection_text(&raw, error)))?, release) {
+            (Record::Acl(_) | Record::AclPolicy(_) | Record::AclRole(_), _) => {
+                acls.add(raw.kind, raw.bytes).map_err(invalid)?;
+            }
+            (Record::ReplicatedKey(_), _) => losses.count("replication state of keys"),
+            (Record::Register(row), Release::Current) => {
+                Record::Register(catalog.convert(row, &mut losses))
+                    .encode_in(datacenter, &mut bytes);
+            }
+            (Record::Register(row), Release::Original) => {
+                Record::Register(original::registration(row, &mut losses)).encode(&mut bytes);
+            }
+            (Record::Query(row), Release::Original) if !row.service.node_meta.is_empty() => {
+                let name = if row.name.is_empty() { &row.service.service } else { &row.name };
+                losses.named.add(&format!("prepared query {name:?} is left out: it uses NodeMeta"));
+            }
+            (record, _) => record.encode(&mut bytes),
+        }
+        out.write_all(&bytes)?;
+        bytes.clear();
+    }
+    let acls = acls.into_view();
+    match release {
+        Release::Original => original::write_acls(&acls, datacenter, &mut bytes, &mut losses),
+        Release::Current => current::write_acls(&acls, &mut bytes, &mut losses),
+    }
+    out.write_all(&bytes)?;
+    out.flush()?;
+    Ok(losses.into_lines().chain(filter.into_warnings()).collect())
+}
+
+fn invalid(cause: impl ToString) -> SnapshotError {
+    SnapshotError::State(cause.to_string())
+}
+
+/// What the converted snapshot lacks.
+#[derive(Default)]
+struct Losses {
+    counted: BTreeMap<String, u64>,
+    named: Warnings,
+}
+
+impl Losses {
+    fn count(&mut self, what: &str) {
+        *self.counted.entry(what.to_owned()).or_default() += 1;
+    }
+
+    fn token(&mut self, token: &AclToken, what: &str) {
+        let accessor = token.details.as_ref().map(|it| it.accessor).unwrap_or_default();
+        self.named.add(&format!("token {accessor} {what}"));
+    }
+
+    fn into_lines(self) -> impl Iterator<Item = String> {
+        let counted = self.counted.into_iter().map(|(what, count)| format!("{what}: {count}"));
+        counted.chain(self.named.into_lines())
+    }
+}
+
+/// The access by kind of resource and prefix.
+type PrefixRules = BTreeMap<(Resource, Text), Access>;
+
+/// Formats rules as HCL. `suffix` follows the keywords that take a name.
+fn format_rules(rules: &PrefixRules, suffix: &str) -> Text {
+    let lines = rules.iter().map(|((resource, name), access)| {
+        let (keyword, access) = (resource.as_str(), access.as_str());
+        if !resource.is_named() {
+            return format!("{keyword} = \"{access}\"\n");
+        }
+        // HCL would take `${` for the start of an interpolation.
+        let name = go_quoted(name).replace("${", "\\u0024{");
+        format!("{keyword}{suffix} {name} {{ policy = \"{access}\" }}\n")
+    });
+    lines.collect::<String>().into()
+}

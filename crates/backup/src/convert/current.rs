@@ -1,0 +1,113 @@
+//! Conversion for a current Consul: the rules of legacy tokens become policies.
+
+use std::collections::BTreeMap;
+
+use model::{
+    ANONYMOUS, AclLink, AclPolicy, AclToken, Index, MANAGEMENT, Privileges, Registration, Text,
+    Uuid, node_meta, parse_uuid,
+};
+use store::View;
+use store::archive::Record;
+use store::rules::legacy;
+use wire::msgpack::Encoder;
+
+use super::{Losses, format_rules};
+
+/// The record type of an entry in Consul's table of indexes.
+const INDEX_RECORD: u8 = 16;
+
+/// Removes the values with which Consul would fail to restore the catalog.
+#[derive(Default)]
+pub(super) struct Catalog {
+    /// Consul takes a second node with the same id for a renamed one, and deletes the first.
+    nodes: BTreeMap<Uuid, Text>,
+}
+
+impl Catalog {
+    pub(super) fn convert(&mut self, mut row: Registration, losses: &mut Losses) -> Registration {
+        let name = &row.node.name;
+        let is_owner = |id| *self.nodes.entry(id).or_insert_with(|| name.clone()) == *name;
+        if !row.node.id.is_empty() && !parse_uuid(&row.node.id).is_some_and(is_owner) {
+            losses.named.add(&format!("node {name:?} loses its ID, which is not a unique UUID"));
+            row.node.id = Text::default();
+        }
+        // Consul reserves this prefix in requests, but not in snapshots.
+        if let Some(service) = &mut row.service {
+            let mut meta = service.meta.clone();
+            meta.retain(|key, _| !key.starts_with(b"consul-"));
+            if node_meta::validate_service(&meta).is_err() {
+                losses.named.add(&format!("service {:?} loses its invalid Meta", service.name));
+                service.meta.clear();
+            }
+        }
+        // Older releases compare these names with regard to case.
+        for check in &mut row.checks {
+            if check.node.to_lowercase() == name.to_lowercase() {
+                check.node = name.clone();
+            }
+        }
+        row
+    }
+}
+
+/// Writes the tokens, policies and roles of `view`.
+pub(super) fn write_acls(view: &View, out: &mut Vec<u8>, losses: &mut Losses) {
+    let mut created = BTreeMap::new();
+    for mut token in view.acl_tokens() {
+        if token.privileges().is_none() {
+            let Ok(privileges) = privileges(&token, &mut created) else {
+                losses.token(&token, "is left out: its rules are invalid");
+                continue;
+            };
+            token.details.get_or_insert_default().privileges = privileges;
+            (token.kind, token.rules) = (Text::default(), Text::default());
+        }
+        Record::Acl(token).encode(out);
+    }
+    let definitions = view.acl_definitions();
+    for policy in definitions.all_policies().cloned().chain(created.into_values()) {
+        Record::AclPolicy(policy).encode(out);
+    }
+    definitions.all_roles().for_each(|role| Record::AclRole(role.clone()).encode(out));
+    let issued = view.tokens().filter(|token| token.id != ANONYMOUS);
+    if let Some(index) = issued.map(|token| token.create_index).min() {
+        write_bootstrap_marker(index.max(1), out);
+    }
+}
+
+/// Returns the privileges that replace the type and rules of a legacy token. Equal rules share a policy in `created`.
+fn privileges(
+    token: &AclToken,
+    created: &mut BTreeMap<Text, AclPolicy>,
+) -> Result<Privileges, legacy::RulesError> {
+    if token.kind == MANAGEMENT {
+        return Ok(Privileges::management());
+    }
+    // The last rule for a prefix wins here, whereas a policy would merge them.
+    let rules = legacy::read(&token.rules)?.into_iter();
+    let rules = rules.map(|(resource, name, access)| ((resource, name), access)).collect();
+    let rules = format_rules(&rules, "_prefix");
+    if rules.is_empty() {
+        return Ok(Privileges::default());
+    }
+    let policy = created.entry(rules.clone()).or_insert_with(|| {
+        let id = Uuid::from_u128(rand::random());
+        AclPolicy {
+            id,
+            name: format!("legacy-{id}").into(),
+            description: "Rules of a legacy token".into(),
+            rules,
+            datacenters: Vec::new(),
+            create_index: token.create_index,
+            modify_index: token.modify_index,
+        }
+    });
+    let link = AclLink { id: policy.id, name: policy.name.clone() };
+    Ok(Privileges { policies: vec![link], ..Privileges::default() })
+}
+
+/// Without this record, Consul gives a management token to anyone who requests `/v1/acl/bootstrap`.
+fn write_bootstrap_marker(index: Index, out: &mut Vec<u8>) {
+    out.push(INDEX_RECORD);
+    Encoder::new(out).map_len(2).raw(b"Key").raw(b"acl-token-bootstrap").raw(b"Value").uint(index);
+}

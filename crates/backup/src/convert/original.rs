@@ -1,0 +1,111 @@
+//! Conversion for Consul 0.7.1: policies become the rules of legacy tokens, and later fields are removed.
+
+use std::mem::take;
+
+use model::{
+    Access, AclPolicy, AclToken, CLIENT, MANAGEMENT, Policy, Registration, Resource, Rule, Text,
+    Weights,
+};
+use store::View;
+use store::archive::Record;
+use store::rules::{RuleSources, policy};
+
+use super::{Losses, PrefixRules, format_rules};
+
+/// Removes the fields that 0.7.1 doesn't have. Node ids and check types aren't counted, since agents set them.
+pub(super) fn registration(mut row: Registration, losses: &mut Losses) -> Registration {
+    let mut count = |what, is_lost: bool| {
+        if is_lost {
+            losses.count(what);
+        }
+    };
+    // The records of services and checks repeat their node.
+    let is_node = row.service.is_none() && row.checks.is_empty();
+    count("Meta of nodes", !take(&mut row.node.meta).is_empty() && is_node);
+    row.node.id = Text::default();
+    if let Some(service) = &mut row.service {
+        count("Meta of services", !take(&mut service.meta).is_empty());
+        count("Weights of services", service.weights() != Weights::default());
+        count("TaggedAddresses of services", !service.tagged_addresses().is_empty());
+        service.details = Default::default();
+    }
+    for check in &mut row.checks {
+        count("Definition of checks", !check.definition().is_empty());
+        check.set_definition(Default::default());
+        check.set_kind(Text::default());
+    }
+    row
+}
+
+/// Writes legacy tokens that grant at most what the tokens of `view` grant in `datacenter`.
+pub(super) fn write_acls(view: &View, datacenter: &Text, out: &mut Vec<u8>, losses: &mut Losses) {
+    let definitions = view.acl_definitions();
+    let policies =
+        definitions.all_policies().filter(|it| AclPolicy::find_built_in(it.id).is_none());
+    policies.for_each(|_| losses.count("policies (their rules are copied into tokens)"));
+    definitions
+        .all_roles()
+        .for_each(|_| losses.count("roles (their rules are copied into tokens)"));
+    for token in view.acl_tokens() {
+        match type_and_rules(view, &token, datacenter, losses) {
+            Ok((kind, rules)) => {
+                Record::Acl(AclToken { kind, rules, details: None, ..token }).encode(out);
+            }
+            Err(cause) => losses.token(&token, &format!("is left out: {cause}")),
+        }
+    }
+}
+
+fn type_and_rules(
+    view: &View,
+    token: &AclToken,
+    datacenter: &Text,
+    losses: &mut Losses,
+) -> Result<(Text, Text), String> {
+    if token.expires_ms().is_some() {
+        return Err("it would never expire".to_owned());
+    }
+    if token.is_local() {
+        return Err("it would be valid in all datacenters".to_owned());
+    }
+    let Some(privileges) = token.privileges() else {
+        return Ok((token.kind.clone(), token.rules.clone()));
+    };
+    let sources = RuleSources::collect(view, privileges, datacenter);
+    let mut rules = Vec::from_iter(sources.identities);
+    for row in sources.policies.values() {
+        let parsed = policy::parse(&row.rules);
+        rules.extend(parsed.map_err(|_| format!("policy {:?} is invalid", row.name))?.rules);
+    }
+    if sources.depends_on_datacenter {
+        losses.token(token, &format!("gets its rules for {datacenter:?} in all datacenters"));
+    }
+    let merged = Policy::merge(rules.clone(), Access::Deny);
+    if Resource::ALL.into_iter().all(|kind| merged.allows_prefix(kind, b"", Access::Write)) {
+        return Ok((MANAGEMENT.into(), Text::default()));
+    }
+    if merged.access(Resource::Acl, b"") != Access::Deny {
+        losses.token(token, "loses its acl rule");
+    }
+    if rules.iter().any(|rule| !rule.is_prefix) {
+        losses.token(token, "may allow less: it has rules for exact names");
+    }
+    Ok((CLIENT.into(), format_rules(&as_prefixes(&rules), "")))
+}
+
+/// Returns prefix rules that never grant more. Unlike [`Policy::as_prefixes`], this holds for both default policies,
+/// because a snapshot doesn't contain the default.
+pub(super) fn as_prefixes(rules: &[Rule]) -> PrefixRules {
+    let merged = Policy::merge(rules.to_vec(), Access::Deny);
+    let [least, most] = [Access::Deny, Access::Write]
+        .map(|default| Policy::merge(rules.iter().filter(|it| it.is_prefix).cloned(), default));
+    let converted = rules.iter().filter_map(|Rule { resource, name, is_prefix, .. }| {
+        let is_later = matches!(resource, Resource::Acl | Resource::Mesh | Resource::Peering);
+        let own = merged.access(*resource, name);
+        let is_needed = *is_prefix || own < most.access(*resource, name);
+        let access = own.min(least.access(*resource, name));
+        let access = if access == Access::List { Access::Read } else { access };
+        (is_needed && !is_later).then(|| ((*resource, name.clone()), access))
+    });
+    converted.collect()
+}

@@ -1,0 +1,128 @@
+use model::{DefaultPolicy, GLOBAL_MANAGEMENT_ID, Node, Policy, Registration, Rule};
+use proptest::prelude::*;
+use proptest::sample::select;
+use store::View;
+use store::archive::{UnknownRecords, load};
+use store::rules::{RuleSources, legacy};
+
+use super::*;
+use crate::fixtures::{archive_of, snapshot};
+
+/// Returns the converted state, its loaded form, and the losses.
+fn converted(archive: &[u8], release: Release) -> (Vec<u8>, View, Vec<String>) {
+    let (mut out, mut state) = (Vec::new(), Vec::new());
+    let losses = convert(archive, &mut out, release, "dc1").unwrap();
+    crate::verify_restore(&out[..]).unwrap();
+    wire::archive::unpack(&out[..], &mut state).unwrap();
+    let view = load(&state[..], UnknownRecords::Skip, None).unwrap().into_view();
+    (state, view, losses)
+}
+
+fn occurrences(state: &[u8], text: &[u8]) -> usize {
+    memchr::memmem::find_iter(state, text).count()
+}
+
+#[test]
+fn policies_become_legacy_rules() {
+    let (state, view, losses) = converted(&snapshot("from-1.7.3.snap"), Release::Original);
+    assert_eq!(store::archive::verify(&state[..], UnknownRecords::Refuse).unwrap().feature, None);
+    let rules = |number| {
+        let token = view.token(format!("55555555-0000-0000-0000-00000000000{number}").as_bytes());
+        token.map(|token| token.rules.to_string())
+    };
+    let app = "key \"app/\" { policy = \"write\" }\n";
+    let exact = "key \"app/password\" { policy = \"deny\" }\nkey \"other\" { policy = \"deny\" }\n";
+    assert_eq!([1, 2, 3].map(rules), [Some(app.to_owned()), Some(format!("{app}{exact}")), None]);
+    assert_eq!(view.token(b"root").unwrap().kind, "management");
+    let losses = losses.join("\n");
+    for expected in [
+        "Weights of services: 2",
+        "Definition of checks: 1",
+        "policies (their rules are copied into tokens): 2",
+        "prepared query \"db\" is left out",
+        "token aaaaaaaa-0000-0000-0000-000000000002 may allow less",
+        "token aaaaaaaa-0000-0000-0000-000000000003 is left out: it would never expire",
+        "is left out: it would be valid in all datacenters",
+    ] {
+        assert!(losses.contains(expected), "{expected}: {losses}");
+    }
+    assert!(!losses.contains("55555555") && !losses.contains("-000000000001"), "{losses}");
+}
+
+#[test]
+fn a_snapshot_of_the_original_loses_nothing() {
+    let (archive, mut out) = (snapshot("full-0.7.1.snap"), Vec::new());
+    assert!(convert(&archive[..], &mut out, Release::Original, "dc1").unwrap().is_empty());
+    let digest = |bytes: &[u8]| crate::digest(bytes).unwrap().digest;
+    assert_eq!(digest(&out), digest(&archive));
+    assert!(converted(&archive, Release::Current).2.is_empty());
+}
+
+#[test]
+fn legacy_rules_become_policies_and_bootstrap_stays_closed() {
+    let rules = r#"key "a" { policy = "deny" } key "a" { policy = "read" } operator = "read""#;
+    let tokens = [
+        ("anonymous", "client", ""),
+        ("root", "management", ""),
+        ("a", "client", rules),
+        ("b", "client", rules),
+        ("broken", "client", "{"),
+    ];
+    let tokens = tokens.map(|(id, kind, rules)| {
+        let (id, kind, rules) = (id.into(), kind.into(), rules.into());
+        Record::Acl(AclToken { id, kind, rules, ..AclToken::default() })
+    });
+    let (state, view, losses) = converted(&archive_of(&tokens), Release::Current);
+    let policies = |id: &str| {
+        let privileges = view.token(id.as_bytes()).unwrap().privileges().unwrap();
+        Vec::from_iter(
+            RuleSources::collect(&view, privileges, &"dc1".into()).policies.into_values(),
+        )
+    };
+    let expected = "key_prefix \"a\" { policy = \"read\" }\noperator = \"read\"\n";
+    assert_eq!(policies("a")[0].rules, expected);
+    assert_eq!(policies("a"), policies("b"));
+    assert_eq!(policies("root")[0].id, GLOBAL_MANAGEMENT_ID);
+    assert!(policies("anonymous").is_empty() && view.token(b"broken").is_none());
+    assert!(losses.len() == 1 && losses[0].ends_with("its rules are invalid"), "{losses:?}");
+    assert_eq!(occurrences(&state, b"acl-token-bootstrap"), 1);
+    let (state, ..) = converted(&archive_of(&tokens[..1]), Release::Current);
+    assert_eq!(occurrences(&state, b"acl-token-bootstrap"), 0);
+}
+
+#[test]
+fn nodes_get_their_datacenter_and_unique_ids() {
+    let id = "aaaaaaaa-0000-0000-0000-000000000001";
+    let nodes = [("a", id), ("a", id), ("b", id), ("c", "x"), ("d", "")].map(|(name, id)| {
+        let node = Node { name: name.into(), id: id.into(), ..Node::default() };
+        Record::Register(Registration { node, ..Registration::default() })
+    });
+    let (state, _, losses) = converted(&archive_of(&nodes), Release::Current);
+    assert_eq!(occurrences(&state, b"Datacenter\xa3dc1"), 5);
+    assert_eq!(occurrences(&state, id.as_bytes()), 2);
+    assert_eq!(Vec::from_iter(losses.iter().map(|it| &it[..8])), ["node \"b\"", "node \"c\""]);
+}
+
+const NAMES: &[&str] = &["", "a", "ab", "abc", "b", "${\"\\\n"];
+const LEVELS: &[Access] = &[Access::Deny, Access::Read, Access::Write];
+
+proptest! {
+    #[test]
+    fn legacy_rules_never_grant_more(
+        rules in prop::collection::vec((select(NAMES), any::<bool>(), select(LEVELS)), 0..6),
+    ) {
+        let rules = Vec::from_iter(rules.into_iter().map(|(name, is_prefix, access)| {
+            Rule { resource: Resource::Key, name: name.into(), is_prefix, access }
+        }));
+        let text = format_rules(&original::as_prefixes(&rules), "");
+        let has_exact = rules.iter().any(|rule| !rule.is_prefix);
+        for default in [DefaultPolicy::Allow, DefaultPolicy::Deny] {
+            let before = Policy::merge(rules.clone(), default.access());
+            let after = legacy::compile(&text, default).unwrap();
+            for name in NAMES.iter().flat_map(|name| [(*name).to_owned(), format!("{name}x")]) {
+                let [was, is] = [&before, &after].map(|it| it.access(Resource::Key, name.as_bytes()));
+                prop_assert!(is == was || (has_exact && is < was), "{:?}", name);
+            }
+        }
+    }
+}

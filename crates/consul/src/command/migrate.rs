@@ -1,0 +1,118 @@
+//! `consul migrate check`: reports how an installation of HashiCorp's Consul would behave with this program.
+
+mod cluster;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+
+use daemon::config::{self, FileReview, Finding, Host, Verdict};
+use serde::Serialize;
+
+use super::output::{FORMAT, print_json, wants_json};
+use super::snapshot::printable;
+use super::{OK, http, usage_error};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax};
+
+/// The exit status if the installation uses something that is missing here.
+const INCOMPLETE: u8 = 2;
+
+pub(super) const CHECK: Syntax = Syntax {
+    name: "migrate check",
+    arguments: "[FILE OR DIRECTORY...]",
+    summary: "Check an installation of HashiCorp's Consul before a migration",
+    about: "Read the configuration of one agent and print, file by file, what works here, what changes and what is \
+            missing. With -http-addr, also check the state of that agent's datacenter; this reads a snapshot, and needs \
+            a management token. Nothing is changed or stored.\n\nThe exit status is 0 if nothing is missing, 2 if \
+            something is, and 1 if the check failed.",
+    example: "consul migrate check /etc/consul.d\n\
+              consul migrate check -http-addr=127.0.0.1:8500 /etc/consul.d",
+    flags: &[FORMAT, http::AGENT, http::DATACENTER, http::STALE],
+};
+
+/// The findings about a file, the merged configuration or the cluster.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Section {
+    source: String,
+    works: Vec<String>,
+    changes: Vec<String>,
+    missing: Vec<String>,
+}
+
+pub(super) fn check(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    if parsed.arguments.is_empty() && !parsed.given("http-addr") {
+        let message = "Must specify a configuration file or directory, or -http-addr";
+        return usage_error(console, &CHECK, message);
+    }
+    let is_json = match wants_json(parsed) {
+        Ok(is_json) => is_json,
+        Err(why) => return usage_error(console, &CHECK, why),
+    };
+    let sections = match review(parsed, console) {
+        Ok(sections) => sections,
+        Err(why) => return http::fail(console, why),
+    };
+    if is_json {
+        print_json(console, &sections);
+    } else {
+        print(&sections, console);
+    }
+    if sections.iter().all(|section| section.missing.is_empty()) { OK } else { INCOMPLETE }
+}
+
+fn review(parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Section>, String> {
+    let sources = Vec::from_iter(parsed.arguments.iter().map(PathBuf::from));
+    let mut sections = if sources.is_empty() { Vec::new() } else { review_files(&sources)? };
+    if parsed.given("http-addr") {
+        let client = http::client(parsed, console).map_err(|why| http::connect_error(&why))?;
+        sections.push(http::block_on(cluster::review(&client, &http::query_options(parsed)))?);
+    }
+    Ok(sections)
+}
+
+fn review_files(sources: &[PathBuf]) -> Result<Vec<Section>, String> {
+    let config::Review { files, errors, warnings } = config::review(sources, &Host::detect());
+    if files.is_empty() {
+        let heading = "Found no readable .hcl or .json file".to_owned();
+        return Err([vec![heading], errors].concat().join("\n"));
+    }
+    let merged = (!errors.is_empty() || !warnings.is_empty()).then(|| Section {
+        source: "All files together".to_owned(),
+        works: Vec::new(),
+        changes: warnings,
+        missing: errors,
+    });
+    Ok(files.into_iter().map(file_section).chain(merged).collect())
+}
+
+fn file_section(file: FileReview) -> Section {
+    let mut section = Section { source: file.path.display().to_string(), ..Section::default() };
+    for Finding { key, line, verdict, message } in file.findings {
+        let subject = if message.contains(&key) { String::new() } else { format!("{key}: ") };
+        let text = format!("line {line}: {subject}{message}");
+        match verdict {
+            Verdict::Supported => section.works.push(key),
+            Verdict::NoEffect => section.changes.push(text),
+            Verdict::Refused | Verdict::Unknown | Verdict::Invalid => section.missing.push(text),
+        }
+    }
+    section
+}
+
+fn print(sections: &[Section], console: &mut Console<'_>) {
+    for Section { source, works, changes, missing } in sections {
+        console.println(printable(source));
+        let works = Vec::from_iter(works.chunks(4).map(|names| names.join(", ")));
+        for (label, lines) in [("works", &works), ("changes", changes), ("missing", missing)] {
+            for line in lines {
+                console.println(format_args!("  {label:7}  {}", printable(line)));
+            }
+        }
+        console.println("");
+    }
+    let changes: usize = sections.iter().map(|section| section.changes.len()).sum();
+    let missing: usize = sections.iter().map(|section| section.missing.len()).sum();
+    console.println(format_args!("Changes: {changes}. Missing: {missing}."));
+}

@@ -1,0 +1,55 @@
+//! Checks the state of a running cluster with the code that verifies a restore.
+
+use backup::{Options, Report, Usage};
+use client::{Client, QueryOptions};
+
+use super::Section;
+
+/// Streams a snapshot of the cluster through the verification.
+pub(super) async fn review(client: &Client, options: &QueryOptions) -> Result<Section, String> {
+    let mut download = client.snapshot_save(options).await.map_err(|error| match error {
+        client::Error::Unexpected { code: 403, .. } => {
+            format!("{}; specify a management token with -token", failed(error))
+        }
+        _ => failed(error),
+    })?;
+    let (sender, pieces) = backup::pipe_to_thread();
+    let report = tokio::task::spawn_blocking(move || backup::inspect(pieces, &Options::default()));
+    while let Some(piece) = download.chunk().await.map_err(failed)? {
+        // The verification stops reading at an error, which is its result.
+        if sender.send(piece).await.is_err() {
+            break;
+        }
+    }
+    drop(sender);
+    Ok(section(report.await.map_err(failed)?.map_err(failed)?))
+}
+
+fn failed(cause: impl std::fmt::Display) -> String {
+    format!("Error reading a snapshot of the cluster: {cause}")
+}
+
+fn section(report: Report) -> Section {
+    let source = format!("State of the cluster at index {}", report.meta.index);
+    let mut section = Section { source, ..Section::default() };
+    if let Some(fault) = report.fault {
+        section.missing.push(format!("a restore would be refused: {fault}"));
+        return section;
+    }
+    let records = |Usage { name, count, .. }: &Usage| format!("{name} ({count})");
+    section.works = report.types.iter().map(records).collect();
+    for usage in &report.skipped {
+        let (list, effect) = match usage.name.as_str() {
+            "ACLAuthMethod" | "ACLBindingRule" => (&mut section.missing, "there is no login"),
+            "Intention" | "ConfigEntry" => (&mut section.missing, "there is no service mesh"),
+            "Peering" => (&mut section.missing, "there is no cluster peering"),
+            "Area" => (&mut section.missing, "there are no network areas"),
+            "Autopilot" => (&mut section.changes, "the new cluster keeps its own settings"),
+            // Consul creates the others by itself, even if nothing uses the mesh.
+            _ => (&mut section.changes, "internal data that is not needed here"),
+        };
+        list.push(format!("{} is left out: {effect}", records(usage)));
+    }
+    section.missing.extend(report.warnings);
+    section
+}

@@ -1,0 +1,72 @@
+//! `consul snapshot save -for`: snapshots that a release of HashiCorp's Consul can restore.
+
+use std::fs::File;
+use std::io::{self, BufWriter, Seek};
+
+use backup::{Release, Report, TypeName};
+use client::Client;
+use daemon::config::reason;
+
+use crate::flags::{Flag, Parsed, Value};
+
+/// Flag for the release.
+pub(super) const FOR: &[Flag] = &[Flag::new(
+    "for",
+    Value::Text(""),
+    "release",
+    "Write a file for this release of HashiCorp's Consul, 0.7.1 or current, and list what it can't hold. By default, \
+     the file holds everything.",
+)];
+
+/// Parses `-for`.
+pub(super) fn release(parsed: &Parsed) -> Result<Option<Release>, String> {
+    match parsed.text("for") {
+        "" => Ok(None),
+        "0.7.1" => Ok(Some(Release::Original)),
+        "current" => Ok(Some(Release::Current)),
+        other => Err(format!("Unknown release {other:?} in -for: expected 0.7.1 or current")),
+    }
+}
+
+/// Returns the name of the datacenter that is saved.
+pub(super) async fn datacenter(client: &Client, parsed: &Parsed) -> Result<String, String> {
+    match parsed.text("datacenter") {
+        "" => client.agent_node_and_datacenter().await.map(|(_, name)| name).map_err(|error| {
+            format!("Error reading the agent's datacenter: {error}; specify -datacenter")
+        }),
+        name => Ok(name.to_owned()),
+    }
+}
+
+/// Converts a snapshot. Returns an unnamed file at its start, and the lines that say what it lacks.
+pub(super) fn convert(
+    mut snapshot: File,
+    release: Release,
+    datacenter: &str,
+) -> Result<(File, Vec<String>), String> {
+    let writing = |error: io::Error| format!("Error writing snapshot file: {}", reason(&error));
+    let mut converted = tempfile::tempfile().map_err(writing)?;
+    snapshot.rewind().map_err(writing)?;
+    let losses = backup::convert(snapshot, BufWriter::new(&mut converted), release, datacenter)
+        .map_err(|error| format!("Error converting snapshot: {error}"))?;
+    converted.rewind().map_err(writing)?;
+    backup::digest(&converted)
+        .map_err(|error| format!("Error verifying snapshot file: {error}"))?;
+    converted.rewind().map_err(writing)?;
+    let heading = (!losses.is_empty()).then(|| "The file can't hold:".to_owned());
+    let lines = heading.into_iter().chain(losses.iter().map(|loss| format!("  {loss}")));
+    Ok((converted, lines.collect()))
+}
+
+/// Returns a notice if a snapshot has record types on which Consul 0.7.1 crashes.
+pub(super) fn notice(report: &Report) -> Option<String> {
+    const ORIGINAL_TYPE_MAX: u8 = 7;
+    let is_later =
+        |name: &&str| (0..=ORIGINAL_TYPE_MAX).all(|byte| TypeName(byte).to_string() != *name);
+    let names = report.types.iter().chain(&report.skipped).map(|usage| usage.name.as_str());
+    let name = names.filter(is_later).min()?;
+    Some(format!(
+        "Note: Consul 0.7.1 can't restore this file, which has {name} records. To move to HashiCorp's Consul, \
+         save with -for=0.7.1 or -for=current."
+    ))
+}

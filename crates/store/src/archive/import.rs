@@ -1,0 +1,200 @@
+//! Decides which records of a later Consul release are restored, and describes what will behave differently.
+//!
+//! Only the leader filters, before it writes chunks, so servers of all releases load the same records.
+
+use std::collections::BTreeSet;
+
+use model::{Privileges, Text};
+use wire::msgpack::{Decoder, Record as RawRecord};
+
+use super::verify::refused;
+use super::{InvalidRecord, Record, RecordKind, StateError};
+use crate::rules::{self, SUPPORTED_TEMPLATES};
+
+/// The most messages that [`Warnings`] lists.
+const WARNINGS_MAX: usize = 1000;
+
+/// The maximum length of a message, in characters.
+const WARNING_LEN_MAX: usize = 300;
+
+/// Fields without which a prepared query would return the wrong instances.
+const SELECTING_FIELDS: [&str; 4] = ["Connect", "Peer", "SamenessGroup", "ServiceMeta"];
+
+/// Fields without which a prepared query returns fewer instances.
+const WIDENING_FIELDS: [&str; 3] =
+    ["Service.IgnoreCheckIDs", "Service.Failover.Targets", "Template.RemoveEmptyTags"];
+
+/// A bounded set of messages for the operator.
+#[derive(Debug, Default)]
+pub struct Warnings {
+    listed: BTreeSet<String>,
+    unlisted: u64,
+}
+
+impl Warnings {
+    /// Adds a message, unless the set has it.
+    pub fn add(&mut self, message: &str) {
+        let message: String = message.chars().take(WARNING_LEN_MAX).collect();
+        if self.listed.len() < WARNINGS_MAX {
+            self.listed.insert(message);
+        } else if !self.listed.contains(&message) {
+            self.unlisted += 1;
+        }
+    }
+
+    /// Returns the sorted messages, followed by the number of those that didn't fit.
+    pub fn into_lines(self) -> impl Iterator<Item = String> {
+        let rest = (self.unlisted > 0).then(|| format!("and {} more", self.unlisted));
+        self.listed.into_iter().chain(rest)
+    }
+}
+
+/// Selects the records that a restore loads. It must see all records, in order.
+#[derive(Debug, Default)]
+pub struct RecordFilter {
+    /// The lower-case node and id of each proxy and gateway.
+    mesh_services: BTreeSet<(Text, Text)>,
+    warnings: Warnings,
+    /// Separate, because there may be one for every workload, which would displace the other warnings.
+    login_tokens: Warnings,
+}
+
+impl RecordFilter {
+    /// Returns whether the record is restored. Malformed records are kept, so that validation rejects them.
+    ///
+    /// # Errors
+    /// If it belongs to a namespace or partition, outside of which it could replace another object.
+    pub fn keeps(&mut self, record: &RawRecord<'_>) -> Result<bool, StateError> {
+        let Some(kind) = RecordKind::from_byte(record.kind) else { return Ok(false) };
+        let object = record.bytes;
+        if !may_have_later_fields(kind, object) {
+            return Ok(true);
+        }
+        for path in ["Namespace", "Partition", "Service.Namespace"] {
+            let scope = text(object, path);
+            if !scope.is_empty() && scope != "default" {
+                let cause = format!("{path} {scope:?} needs Consul Enterprise");
+                return Err(refused(record, InvalidRecord::Other(cause)));
+            }
+        }
+        Ok(match kind {
+            RecordKind::Register => self.keeps_registration(object),
+            RecordKind::Query => self.keeps_query(object),
+            _ => true,
+        })
+    }
+
+    fn keeps_registration(&mut self, object: &[u8]) -> bool {
+        let peer = text(object, "PeerName");
+        if !peer.is_empty() {
+            self.warnings.add(&format!("the nodes and services of peer {peer:?} are left out"));
+            return false;
+        }
+        let key = |path| (text(object, "Node").to_lowercase(), text(object, path).to_lowercase());
+        let (name, kind) = (text(object, "Service.Service"), text(object, "Service.Kind"));
+        if !kind.is_empty() {
+            self.mesh_services.insert(key("Service.ID"));
+            self.warnings
+                .add(&format!("service {name:?} of kind {kind:?} is left out, with its checks"));
+            return false;
+        }
+        for path in ["Service.Ports", "Service.SocketPath", "Service.Connect.Native"] {
+            if is_set(object, path) {
+                self.warnings.add(&format!("service {name:?} loses {path}"));
+            }
+        }
+        if text(object, "Check.Type") == "os_service" {
+            let id = text(object, "Check.CheckID");
+            self.warnings.add(&format!("check {id:?} uses OSService, which agents can't run"));
+        }
+        !self.mesh_services.contains(&key("Check.ServiceID"))
+    }
+
+    fn keeps_query(&mut self, object: &[u8]) -> bool {
+        let name = text(object, if is_set(object, "Name") { "Name" } else { "Service.Service" });
+        let mut selecting = SELECTING_FIELDS.iter();
+        if let Some(field) = selecting.find(|field| is_set(object, &format!("Service.{field}"))) {
+            self.warnings.add(&format!("prepared query {name:?} is left out: it uses {field}"));
+            return false;
+        }
+        for path in WIDENING_FIELDS.iter().filter(|path| is_set(object, path)) {
+            self.warnings.add(&format!("prepared query {name:?} loses {path}"));
+        }
+        true
+    }
+
+    /// Notes how a restored token, policy or role differs from that of the release which saved it.
+    pub(super) fn review(&mut self, record: &Record<'_>) {
+        match record {
+            Record::Acl(token) => {
+                let Some(details) = &token.details else { return };
+                let (owner, method) = (format!("token {}", details.accessor), &details.auth_method);
+                if !method.is_empty() {
+                    self.login_tokens.add(&format!(
+                        "{owner} is from auth method {method:?}: it stays valid, but there is no login or logout"
+                    ));
+                }
+                self.review_templates(&owner, &details.privileges);
+            }
+            Record::AclRole(role) => {
+                self.review_templates(&format!("role {:?}", role.name), &role.privileges);
+            }
+            Record::AclPolicy(policy) if model::AclPolicy::find_built_in(policy.id).is_none() => {
+                let problem = match rules::policy::parse(&policy.rules).map(|it| it.unknown) {
+                    Ok(None) => return,
+                    Ok(Some(cause)) => format!("has a rule without effect: {cause}"),
+                    Err(cause) => format!("is invalid, so its tokens are rejected: {cause}"),
+                };
+                self.warnings.add(&format!("policy {:?} {problem}", policy.name));
+            }
+            _ => {}
+        }
+    }
+
+    fn review_templates(&mut self, owner: &str, privileges: &Privileges) {
+        for name in privileges.templates.iter().map(|policy| &policy.template) {
+            if !SUPPORTED_TEMPLATES.iter().any(|supported| *name == *supported) {
+                self.warnings.add(&format!("{owner} gets nothing from templated policy {name:?}"));
+            }
+        }
+    }
+
+    /// Returns what was left out or will behave differently, without secrets.
+    pub fn into_warnings(self) -> Vec<String> {
+        self.warnings.into_lines().chain(self.login_tokens.into_lines()).collect()
+    }
+}
+
+/// Avoids searching most records: Consul writes all fields, so a later release writes more than this program.
+fn may_have_later_fields(kind: RecordKind, object: &[u8]) -> bool {
+    let own_fields = match kind {
+        RecordKind::Register => 10,
+        RecordKind::Kvs => 7,
+        RecordKind::Session => 9,
+        _ => return kind == RecordKind::Query,
+    };
+    matches!(Decoder::new(object).map(), Ok(Some(fields)) if fields > own_fields)
+}
+
+/// Returns a decoder at the value of a nested field, such as `Service.Kind`.
+fn field<'a>(object: &'a [u8], path: &str) -> Option<Decoder<'a>> {
+    path.split('.').try_fold(Decoder::new(object), |mut decoder, name| {
+        for _ in 0..decoder.map().ok()?? {
+            if decoder.raw().ok()? == name.as_bytes() {
+                return Some(decoder);
+            }
+            decoder.skip().ok()?;
+        }
+        None
+    })
+}
+
+fn text(object: &[u8], path: &str) -> Text {
+    field(object, path).and_then(|mut value| value.raw().ok()).map(Text::from).unwrap_or_default()
+}
+
+fn is_set(object: &[u8], path: &str) -> bool {
+    // Nil, false, and an empty map, array or string.
+    const UNSET: [u8; 5] = [0xc0, 0xc2, 0x80, 0x90, 0xa0];
+    field(object, path).and_then(|value| value.peek()).is_some_and(|byte| !UNSET.contains(&byte))
+}

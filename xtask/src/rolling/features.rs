@@ -1,0 +1,140 @@
+//! Writes that need all servers on the new release: refused until the upgrade is complete, and kept afterwards.
+
+use std::thread;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+
+use super::{Agent, Cluster, RETRY_INTERVAL, TIMEOUT, get_json};
+use crate::bench::connection::{once, succeed};
+
+/// A write that the old program can't store.
+struct Case {
+    /// The name of the feature in a refusal.
+    feature: &'static str,
+    path: &'static str,
+    body: &'static str,
+    /// A path whose response contains `marker` once the write is stored.
+    read: &'static str,
+    marker: &'static str,
+}
+
+const REGISTER: &str = "/v1/catalog/register?token=root";
+const INSTANCES: &str = "/v1/health/service/weighted?stale";
+
+const CASES: [Case; 3] = [
+    Case {
+        feature: "policies",
+        path: "/v1/acl/policy?token=root",
+        body: r#"{"Name":"rolling","Rules":"key_prefix \"a\" { policy = \"read\" }"}"#,
+        read: "/v1/acl/policies?stale&token=root",
+        marker: r#""Name":"rolling""#,
+    },
+    Case {
+        feature: "service weights",
+        path: REGISTER,
+        body: r#"{"Node":"external","Address":"127.0.0.99","Service":{"Service":"weighted","Weights":{"Passing":7,"Warning":2}}}"#,
+        read: INSTANCES,
+        marker: r#""Passing":7"#,
+    },
+    Case {
+        feature: "check definitions",
+        path: REGISTER,
+        body: r#"{"Node":"external","Address":"127.0.0.99","Check":{"Name":"defined","Definition":{"TCP":"127.0.0.99:1"}}}"#,
+        read: INSTANCES,
+        marker: "127.0.0.99:1",
+    },
+];
+
+impl Case {
+    /// Returns whether the write was accepted, and the body of the response.
+    fn write(&self, agent: &Agent) -> Result<(bool, String)> {
+        let response = once(agent.http(), "PUT", self.path, self.body.as_bytes())?;
+        Ok((response.status == 200, String::from_utf8_lossy(response.body()).into_owned()))
+    }
+
+    fn is_stored(&self, agent: &Agent) -> bool {
+        get_json(agent, self.read).is_ok_and(|found| found.to_string().contains(self.marker))
+    }
+}
+
+/// Writes to the old cluster, which has no policies and drops the other fields.
+pub(super) fn write_before(cluster: &Cluster<'_>) -> Result<()> {
+    println!("writing a policy, weights and a check definition with the old program");
+    let agent = &cluster.agents[cluster.leader()?];
+    for case in &CASES {
+        let (is_accepted, body) = case.write(agent)?;
+        ensure!(is_accepted == (case.path == REGISTER), "{}: unexpected {body:?}", case.feature);
+        ensure!(!case.is_stored(agent), "the old program has {} already", case.feature);
+    }
+    Ok(())
+}
+
+/// Checks that every new agent refuses the writes, and names the feature and an older server.
+pub(super) fn expect_refusals(cluster: &Cluster<'_>) -> Result<()> {
+    println!("expecting refusals of a policy, weights and a check definition");
+    for agent in cluster.agents.iter().filter(|agent| agent.is_new) {
+        for case in &CASES {
+            let (is_accepted, body) = case.write(agent)?;
+            let mut older = cluster.agents.iter().filter(|it| it.is_server && !it.is_new);
+            let is_explained = older.any(|server| body.contains(&server.name))
+                && body.contains(&format!("{} need all servers on this release; ", case.feature));
+            ensure!(!is_accepted && is_explained, "{} at {}: {body}", case.feature, agent.name);
+        }
+    }
+    Ok(())
+}
+
+/// Upgrades the last old server, uses the features, and downgrades that server again. It must stop and lose nothing.
+pub(super) fn use_and_downgrade(cluster: &mut Cluster<'_>, last: usize) -> Result<()> {
+    cluster.agents[last].is_legacy = false;
+    cluster.replace(last, true)?;
+    for case in &CASES {
+        ensure!(!case.is_stored(&cluster.agents[last]), "refused {} were stored", case.feature);
+    }
+    println!("writing a policy, weights and a check definition with the new program");
+    let client = cluster.find(|_, agent| !agent.is_server && agent.is_new)?;
+    for case in &CASES {
+        // The level of the last server arrives by gossip.
+        wait_until(&format!("{} are accepted", case.feature), || {
+            let (is_accepted, body) = case.write(&cluster.agents[client])?;
+            ensure!(is_accepted || body.contains(" older"), "{}: {body}", case.feature);
+            Ok(is_accepted)
+        })?;
+    }
+    expect_stored(cluster)?;
+
+    let agent = &mut cluster.agents[last];
+    println!("restarting {} with the old program, which must stop", agent.name);
+    agent.stop()?;
+    agent.start(cluster.old, false)?;
+    wait_until("the downgraded server stops", || agent.has_failed())?;
+    succeed(cluster.agents[client].http(), "PUT", "/v1/kv/after-downgrade", b"1")?;
+    cluster.replace(last, true)?;
+    wait_until("the server catches up", || {
+        Ok(get_json(&cluster.agents[last], "/v1/kv/after-downgrade?stale").is_ok())
+    })?;
+    expect_stored(cluster)
+}
+
+/// Checks that agents with current responses show the writes, and that the others, old ones too, read the instance.
+fn expect_stored(cluster: &Cluster<'_>) -> Result<()> {
+    cluster.agents.iter().try_for_each(|agent| {
+        wait_until(&format!("{} shows the writes", agent.name), || {
+            Ok(if !agent.is_legacy {
+                CASES.iter().all(|case| case.is_stored(agent))
+            } else {
+                get_json(agent, INSTANCES).unwrap_or_default()[0]["Checks"][0]["Name"] == "defined"
+            })
+        })
+    })
+}
+
+fn wait_until(what: &str, mut condition: impl FnMut() -> Result<bool>) -> Result<()> {
+    let start = Instant::now();
+    while !condition()? {
+        ensure!(start.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?} waiting until {what}");
+        thread::sleep(RETRY_INTERVAL);
+    }
+    Ok(())
+}
