@@ -38,6 +38,20 @@ impl<'a> Values<'a> {
         }
     }
 
+    /// Returns a size limit. One above `max` is lowered with a warning, because Consul and release 0.1.0 accept it.
+    pub(super) fn size_limit(
+        self,
+        path: &'static str,
+        max: u32,
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<usize>, Problem> {
+        if self.int(path).is_some_and(|size| size > i64::from(max)) {
+            warnings.push(format!("{path} is lowered to its maximum, {max}"));
+            return Ok(Some(max as usize));
+        }
+        Ok(self.int_in(path, 1..=max)?.map(|size| size as usize))
+    }
+
     pub(super) fn is_true(self, path: &str) -> bool {
         self.boolean(path).unwrap_or(false)
     }
