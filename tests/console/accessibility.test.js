@@ -12,6 +12,7 @@ import { visit } from "./support/user.js";
 const agent = await Agent.start(ACL_SETTINGS);
 await seedShop(agent);
 await agent.put("acl/create", { Name: "Deploy", Rules: 'key "deploy/" {\n  policy = "write"\n}' });
+await agent.put("acl/role", { Name: "auditors", Policies: [{ Name: "builtin/global-read-only" }] });
 await agent.put("event/fire/deploy", "v214");
 agent.spawn("snapshot", "agent", "-local-path=backups");
 await until(() => agent.value("consul-snapshot/status"));
@@ -49,6 +50,9 @@ const VIEWS = [
   ["restore", "+ app/web/theme", (user) => user.upload("Restore from file…", "monday.snap", snapshot)],
   ["tokens", "Anonymous Token", (user) => user.click("Tokens")],
   ["token", "Copy rules", (user) => user.click("Deploy")],
+  ["token-editor", "Expires after", (user) => user.click("Tokens", "New token")],
+  ["role", "Linked by", (user) => user.click("Roles", "auditors")],
+  ["policy", "Linked by 1 role", (user) => user.click("builtin/global-read-only")],
 ];
 
 /** Runs in the page. The dark scheme changes only colours, so only their rules are repeated. @param {boolean} isDark */

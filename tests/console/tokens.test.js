@@ -1,9 +1,9 @@
-/** Signing in, missing permissions, and the management of tokens. */
+/** Signing in, missing permissions, and the management of tokens, policies and roles. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ACL_SETTINGS, Agent, MASTER_TOKEN } from "./support/agent.js";
-import { seedShop } from "./support/seed.js";
+import { CONFIG_KEY, seedShop } from "./support/seed.js";
 import { visit } from "./support/user.js";
 
 const agent = await Agent.start(ACL_SETTINGS);
@@ -12,7 +12,7 @@ await seedShop(agent);
 test("a missing, wrong, limited or deleted token is explained, and locks nobody out", async (t) => {
   const { ID } = await agent.put("acl/create", {
     Name: "Reader",
-    Rules: 'service "web" { policy = "read" } key "app/" { policy = "read" }',
+    Rules: 'service "web" { policy = "read" } key "app/" { policy = "write" }',
   });
   const user = await visit(t, agent);
   await user.sees("You need a token to view this datacenter");
@@ -27,6 +27,7 @@ test("a missing, wrong, limited or deleted token is explained, and locks nobody 
   await user.sees("Permission denied");
   await user.go("dc1/kv?key=app/web/theme");
   await user.edit("summer");
+  await agent.put("acl/update", { ID, Rules: 'key "app/" { policy = "read" }' });
   await user.click("Review changes", "Save");
   await user.sees("Permission denied", "+ summer");
   assert.deepEqual(await user.page.context().storageState(), { cookies: [], origins: [] });
@@ -39,11 +40,12 @@ test("a missing, wrong, limited or deleted token is explained, and locks nobody 
   assert.equal(await user.page.evaluate(() => sessionStorage.length), 0);
 });
 
-test("a token is created, edited and deleted without its secret in any address", async (t) => {
+test("a legacy token is created, edited and deleted without its secret in any address", async (t) => {
   const user = await visit(t, agent, "dc1/tokens");
   await user.signIn(MASTER_TOKEN);
   await user.click("New token");
   await user.fill("Name", "<b>deploy</b>");
+  await user.page.getByLabel("Type").selectOption("legacy client");
   await user.fill("Rules", "key {");
   await user.click("Save token");
   await user.sees("ACL rule compilation failed");
@@ -63,4 +65,67 @@ test("a token is created, edited and deleted without its secret in any address",
   await user.sees("Deleted <b>deploy</b>");
   assert.deepEqual(await agent.get(`acl/info/${secret}`), []);
   assert.ok(!user.requests.join().includes(secret));
+});
+
+test("a token gets a policy through a role, and loses it with the policy", async (t) => {
+  const user = await visit(t, agent, "dc1/policies");
+  await user.signIn(MASTER_TOKEN);
+  await user.click("New policy");
+  await user.fill("Name", "deployer");
+  await user.fill("Rules", 'keys "a" { policy = "write" }');
+  await user.click("Save policy");
+  await user.sees("Failed to parse ACL rules");
+  await user.fill("Rules", 'key "a" { policy = "write" }');
+  await user.click("Save policy");
+  await user.sees("Policies / deployer");
+
+  await user.click("Roles", "New role", user.page.getByLabel("deployer"));
+  await user.fill("Name", "pipeline");
+  await user.fill("Service identities", "web cart:dc1,dc2");
+  await user.click("Save role");
+  await user.sees("Roles / pipeline", "cart:dc1,dc2");
+
+  await user.click("Tokens", "New token", user.page.getByLabel("pipeline"));
+  await user.fill("Expires after", "210m");
+  await user.click("Save token", "Edit");
+  await user.fill("Node identities", "db-1");
+  await user.click("Save token");
+  await user.sees("db-1:dc1", "in 3 hours");
+  await user.click("Copy secret");
+  const headers = { Authorization: `Bearer ${await user.clipboard()}` };
+  const write = async () => (await fetch(`${agent.url}/v1/kv/a`, { method: "PUT", headers })).status;
+  assert.equal(await write(), 200);
+
+  await user.click("pipeline", "deployer");
+  await user.sees("Linked by 1 role");
+  await user.click("Delete…", "Delete policy");
+  await user.sees("Deleted deployer");
+  assert.equal(await write(), 403);
+});
+
+test("controls that the token may not use are disabled, and name the rule", async (t) => {
+  await agent.put("acl/policy", { Name: "theme", Rules: 'key "app/web/theme" { policy = "write" }' });
+  const token = await agent.put("acl/token", { Policies: [{ Name: "builtin/global-read-only" }, { Name: "theme" }] });
+  const user = await visit(t, agent, "dc1/roles");
+  await user.signIn(token.SecretID);
+  for (const [path, label, rule] of [
+    ["roles", "New role", "acl:write"],
+    [`tokens/${token.AccessorID}`, "Edit", "acl:write"],
+    ["snapshots", "Restore from file…", "acl:write"],
+    ["kv?key=app/", "Delete folder…", "key:write-prefix on app/"],
+    [`kv?key=${CONFIG_KEY}`, "Edit", `key:write on ${CONFIG_KEY}`],
+  ]) {
+    await user.go(`dc1/${path}`);
+    assert.ok(
+      await user
+        .control(label)
+        .and(user.page.getByTitle(`Requires ${rule}`))
+        .isDisabled(),
+      path,
+    );
+  }
+  await user.go("dc1/kv?key=app/web/theme");
+  await user.edit("autumn");
+  await user.click("Review changes", "Save");
+  await user.sees("Saved theme");
 });

@@ -29,8 +29,9 @@ export const writeButton = (page, ...[label, onclick, attributes]) =>
     page.hasLeader ? attributes : { ...attributes, disabled: true, title: "No leader: writes fail" },
   );
 
-/** @param {string} label @param {(file: File) => unknown} receive */
-export function fileButton(label, receive) {
+/** @param {string} label @param {(file: File) => unknown} receive @param {Attributes} attributes */
+export function fileButton(label, receive, attributes = {}) {
+  if (attributes.disabled) return h("button", attributes, label);
   /** @type {Handler} */
   const onchange = ({ target }) => {
     const file = target.files?.[0];

@@ -4,6 +4,7 @@ import { segment } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { shellQuote } from "../lib/format.js";
 import { identity, loadAgent } from "../lib/identity.js";
+import { requires } from "../lib/permissions.js";
 import { button, command, field } from "./controls.js";
 import { openForm, openMessage } from "./dialog.js";
 import { toast } from "./toast.js";
@@ -41,9 +42,13 @@ export function maintenanceButton(page, node, serviceId = "") {
     await page.write(path, { query: { enable: String(enable), reason: form.reason } });
     toast(`${enable ? "Started" : "Ended"} maintenance of ${subject}`);
   };
-  return button(enable ? "Maintenance…" : "End maintenance…", async () => {
+  const isLocal = () => identity.node === node.Node && identity.dc === page.dc;
+  const service = node.Services.find(({ ID }) => ID === serviceId)?.Service;
+  const access = isLocal() ? requires(page, service ? "service" : "node", service ?? node.Node) : {};
+  const open = async () => {
     if (!identity.node) await loadAgent();
-    if (identity.node === node.Node && identity.dc === page.dc) openForm({ title, submit, body, action });
+    if (isLocal()) openForm({ title, submit, body, action });
     else openMessage(title, instructions);
-  });
+  };
+  return button(enable ? "Maintenance…" : "End maintenance…", open, access);
 }

@@ -28,4 +28,6 @@ export const SECTIONS = [
   { id: "servers", title: "Servers", shortcut: "r", list: () => import("../pages/servers.js") },
   { id: "snapshots", title: "Snapshots", shortcut: "b", list: () => import("../pages/snapshots.js") },
   { id: "tokens", title: "Tokens", shortcut: "t", list: () => import("../pages/tokens.js") },
+  { id: "policies", title: "Policies", shortcut: "i", list: () => import("../pages/policies.js") },
+  { id: "roles", title: "Roles", shortcut: "a", list: () => import("../pages/roles.js") },
 ];

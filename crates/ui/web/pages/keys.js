@@ -26,6 +26,7 @@ import { table } from "../components/table.js";
 import { h } from "../lib/dom.js";
 import { number, plural, shellQuote, size } from "../lib/format.js";
 import { folderOf } from "../lib/kv.js";
+import { requires } from "../lib/permissions.js";
 import { openDeleteFolder, openNewKey } from "./keys/dialogs.js";
 import { draftKeys } from "./keys/drafts.js";
 import { KeyPanel, modifiedAt } from "./keys/panel.js";
@@ -99,7 +100,10 @@ class KeyBrowser {
           !panel &&
           !filter &&
           Boolean(listing?.Total) &&
-          writeButton(page, "Delete folder…", () => openDeleteFolder(page, folder), { class: "danger" }),
+          writeButton(page, "Delete folder…", () => openDeleteFolder(page, folder), {
+            class: "danger",
+            ...requires(page, "key", folder, "write-prefix"),
+          }),
       ),
       h(
         "div",

@@ -24,6 +24,7 @@ import { toast } from "../components/toast.js";
 import { segment } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { abridge, matcher, plural } from "../lib/format.js";
+import { requires } from "../lib/permissions.js";
 import { navigate } from "../lib/router.js";
 
 const LOCKS_MAX = 100_000;
@@ -129,7 +130,10 @@ function details(page, session) {
     heading(
       [parent, sessionName(session)],
       null,
-      writeButton(page, "Invalidate session…", invalidate, { class: "danger" }),
+      writeButton(page, "Invalidate session…", invalidate, {
+        class: "danger",
+        ...requires(page, "session", session.Node),
+      }),
     ),
     properties({
       ID: h("code", null, session.ID),

@@ -17,7 +17,8 @@ import { segment } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { plural, shellQuote } from "../lib/format.js";
 import { checksOf, endpoint, isServer, isUnreachable, rank, statusOf } from "../lib/health.js";
-import { listDatacenters } from "../lib/identity.js";
+import { identity, listDatacenters } from "../lib/identity.js";
+import { requires } from "../lib/permissions.js";
 import { readHolders, sessionTable } from "./locks.js";
 
 const NEAREST_MAX = 8;
@@ -52,7 +53,10 @@ export function open(page) {
         title,
         plural(node.Services.length, "service"),
         checks.some(isUnreachable)
-          ? button("Remove failed node…", () => removeNode(page, name), { class: "danger" })
+          ? button("Remove failed node…", () => removeNode(page, name), {
+              class: "danger",
+              ...(identity.dc === page.dc && requires(page, "agent", identity.node)),
+            })
           : maintenanceButton(page, node),
       ),
       h(

@@ -31,6 +31,7 @@ import { messageOf, segment } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { matcher, plural } from "../lib/format.js";
 import { endpoint, statusOf, worstFirst } from "../lib/health.js";
+import { requires } from "../lib/permissions.js";
 import { href, navigate } from "../lib/router.js";
 import { jsonError } from "../lib/value.js";
 
@@ -121,7 +122,11 @@ function openQuery(page) {
       heading(
         [parent, queryName(query)],
         Template.Type && "Template",
-        writeButton(page, "Edit", () => edit(page, query), { class: "primary", hint: "e" }),
+        writeButton(page, "Edit", () => edit(page, query), {
+          class: "primary",
+          hint: "e",
+          ...writeAccess(page, query),
+        }),
         deleteButton(page, query),
       ),
       properties({
@@ -175,6 +180,9 @@ function resultTable(page, result) {
   ];
 }
 
+/** Rules protect only templates and queries with a name. @param {Page} page @param {PreparedQuery} query */
+const writeAccess = (page, { Name, Template }) => (Name || Template.Type ? requires(page, "query", Name) : {});
+
 /** @param {Page} page @param {PreparedQuery} query */
 function deleteButton(page, query) {
   const action = async () => {
@@ -186,7 +194,7 @@ function deleteButton(page, query) {
     page,
     "Delete…",
     () => confirmAction("Delete query", `Clients can no longer resolve ${queryName(query)}.`, action),
-    { class: "danger" },
+    { class: "danger", ...writeAccess(page, query) },
   );
 }
 

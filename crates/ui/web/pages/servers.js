@@ -14,6 +14,7 @@ import { toast } from "../components/toast.js";
 import { messageOf } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { identity } from "../lib/identity.js";
+import { requires } from "../lib/permissions.js";
 import { describeQuorum, isPeerAlive } from "../lib/problems.js";
 import { openEvents, openMembers, openMetrics, pollTab } from "./servers/agent.js";
 import { openLog } from "./servers/log.js";
@@ -106,7 +107,8 @@ function peerTable(page, rows, isAlive) {
         slot: "aside",
         cell: (peer) => [
           h("span", "source", peer.Leader ? "Leader" : role(peer)),
-          !isAlive(peer) && writeButton(page, "Remove peer…", () => remove(peer), { class: "danger" }),
+          !isAlive(peer) &&
+            writeButton(page, "Remove peer…", () => remove(peer), { class: "danger", ...requires(page, "operator") }),
         ],
       },
     ],
@@ -129,7 +131,11 @@ function keyringSection(page) {
       "div",
       "empty",
       h("p", "quiet", "Asks every member which keys it has installed."),
-      button("List keys", async () => (result = await page.get("operator/keyring").catch(messageOf))),
+      button(
+        "List keys",
+        async () => (result = await page.get("operator/keyring").catch(messageOf)),
+        requires(page, "keyring", "", "read"),
+      ),
       typeof result === "string"
         ? notice("info", result)
         : result.length > 0 && properties(Object.fromEntries(result.map(describe))),

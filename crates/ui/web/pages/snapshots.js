@@ -11,6 +11,7 @@ import { openForm } from "../components/dialog.js";
 import { badge, checkDetails } from "../components/status.js";
 import { h } from "../lib/dom.js";
 import { ago, duration, size } from "../lib/format.js";
+import { requires } from "../lib/permissions.js";
 import { navigate } from "../lib/router.js";
 import { assess, parseStatus, statusKey, statusPath } from "../lib/snapshot-status.js";
 import { browserStorage } from "../lib/storage.js";
@@ -35,8 +36,8 @@ export function open(page) {
     heading(
       "Snapshots",
       null,
-      button("Save snapshot", () => saveSnapshot(page), { class: !restore && "primary" }),
-      !restore?.progress && fileButton("Restore from file…", choose),
+      button("Save snapshot", () => saveSnapshot(page), { class: !restore && "primary", ...requires(page, "acl") }),
+      !restore?.progress && fileButton("Restore from file…", choose, requires(page, "acl")),
     ),
     !restore && undoNotice(page),
     restore?.view() ?? (status ? agentCard(page, status, checks) : noAgent()),

@@ -1,102 +1,86 @@
 /**
- * Tokens: the list, and one token with its rules.
+ * Tokens: the list, and one token with its privileges or legacy rules.
  *
- * @import { Token, TokenSummary } from "../lib/acl.js"
+ * @import { AclObject } from "../lib/acl.js"
  * @import { Page } from "../lib/page.js"
  */
 
-import {
-  actions,
-  button,
-  codeBlock,
-  copy,
-  crumb,
-  field,
-  heading,
-  noMatches,
-  notFound,
-  properties,
-  searchBox,
-  writeButton,
-} from "../components/controls.js";
-import { confirmAction, openForm } from "../components/dialog.js";
-import { table } from "../components/table.js";
-import { toast } from "../components/toast.js";
-import { deleteToken, isAnonymous, readToken, saveToken, tokenName, watchTokens } from "../lib/acl.js";
+import { actions, button, checkbox, copy, field, heading, notice, properties } from "../components/controls.js";
+import { openForm } from "../components/dialog.js";
+import { readSelf, tokenName } from "../lib/acl.js";
 import { currentToken } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { matcher, plural } from "../lib/format.js";
+import { abridge, duration } from "../lib/format.js";
 import { loadTokenName, setToken } from "../lib/identity.js";
 import { navigate } from "../lib/router.js";
+import {
+  aclButton,
+  deleteButton,
+  editButton,
+  idOf,
+  isBuiltIn,
+  openEditor,
+  openList,
+  openObject,
+  rulesView,
+} from "./acl/objects.js";
+import { privilegeEditor, privilegeNames, privilegeProperties } from "./acl/privileges.js";
 
 const EXAMPLE_RULES = 'key "app/" { policy = "write" }\nservice "" { policy = "read" }';
+const STANDARD = "standard";
+const TYPES = [STANDARD, "legacy client", "legacy management"];
+/** The secret for callers that may only read ACLs. */
+const HIDDEN = "<hidden>";
+
+/** @param {AclObject} token */
+const typeOf = ({ Type }) => (Type ? `legacy ${Type}` : STANDARD);
+
+/** @param {AclObject} token */
+const expiry = ({ ExpirationTime: time }) =>
+  time && h("time", { title: time }, `in ${duration(Date.parse(time) - Date.now())}`);
+
+/** @type {import("./acl/objects.js").Kind} */
+const TOKEN = {
+  one: "token",
+  many: "tokens",
+  title: "Tokens",
+  columns: [
+    { title: "Grants", slot: "detail", cell: (row) => (row.Type ? typeOf(row) : abridge(privilegeNames(row))) },
+    { title: "Expires", width: "14%", slot: "aside", cell: expiry },
+    { title: "Accessor", width: "32%", cell: (row) => h("code", "quiet", row.AccessorID) },
+  ],
+  edit,
+};
 
 /** @param {Page} page */
-export const open = (page) => (page.route.name ? openToken(page) : openList(page));
-
-/** @param {Page} page */
-function openList(page) {
-  /** @type {TokenSummary[]} */
-  let all = [];
-  watchTokens(page, (tokens) => (all = tokens.sort((a, b) => tokenName(a).localeCompare(tokenName(b)))));
-  /** @type {import("../components/table.js").Column<TokenSummary>[]} */
-  const columns = [
-    { title: "Name", slot: "name", cell: (row) => page.rowLink("tokens", row.AccessorID, tokenName(row)) },
-    { title: "Type", width: "20%", slot: "aside", cell: (row) => row.Type },
-    { title: "Accessor", slot: "detail", cell: (row) => h("code", "quiet", row.AccessorID) },
-  ];
-  return () => {
-    const matches = matcher(page.route.query.filter);
-    const rows = all.filter((token) => matches(`${tokenName(token)} ${token.Type} ${token.AccessorID}`.toLowerCase()));
-    return [
-      heading(
-        "Tokens",
-        plural(all.length, "token"),
-        writeButton(page, "New token", () => edit(page, {}), { class: "primary" }),
-      ),
-      h("div", "toolbar", searchBox(page, "Search by name or accessor")),
-      rows.length ? table({ label: "Tokens", rows, columns, key: (row) => row.AccessorID }) : noMatches(page, "tokens"),
-    ];
-  };
-}
-
-/** @param {Page} page */
-function openToken(page) {
-  const accessor = page.route.name;
-  /** @type {Token | null} */
-  let token = null;
+export function open(page) {
+  if (!page.route.name) return openList(page, TOKEN);
   let isRevealed = false;
-  watchTokens(page, async (tokens) => {
-    token = tokens.some(({ AccessorID }) => AccessorID === accessor) ? await readToken(page, accessor) : null;
-  });
-  return () => {
-    const parent = crumb("Tokens", page.href("tokens"));
-    if (!token) return [heading([parent, "Token"]), notFound("All tokens", page.href("tokens"))];
-    const { SecretID, Rules, Type } = token;
-    return [
-      heading([parent, tokenName(token)], SecretID === currentToken() && "In use", tokenActions(page, token)),
-      properties({
-        Type,
-        Accessor: h("code", null, accessor),
-        Secret: actions(
+  /** @param {AclObject} token */
+  const secret = ({ SecretID = "" }) =>
+    SecretID === HIDDEN
+      ? h("span", "quiet", "Requires acl:write")
+      : actions(
           h("code", null, isRevealed ? SecretID : "•".repeat(12)),
           button(isRevealed ? "Hide" : "Show", () => (isRevealed = !isRevealed), { key: "reveal" }),
           button("Copy secret", () => copy(SecretID, "the secret")),
-        ),
-      }),
-      h("h2", null, "Rules"),
-      Rules
-        ? h("div", "stack", codeBlock(Rules), actions(button("Copy rules", () => copy(Rules, "the rules"))))
-        : h(
-            "p",
-            "quiet",
-            Type === "management" ? "A management token has all permissions." : "No rules. The default policy applies.",
-          ),
-    ];
-  };
+        );
+  return openObject(page, TOKEN, (token, title) => [
+    heading(title, token.SecretID === currentToken() && "In use", tokenActions(page, token)),
+    properties({
+      Type: typeOf(token),
+      Accessor: h("code", null, token.AccessorID),
+      Secret: secret(token),
+      "Valid in": token.Local ? page.dc : "All datacenters",
+      Expires: expiry(token),
+      ...privilegeProperties(page, token),
+      Permissions: !token.Rules && !privilegeNames(token).length && "Only the default policy applies.",
+    }),
+    rulesView(token),
+  ]);
 }
 
-/** @param {Page} page @param {Token} token */
+/** The servers refuse to delete the token of the request. @param {Page} page @param {AclObject} token */
 function tokenActions(page, token) {
   const name = tokenName(token);
   const isInUse = token.SecretID === currentToken();
@@ -107,49 +91,52 @@ function tokenActions(page, token) {
       body: () => h("p", null, "This replaces the token in use. You need its secret to switch back."),
       action() {
         navigate(page.href("overview"));
-        setToken(token.SecretID);
+        setToken(token.SecretID ?? "");
       },
     });
-  const remove = () =>
-    confirmAction(
-      "Delete token",
-      `Every client that uses ${name} loses access${isInUse ? ", including you" : ""}. This can't be undone.`,
-      async () => {
-        await deleteToken(page, token.AccessorID);
-        navigate(page.href("tokens"));
-        if (isInUse) setToken("");
-        toast(`Deleted ${name}`);
-      },
-    );
+  const duplicate = () =>
+    edit(page, { ...token, AccessorID: undefined, SecretID: undefined, Description: `Copy of ${name}` });
   return [
-    writeButton(page, "Edit", () => edit(page, token), { class: "primary", hint: "e" }),
-    writeButton(page, "Duplicate…", () =>
-      edit(page, { Description: `Copy of ${name}`, Type: token.Type, Rules: token.Rules }),
-    ),
-    !isInUse && button("Use…", use),
-    !isAnonymous(token) && writeButton(page, "Delete…", remove, { class: "danger" }),
+    editButton(page, TOKEN, token),
+    aclButton(page, "Duplicate…", duplicate),
+    !isInUse && token.SecretID !== HIDDEN && button("Use…", use),
+    !isInUse && !isBuiltIn(token) && deleteButton(page, TOKEN, token, `Every client that uses ${name} loses access.`),
   ];
 }
 
-/** @param {Page} page @param {Partial<Token>} token */
-function edit(page, token) {
-  const form = { Description: token.Description ?? "", Type: token.Type ?? "client", Rules: token.Rules ?? "" };
-  openForm({
-    title: token.AccessorID ? "Edit token" : "New token",
-    submit: "Save token",
-    body: () => [
-      field("Name", form, "Description"),
-      field("Type", form, "Type", { options: ["client", "management"] }),
-      form.Type === "client" && field("Rules", form, "Rules", { rows: 10, placeholder: EXAMPLE_RULES }),
+/** @param {Page} page @param {AclObject} token */
+async function edit(page, token) {
+  const { Description = "", Rules = "", Local = false, ExpirationTime } = token;
+  const form = { Description, Rules, Local, Type: typeOf(token), ttl: "" };
+  const isNew = !idOf(token);
+  const privileges = await privilegeEditor(page, token, true);
+  const body = () => [
+    field("Name", form, "Description"),
+    (isNew || token.Type) && field("Type", form, "Type", { options: TYPES }),
+    form.Type === "legacy client" && field("Rules", form, "Rules", { rows: 10, placeholder: EXAMPLE_RULES }),
+    form.Type === STANDARD && [
+      !isNew && Rules && notice("warning", "These privileges replace the token's legacy rules for good."),
+      privileges.view(),
+      isNew && [
+        field("Expires after", form, "ttl", { placeholder: ExpirationTime ? "As the source token" : "Never, or 24h" }),
+        checkbox(`Valid only in ${page.dc}`, form.Local, (isOn) => (form.Local = isOn)),
+      ],
     ],
-    async action() {
-      if (token.AccessorID && (await readToken(page, token.AccessorID))?.ModifyIndex !== token.ModifyIndex) {
-        throw new Error("This token was changed while you were editing. Copy your rules, and open the editor again.");
-      }
-      const accessor = await saveToken(page, { ...token, ...form });
-      if (!token.AccessorID) navigate(page.href("tokens", accessor));
-      loadTokenName();
-      toast("Saved the token");
-    },
+  ];
+  openEditor(page, TOKEN, token, body, async (put) => {
+    if (form.Type !== STANDARD) return saveLegacy(page, token.SecretID, form).finally(loadTokenName);
+    if (!isNew && Rules && !privilegeNames(privileges.value()).length) {
+      throw new Error("Choose a policy, role or identity to replace the rules.");
+    }
+    const lifetime = form.ttl ? { ExpirationTTL: form.ttl, ExpirationTime: null } : {};
+    return put({ ...form, Type: "", Rules: "", ...privileges.value(), ...lifetime }).finally(loadTokenName);
   });
+}
+
+/** @param {Page} page @param {string | undefined} secret none for a new token @param {AclObject} form */
+async function saveLegacy(page, secret, { Description, Type, Rules }) {
+  const body = JSON.stringify({ ID: secret, Name: Description, Type: Type?.replace("legacy ", ""), Rules });
+  const { ID } = await page.write(secret ? "acl/update" : "acl/create", { body });
+  // The token exists now, so a failed lookup must not make the user create it again.
+  return readSelf(ID).catch(() => ({}));
 }

@@ -22,6 +22,7 @@ import { clearUndo, offerUndo } from "../../components/toast.js";
 import { h } from "../../lib/dom.js";
 import { ago, clock, size } from "../../lib/format.js";
 import { baseName, checkSize, deleteKey, folderOf, readKey, writeKey } from "../../lib/kv.js";
+import { requires } from "../../lib/permissions.js";
 import { navigate } from "../../lib/router.js";
 import { decodeText, fromBase64, HEX_BYTES_MAX, hexDump, toBase64 } from "../../lib/value.js";
 import { findDraft } from "./drafts.js";
@@ -151,16 +152,20 @@ export class KeyPanel {
   /** @param {Entry} entry */
   #actions(entry) {
     const { decoded, name } = this;
+    const access = requires(this.page, "key", this.key);
     const edit = () => {
       clearUndo();
       this.editor = new Editor(this, entry);
     };
     return actions(
-      decoded && button("Edit", edit, { class: "primary", hint: "e" }),
+      decoded && button("Edit", edit, { class: "primary", hint: "e", ...access }),
       decoded && button("Copy", () => copy(decoded.text.replaceAll("\n", decoded.newline), `the value of ${name}`)),
       button("Download", () => download(name, this.bytes)),
-      fileButton("Upload…", (file) => this.#upload(entry, file)),
-      writeButton(this.page, "Delete", () => this.guardLock("Delete", () => this.#delete(entry)), { class: "danger" }),
+      fileButton("Upload…", (file) => this.#upload(entry, file), access),
+      writeButton(this.page, "Delete", () => this.guardLock("Delete", () => this.#delete(entry)), {
+        class: "danger",
+        ...access,
+      }),
     );
   }
 

@@ -19,7 +19,7 @@ const SCOPES = {
   kv: "Keys with prefix",
   catalog: "Catalog",
   queries: "Prepared queries",
-  acl: "Tokens",
+  acl: "Access control",
 };
 
 /**
