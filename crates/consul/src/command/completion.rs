@@ -287,7 +287,7 @@ mod tests {
             (&["kv", "get", "x", "-http"], &["-http-addr="]),
             // File names, which bash completes by itself.
             (&["kv", "get", ""], &[]),
-            (&["agent", "-config"], &["-config-file=", "-config-dir="]),
+            (&["agent", "-config"], &["-config-file=", "-config-dir=", "-config-format="]),
             (&["agent", "-dev", "-client"], &["-client="]),
             (&["agent", ""], &[]),
             // Hidden flags.
