@@ -11,7 +11,7 @@ use model::{
 
 use crate::budget::steps_for;
 use crate::condition::Operator;
-use crate::types::{boolean, integer, map, scalar, text, text_map, texts};
+use crate::values::{boolean, integer, map, scalar, text, text_map, texts};
 use crate::{Compiled, Condition, Predicate, fields};
 
 static NO_ADDRESSES: TextMap = TextMap::new();

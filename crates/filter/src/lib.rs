@@ -8,7 +8,7 @@ pub mod catalog;
 mod condition;
 mod lexer;
 mod parser;
-pub mod types;
+pub mod values;
 
 pub use budget::Budget;
 pub use condition::Condition;

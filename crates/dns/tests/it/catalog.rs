@@ -31,7 +31,7 @@ pub(crate) struct State {
     pub(crate) is_down: bool,
     /// Whether reads are pending when first polled.
     pub(crate) is_slow: bool,
-    /// How long reads take.
+    /// How long reads take. Only tests with `start_paused` may set it.
     pub(crate) latency: Duration,
     pub(crate) requests: Vec<(ReadRequest, ReadOptions)>,
 }

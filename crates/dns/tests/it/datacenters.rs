@@ -10,8 +10,15 @@ use model::{Endpoint, Service, ServiceAddress, Weights};
 use crate::catalog::Catalog;
 use crate::client::TestServer;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_reads_that_may_leave_the_datacenter_have_a_deadline() {
+    // The paused clock jumps to the next timer while a datagram is in flight. This one keeps the jumps small.
+    tokio::spawn(async {
+        let mut ticks = tokio::time::interval(Duration::from_millis(1));
+        loop {
+            ticks.tick().await;
+        }
+    });
     let catalog = Catalog::default();
     catalog.node("n", "10.0.0.1").service("n", "web", "", 80).query("far", "web", "0s", "dc2");
     // Each name takes two reads, because the first result is too stale. They share the deadline.
