@@ -52,6 +52,7 @@ fn settings(more: &Value) -> Value {
         "acl_datacenter": "dc1",
         "acl_master_token": "root",
         "acl_default_policy": "allow",
+        "compatible_version": "0.7.1",
     });
     let all = settings.as_object_mut().unwrap();
     all.extend(more.as_object().unwrap().clone());
