@@ -24,6 +24,7 @@ mod leader;
 mod leave;
 mod machine;
 mod metrics;
+mod node_locks;
 mod no_peers;
 mod operate;
 mod prepare;

@@ -70,6 +70,7 @@ async fn write_local(
     if let Some(reply) = access::log_denial(checked, command.name())? {
         return Ok(reply);
     }
+    access::listing::authorize_write(core, &command, &permissions)?;
     if let Command::Acl(op) = command {
         command = Box::pin(acl::prepare(core, op, &options.token)).await?;
     }
@@ -79,7 +80,12 @@ async fn write_local(
     }
     let is_catalog_write = matches!(command, Command::Register(_) | Command::Deregister(_));
     let timing = metrics::write_timer(&command);
+    let node_lock = match &command {
+        Command::Register(it) => Some(core.node_locks.of(&it.node.name).read().await),
+        _ => None,
+    };
     let committed = commit(core, command).await;
+    drop(node_lock);
     if let Some(timing) = timing {
         metrics::record(timing, started);
     }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use consensus::NodeId;
+use consensus::{NodeId, sim::Storage};
 use gossip::{Event, Gossip, sim::LinkConditions};
 use model::{
     CatalogNode, CatalogNodes, Check, Command, Coordinate, CoordinateNodes, Error, FeatureLevel,
@@ -98,6 +98,32 @@ async fn a_new_server_becomes_a_voter() {
             assert_has_key(&env, id, Consistency::Stale).await;
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_registers_while_it_joins_keeps_its_metadata() {
+    let mut env = TestServers::expecting(3).await;
+    let leader = env.leader().await;
+    for id in 1..=3 {
+        until_health(&env, leader, &name(id), Some(PASSING)).await;
+    }
+    env.run(4).await;
+    let meta = model::TextMap::from([("rack".into(), "r1".into())]);
+    let node =
+        Node { name: name(4), address: "10.0.0.4".into(), meta: meta.clone(), ..Node::default() };
+    let registration = Box::new(Registration { node, service: None, checks: Vec::new() });
+    // The registration is not committed yet when the leader sees the member.
+    env.disks.values().for_each(Storage::stall);
+    let (written, ()) = tokio::join!(env.write(leader, Command::Register(registration)), async {
+        env.join(4).await;
+        sleep(Duration::from_millis(50)).await;
+        assert!(env.pool[&leader].member("server-4").is_some());
+        env.disks.values().for_each(Storage::unstall);
+    });
+    written.unwrap();
+    until_health(&env, leader, &name(4), Some(PASSING)).await;
+    let found = env.read(leader, CatalogNode { node: name(4) }, Consistency::Default).await;
+    assert_eq!(found.unwrap().response.unwrap().node.meta, meta);
 }
 
 #[tokio::test(start_paused = true)]
