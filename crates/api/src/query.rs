@@ -258,8 +258,10 @@ const UNSUPPORTED_FIELDS: &[&[u8]] = &[
 
 /// Skips an unknown field. An unsupported field that is set is an error.
 fn skip_unknown(reader: &mut Reader<'_>, name: &[u8]) -> Result<(), DecodeError> {
-    let is_given = reader.skip_is_set()?;
-    if is_given && UNSUPPORTED_FIELDS.contains(&name) {
+    if !UNSUPPORTED_FIELDS.contains(&name) {
+        return crate::catalog::skip_or_refuse(reader, name);
+    }
+    if reader.skip_is_set()? {
         return Err(DecodeError::Value("belongs to later releases and isn't supported".to_owned()));
     }
     Ok(())

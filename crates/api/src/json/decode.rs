@@ -208,6 +208,18 @@ impl<'a> Reader<'a> {
         .map(Some)
     }
 
+    /// Decodes a finite number.
+    pub(crate) fn f64(&mut self) -> Result<Option<f64>, DecodeError> {
+        let parse = |number: &str| {
+            number
+                .parse()
+                .ok()
+                .filter(|it: &f64| it.is_finite())
+                .ok_or_else(|| out_of_range(number))
+        };
+        self.number()?.map(parse).transpose()
+    }
+
     /// Decodes a duration: a string such as `15s`, or a number of nanoseconds.
     pub(crate) fn duration(&mut self) -> Result<Option<GoDuration>, DecodeError> {
         if self.peek()? != b'"' {
