@@ -116,7 +116,7 @@ addEventListener("popstate", () => {
   if (!page.isLoaded) find("#page")?.focus({ preventScroll: true });
 });
 addEventListener("tokenchange", start);
-addEventListener("storage", ({ key }) => key === `${root.pathname}token` && start());
+addEventListener("storage", ({ key }) => key === `${root.pathname}token` && dispatchEvent(new Event("tokenchange")));
 addEventListener("scroll", () => find("[data-virtual]") && redraw());
 addEventListener("resize", redraw);
 phone.addEventListener("change", revealSection);

@@ -2,6 +2,7 @@
 
 import { messageOf } from "../lib/api.js";
 import { h, mount, redraw } from "../lib/dom.js";
+import { currentRoute } from "../lib/router.js";
 import { actions, button, notice } from "./controls.js";
 import { toastError } from "./toast.js";
 
@@ -30,6 +31,7 @@ export function openDialog(label, className, view) {
  *   isDestructive?: boolean, isReady?: () => boolean }} form
  */
 export function openForm({ title, body, submit, action, isDestructive, isReady = () => true }) {
+  const { dc } = currentRoute();
   let error = "";
   let isBusy = false;
   let hasText = false;
@@ -63,6 +65,20 @@ export function openForm({ title, body, submit, action, isDestructive, isReady =
         ),
       ),
     ),
+  );
+  const closed = new AbortController();
+  const { signal } = closed;
+  dialog.addEventListener("close", () => closed.abort());
+  addEventListener("beforeunload", (event) => hasText && event.preventDefault(), { signal });
+  // After Back, the page behind the form may show another datacenter than the one that it writes to.
+  addEventListener(
+    "popstate",
+    () => {
+      if (!hasText) dialog.close();
+      else if (!isBusy) error = currentRoute().dc === dc ? "" : `This form still applies to ${dc}.`;
+      redraw();
+    },
+    { signal },
   );
   dialog.oninput = ({ target }) => {
     hasText ||= target instanceof HTMLTextAreaElement;

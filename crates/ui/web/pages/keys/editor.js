@@ -59,11 +59,7 @@ export class Editor {
   discard() {
     this.close();
     if (this.text === this.original.text) return;
-    offerUndo(`Discarded your changes to ${this.panel.name}`, async () => {
-      this.isReviewing = false;
-      this.panel.editor = this;
-      this.setText(this.text);
-    });
+    offerUndo(`Discarded your changes to ${this.panel.name}`, async () => this.setText(this.text));
   }
 
   /** Continues with a merged text on top of the current version. @param {Entry} current @param {string} merged */
@@ -98,6 +94,7 @@ export class Editor {
     const review = () => (hasConflict ? this.#conflict() : this.#review());
     /** @type {import("../../lib/dom.js").Handler} */
     const onkeydown = (event) => {
+      if (this.isSaving) return;
       if (event.key === "Escape" && !this.isReviewing && this.text === this.original.text) this.close();
       if (event.key === "Escape") this.isReviewing = false;
       if (event.key !== "Enter") return;

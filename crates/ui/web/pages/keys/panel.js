@@ -47,6 +47,8 @@ export class KeyPanel {
   modified;
   /** @type {import("../locks.js").Session | undefined} */
   holder;
+  /** @type {Editor | null} */
+  editor = null;
   /** Counts own writes, so that a read which overlaps one is dropped. */
   #writes = 0;
 
@@ -55,9 +57,6 @@ export class KeyPanel {
     this.page = page;
     this.key = key;
     this.name = baseName(key);
-    const draft = findDraft(page.dc, key);
-    /** @type {Editor | null} */
-    this.editor = draft ? new Editor(this, draft.base, draft.text) : null;
   }
 
   async load() {
@@ -129,6 +128,8 @@ export class KeyPanel {
   }
 
   view() {
+    const draft = !this.editor && findDraft(this.page.dc, this.key);
+    if (draft) this.editor = new Editor(this, draft.base, draft.text);
     const { page, entry, editor, holder } = this;
     return h(
       "section",

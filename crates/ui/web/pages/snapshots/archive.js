@@ -102,6 +102,18 @@ export async function compare(page, body, part) {
     .filter((it) => it.kind !== "Coordinates" && it.AddedCount + it.ChangedCount + it.RemovedCount > 0);
 }
 
+/** Throws if a restore would now change more than its preview showed, apart from what agents rewrite. @param {Changes[]} shown @param {Changes[]} current */
+export function checkPreview(shown, current) {
+  for (const now of current.filter(({ kind }) => !["Nodes", "Services", "Checks", "Sessions"].includes(kind))) {
+    const before = shown.find(({ kind }) => kind === now.kind);
+    for (const change of /** @type {const} */ (["Added", "Changed", "Removed"])) {
+      const names = new Set(before?.[change]);
+      if (now[`${change}Count`] > (before?.[`${change}Count`] ?? 0) || now[change].some((name) => !names.has(name)))
+        throw new Error("The state has changed since the preview. Nothing was restored. Review the new difference.");
+    }
+  }
+}
+
 /** Returns a snapshot that the servers have found intact and equal to their state in this part. @param {Page} page @param {Part} part */
 export async function verifiedBackup(page, part) {
   for (let attempt = 0; attempt < BACKUP_ATTEMPTS; attempt++) {

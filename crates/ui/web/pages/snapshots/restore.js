@@ -3,17 +3,19 @@
  *
  * @import { Page } from "../../lib/page.js"
  * @import { Changes, Part } from "./archive.js"
+ * @typedef {{ file: File, part: Part, source: string, isRestored: boolean, isDownloaded: boolean }} Backup
  */
 
 import { actions, button, checkbox, download, field, notice, writeButton } from "../../components/controls.js";
 import { openForm } from "../../components/dialog.js";
 import { toast } from "../../components/toast.js";
-import { currentToken } from "../../lib/api.js";
+import { ApiError, currentToken } from "../../lib/api.js";
 import { focus, h, redraw } from "../../lib/dom.js";
 import { size } from "../../lib/format.js";
-import { checkFile, compare, errorNotice, restoreArchive, verifiedBackup } from "./archive.js";
+import { checkFile, checkPreview, compare, errorNotice, restoreArchive, verifiedBackup } from "./archive.js";
 import { changesView } from "./changes.js";
 
+/** @type {Record<string, string>} */
 const SCOPES = {
   "": "Everything",
   kv: "Keys with prefix",
@@ -22,9 +24,15 @@ const SCOPES = {
   acl: "Access control",
 };
 
+/** @param {Part} part */
+function partLabel({ only = "", "kv-prefix": prefix }) {
+  if (only !== "kv") return SCOPES[only].toLowerCase();
+  return prefix ? `keys with prefix ${prefix}` : "all keys";
+}
+
 /**
  * The state before the last restore of each datacenter. It outlives the page, so that the user can check the result.
- * @type {Map<string, { file: File, part: Part, source: string, isRestored: boolean, isDownloaded: boolean }>}
+ * @type {Map<string, Backup>}
  */
 const backups = new Map();
 
@@ -34,11 +42,22 @@ addEventListener("beforeunload", (event) => {
 // A backup holds every secret of the cluster, so signing out drops it.
 addEventListener("tokenchange", () => currentToken() || backups.clear());
 
-/** Counts what a restore overwrites and no agent brings back. @param {Changes[]} all */
-const losses = (all) =>
-  all
-    .filter(({ kind }) => !["Nodes", "Services", "Checks", "Sessions"].includes(kind))
-    .reduce((sum, it) => sum + it.RemovedCount + it.ChangedCount, 0);
+/** @param {Backup} backup */
+const downloadButton = (backup) =>
+  button("Download previous state", () => {
+    download(backup.file.name, backup.file);
+    backup.isDownloaded = true;
+  });
+
+/** @param {Backup} [backup] */
+const replacementWarning = (backup) =>
+  backup &&
+  !backup.isDownloaded &&
+  notice(
+    "warning",
+    h("span", null, `After this, you can no longer undo the restore of ${backup.source}.`),
+    downloadButton(backup),
+  );
 
 export class Restore {
   form = { only: "", prefix: "", isMerge: false, typed: "" };
@@ -98,6 +117,7 @@ export class Restore {
 
   async run() {
     const { page, file, part } = this;
+    const earlier = backups.get(page.dc);
     // Undoing a merge must also remove what it added.
     const undoPart = { ...part, mode: undefined };
     [this.progress, this.error] = ["Saving and verifying the current state…", null];
@@ -105,14 +125,13 @@ export class Restore {
       const backup = {
         file: await verifiedBackup(page, undoPart),
         part: undoPart,
-        source: file.name,
+        source: part.only ? `${file.name} (${partLabel(part)})` : file.name,
         isRestored: false,
         isDownloaded: false,
       };
-      const previewed = losses(this.changes ?? []);
+      const previewed = this.changes ?? [];
       this.changes = await compare(page, file, part);
-      if (losses(this.changes) > previewed)
-        throw new Error("The state has changed since the preview. Nothing was restored. Review the new difference.");
+      checkPreview(previewed, this.changes);
       // Repeating a restore whose response was lost must not replace its backup.
       if (!this.changes.length) throw new Error("The servers already have this state.");
       backups.set(page.dc, backup);
@@ -123,6 +142,10 @@ export class Restore {
       this.close();
     } catch (error) {
       [this.error, this.form.typed] = [error, ""];
+      const isRefused = error instanceof ApiError && error.status >= 400 && error.status < 500;
+      if (isRefused && backups.delete(page.dc) && earlier) backups.set(page.dc, earlier);
+      if (page.signal.aborted)
+        toast(`The restore of ${file.name} in ${page.dc} didn't finish. Preview it again.`, true);
     }
     this.progress = "";
   }
@@ -153,6 +176,7 @@ export class Restore {
         { class: "stack", onsubmit },
         changes?.[0] && [
           h("p", null, "The current state is saved first, so you can undo this."),
+          !progress && replacementWarning(backups.get(page.dc)),
           field(`Type ${page.dc} to restore`, this.form, "typed", { disabled, created }),
         ],
         actions(
@@ -181,6 +205,9 @@ export class Restore {
           placeholder: "All keys, or a prefix such as app/",
           oninput: () => this.preview(),
         }),
+      form.only === "kv" &&
+        /[^/]$/.test(form.prefix) &&
+        h("small", null, `Matches every key that starts with ${form.prefix}. For only the folder, add a slash.`),
       form.only &&
         checkbox(
           `Keep ${form.only === "kv" ? "keys" : "objects"} that are not in the snapshot`,
@@ -203,18 +230,17 @@ export function undoNotice(page) {
   const backup = backups.get(page.dc);
   if (!backup) return null;
   const { file, part, source, isRestored } = backup;
-  const save = () => {
-    download(file.name, file);
-    backup.isDownloaded = true;
-  };
   const undo = async () => {
-    const changes = await compare(page, file, part);
+    let changes = await compare(page, file, part);
     openForm({
       title: "Restore the previous state?",
       submit: "Undo restore",
       isDestructive: true,
       body: () => changesView(changes),
       async action() {
+        const previewed = changes;
+        changes = await compare(page, file, part);
+        checkPreview(previewed, changes);
         await restoreArchive(page, file, part);
         backups.delete(page.dc);
         toast("Restore undone");
@@ -229,6 +255,6 @@ export function undoNotice(page) {
       h("b", null, isRestored ? `Restored ${source}.` : `The restore of ${source} wasn't confirmed.`),
       " The previous state is kept until you reload or close this tab.",
     ),
-    actions(button("Download previous state", save), writeButton(page, "Undo restore…", undo)),
+    actions(downloadButton(backup), writeButton(page, "Undo restore…", undo)),
   );
 }

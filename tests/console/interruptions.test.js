@@ -1,0 +1,100 @@
+/** What happens between two steps of a user: other writers, late responses, navigation. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Agent, until } from "./support/agent.js";
+import { visit } from "./support/user.js";
+
+const agent = await Agent.start();
+
+/** Previews the restore of a folder in which the key `a` has changed. @param {import("node:test").TestContext} t @param {string} folder */
+async function preview(t, folder) {
+  await agent.setKeys({ [`${folder}/a`]: "old", [`${folder}/b`]: "old" });
+  const bytes = await agent.snapshot();
+  await agent.setKeys({ [`${folder}/a`]: "new" });
+  const user = await visit(t, agent, "dc1/snapshots");
+  await user.upload("Restore from file…", "first.snap", bytes);
+  await user.sees(`~ ${folder}/a`);
+  const confirm = async () => {
+    await user.fill("Type dc1 to restore", "dc1");
+    await user.click("Back up and restore");
+  };
+  return { user, bytes, confirm };
+}
+
+test("neither a restore nor its undo changes a key that wasn't in the preview", async (t) => {
+  const { user, confirm } = await preview(t, "swap");
+  await agent.setKeys({ "swap/a": "old", "swap/b": "unseen" });
+  await confirm();
+  await user.sees("changed since the preview", "~ swap/b");
+  await confirm();
+  await user.click("Undo restore…");
+  await user.sees("Restore the previous state?");
+  await agent.setKeys({ "swap/late": "kept" });
+  await user.click("Undo restore");
+  await user.sees("changed since the preview", "- swap/late");
+  assert.equal(await agent.value("swap/late"), "kept");
+});
+
+test("a refused restore keeps the earlier backup, and an abandoned one says so", async (t) => {
+  const { user, bytes, confirm } = await preview(t, "twice");
+  await user.click(user.page.getByLabel("Keys with prefix"));
+  await user.fill("Prefix", "twice");
+  await user.sees("add a slash");
+  await confirm();
+  await user.sees("Restored first.snap (keys with prefix twice)");
+  await agent.setKeys({ "twice/b": "new" });
+  await user.upload("Restore from file…", "second.snap", bytes);
+  await user.sees("no longer undo the restore of first.snap");
+  await user.page.route(/v1\/snapshot\?/, (route) =>
+    route.request().method() === "PUT" ? route.fulfill({ status: 403, body: "Permission denied" }) : route.continue(),
+  );
+  await confirm();
+  await user.sees("Permission denied");
+  await user.page.route(/snapshot\/compare/, () => {});
+  await confirm();
+  await user.click("Nodes");
+  await user.sees("second.snap in dc1 didn't finish");
+  await user.click("Snapshots");
+  await user.sees("Restored first.snap");
+});
+
+test("a discarded edit returns after a look at another key, and takes no input while it is saved", async (t) => {
+  await agent.setKeys({ one: "1", two: "2" });
+  const user = await visit(t, agent, "dc1/kv?key=one");
+  await user.edit("mine");
+  await user.click("Cancel", "two", "one", "Undo", "Review changes");
+  await user.sees("+ mine");
+  await user.page.route(/v1\/txn/, () => {});
+  await user.click("Save");
+  await user.press("Escape");
+  assert.equal(await user.page.locator("textarea").count(), 0);
+});
+
+test("navigation closes a confirmation, and a form with text names its datacenter and guards a reload", async (t) => {
+  await agent.setKeys({ "folder/a": "1" });
+  const user = await visit(t, agent, "dc1/kv?key=folder/");
+  const mayUnload = () => user.page.evaluate(() => dispatchEvent(new Event("beforeunload", { cancelable: true })));
+  await user.click("Delete folder…");
+  await user.sees("Delete folder/?");
+  await user.go("dc1/kv");
+  assert.equal(await user.page.locator("dialog[open]").count(), 0);
+  await user.click("New key");
+  await user.fill("Value", "unsaved");
+  assert.equal(await mayUnload(), false);
+  await user.go("dc2/kv");
+  await user.sees("This form still applies to dc1");
+  await user.click("Cancel");
+  await until(mayUnload);
+});
+
+test("a check that has never passed shows its output before the catalog has it", async (t) => {
+  await agent.put("agent/service/register", { Name: "pay", Check: { TTL: "1h" } });
+  await until(async () => (await agent.get("health/checks/pay")).length);
+  const user = await visit(t, agent, "dc1/overview");
+  await user.sees("A new check is critical until it passes");
+  await agent.put("agent/check/fail/service:pay?note=refused");
+  await user.click("pay");
+  await user.sees("refused");
+  assert.equal((await agent.get("health/checks/pay"))[0].Output, "");
+});
