@@ -101,7 +101,7 @@ async fn read_local(
             let meta = meta(core, view.index());
             return Ok(WithMeta { response, meta });
         }
-        access::authorize_listing(core, &view, request, &permissions)?;
+        access::listing::authorize_read(core, &view, request, &permissions)?;
         let is_due = deadline.is_none_or(|at| Instant::now() >= at);
         let after = if is_due { 0 } else { options.index };
         let timeline = timeline::for_request(core, request);

@@ -5,8 +5,7 @@
 //! ACL datacenter: `remote.rs` is their side, and `source.rs` the other.
 
 use model::{
-    Access, Error, Grant, MANAGEMENT, Permissions, Policy, ReadRequest, ResolvedToken, Resource,
-    Text, TokenCheck,
+    Access, Error, Grant, MANAGEMENT, Permissions, Policy, ResolvedToken, Text, TokenCheck,
 };
 use rpc::Hop;
 use scheduler::Priority;
@@ -16,6 +15,7 @@ use store::rules::legacy as rules;
 use crate::core::Core;
 
 mod generations;
+pub(crate) mod listing;
 mod policy_cache;
 mod privileges;
 mod privileges_cache;
@@ -72,27 +72,6 @@ pub(crate) async fn authorize(
             Ok(permissions)
         }
     }
-}
-
-/// Checks a recursive read of keys under `enable_key_list_policy`.
-pub(crate) fn authorize_listing(
-    core: &Core,
-    view: &View,
-    request: &ReadRequest,
-    permissions: &Permissions,
-) -> Result<(), Error> {
-    if !core.config.acl.enable_key_list_policy {
-        return Ok(());
-    }
-    let require = |prefix: &Text| permissions.require(Resource::Key, prefix, Access::List);
-    let checked = match request {
-        ReadRequest::KvList(read) => require(&view.resolve_prefix(&read.prefix)),
-        ReadRequest::KvKeys(read) => require(&view.resolve_prefix(&read.prefix)),
-        ReadRequest::KeySummaries(read) => require(&read.prefix),
-        ReadRequest::KvChanges(read) => require(&read.source.prefix),
-        _ => Ok(()),
-    };
-    log_denial(checked, request.name())
 }
 
 /// Resolves `token` for a member of `datacenter` that enforces ACLs itself.

@@ -1,9 +1,9 @@
 //! The life of tokens and policies in one datacenter.
 
 use model::{
-    ANONYMOUS_ACCESSOR, AclInfo, AclList, AclObjects, AclToken, GLOBAL_MANAGEMENT_ID, Grant,
-    KvList, Operation, OperationResponse, Policy, PolicyList, ResolvedToken, TokenGet, TokenId,
-    TokenList, TokenSelf, Uuid,
+    ANONYMOUS_ACCESSOR, AclInfo, AclList, AclObjects, AclToken, CatalogTxnRead,
+    GLOBAL_MANAGEMENT_ID, Grant, KvList, KvOp, KvVerb, Operation, OperationResponse, Policy,
+    PolicyList, ResolvedToken, TokenGet, TokenId, TokenList, TokenSelf, TxnOp, TxnRead, Uuid,
 };
 use rpc::{OperateOptions, RestoreOptions};
 use tokio::time::sleep;
@@ -164,11 +164,19 @@ async fn recursive_reads_need_list_if_configured() {
         let rules = r#"key_prefix "" { policy = "read" } key_prefix "a" { policy = "list" }"#;
         root.policy(policy("p", rules)).await;
         let caller = root.with(&root.token(create(linking(&["p"]), None)).await);
-        caller.read(KvList { prefix: "a/".into() }).await.unwrap();
-        assert_eq!(
-            caller.read(KvList { prefix: "b/".into() }).await.is_err(),
-            enable_key_list_policy
-        );
+        for (prefix, is_denied) in [("a/", false), ("b/", enable_key_list_policy)] {
+            let (verb, key) = (KvVerb::GetTree, prefix.into());
+            let tree = KvOp { verb, key, value: Default::default(), flags: 0 };
+            let (ops, mixed) = (vec![tree.clone()], vec![TxnOp::Kv(tree)]);
+            let errors = [
+                caller.read(KvList { prefix: prefix.into() }).await.is_err(),
+                caller.read(TxnRead { ops: ops.clone() }).await.is_err(),
+                caller.read(CatalogTxnRead { ops: mixed.clone() }).await.is_err(),
+                caller.write(Command::Txn(ops)).await.is_err(),
+                caller.write(Command::CatalogTxn(mixed)).await.is_err(),
+            ];
+            assert_eq!(errors, [is_denied; 5], "{prefix}");
+        }
     }
 }
 
