@@ -123,7 +123,9 @@ pub fn verify_part(
         if len > RESTORE_RECORD_MAX {
             return Err(refused(&record, InvalidRecord::TooLarge(len)));
         }
-        verified.feature = verified.feature.or(validated.feature());
+        // Chunks keep the record's type, which older servers don't know even if it holds a legacy token.
+        let of_kind = (kind == RecordKind::AclToken).then_some("tokens of Consul 1.4 and later");
+        verified.feature = verified.feature.or(validated.feature()).or(of_kind);
         filter.review(&validated);
         verified.records.entry(kind).or_default().add(len);
         hash.update([record.kind]);

@@ -8,7 +8,7 @@ use model::{
     TokenId, Uuid,
 };
 use serde_json::{Value, json};
-use store::archive::{Record, RecordValidator};
+use store::archive::{Record, RecordValidator, UnknownRecords, verify};
 use store::{Applied, Store, View};
 
 use crate::archive::{fixture, restored, written};
@@ -174,4 +174,14 @@ fn records_of_consul_1_4_keep_their_fields() {
             );
         }
     }
+}
+
+#[test]
+fn a_legacy_token_in_a_later_record_needs_upgraded_servers() {
+    let feature = |state: &[u8]| verify(state, UnknownRecords::Refuse).unwrap().feature;
+    let mut state = state_of(&[legacy("a", 1)]);
+    assert_eq!(feature(&state), None);
+    state.push(17);
+    wire::msgpack::Encoder::new(&mut state).map_len(1).raw(b"SecretID").raw(b"b");
+    assert_eq!(feature(&state), Some("tokens of Consul 1.4 and later"));
 }
