@@ -27,7 +27,12 @@ pub fn validate_count(pairs: usize) -> Result<(), String> {
 /// # Errors
 /// The original's message for the first rule that the pair violates.
 pub fn validate_pair(key: &[u8], value: &[u8]) -> Result<(), String> {
-    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
+    validate_with(b"_-", key, value)
+}
+
+/// Validates a pair whose key may have this punctuation.
+fn validate_with(punctuation: &[u8], key: &[u8], value: &[u8]) -> Result<(), String> {
+    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || punctuation.contains(byte);
     if key.is_empty() {
         Err("Key cannot be blank".to_owned())
     } else if !key.iter().all(is_allowed) {
@@ -43,7 +48,7 @@ pub fn validate_pair(key: &[u8], value: &[u8]) -> Result<(), String> {
     }
 }
 
-/// Validates the metadata of a service.
+/// Validates the metadata of a service. Unlike Consul, it allows dots in keys, as earlier releases did.
 ///
 /// # Errors
 /// The first rule that it violates.
@@ -54,6 +59,7 @@ pub fn validate_service(meta: &TextMap) -> Result<(), String> {
         ));
     }
     meta.iter().try_for_each(|(key, value)| {
-        validate_pair(key, value).map_err(|cause| format!("Invalid Service Meta {key:?}: {cause}"))
+        validate_with(b"_-.", key, value)
+            .map_err(|cause| format!("Invalid Service Meta {key:?}: {cause}"))
     })
 }

@@ -31,8 +31,13 @@ impl Catalog {
             losses.named.add(&format!("node {name:?} loses its ID, which is not a unique UUID"));
             row.node.id = Text::default();
         }
-        // Consul reserves this prefix in requests, but not in snapshots.
         if let Some(service) = &mut row.service {
+            let pairs = service.meta.len();
+            service.meta.retain(|key, _| !key.contains(&b'.'));
+            if service.meta.len() < pairs {
+                losses.named.add(&format!("service {:?} loses Meta keys with a dot", service.name));
+            }
+            // Consul reserves this prefix in requests, but not in snapshots.
             let mut meta = service.meta.clone();
             meta.retain(|key, _| !key.starts_with(b"consul-"));
             if node_meta::validate_service(&meta).is_err() {

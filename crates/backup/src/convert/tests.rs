@@ -1,4 +1,4 @@
-use model::{DefaultPolicy, GLOBAL_MANAGEMENT_ID, Node, Policy, Registration, Rule};
+use model::{DefaultPolicy, GLOBAL_MANAGEMENT_ID, Node, Policy, Registration, Rule, Service};
 use proptest::prelude::*;
 use proptest::sample::select;
 use store::View;
@@ -47,6 +47,18 @@ fn policies_become_legacy_rules() {
         assert!(losses.contains(expected), "{expected}: {losses}");
     }
     assert!(!losses.contains("55555555") && !losses.contains("-000000000001"), "{losses}");
+}
+
+#[test]
+fn meta_keys_that_consul_rejects_are_left_out() {
+    let meta = ["dotted.key", "plain_key"].map(|key| (key.into(), "1".into())).into();
+    let service =
+        Some(Service { id: "web".into(), name: "web".into(), meta, ..Service::default() });
+    let node = Node { name: "n".into(), ..Node::default() };
+    let records = [Record::Register(Registration { node, service, checks: Vec::new() })];
+    let (state, _, losses) = converted(&archive_of(&records), Release::Current);
+    assert_eq!((occurrences(&state, b"dotted.key"), occurrences(&state, b"plain_key")), (0, 1));
+    assert_eq!(losses, [r#"service "web" loses Meta keys with a dot"#]);
 }
 
 #[test]

@@ -46,6 +46,15 @@ pub(super) const DEREGISTER: Syntax = Syntax {
     flags: &[&[Flag::new("id", Value::Text(""), "id", "ID of the instance.")], http::AGENT],
 };
 
+/// The numbers that a file may quote.
+const NUMBERS: [&str; 5] = [
+    "port",
+    "outputmaxsize",
+    "successbeforepassing",
+    "failuresbeforewarning",
+    "failuresbeforecritical",
+];
+
 /// A service from a file or from flags.
 #[derive(Default)]
 struct Service {
@@ -60,7 +69,7 @@ pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let has_flags = DEFINITION.iter().any(|flag| parsed.given(flag.name()));
     let services = match parsed.arguments.as_slice() {
         [] if !parsed.text("name").is_empty() => from_flags(parsed).map(|service| vec![service]),
-        [_, ..] if !has_flags => from_files(&parsed.arguments),
+        [_, ..] if !has_flags => from_files(&parsed.arguments, console),
         _ => {
             return usage_error(
                 console,
@@ -82,7 +91,7 @@ pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 pub(super) fn deregister(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let services = match (parsed.arguments.as_slice(), parsed.text("id")) {
         ([], id) if !id.is_empty() => Ok(vec![Service { id: id.to_owned(), ..Service::default() }]),
-        ([_, ..], "") => from_files(&parsed.arguments),
+        ([_, ..], "") => from_files(&parsed.arguments, console),
         _ => {
             return usage_error(
                 console,
@@ -128,10 +137,14 @@ fn tagged_address(text: &str) -> Result<Json, String> {
     Ok(json!({"Address": host.trim_matches(['[', ']']), "Port": port}))
 }
 
-fn from_files(files: &[String]) -> Result<Vec<Service>, String> {
+fn from_files(files: &[String], console: &mut Console<'_>) -> Result<Vec<Service>, String> {
     let paths: Vec<_> = files.iter().map(PathBuf::from).collect();
+    let mut warnings = Vec::new();
     let (written, decoded) =
-        daemon::config::read_services(&paths).map_err(|error| error.to_string())?;
+        daemon::config::read_services(&paths, &mut warnings).map_err(|error| error.to_string())?;
+    for warning in warnings {
+        console.eprintln(format_args!("Warning: {warning}"));
+    }
     if decoded.is_empty() {
         return Err(format!("No service is defined in {}", files.join(", ")));
     }
@@ -147,6 +160,15 @@ fn from_definition((written, decoded): (&Map<String, Json>, &ServiceDefinition))
             "tags".to_owned(),
             service.tags.iter().flatten().map(ToString::to_string).collect(),
         );
+    }
+    // Files have other defaults than the API, and looser types.
+    let weights = service.weights();
+    body.entry("weights")
+        .and_modify(|it| *it = json!({"passing": weights.passing, "warning": weights.warning}));
+    let meta = service.meta.iter().map(|(key, value)| (key.to_string(), value.to_string()));
+    body.entry("meta").and_modify(|it| *it = meta.collect());
+    if let Some(Json::Object(addresses)) = body.get_mut("taggedaddresses") {
+        addresses.values_mut().filter_map(Json::as_object_mut).for_each(|it| *it = api_fields(it));
     }
     body.entry("check").and_modify(convert_checks);
     body.entry("checks").and_modify(convert_checks);
@@ -172,8 +194,12 @@ fn convert_checks(checks: &mut Json) {
 
 /// Spells the fields of a definition for the API, which ignores case but not underscores. Tokens go into a header.
 fn api_fields(fields: &Map<String, Json>) -> Map<String, Json> {
-    let renamed =
-        fields.iter().map(|(name, value)| (name.replace('_', "").to_lowercase(), value.clone()));
+    let renamed = fields.iter().map(|(name, value)| {
+        let name = name.replace('_', "").to_lowercase();
+        let quoted = value.as_str().filter(|_| NUMBERS.contains(&name.as_str()));
+        let number = quoted.and_then(|text| text.parse::<i64>().ok());
+        (name, number.map_or_else(|| value.clone(), Json::from))
+    });
     renamed.filter(|(name, _)| name != "token").collect()
 }
 
@@ -208,8 +234,9 @@ mod tests {
             name = "web"
             token = "t"
             enable_tag_override = true
-            meta { Git_Ref = "x" }
-            checks = [{ id = "c", ttl = "5s" }]
+            meta { Git_Ref = "x", v = 2 }
+            weights { passing = 5 }
+            checks = [{ id = "c", ttl = "5s", output_max_size = "9" }]
         }"#;
         std::fs::write(&file, definition).unwrap();
         let (mock, path) =
@@ -221,8 +248,9 @@ mod tests {
         );
         let requests = mock.requests();
         let expected = json!({
-            "name": "web", "enabletagoverride": true, "meta": {"Git_Ref": "x"},
-            "checks": [{"checkid": "c", "ttl": "5s"}],
+            "name": "web", "enabletagoverride": true, "meta": {"Git_Ref": "x", "v": "2"},
+            "weights": {"passing": 5, "warning": 1},
+            "checks": [{"checkid": "c", "ttl": "5s", "outputmaxsize": 9}],
         });
         assert_eq!(serde_json::from_slice::<Value>(&requests[0].body).unwrap(), expected);
         assert_eq!(requests[1].line, "PUT /v1/agent/service/deregister/web");

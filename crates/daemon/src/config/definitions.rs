@@ -17,27 +17,15 @@ use super::unsupported;
 mod keys;
 mod objects;
 
-use keys::refuse_unknown;
+pub(super) use keys::unknown_keys;
 
 /// Validates the services and checks that a document defines.
 ///
 /// # Errors
 /// For the first invalid definition.
 pub(super) fn validate(document: &Document) -> Result<(), Problem> {
-    validate_keys(document)?;
     services(list(document, "services"), &mut Vec::new())?;
     checks(list(document, "checks")).map(drop)
-}
-
-/// Refuses unknown keys in definitions, unless the agent acts as Consul 0.7.1, which ignores them.
-///
-/// # Errors
-/// For the first unknown key.
-pub(super) fn validate_keys(document: &Document) -> Result<(), Problem> {
-    if document.get("compatible_version").is_some_and(|version| version == model::LEGACY_VERSION) {
-        return Ok(());
-    }
-    refuse_unknown(list(document, "services"), list(document, "checks"))
 }
 
 fn list<'a>(document: &'a Document, key: &str) -> &'a [Value] {
@@ -268,9 +256,15 @@ impl<'a> Definition<'a> {
         }
     }
 
+    /// Decodes an integer that may be quoted, as in a current Consul.
+    fn lenient_int(self, name: &str) -> Result<i64, Problem> {
+        let quoted = self.member(name).and_then(|value| value.as_str()?.parse().ok());
+        quoted.map_or_else(|| self.int(name), Ok)
+    }
+
     /// Decodes a non-negative integer.
     fn count(self, name: &str) -> Result<u32, Problem> {
-        let number = self.int(name)?;
+        let number = self.lenient_int(name)?;
         u32::try_from(number)
             .map_err(|_| problem(name, format!("a definition's '{name}' can't be {number}")))
     }

@@ -34,7 +34,7 @@ fn files_of_both_formats_then_flags_then_fragments() {
         ("b.hcl", r#"server = false domain = "b" service { name = "x" } service { name = "y" }"#),
         ("c.conf", r#"domain = "c""#),
     ]);
-    let (written, services) = read_services(&sources).unwrap();
+    let (written, services) = read_services(&sources, &mut Vec::new()).unwrap();
     assert!(written[1]["name"] == "y" && services[0].service.name == "x");
     let mut arguments = Arguments {
         sources,
@@ -175,4 +175,27 @@ fn a_review_reports_every_key_of_every_file() {
         matches!(&review.errors[..], [error] if error.contains("b.hcl': At 1:9")),
         "{review:?}"
     );
+}
+
+#[test]
+fn unknown_keys_of_definitions_are_warnings_in_json_and_errors_in_hcl() {
+    let text = r#"{"data_dir": "/d", "service": {"name": "a",
+        "prot": 80}, "check": {"name": "c", "ttl": "1s",
+        "comment": "x"}}"#;
+    let (dir, sources) = directory(&[("a.json", text)]);
+    let file = dir.path().join("a.json").display().to_string();
+    let expected = [
+        format!("'prot' in a definition; did you mean port? (service.prot in {file}, line 2)"),
+        format!("'comment' in a definition; remove it (check.comment in {file}, line 3)"),
+    ]
+    .map(|text| format!("ignoring unknown key {text}"));
+    assert_eq!(review(&sources, &host()).warnings, expected);
+    let settings = load(Arguments { sources, ..Arguments::default() }, &host()).unwrap();
+    assert_eq!(settings.diagnostics.warnings, expected);
+
+    let text = r#"service { name = "a" prot = 80 }"#;
+    assert!(from_hcl(text).unwrap_err().starts_with("unknown key 'prot'"));
+    from_hcl(&format!(r#"{text} compatible_version = "0.7.1""#)).unwrap();
+    let (_dir, sources) = directory(&[("a.hcl", text)]);
+    assert_eq!(review(&sources, &host()).files[0].findings[0].verdict, Verdict::Invalid);
 }

@@ -93,7 +93,7 @@ pub struct Arguments {
 /// # Errors
 /// The first problem, with a text for the user.
 pub fn load(arguments: Arguments, host: &Host) -> Result<Settings, ConfigError> {
-    let Loaded { document, files, warnings } = sources::read(&arguments)?;
+    let Loaded { document, files, warnings, .. } = sources::read(&arguments)?;
     let mut settings = settings::validate(&document, arguments.dev, host)
         .map_err(|problem| ConfigError::Invalid(files.explain(&problem, &arguments.flags)))?;
     settings.diagnostics.undefined_services = undefined_services(&document, &settings, &files);
@@ -154,12 +154,13 @@ pub fn check_arguments(arguments: &Arguments) -> Result<(), ConfigError> {
 /// The first problem, with a text for the user.
 pub fn read_services(
     sources: &[PathBuf],
+    warnings: &mut Vec<String>,
 ) -> Result<(Vec<Value>, Vec<ServiceDefinition>), ConfigError> {
     let arguments = Arguments { sources: sources.to_vec(), ..Arguments::default() };
-    let Loaded { document, files, .. } = sources::read(&arguments)?;
+    let Loaded { document, files, warnings: of_files, .. } = sources::read(&arguments)?;
+    warnings.extend(of_files);
     let written = document.get("services").and_then(Value::as_array).cloned().unwrap_or_default();
-    let decoded = definitions::validate_keys(&document)
-        .and_then(|()| definitions::services(&written, &mut Vec::new()))
+    let decoded = definitions::services(&written, warnings)
         .map_err(|problem| ConfigError::Invalid(files.explain(&problem, &arguments.flags)))?;
     Ok((written, decoded))
 }

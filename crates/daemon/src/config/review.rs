@@ -72,6 +72,10 @@ pub fn review(sources: &[PathBuf], host: &Host) -> Review {
             }
         }
     }
+    for problem in loaded.settle_unknown_keys().iter().take(PROBLEMS_MAX) {
+        review.record(problem, &loaded);
+    }
+    review.warnings.append(&mut loaded.warnings);
     review.validate(loaded, host);
     for file in &mut review.files {
         file.findings.sort_by_key(|finding| finding.line);

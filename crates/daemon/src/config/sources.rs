@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::location::Files;
 use super::syntax::{Format, Parsed};
-use super::{Arguments, ConfigError, DecodeError, Document, document, merge};
+use super::{Arguments, ConfigError, DecodeError, Document, Problem, definitions, document, merge};
 
 /// The largest configuration file that is read; enough for a hundred thousand service definitions.
 pub const FILE_SIZE_MAX: u64 = 32 << 20;
@@ -22,16 +22,38 @@ pub(super) struct Loaded {
     /// All files, merged.
     pub(super) document: Document,
     pub(super) files: Files,
-    /// Warnings about skipped files.
+    /// Warnings about skipped files and keys.
     pub(super) warnings: Vec<String>,
+    /// Unknown keys of definitions in HCL.
+    refused_keys: Vec<Problem>,
+    /// Warnings about those in JSON, which releases before 0.2.0 accepted.
+    ignored_keys: Vec<String>,
 }
 
 impl Loaded {
     /// Merges the keys of a file over what was read before.
     pub(super) fn add(&mut self, path: &Path, parsed: Parsed, document: Document) {
-        let merge = if parsed.is_hcl() { merge::overwrite } else { merge::merge };
-        merge(&mut self.document, document);
+        let unknown = definitions::unknown_keys(&document);
+        let is_hcl = parsed.is_hcl();
         self.files.add(path, parsed);
+        if is_hcl {
+            merge::overwrite(&mut self.document, document);
+            self.refused_keys.extend(unknown);
+        } else {
+            merge::merge(&mut self.document, document);
+            let located = unknown.iter().map(|it| self.files.explain(it, &Document::new()));
+            self.ignored_keys.extend(located.map(|text| format!("ignoring {text}")));
+        }
+    }
+
+    /// Returns the unknown keys of definitions that are errors, and warns about the others.
+    /// Call it after the last file, which may select the behaviour of Consul 0.7.1: to ignore all.
+    pub(super) fn settle_unknown_keys(&mut self) -> Vec<Problem> {
+        if self.document.get("compatible_version").is_some_and(|it| it == model::LEGACY_VERSION) {
+            return Vec::new();
+        }
+        self.warnings.append(&mut self.ignored_keys);
+        std::mem::take(&mut self.refused_keys)
     }
 
     fn check_and_add(&mut self, path: &Path, parsed: Parsed) -> Result<(), ConfigError> {
@@ -57,7 +79,10 @@ pub(super) fn read(arguments: &Arguments) -> Result<Loaded, ConfigError> {
             Parsed::new(text.as_bytes(), Format::Hcl).map_err(in_file(flag))?,
         )?;
     }
-    Ok(loaded)
+    match loaded.settle_unknown_keys().first() {
+        Some(problem) => Err(ConfigError::Invalid(loaded.files.explain(problem, &arguments.flags))),
+        None => Ok(loaded),
+    }
 }
 
 /// Returns the file itself, or the configuration files of a directory: all files if a format is given.

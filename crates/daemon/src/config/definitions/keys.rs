@@ -1,9 +1,10 @@
 //! The keys of service and check definitions: which are known, and which are refused.
 
 use agent::definition::{unsupported_field, unsupported_field_error};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use super::{Definition, decode, problem};
+use super::{Definition, list, problem};
+use crate::config::Document;
 use crate::config::location::{Problem, Step};
 use crate::config::spelling::nearest;
 use crate::config::unsupported::is_set;
@@ -19,32 +20,51 @@ const CHECK: &str = "id check_id name notes service_id token status ttl interval
     failures_before_warning failures_before_critical deregister_critical_service_after namespace \
     partition";
 
-/// Refuses keys that no release of Consul knows.
-///
-/// # Errors
-/// For the first such key, with the nearest known one.
-pub(in crate::config) fn refuse_unknown(
-    services: &[Value],
-    checks: &[Value],
-) -> Result<(), Problem> {
-    decode(services, "services", |service| {
-        service.allow_only(SERVICE)?;
-        service.embedded_checks()?.into_iter().try_for_each(|(steps, check)| {
-            let Value::Object(fields) = check else { return Ok(()) };
-            Definition(fields).allow_only(CHECK).map_err(|problem| problem.below(steps))
-        })
-    })?;
-    decode(checks, "checks", |check| check.allow_only(CHECK)).map(drop)
+/// The most unknown keys of one file that are reported.
+const UNKNOWN_MAX: usize = 20;
+
+/// Returns the keys of definitions that no release of Consul knows, each with the nearest known one.
+pub(in crate::config) fn unknown_keys(document: &Document) -> Vec<Problem> {
+    let in_services = list(document, "services").iter().flat_map(|service| {
+        let nested = service.as_object().map(|it| Definition(it).nested_objects());
+        let nested = nested.into_iter().flatten().flat_map(|(steps, object, known)| {
+            unknown_in(object, known).map(move |problem| problem.below(steps.clone()))
+        });
+        unknown_in(service, SERVICE).chain(nested).map(move |it| it.in_element("services", service))
+    });
+    let in_checks = list(document, "checks")
+        .iter()
+        .flat_map(|check| unknown_in(check, CHECK).map(move |it| it.in_element("checks", check)));
+    in_services.chain(in_checks).take(UNKNOWN_MAX).collect()
+}
+
+/// Returns a problem for each key of the object but the known ones, which blanks separate.
+fn unknown_in(object: &Value, known: &'static str) -> impl Iterator<Item = Problem> {
+    let is_known = move |key: &str| known.split(' ').any(|name| letters(name).eq(letters(key)));
+    let keys = object.as_object().into_iter().flat_map(Map::keys);
+    keys.filter(move |key| !is_known(key)).map(move |key| {
+        let remedy = nearest(&key.to_ascii_lowercase(), known.split(' '))
+            .map_or_else(|| "remove it".to_owned(), |name| format!("did you mean {name}?"));
+        problem(key, format!("unknown key '{key}' in a definition; {remedy}"))
+    })
+}
+
+fn member(name: &str) -> Step {
+    Step::Member(name.to_owned())
 }
 
 impl<'a> Definition<'a> {
-    /// Refuses all keys but these, which blanks separate.
-    pub(super) fn allow_only(self, known: &str) -> Result<(), Problem> {
-        let is_known = |key: &str| known.split(' ').any(|name| letters(name).eq(letters(key)));
-        let Some(key) = self.0.keys().find(|key| !is_known(key)) else { return Ok(()) };
-        let remedy = nearest(&key.to_ascii_lowercase(), known.split(' '))
-            .map_or_else(|| "remove it".to_owned(), |name| format!("did you mean {name}?"));
-        Err(problem(key, format!("unknown key '{key}' in a definition; {remedy}")))
+    /// The objects with fixed keys inside a service: location, value and known keys.
+    fn nested_objects(self) -> Vec<(Vec<Step>, &'a Value, &'static str)> {
+        let checks = self.embedded_checks().into_iter().flatten();
+        let checks = checks.map(|(steps, check)| (steps, check, CHECK));
+        let weights =
+            self.member("weights").map(|it| (vec![member("weights")], it, "passing warning"));
+        let addresses = self.member("taggedaddresses").and_then(Value::as_object).into_iter();
+        let addresses = addresses
+            .flatten()
+            .map(|(tag, it)| (vec![member("tagged_addresses"), member(tag)], it, "address port"));
+        checks.chain(weights).chain(addresses).collect()
     }
 
     /// Refuses keys that a current Consul would act on.
@@ -74,7 +94,6 @@ impl<'a> Definition<'a> {
 
     /// The checks of a service with their locations, in the original's order: `checks`, then `check`.
     pub(super) fn embedded_checks(self) -> Result<Vec<(Vec<Step>, &'a Value)>, Problem> {
-        let member = |name: &str| Step::Member(name.to_owned());
         let list = self.list("checks")?.iter().enumerate();
         let list = list.map(|(index, check)| (vec![member("checks"), Step::Element(index)], check));
         Ok(list.chain(self.member("check").map(|check| (vec![member("check")], check))).collect())

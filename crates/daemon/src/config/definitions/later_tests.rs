@@ -11,7 +11,9 @@ use super::*;
 fn read(mut service: Value) -> Result<ServiceDefinition, String> {
     service["name"] = json!("web");
     let list = [service];
-    let read = refuse_unknown(&list, &[]).and_then(|()| services(&list, &mut Vec::new()));
+    let mut document = Document::new();
+    document.insert("services", json!(list));
+    let read = unknown_keys(&document).pop().map_or_else(|| services(&list, &mut Vec::new()), Err);
     read.map(|mut services| services.remove(0)).map_err(|problem| problem.why)
 }
 
@@ -87,4 +89,18 @@ fn warns_of_checks_that_are_incomplete_or_share_an_id() {
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings[0].starts_with("service 'a' is registered without one of its checks"));
     assert!(warnings[1].starts_with("check id 'UP' is used more than once"));
+}
+
+#[test]
+fn reads_dotted_meta_keys_and_quoted_numbers() {
+    let ServiceDefinition { service, checks, .. } = read(json!({
+        "meta": {"app.version": null}, "weights": {"passing": "5"},
+        "tagged_addresses": {"wan": {"address": "w", "port": "80"}},
+        "check": {"ttl": "1s", "output_max_size": "9"},
+    }))
+    .unwrap();
+    assert_eq!(service.meta, [("app.version".into(), "".into())].into());
+    assert_eq!((service.weights().passing, service.address_and_port(true).1), (5, 80));
+    assert_eq!(checks[0].output_max_size, 9);
+    assert!(read(json!({"weights": {"passing": "x"}})).unwrap_err().contains("wrong type"));
 }

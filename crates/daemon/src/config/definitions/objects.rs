@@ -13,7 +13,8 @@ impl Definition<'_> {
         let meta = self.map("meta", |key, value| match value {
             Value::String(text) => Ok(text.as_str().into()),
             Value::Number(_) | Value::Bool(_) => Ok(value.to_string().into()),
-            Value::Null | Value::Array(_) | Value::Object(_) => Err(type_error(key, value)),
+            Value::Null => Ok("".into()),
+            Value::Array(_) | Value::Object(_) => Err(type_error(key, value)),
         })?;
         node_meta::validate_service(&meta).map_err(|reason| problem("meta", reason))?;
         Ok(meta)
@@ -23,8 +24,7 @@ impl Definition<'_> {
     pub(super) fn weights(self) -> Result<Weights, Problem> {
         let Some(value) = self.member("weights") else { return Ok(Weights::default()) };
         nested("weights", value, |weights| {
-            weights.allow_only("passing warning")?;
-            let weight = |name| weights.member(name).map_or(Ok(1), |_| weights.int(name));
+            let weight = |name| weights.member(name).map_or(Ok(1), |_| weights.lenient_int(name));
             Weights::new(weight("passing")?, weight("warning")?)
                 .map_err(|reason| format!("invalid weights: {reason}").into())
         })
@@ -33,9 +33,8 @@ impl Definition<'_> {
     pub(super) fn tagged_addresses(self) -> Result<ServiceAddresses, Problem> {
         self.map("taggedaddresses", |tag, value| {
             nested(tag, value, |entry| {
-                entry.allow_only("address port")?;
                 let address = entry.text("address")?.into();
-                Ok(ServiceAddress { address, port: entry.int("port")? })
+                Ok(ServiceAddress { address, port: entry.lenient_int("port")? })
             })
         })
     }

@@ -36,7 +36,6 @@ pub struct LocalConfig {
 }
 
 pub(super) fn read(values: Values<'_>, warnings: &mut Vec<String>) -> Result<LocalConfig, Problem> {
-    definitions::validate_keys(values.0)?;
     let definitions = Definitions {
         services: definitions::services(values.list("services"), warnings)?,
         checks: definitions::checks(values.list("checks"))?,
