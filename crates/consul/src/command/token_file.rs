@@ -34,9 +34,14 @@ pub(super) fn first<'a>(
 
 /// Reads a token without the white space around it.
 pub(super) fn read(source: impl Read) -> io::Result<String> {
-    let text = io::read_to_string(source.take(BYTES_MAX + 1))?;
-    match text.trim_start_matches('\u{feff}').trim() {
-        _ if text.len() as u64 > BYTES_MAX => Err(io::Error::other("too large for a token")),
+    let mut bytes = Vec::new();
+    if source.take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {
+        return Err(io::Error::other("too large for a token"));
+    }
+    match wire::text::decode(&bytes).map_err(io::Error::other)?.trim() {
+        text if text.contains(['\n', '\r']) => {
+            Err(io::Error::other("it has several lines; it must contain only the token's SecretID"))
+        }
         "" => Err(io::Error::other("it contains no token")),
         token => Ok(token.to_owned()),
     }
@@ -46,6 +51,17 @@ pub(super) fn read(source: impl Read) -> io::Result<String> {
 mod tests {
     use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::consul;
+
+    #[test]
+    fn reads_one_line_as_windows_saves_it() {
+        let marked = "\u{feff}secret\r\n";
+        let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [marked.as_bytes(), &wide] {
+            assert_eq!(super::read(bytes).unwrap(), "secret");
+        }
+        let error = super::read(&b"AccessorID: a\nSecretID: b\n"[..]).unwrap_err();
+        assert!(error.to_string().contains("several lines"), "{error}");
+    }
 
     #[test]
     fn flags_override_variables_and_files_override_tokens() {

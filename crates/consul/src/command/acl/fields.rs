@@ -1,6 +1,8 @@
 //! Applies the flags of `create` and `update` to a token, policy or role.
 
-use anyhow::{Context as _, Result, bail, ensure};
+use std::path::Path;
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use client::{AclKind, AclObject};
 use serde_json::{Value, json};
 
@@ -45,7 +47,7 @@ pub(super) async fn apply(
         object.insert(field.into(), parsed.text(flag).into());
     }
     if parsed.given("rules") {
-        object.insert("Rules".into(), read_text(parsed.text("rules"), console)?.into());
+        object.insert("Rules".into(), read_rules(parsed.text("rules"), console)?.into());
     }
     if parsed.given("valid-datacenter") {
         object.insert("Datacenters".into(), values(parsed, "valid-datacenter").into());
@@ -81,10 +83,13 @@ pub(super) fn check_new(kind: AclKind, object: &AclObject) -> Result<()> {
     Ok(())
 }
 
-/// Reads a value that is a text, `@FILE` or `-`.
-pub(super) fn read_text(value: &str, console: &mut Console<'_>) -> Result<String> {
-    let bytes = read_data(value, FILE_BYTES_MAX, console).map_err(anyhow::Error::msg)?;
-    String::from_utf8(bytes).with_context(|| format!("reading {value}"))
+/// Reads the value of `-rules`: the rules, `@FILE` or `-`.
+fn read_rules(value: &str, console: &mut Console<'_>) -> Result<String> {
+    let is_bare_path = value != "-" && !value.starts_with('@') && Path::new(value).is_file();
+    ensure!(!is_bare_path, "{value} is a file; write -rules=@{value} to read it");
+    let bytes = read_data(value, FILE_BYTES_MAX, console)
+        .map_err(|error| anyhow!("{}", error.trim_start_matches("Error! ")))?;
+    Ok(wire::text::decode(&bytes).with_context(|| format!("reading {value}"))?.into_owned())
 }
 
 async fn privilege(flag: &str, value: &str, lookup: &Lookup<'_>) -> Result<Value> {

@@ -95,9 +95,14 @@ impl AclCommand {
 
     async fn execute(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Outcome> {
         let arguments_max = self.syntax().arguments.split_whitespace().count();
+        let rule = if arguments_max == 0 {
+            "this command takes only flags"
+        } else {
+            "flags must come first"
+        };
         ensure!(
             parsed.arguments.len() <= arguments_max,
-            "too many arguments; flags must come first\n{}",
+            "too many arguments; {rule}\n{}",
             self.syntax().hint()
         );
         let client = http::client(parsed, console)?;
@@ -105,7 +110,8 @@ impl AclCommand {
         let options = http::write_options(parsed);
         Ok(match self {
             Self::Bootstrap => {
-                let secret = bootstrap_secret(parsed, console)?;
+                let secret =
+                    read_secret(parsed.arguments.first().map_or("", String::as_str), console)?;
                 Outcome::One(Token, client.acl_bootstrap(&secret, &options).await?)
             }
             Self::Create(kind) => {
@@ -139,8 +145,9 @@ impl AclCommand {
     }
 }
 
-fn bootstrap_secret(parsed: &Parsed, console: &mut Console<'_>) -> Result<String> {
-    Ok(match parsed.arguments.first().map_or("", String::as_str) {
+/// Reads a token from a file, or from standard input for `-`. Without a path it is empty.
+fn read_secret(path: &str, console: &mut Console<'_>) -> Result<String> {
+    Ok(match path {
         "-" => token_file::read(&mut *console.stdin).context("standard input")?,
         path => token_file::first([(path, "")])?,
     })
@@ -160,7 +167,13 @@ async fn set_agent_token(
             format!("TYPE must be one of {}", TokenKind::ALL.map(TokenKind::as_str).join(", "))
         })?,
     };
-    client.agent_set_token(kind.as_str(), fields::read_text(token, console)?.trim()).await?;
+    let secret = match token.strip_prefix('@') {
+        Some("") => bail!("expected the name of a file after @"),
+        Some(path) => read_secret(path, console)?,
+        None if token == "-" => read_secret(token, console)?,
+        None => token.trim().to_owned(),
+    };
+    client.agent_set_token(kind.as_str(), &secret).await?;
     Ok(Outcome::Message(format!("ACL token {name:?} set successfully")))
 }
 
@@ -172,4 +185,37 @@ fn values<'a>(parsed: &'a Parsed, flag: &str) -> Vec<&'a str> {
 /// Returns whether a switch is on, which the command need not have.
 fn is_on(parsed: &Parsed, flag: &str) -> bool {
     parsed.given(flag) && parsed.switch(flag)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use crate::command::mock_agent::{MockAgent, MockResponse};
+    use crate::console::tests::consul;
+
+    #[test]
+    fn rules_and_tokens_are_read_as_windows_saves_them() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok("{}"));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_str().unwrap();
+        let run = |line: String| {
+            let arguments: Vec<_> = line.split(' ').collect();
+            consul(&arguments, b"", &[("CONSUL_HTTP_ADDR", &mock.address)]).stderr
+        };
+        let sent = || serde_json::from_slice::<Value>(&mock.requests()[0].body).unwrap();
+        let marked = "\u{feff}text\r\n";
+        let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        for bytes in [marked.as_bytes(), &wide] {
+            std::fs::write(path, bytes).unwrap();
+            run(format!("acl set-agent-token agent @{path}"));
+            assert_eq!(sent()["Token"], "text");
+            run(format!("acl policy create -name=p -rules=@{path}"));
+            assert_eq!(sent()["Rules"], "text\r\n");
+        }
+        assert!(run(format!("acl policy create -name=p -rules={path}")).contains("write -rules=@"));
+        // A pipe from a command that failed must not clear the token.
+        assert!(run("acl set-agent-token agent -".into()).contains("contains no token"));
+        assert_eq!(mock.requests(), []);
+    }
 }
