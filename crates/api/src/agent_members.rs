@@ -1,7 +1,7 @@
 //! `/v1/agent/members`: the members of a gossip pool.
 
 use ::agent::{Member, MemberStatus, Membership, Role};
-use filter::types::{integer, owned_text, text_map};
+use filter::values::{integer, owned_text, text_map};
 use model::{Access, Resource};
 
 use crate::agent::{is_wan, pool};

@@ -1278,12 +1278,14 @@ impl State {
         };
         let has_new_status = local_check.check.status != status.name();
         let has_new_output = local_check.check.output != output;
+        // A check starts critical, so the reason of its first failure comes without a new status.
+        let is_first_reason = status != Status::Passing && local_check.check.output.is_empty();
         if has_new_status || has_new_output {
             let check = Arc::make_mut(&mut local_check.check);
             check.status = Text::from(status.name());
             check.output = output;
         }
-        let is_deferred = !has_new_status && !self.update_interval.is_zero();
+        let is_deferred = !has_new_status && !is_first_reason && !self.update_interval.is_zero();
         if has_new_status || (has_new_output && !is_deferred) {
             self.queue_check(key);
         } else if has_new_output {

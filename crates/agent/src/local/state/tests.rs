@@ -364,6 +364,17 @@ fn status_syncs_at_once_and_output_is_deferred() {
 }
 
 #[test]
+fn the_first_reason_of_a_failure_syncs_at_once() {
+    let mut fixture = Fixture::new();
+    fixture.check(ttl("c"));
+    fixture.drain_queue();
+    fixture.update_ttl("c", Status::Critical, "connection refused");
+    assert_eq!(fixture.drain_queue(), ["check c"]);
+    fixture.update_ttl("c", Status::Critical, "timeout");
+    assert_eq!(fixture.drain_queue(), [""; 0]);
+}
+
+#[test]
 fn output_syncs_at_once_without_an_update_interval() {
     let mut fixture =
         Fixture::with(&LocalConfig { check_update_interval: Duration::ZERO, ..config() });
