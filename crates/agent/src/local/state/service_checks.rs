@@ -6,7 +6,8 @@ use std::sync::Arc;
 use model::{Check, Service, Text};
 use tokio::time::Instant;
 
-use super::{LocalCheck, NODE_MAINTENANCE, Origin, SERVICE_MAINTENANCE, State, validate_check};
+use super::validate::validate_check;
+use super::{LocalCheck, NODE_MAINTENANCE, Origin, SERVICE_MAINTENANCE, State};
 use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition};
 use crate::local::LocalError;
 

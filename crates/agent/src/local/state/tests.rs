@@ -1,5 +1,9 @@
+use model::TextMap;
+
 use super::*;
-use crate::definition::{Script, Timing};
+use crate::definition::{CheckDefinition, Script, ServiceDefinition, Timing};
+use crate::local::files::PersistedState;
+use crate::local::{Definitions, LocalError, Maintenance};
 
 mod options;
 

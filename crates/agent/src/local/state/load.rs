@@ -1,0 +1,272 @@
+//! Loads definitions and persisted state at a start or a reload.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use model::{Text, TextMap};
+use tokio::time::Instant;
+
+use super::validate::{check_registration_error, invalid_check_type};
+use super::{
+    Effect, FOREVER, GoodResult, Item, Origin, PreviousResult, RESTART_TIME, State, TtlState,
+};
+use crate::definition::{CheckDefinition, ServiceDefinition, Status};
+use crate::local::files::{FileChange, PersistedState};
+use crate::local::results::LastResult;
+use crate::local::{ApiScripts, Definitions, LocalError, files};
+
+impl State {
+    /// Registers the configured services and checks, and the persisted ones. Services come first,
+    /// because checks refer to them.
+    ///
+    /// # Errors
+    /// If a configured definition is invalid. Persisted registrations never prevent a start.
+    pub(in crate::local) fn load(
+        &mut self,
+        definitions: Definitions,
+        persisted: PersistedState,
+        now: Instant,
+    ) -> Result<(), LocalError> {
+        let mut ids = Vec::with_capacity(persisted.states.len());
+        for ttl_state in persisted.states {
+            // A check that is still updated writes a new file.
+            if ttl_state.remaining.is_zero() {
+                self.effects.push(Effect::Persist(FileChange::RemoveState(ttl_state.id)));
+                continue;
+            }
+            ids.push(ttl_state.id.clone());
+            let saved = TtlState {
+                status: ttl_state.status,
+                output: ttl_state.output,
+                expires: now + ttl_state.remaining.min(FOREVER),
+            };
+            self.ttl_states.insert(ttl_state.id.to_lowercase(), saved);
+        }
+        for definition in definitions.services {
+            self.put_defined_service(definition, now)?;
+        }
+        for definition in persisted.services {
+            self.restore_service(definition, now);
+        }
+        for definition in definitions.checks {
+            self.put_defined_check(definition, now)?;
+        }
+        for definition in persisted.checks {
+            self.restore_check(definition, now);
+        }
+        for id in ids {
+            let key = id.to_lowercase();
+            if !self.checks.contains_key(&key) {
+                self.ttl_states.remove(&key);
+                self.effects.push(Effect::Persist(FileChange::RemoveState(id)));
+            }
+        }
+        for result in persisted.results {
+            self.restore_result(result, now);
+        }
+        // Tags in the catalog are newer than what has just been loaded.
+        for local_service in self.services.values_mut() {
+            local_service.has_new_tags = false;
+        }
+        Ok(())
+    }
+
+    /// Restores the last result of a check from before the restart. It applies until the first new
+    /// result.
+    fn restore_result(&mut self, result: LastResult, now: Instant) {
+        let key = result.id.to_lowercase();
+        let Some(local_check) = self.checks.get_mut(&key) else {
+            return;
+        };
+        let Some(kind) = local_check.kind.as_ref().filter(|kind| kind.timing().is_some()) else {
+            return;
+        };
+        if files::digest(kind) != result.definition {
+            return;
+        }
+        local_check.good_result =
+            Some(GoodResult { until: now + result.remaining.min(FOREVER), is_latest: false });
+        self.update(&key, result.status, result.output, now);
+    }
+
+    /// Returns the results that would still be valid if the agent restarted now.
+    pub(in crate::local) fn results(&self, now: Instant) -> Vec<LastResult> {
+        let good = self.checks.values().filter_map(|local_check| {
+            let (kind, good) = (local_check.kind.as_ref()?, local_check.good_result?);
+            let status = Status::from_name(&local_check.check.status)?;
+            let left = good.until.saturating_duration_since(now);
+            // A check may run for longer than its interval. Its last result is still the latest
+            // one.
+            let left = if good.is_latest { left.max(RESTART_TIME) } else { left };
+            let counts = status != Status::Critical && !left.is_zero();
+            counts.then(|| LastResult {
+                id: local_check.check.check_id.clone(),
+                status,
+                output: local_check.check.output.clone(),
+                definition: files::digest(kind),
+                remaining: left,
+            })
+        });
+        good.collect()
+    }
+
+    /// Applies changed configuration files, completely or not at all.
+    ///
+    /// # Errors
+    /// If a definition is invalid.
+    pub(in crate::local) fn reload(
+        &mut self,
+        definitions: Definitions,
+        node_meta: TextMap,
+        now: Instant,
+    ) -> Result<(), LocalError> {
+        let mut next = self.clone();
+        next.replace_defined(definitions, now)?;
+        if next.node.meta != node_meta {
+            next.node.meta = node_meta;
+            next.queue.enqueue(Item::Node);
+        }
+        *self = next;
+        Ok(())
+    }
+
+    fn replace_defined(
+        &mut self,
+        definitions: Definitions,
+        now: Instant,
+    ) -> Result<(), LocalError> {
+        let mut services = BTreeSet::new();
+        let mut checks = BTreeSet::new();
+        for definition in definitions.services {
+            let (key, check_keys) = self.put_defined_service(definition, now)?;
+            services.insert(key);
+            checks.extend(check_keys);
+        }
+        let is_defined = |origin: Origin| origin == Origin::File;
+        let old = self.services.iter().filter(|(key, local_service)| {
+            is_defined(local_service.origin) && !services.contains(*key)
+        });
+        let old: BTreeSet<_> = old.map(|(key, _)| key.clone()).collect();
+        // Checks come first, since one may move to another service and keep its status.
+        for definition in definitions.checks {
+            if old.contains(&definition.service_id.to_lowercase()) {
+                let error = LocalError::UnknownServiceOfCheck(definition.service_id.clone());
+                return Err(check_registration_error(&definition.name, &error));
+            }
+            checks.insert(self.put_defined_check(definition, now)?);
+        }
+        for key in old {
+            self.remove_service(&key);
+        }
+        let old = self
+            .checks
+            .iter()
+            .filter(|(key, local_check)| is_defined(local_check.origin) && !checks.contains(*key));
+        let old: Vec<_> = old.map(|(key, _)| key.clone()).collect();
+        for key in old {
+            self.remove_check(&key);
+        }
+        self.start_reap_timers(now);
+        Ok(())
+    }
+
+    fn put_defined_service(
+        &mut self,
+        definition: ServiceDefinition,
+        now: Instant,
+    ) -> Result<(Text, Vec<Text>), LocalError> {
+        let name = definition.service.name.clone();
+        self.put_service(definition, Origin::File, now).map_err(|error| {
+            LocalError::Refused(format!("Failed to register service '{name}': {error}"))
+        })
+    }
+
+    fn put_defined_check(
+        &mut self,
+        definition: CheckDefinition,
+        now: Instant,
+    ) -> Result<Text, LocalError> {
+        let name = definition.name.clone();
+        let put = match definition.kind {
+            Some(_) => self.put_check(definition, Origin::File, PreviousResult::Kept, now),
+            None => Err(invalid_check_type()),
+        };
+        put.map_err(|error| check_registration_error(&name, &error))
+    }
+
+    fn restore_service(&mut self, definition: ServiceDefinition, now: Instant) {
+        let service = &definition.service;
+        let id = service.id.clone();
+        let known = self.services.get(&id.to_lowercase());
+        if known.is_some_and(|known| known.origin == Origin::File) {
+            self.effects.push(Effect::Persist(FileChange::RemoveService(id)));
+            return;
+        }
+        let known = self.effects.len();
+        let put = self.put_service(definition, Origin::Api, now);
+        self.drop_file_changes(&id, known);
+        if let Err(error) = put {
+            tracing::warn!("cannot restore service '{id}': {error}");
+        }
+    }
+
+    /// Removes the file changes for this id from the effects beyond the first `known`: what was
+    /// just read need not be written again.
+    fn drop_file_changes(&mut self, id: &Text, known: usize) {
+        let new = self.effects.split_off(known);
+        let is_edit = |effect: &Effect| match effect {
+            Effect::Persist(FileChange::Service { service, .. }) => service.id == *id,
+            Effect::Persist(FileChange::Check { check, .. }) => check.check_id == *id,
+            Effect::Persist(
+                FileChange::State { .. }
+                | FileChange::RemoveService(_)
+                | FileChange::RemoveCheck(_)
+                | FileChange::RemoveState(_),
+            )
+            | Effect::StartCheck { .. }
+            | Effect::StopCheck(_) => false,
+        };
+        let new = new.into_iter().filter(|effect| !is_edit(effect));
+        self.effects.extend(new);
+    }
+
+    fn restore_check(&mut self, mut definition: CheckDefinition, now: Instant) {
+        let id = definition.id.clone();
+        let known = self.checks.get(&id.to_lowercase());
+        if known.is_some_and(|known| known.origin == Origin::File) {
+            self.effects.push(Effect::Persist(FileChange::RemoveCheck(id)));
+            return;
+        }
+        // The service may have failed while the agent was stopped.
+        definition.status = None;
+        let is_disabled = definition.runs_scripts()
+            && match self.api_scripts {
+                ApiScripts::Allowed => false,
+                // The servers cannot be asked yet. A token was checked at the registration.
+                ApiScripts::Authorized => definition.token.is_empty(),
+                ApiScripts::Refused => true,
+            };
+        if is_disabled {
+            // Without the check, its service would look healthy. So the check remains, and cannot
+            // pass. Its file remains, too, in case scripts are enabled later.
+            definition.kind = None;
+            definition.deregister_after = Duration::ZERO;
+        }
+        let known = self.effects.len();
+        let put = self.put_check(definition, Origin::Api, PreviousResult::Discarded, now);
+        self.drop_file_changes(&id, known);
+        match put {
+            Ok(key) if is_disabled => {
+                tracing::warn!("check '{id}' is not run: {}", LocalError::ScriptsDisabled);
+                let error = Text::from(LocalError::ScriptsDisabled.to_string());
+                self.update(&key, Status::Critical, error, now);
+            }
+            Ok(_) => {}
+            Err(error) => {
+                tracing::warn!("cannot restore check '{id}': {error}");
+                self.effects.push(Effect::Persist(FileChange::RemoveState(id.clone())));
+                self.effects.push(Effect::Persist(FileChange::RemoveCheck(id)));
+            }
+        }
+    }
+}
