@@ -53,6 +53,8 @@ const VIEWS = [
   ["token-editor", "Expires after", (user) => user.click("Tokens", "New token")],
   ["role", "Linked by", (user) => user.click("Roles", "auditors")],
   ["policy", "Linked by 1 role", (user) => user.click("builtin/global-read-only")],
+  ["policies", "global-management", (user) => user.click("Policies")],
+  ["roles", "auditors", (user) => user.click("Roles")],
 ];
 
 /** Runs in the page. The dark scheme changes only colours, so only their rules are repeated. @param {boolean} isDark */

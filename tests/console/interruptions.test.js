@@ -88,7 +88,7 @@ test("navigation closes a confirmation, and a form with text names its datacente
   await until(mayUnload);
 });
 
-test("a check that has never passed shows its output before the catalog has it", async (t) => {
+test("a check that has never passed shows its first output at once", async (t) => {
   await agent.put("agent/service/register", { Name: "pay", Check: { TTL: "1h" } });
   await until(async () => (await agent.get("health/checks/pay")).length);
   const user = await visit(t, agent, "dc1/overview");
@@ -96,5 +96,5 @@ test("a check that has never passed shows its output before the catalog has it",
   await agent.put("agent/check/fail/service:pay?note=refused");
   await user.click("pay");
   await user.sees("refused");
-  assert.equal((await agent.get("health/checks/pay"))[0].Output, "");
+  await until(async () => (await agent.get("health/checks/pay"))[0].Output === "refused");
 });

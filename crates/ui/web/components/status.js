@@ -9,7 +9,6 @@
 import { h } from "../lib/dom.js";
 import { clock, duration } from "../lib/format.js";
 import { outputOf, reasonOf, splitAtServices, statusOf } from "../lib/health.js";
-import { localOutput } from "../lib/local-checks.js";
 import { codeBlock } from "./controls.js";
 
 const SHAPES = {
@@ -62,13 +61,11 @@ export const reason = (check, source) =>
 
 /** A check's output, with links to the services that it names. @param {Page} page @param {Check} check @param {StatusLookup} [lookup] */
 export function checkOutput(page, check, lookup) {
-  const isUnexplained = statusOf(check) === "critical" && !check.Output;
-  const Output = isUnexplained ? localOutput(page, check) : check.Output;
-  if (isUnexplained && !Output && !check.Notes) {
-    return codeBlock("No output. A new check is critical until it passes, and its output can take minutes to arrive.");
+  if (statusOf(check) === "critical" && !check.Output && !check.Notes) {
+    return codeBlock("No output. A new check is critical until it passes.");
   }
   return codeBlock(
-    splitAtServices(outputOf({ ...check, Output })).map((part, at) => {
+    splitAtServices(outputOf(check)).map((part, at) => {
       if (at % 2 === 0) return part;
       const status = lookup?.(part);
       return h("a", { href: page.href("services", part) }, status && badge(status, ""), part);

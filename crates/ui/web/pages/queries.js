@@ -220,7 +220,7 @@ function edit(page, query) {
       syntaxError() && notice("warning", syntaxError()),
     ],
     async action() {
-      if (ID && (await page.get(`query/${ID}`))?.[0].ModifyIndex !== ModifyIndex) {
+      if (ID && (await page.get(`query/${ID}`, { stale: undefined }))?.[0].ModifyIndex !== ModifyIndex) {
         throw new Error("This query was changed while you were editing. Copy your text, and open the editor again.");
       }
       const body = JSON.stringify({ Token, ...JSON.parse(form.text) });
