@@ -153,7 +153,7 @@ async fn run(
     // A reload compares configurations, which lack a generated or stored ID.
     reload.current.node.id = configured_id;
     reload.watches.start(watches);
-    Running { components, servers, reload }.run(&settings, process).await
+    Box::pin(Running { components, servers, reload }.run(&settings, process)).await
 }
 
 /// Prints to standard output, where the original's agent prints everything.

@@ -13,6 +13,7 @@
 //!
 //! Only tests may depend on this crate.
 
+pub mod catalog;
 mod certificates;
 mod fake_cluster;
 mod fake_server;
@@ -22,7 +23,6 @@ mod process;
 mod recorded;
 pub mod released;
 mod suite;
-pub mod catalog;
 pub mod summary;
 
 pub use certificates::{Authority, CertificateFiles, Validity};

@@ -152,7 +152,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             vec![(Read, ("POST", path.to_owned(), body.to_owned()))]
         }
         ("PUT", "/v1/agent/token/") => vec![put("/v1/agent/token/dns", r#"{"Token":""}"#)],
-        ("PUT", "/v1/acl/create") => vec![put(path, "{}")],
+        ("PUT", "/v1/acl/create" | "/v1/operator/autopilot/configuration") => vec![put(path, "{}")],
         ("PUT", "/v1/acl/update") => vec![put(path, r#"{"ID":"extra"}"#)],
         ("PUT", "/v1/acl/destroy/") => vec![put("/v1/acl/destroy/extra", "")],
         ("PUT", "/v1/acl/clone/") => vec![put("/v1/acl/clone/reader", "")],
@@ -209,7 +209,6 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/agent/version"
             | "/v1/agent/host",
         ) => vec![send("GET", path, "")],
-        ("PUT", "/v1/operator/autopilot/configuration") => vec![put(path, "{}")],
         ("POST", "/v1/operator/raft/transfer-leader") => vec![send("POST", path, "")],
         ("DELETE", "/v1/operator/replication") => {
             vec![send("DELETE", &format!("{path}?target_prefix=app/"), "")]
