@@ -459,7 +459,7 @@ fn service_that_stays_critical_is_deregistered() {
     // The service recovers before the deadline.
     fixture.update_ttl("service:web:1", Status::Passing, "");
     fixture.advance(9 * SECOND);
-    fixture.update_ttl("service:web:1", Status::Critical, "");
+    fixture.update_ttl("service:web:1", Status::Critical, "down");
     fixture.drain_queue();
     fixture.advance(59 * SECOND);
     assert_eq!(fixture.ids().len(), 3);

@@ -457,6 +457,7 @@ fn deferred_output_is_not_a_difference() {
     let mut model = ModelCatalog::default();
     let check = CheckDefinition { id: "c".into(), ..ttl() };
     state.register_check(check, now).unwrap();
+    state.update_ttl(&"c".into(), Status::Critical, "first".into(), now).unwrap();
     sync(&mut state, &mut model);
     state.update_ttl(&"c".into(), Status::Critical, "new".into(), now).unwrap();
     assert_eq!(sync(&mut state, &mut model), 0);
