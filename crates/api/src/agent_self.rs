@@ -38,7 +38,7 @@ pub(crate) fn host(call: Call<'_>) -> Result<ResponseFuture, Response> {
 }
 
 /// A value that is JSON already.
-struct Encoded(String);
+pub(crate) struct Encoded(pub(crate) String);
 
 impl Encode for Encoded {
     fn encode(&self, out: &mut Vec<u8>) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ::agent::SharedToken;
 use model::Text;
 
-use crate::{Restrictions, UiFiles};
+use crate::{Diagnose, Restrictions, UiFiles};
 
 /// The configuration of the API. [`http::Config`](crate::http::Config) has the limits of connections.
 #[derive(Clone)]
@@ -31,6 +31,8 @@ pub struct Config {
     pub translate_wan_addrs: bool,
     /// The files of the web console. Default: none, so `/ui/` responds 404.
     pub ui: Option<UiFiles>,
+    /// The source of `/v1/agent/doctor`. Default: none, so it responds 501.
+    pub diagnose: Option<Diagnose>,
     /// Maximum size of a JSON body, in bytes. Default: 2 MiB, enough for the largest valid transaction.
     pub json_bytes_max: usize,
     /// Maximum size of a key's value, in bytes. Default: 512 KiB.
@@ -79,6 +81,7 @@ impl Default for Config {
             disable_coordinates: false,
             translate_wan_addrs: false,
             ui: None,
+            diagnose: None,
             value_bytes_max: model::VALUE_MAX,
             txn_bytes_max: None,
             restrictions: Restrictions::default(),

@@ -81,6 +81,7 @@ mod unsupported;
 mod acl;
 mod acl_replication;
 mod agent;
+mod agent_doctor;
 mod agent_health;
 mod agent_members;
 mod agent_metrics;
@@ -115,6 +116,7 @@ use std::sync::Arc;
 use ::agent::Agent;
 use rpc::Cluster;
 
+pub use agent_doctor::Diagnose;
 pub use config::Config;
 pub use restrictions::Restrictions;
 pub use routes::{Api, endpoints};

@@ -21,9 +21,9 @@ use crate::percent::{self, Part};
 use crate::query_string::QueryString;
 use crate::unsupported::{self, LoggedParameters};
 use crate::{
-    acl, acl_replication, agent, agent_health, agent_members, agent_metrics, agent_self,
-    agent_services, autopilot, catalog, coordinate, event, health, kv, kv_replication, operator,
-    query, restore_preview, session, snapshot, status, summary, txn, ui, usage,
+    acl, acl_replication, agent, agent_doctor, agent_health, agent_members, agent_metrics,
+    agent_self, agent_services, autopilot, catalog, coordinate, event, health, kv, kv_replication,
+    operator, query, restore_preview, session, snapshot, status, summary, txn, ui, usage,
 };
 use Path::{Exact, Prefix};
 use Policy::{Read, Stream, Write};
@@ -140,6 +140,7 @@ const ROUTES: &[Route] = &[
     route(Any, Exact("/v1/agent/self"), Read, agent_self::agent_self),
     route(Get, Exact("/v1/agent/version"), Read, agent_self::version),
     route(Get, Exact("/v1/agent/host"), Read, agent_self::host),
+    route(Get, Exact("/v1/agent/doctor"), Read, agent_doctor::doctor),
     route(Any, Exact("/v1/agent/members"), Read, agent_members::members),
     route(Any, Prefix("/v1/agent/join/"), Write, agent::join),
     route(Any, Prefix("/v1/agent/force-leave/"), Write, agent::force_leave),

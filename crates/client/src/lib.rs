@@ -30,6 +30,7 @@ mod catalog;
 mod catalog_filter;
 mod clock;
 mod coordinate;
+mod doctor;
 mod error;
 mod event;
 mod health;

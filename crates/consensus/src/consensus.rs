@@ -462,6 +462,13 @@ impl Consensus {
         }
     }
 
+    /// Returns the server that this member voted for in its current term, and the age of its oldest unfinished write.
+    pub fn vote_and_stall(&self) -> (Option<NodeId>, Duration) {
+        let metrics = self.member.raft.metrics();
+        let vote = metrics.borrow_watched().vote.leader_id;
+        ((vote.term > 0).then_some(vote.voted_for), self.member.log.stalled_for())
+    }
+
     /// Returns the status and the counters of this member.
     pub fn status(&self) -> Status {
         let member = &*self.member;

@@ -7,6 +7,7 @@
 
 pub mod allocator;
 pub mod config;
+pub mod doctor;
 pub mod escape;
 pub mod logging;
 pub mod metrics;

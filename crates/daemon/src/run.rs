@@ -25,7 +25,7 @@ mod node;
 mod node_id;
 mod notify;
 mod open_files;
-mod original_data;
+pub(crate) mod original_data;
 mod pid_file;
 mod pools;
 mod reload;
@@ -146,6 +146,7 @@ async fn run(
         reread,
         log: process.log,
         tls: &tls,
+        reporter: Arc::clone(&components.node.reporter),
         agent: components.agent.clone(),
         api: Arc::clone(&components.api),
         watches: Watches::default(),

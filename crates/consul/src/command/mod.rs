@@ -12,6 +12,7 @@ mod child;
 mod compatibility;
 mod completion;
 mod configtest;
+mod doctor;
 mod event;
 mod exec;
 mod force_leave;
@@ -74,6 +75,8 @@ pub enum Command {
     Completion,
     /// `configtest`
     Configtest,
+    /// `doctor`
+    Doctor,
     /// `event`
     Event,
     /// `exec`
@@ -189,6 +192,7 @@ impl Command {
         Self::CatalogServices,
         Self::Completion,
         Self::Configtest,
+        Self::Doctor,
         Self::Event,
         Self::Exec,
         Self::ForceLeave,
@@ -241,6 +245,7 @@ impl Command {
             Self::CatalogServices => &catalog::SERVICES,
             Self::Completion => &completion::SYNTAX,
             Self::Configtest => &configtest::TEST,
+            Self::Doctor => &doctor::SYNTAX,
             Self::Event => &event::SYNTAX,
             Self::Exec => &exec::SYNTAX,
             Self::ForceLeave => &force_leave::SYNTAX,
@@ -293,6 +298,7 @@ impl Command {
             Self::CatalogServices => catalog::services(parsed, console),
             Self::Completion => completion::run(parsed, console),
             Self::Configtest => configtest::test(parsed, console),
+            Self::Doctor => doctor::run(parsed, console),
             Self::Event => event::run(parsed, console),
             Self::Exec => exec::run(parsed, console),
             Self::ForceLeave => force_leave::run(parsed, console),
@@ -610,6 +616,7 @@ mod tests {
             (Command::CatalogServices, &[&flag]),
             (Command::Completion, &["nonsense"]),
             (Command::Configtest, &["-config-file=/nonexistent"]),
+            (Command::Doctor, &["-format=xml"]),
             (Command::Event, &[&flag, "-name=e"]),
             (Command::Exec, &[&flag, "true"]),
             (Command::ForceLeave, &[&flag, "n"]),

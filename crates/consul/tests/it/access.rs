@@ -206,6 +206,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/operator/autopilot/health"
             | "/v1/operator/autopilot/state"
             | "/v1/operator/usage"
+            | "/v1/agent/doctor"
             | "/v1/agent/version"
             | "/v1/agent/host",
         ) => vec![send("GET", path, "")],

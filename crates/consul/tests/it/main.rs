@@ -8,6 +8,7 @@ mod cli_page;
 mod crash;
 mod data_dirs;
 mod dns_client;
+mod doctor;
 mod events;
 mod files;
 mod guide;

@@ -20,6 +20,9 @@ pub(crate) const LEGACY: &str = "-compatible-version=0.7.1";
 /// Flags of a single-server cluster.
 const SERVER: &[&str] = &["-server", "-bootstrap"];
 
+/// Flags of a server that cannot elect itself.
+const JOINING_SERVER: &[&str] = &["-server"];
+
 fn program() -> Command {
     Command::new(env!("CARGO_BIN_EXE_consul"))
 }
@@ -54,6 +57,11 @@ impl Agent {
     /// Starts a server with this node name and additional flags.
     pub(crate) fn start_as(dir: &Path, node: &str, flags: &[&str]) -> Self {
         Self::start_program(program, dir, node, SERVER, flags)
+    }
+
+    /// Starts a server that needs others for a cluster, and waits until it responds.
+    pub(crate) fn start_without_leader(dir: &Path, node: &str, flags: &[&str]) -> Self {
+        Self::start_program(program, dir, node, JOINING_SERVER, flags)
     }
 
     /// Starts a client agent that joins `server`, and waits until it accepts writes.
@@ -119,7 +127,7 @@ impl Agent {
     ) -> Self {
         for _ in 0..STARTS_MAX {
             let mut agent = Self::spawn(program(), dir, node, role, flags);
-            if agent.wait_until_ready() {
+            if agent.wait_until_ready(role != JOINING_SERVER) {
                 return agent;
             }
         }
@@ -172,13 +180,15 @@ impl Agent {
         }
     }
 
-    /// Waits until the agent accepts writes. Returns false if another process has taken one of its ports.
-    fn wait_until_ready(&mut self) -> bool {
+    /// Waits until the agent responds, with `needs_leader` to a write. Returns false if another process has taken one of its ports.
+    fn wait_until_ready(&mut self, needs_leader: bool) -> bool {
+        // No test depends on this key.
+        let (method, path) =
+            if needs_leader { ("PUT", "/v1/kv/ready") } else { ("GET", "/v1/agent/self") };
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            // No test depends on this key.
             let ready = Client::connect(self.address)
-                .and_then(|mut client| client.request("PUT", "/v1/kv/ready", b"", TIMEOUT));
+                .and_then(|mut client| client.request(method, path, b"", TIMEOUT));
             if let Some(status) = self.child.try_wait().expect("polling the child process") {
                 let log = self.log();
                 assert!(

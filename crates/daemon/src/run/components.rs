@@ -15,6 +15,7 @@ use super::tasks::spawn_until;
 use super::tokens::TokenStore;
 use super::{Process, describe, join, join_wan, stats};
 use crate::config::Settings;
+use crate::doctor::{Examiner, Limits};
 
 /// The capacity of the queue of leave and reload requests. Senders wait while it is full.
 const CONTROL_REQUESTS_MAX: usize = 16;
@@ -78,14 +79,18 @@ impl Components {
             events: events.clone(),
         };
         let agent = Agent::new(identity, reported, parts);
-        let api = api::service(
-            node.cluster.clone(),
-            agent.clone(),
-            describe::api_config(settings, &tokens),
-        );
         let mut limits =
             http_config(process.open_files, settings.server.enabled, settings.api.connections_max);
         limits.client_connections_max = settings.api.limits.client_connections_max;
+        let examiner = Examiner {
+            reporter: Arc::clone(&node.reporter),
+            cluster: node.cluster.clone(),
+            agent: agent.clone(),
+            limits: Limits::new(settings, &limits),
+        };
+        let mut config = describe::api_config(settings, &tokens);
+        config.diagnose = Some(examiner.into_endpoint());
+        let api = api::service(node.cluster.clone(), agent.clone(), config);
         let http = http::Server::new(Arc::clone(&api), limits);
 
         let joined = interruptible(process, start_join(settings, &node)).await;

@@ -23,6 +23,7 @@ use super::tokens::TokenStore;
 use super::{data_dir, join, say};
 use crate::config::Settings;
 use crate::config::settings::GossipConfig;
+use crate::doctor::Reporter;
 
 /// This agent as a cluster member: gossip, RPC and, on a server, Raft.
 pub(super) struct Node {
@@ -31,6 +32,7 @@ pub(super) struct Node {
     pub(super) wan: Option<Gossip>,
     pub(super) cluster: Cluster,
     pub(super) role: Role,
+    pub(super) reporter: Arc<Reporter>,
     /// The directory of the Raft log; `None` in development mode and on clients.
     log_dir: Option<PathBuf>,
     pool: Pool,
@@ -93,10 +95,13 @@ impl Node {
         let log_events =
             |pool: &Gossip| spawn_until(&stopped, agent::member_events::log(pool.clone()));
         let mut tasks: Vec<_> = wan.iter().chain([&gossip]).map(log_events).collect();
-        let (cluster, role) = if let Some(listener) = listener {
+        let election_timeout = ELECTION_MIN * settings.server.raft_multiplier;
+        let reporter = |raft| Reporter::new(settings, tls, &gossip, raft, election_timeout);
+        let (cluster, role, reporter) = if let Some(listener) = listener {
             let server = start_server(settings, &gossip, wan.clone(), &pool).await?;
             tokens.attach_server(server.replication_token());
-            let counted = Arc::new(CountingHandler(server.serve()));
+            let reporter = reporter(Some(server.consensus().clone()));
+            let counted = Arc::new(CountingHandler(server.serve(), Arc::clone(&reporter)));
             let serving = listener.serve(counted, Some(tls.clone()), until(&stopped));
             tasks.push(tokio::spawn(serving));
             let server = Arc::new(server);
@@ -104,14 +109,14 @@ impl Node {
                 &stopped,
                 runtime_metrics::watch_leadership(Arc::clone(&server)),
             ));
-            (server.cluster(), Role::Server(server))
+            (server.cluster(), Role::Server(server), reporter)
         } else {
             let remote =
                 RemoteBackend::new(Arc::new(pool.clone()), ServerList::new(rand::random()));
             let track =
                 track_servers(gossip.clone(), settings.node.datacenter.clone(), remote.clone());
             tasks.push(spawn_until(&stopped, track));
-            (Cluster::new(remote.clone()), Role::Client(remote))
+            (Cluster::new(remote.clone()), Role::Client(remote), reporter(None))
         };
         if !settings.gossip.disable_coordinates {
             let updates = agent::coordinates::send_updates(
@@ -132,6 +137,7 @@ impl Node {
             wan,
             cluster,
             role,
+            reporter,
             log_dir: (settings.node.data_dir.as_ref())
                 .filter(|_| settings.server.enabled)
                 .map(|data_dir| data_dir.join(LOG_DIR)),

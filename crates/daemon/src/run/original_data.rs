@@ -29,7 +29,7 @@ const OWN_STATE_PREFIXES: [&str; 5] = ["identity", "vote", "manifest", "log-", "
 ///
 /// # Errors
 /// If the directory cannot be read, or holds only the original's state.
-pub(super) fn check(data_dir: &Path) -> anyhow::Result<Option<String>> {
+pub(crate) fn check(data_dir: &Path) -> anyhow::Result<Option<String>> {
     let raft = data_dir.join("raft");
     let found = scan(&raft).with_context(|| format!("reading {}", raft.display()))?;
     let Some(original) = found.original else {

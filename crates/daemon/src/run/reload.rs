@@ -11,6 +11,7 @@ use super::watches::{Prepared, Watches};
 use super::{banner, describe, local, say};
 use crate::config::Settings;
 use crate::config::reload::{Live, differences};
+use crate::doctor::Reporter;
 use crate::logging::Log;
 
 /// The source of the configuration, and the components that a reload updates.
@@ -20,6 +21,7 @@ pub(super) struct Reload<'a> {
     pub(super) reread: &'a dyn Fn() -> Result<Settings, String>,
     pub(super) log: &'a Log,
     pub(super) tls: &'a Tls,
+    pub(super) reporter: Arc<Reporter>,
     pub(super) agent: Agent,
     pub(super) api: Arc<Api>,
     pub(super) watches: Watches,
@@ -93,6 +95,7 @@ impl Reload<'_> {
             }
             Live::TlsFiles => {
                 self.current.tls = self.current.tls.with_files_of(&new.tls);
+                self.reporter.set_tls_config(self.current.tls.clone());
                 tracing::info!("TLS file paths changed; new connections use the new files");
             }
             Live::AclTokens => {

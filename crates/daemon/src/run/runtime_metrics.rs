@@ -15,6 +15,8 @@ use rpc::{
 use server::Server;
 use tokio::runtime::Handle;
 
+use crate::doctor::Reporter;
+
 /// The sampling period: once per aggregation interval of the registry.
 const INTERVAL: Duration = Duration::from_secs(10);
 
@@ -98,8 +100,8 @@ fn describe_change(before: &Leadership, now: &Leadership) -> Option<String> {
     }
 }
 
-/// An RPC handler that counts requests and passes them on.
-pub(super) struct CountingHandler(pub(super) Arc<dyn RpcHandler>);
+/// An RPC handler that counts requests and passes them on, those of the doctor to the reporter.
+pub(super) struct CountingHandler(pub(super) Arc<dyn RpcHandler>, pub(super) Arc<Reporter>);
 
 /// Cached to avoid a registry lookup on each request.
 static REQUESTS: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("consul.rpc.request"));
@@ -134,7 +136,7 @@ impl RpcHandler for CountingHandler {
     }
 
     fn raft_message(&self, message: Bytes) -> BoxFuture<'static, Bytes> {
-        self.0.raft_message(message)
+        self.1.respond(&message).unwrap_or_else(|| self.0.raft_message(message))
     }
 }
 

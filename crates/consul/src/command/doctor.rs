@@ -1,0 +1,114 @@
+//! `consul doctor`.
+
+use std::path::Path;
+use std::time::Duration;
+
+use client::{Client, Error};
+use daemon::config::{self, Host};
+use daemon::doctor::examine_files;
+use doctor::Finding;
+use doctor::Severity::{Critical, Info, Unchecked, Warning};
+
+use super::{OK, agent, http, output};
+use crate::console::Console;
+use crate::flags::{Flag, Parsed, Syntax, Value};
+
+pub(super) const SYNTAX: Syntax = Syntax {
+    name: "doctor",
+    arguments: "",
+    summary: "Find out what is wrong with an agent or its cluster",
+    about: "Examine a running agent and its servers, and print one finding a line, worst first, with what to do. \
+            With a configuration or -data-dir, examine these files instead, without changing them. Exit with 0 if \
+            nothing is wrong, 1 for warnings, 2 for critical findings, and 3 if nothing could be checked.",
+    example: "consul doctor\n\
+              consul doctor -config-dir=/etc/consul.d",
+    flags: &[
+        output::FORMAT,
+        &[Flag::new("data-dir", Value::Text(""), "path", "Data directory of a stopped agent.")],
+        agent::FILES,
+        http::AGENT,
+    ],
+};
+
+/// Exit statuses, as those of Nagios plugins.
+const EXIT_WARNING: u8 = 1;
+const EXIT_CRITICAL: u8 = 2;
+const EXIT_UNKNOWN: u8 = 3;
+
+/// The time for the agent's response. Resolving the token may wait 7 s for a leader.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let mut findings = match examine(parsed, console) {
+        Ok(findings) => findings,
+        Err(error) => return http::fail(console, error),
+    };
+    findings.sort_by_key(|it| it.severity);
+    output::print(parsed, console, &findings, |console| {
+        for finding in &findings {
+            console.println(daemon::escape::line(&finding.to_string()));
+        }
+    });
+    match findings.iter().map(|it| it.severity).find(|it| *it != Unchecked) {
+        Some(Critical) => EXIT_CRITICAL,
+        Some(Warning) => EXIT_WARNING,
+        Some(Info) => OK,
+        Some(Unchecked) | None => EXIT_UNKNOWN,
+    }
+}
+
+fn examine(parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Finding>, String> {
+    output::wants_json(parsed)?;
+    if let Some(argument) = parsed.arguments.first() {
+        return Err(format!("Unexpected argument {argument:?}: use -config-dir or -data-dir"));
+    }
+    let mut arguments = agent::file_arguments(parsed)?;
+    let has_config = !arguments.sources.is_empty() || !arguments.hcl.is_empty();
+    let data_dir = Some(parsed.text("data-dir")).filter(|it| !it.is_empty());
+    if !has_config && data_dir.is_none() {
+        let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
+        return http::block_on(async { Ok(ask_agent(&client).await) });
+    }
+    if let Some(dir) = data_dir {
+        arguments.flags.set_text("data_dir", dir).map_err(|error| format!("Error: {error}"))?;
+    }
+    let loaded = has_config.then(|| config::load(arguments, &Host::detect()));
+    let settings = loaded.as_ref().and_then(|it| it.as_ref().ok());
+    let data_dir = settings.and_then(|it| it.node.data_dir.as_deref()).or(data_dir.map(Path::new));
+    let mut findings =
+        http::block_on(async { Ok(Box::pin(examine_files(data_dir, settings)).await) })?;
+    findings.push(match &loaded {
+        None => Unchecked.finding("config", "settings and certificates").remedy("Add -config-dir"),
+        Some(Ok(_)) => Info.finding("config", "the settings are valid"),
+        Some(Err(error)) => Critical
+            .finding("config", error.to_string())
+            .remedy("Correct the configuration; pass what the agent gets as flags with -hcl"),
+    });
+    findings.push(
+        Unchecked
+            .finding("agent", "leader, ports, clocks, services and limits")
+            .remedy("Run `consul doctor` without files while the agent runs"),
+    );
+    Ok(findings)
+}
+
+async fn ask_agent(client: &Client) -> Vec<Finding> {
+    let finding = match tokio::time::timeout(TIMEOUT, client.agent_doctor()).await {
+        Ok(Ok(findings)) => return findings,
+        Ok(Err(Error::Unexpected { code: 404, .. })) => Unchecked
+            .finding("agent", "the agent lacks /v1/agent/doctor")
+            .remedy("Ask an agent of release 0.2.0 or later"),
+        Ok(Err(error @ Error::Unexpected { code: 403, .. })) => {
+            Unchecked.finding("agent", error.to_string()).remedy(
+                "Use a token that may read the agent; during an outage, acl.tokens.agent_recovery",
+            )
+        }
+        Ok(Err(error)) => Critical.finding("agent", error.to_string()).remedy(
+            "Check -http-addr; if the agent does not start, run `consul doctor -config-dir=DIR`",
+        ),
+        Err(_) => Critical
+            .finding("agent", format!("no response within {TIMEOUT:?}"))
+            .remedy("Check whether its process is paused, or its machine overloaded"),
+    };
+    vec![finding]
+}

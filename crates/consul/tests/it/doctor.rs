@@ -1,0 +1,171 @@
+//! `consul doctor` on real agents and files with real faults.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use tempfile::tempdir;
+use testkit::{Authority, Validity};
+
+use crate::process::{Agent, TIMEOUT};
+
+fn doctor(flags: &[&str]) -> (i32, String) {
+    let mut program = Command::new(env!("CARGO_BIN_EXE_consul"));
+    let output = program.env_clear().arg("doctor").args(flags).output().unwrap();
+    (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
+}
+
+/// Repeats the diagnosis until it has this exit status and text, and returns it.
+fn wait_for(flags: &[&str], status: i32, text: &str) -> String {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let (found, output) = doctor(flags);
+        if found == status && output.contains(text) {
+            return output;
+        }
+        assert!(
+            Instant::now() < deadline,
+            "expected {status} and {text:?}, got {found}:\n{output}"
+        );
+        std::thread::park_timeout(Duration::from_millis(100));
+    }
+}
+
+fn at(agent: &Agent) -> String {
+    format!("-http-addr={}", agent.address)
+}
+
+fn join(agent: &Agent, other: &Agent) {
+    let own = other.request("GET", "/v1/agent/self", b"").json();
+    let port = &own["Config"]["Ports"]["SerfLan"];
+    agent.request_ok("PUT", &format!("/v1/agent/join/127.0.0.1:{port}"), b"");
+}
+
+#[test]
+fn missing_servers_and_a_stopped_leader() {
+    let dirs = [(); 2].map(|()| tempdir().unwrap());
+    let flags = ["-bootstrap-expect=2", "-hcl=performance { raft_multiplier = 1 }"];
+    let a = Agent::start_without_leader(dirs[0].path(), "a", &flags);
+    let b = Agent::start_without_leader(dirs[1].path(), "b", &flags);
+    wait_for(&[&at(&a)], 2, "no leader: 1 of 2 expected servers found (a). Start 1 more");
+
+    join(&b, &a);
+    let healthy = wait_for(&[&at(&a)], 0, " is the leader");
+    let (name, leader, follower) =
+        if healthy.contains("a is the leader") { ("a", a, b) } else { ("b", b, a) };
+    leader.kill();
+    let reason = format!("1 of 2 voters can vote, and the quorum is 2: {name} does not respond");
+    let output = wait_for(&[&at(&follower)], 2, &reason);
+    assert!(output.starts_with("CRITICAL  leader: no leader"), "{output}");
+    assert!(output.contains(" voted for ") && output.contains("UNCHECKED services"), "{output}");
+}
+
+#[test]
+fn two_clusters_and_a_port_that_is_closed_one_way() {
+    let dirs = [(); 2].map(|()| tempdir().unwrap());
+    // Like a firewall that drops packets, this listener never responds.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap();
+    let advertise = format!("-hcl=advertise_addrs {{ rpc = \"{address}\" }}");
+    let a = Agent::start_as(dirs[0].path(), "a", &[]);
+    let b = Agent::start_as(dirs[1].path(), "b", &[&advertise]);
+    join(&b, &a);
+    let port =
+        format!("a cannot reach the RPC port of b at {address}, but the other direction works");
+    let output = wait_for(&[&at(&b)], 2, &port);
+    assert!(
+        output.contains("2 separate clusters have this datacenter's name: [a], [b]"),
+        "{output}"
+    );
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_client_agent_near_its_limit_with_a_foreign_service() {
+    let dirs = [(); 2].map(|()| tempdir().unwrap());
+    let server = Agent::start(dirs[0].path());
+    let limit = "-hcl=http_config { max_connections = 20 }";
+    let client = Agent::start_client(dirs[1].path(), "c", &server, &[limit]);
+    let json = wait_for(&[&at(&client), "-format=json"], 0, "one has ");
+    let leader = serde_json::json!({"Severity": "info", "Check": "leader", "Message": "one is the leader", "Remedy": ""});
+    assert!(serde_json::from_str::<Vec<serde_json::Value>>(&json).unwrap().contains(&leader));
+
+    let _connections = [(); 16].map(|()| client.client());
+    let output = wait_for(&[&at(&client)], 1, "17 of 20 HTTP connections");
+    assert!(output.contains("127.0.0.1 (17)"), "{output}");
+
+    // Anti-entropy may remove the service before the doctor sees it.
+    let body = br#"{"Node":"c","Address":"127.0.0.1","Service":{"Service":"stray"}}"#;
+    assert!((0..10).any(|_| {
+        server.request_ok("PUT", "/v1/catalog/register", body);
+        doctor(&[&at(&client)]).1.contains("lists stray on this node, but its agent does not")
+    }));
+}
+
+fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    paths
+        .flat_map(|it| {
+            if it.is_dir() { contents(&it) } else { [(it.clone(), fs::read(it).unwrap())].into() }
+        })
+        .collect()
+}
+
+#[test]
+fn data_directories_are_judged_and_left_unchanged() {
+    let dir = tempdir().unwrap();
+    let (data, raft) = (dir.path().join("data"), dir.path().join("data/raft"));
+    let flag = format!("-data-dir={}", data.display());
+    let agent = Agent::start(dir.path());
+    wait_for(&[&flag], 0, "an agent is using it");
+    agent.signal(rustix::process::Signal::TERM);
+    agent.wait_for_exit();
+    let check = |flags: &[&str], status, text: &str| {
+        let state = || (contents(&data), data.metadata().unwrap().modified().unwrap());
+        let before = state();
+        wait_for(flags, status, text);
+        assert!(before == state(), "the directory changed: {text}");
+    };
+    check(&[&flag], 0, "its members are one at 127.0.0.1:");
+    let other = "-hcl=server = true\nnode_name = \"two\"\nbind_addr = \"127.0.0.1\"";
+    check(&[&flag, other], 1, "it belongs to server one, but this node is two");
+    fs::write(raft.join("manifest"), "damaged").unwrap();
+    check(&[&flag], 1, "the manifest of the log is damaged");
+    let segment = raft.join("log-0000000000000001");
+    fs::write(&segment, "damaged").unwrap();
+    check(&[&flag], 2, &format!("{} is damaged", segment.display()));
+    fs::remove_dir_all(&raft).unwrap();
+    fs::create_dir(&raft).unwrap();
+    fs::write(raft.join("raft.db"), "bolt").unwrap();
+    check(&[&flag], 2, "written by HashiCorp's Consul");
+    fs::remove_dir_all(&data).unwrap();
+    wait_for(&[&flag], 3, "UNCHECKED data-dir");
+    assert!(!data.exists());
+}
+
+#[test]
+fn certificates_that_peers_would_reject() {
+    let (ours, theirs, dir) = (Authority::new(), Authority::new(), tempdir().unwrap());
+    let names = &["server.dc1.consul"];
+    let mut mixed = ours.sign("mixed", names);
+    mixed.key = ours.ca_key_file();
+    for (files, status, text) in [
+        (ours.sign("good", names), 0, "the settings are valid"),
+        (ours.sign_with_validity("old", names, Validity::Expired), 2, "has expired"),
+        (ours.sign("web", &["web"]), 2, "not valid for server.dc1.consul"),
+        (theirs.sign("foreign", names), 2, "members that trust only"),
+        (mixed, 2, "key_file"),
+    ] {
+        let config = serde_json::json!({
+            "server": true, "bind_addr": "127.0.0.1", "data_dir": dir.path(),
+            "verify_incoming": true, "verify_outgoing": true, "verify_server_hostname": true,
+            "ca_file": ours.ca_file(), "cert_file": files.certificate, "key_file": files.key,
+        });
+        let file = dir.path().join("agent.json");
+        fs::write(&file, config.to_string()).unwrap();
+        wait_for(&[&format!("-config-file={}", file.display())], status, text);
+    }
+}

@@ -1,0 +1,119 @@
+//! Checks the data directory of a stopped server by starting Raft on a copy in memory, without a network.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus::{
+    ApplyFuture, ApplyResponse, Committed, Config, Consensus, DirectoryInfo, Disk, MachineError,
+    MemoryDisk, NoTransport, StartError, StateMachine, StateView,
+};
+use doctor::facts::{DataDir, Observed};
+use tracing::level_filters::LevelFilter;
+
+use super::logged::capture;
+use super::servers::to_peer;
+use super::timeout::{on_thread, within};
+use crate::run::original_data;
+
+const COPY_BYTES_MAX: u64 = 1 << 30;
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+pub(super) async fn collect(dir: PathBuf) -> Observed<DataDir> {
+    let name = dir.display().to_string();
+    within(TIMEOUT, on_thread(move || examine(&dir)))
+        .await
+        .map_err(|error| format!("{name}: {error}"))
+}
+
+fn examine(dir: &Path) -> io::Result<DataDir> {
+    // The lock is released at once, so that an agent can start meanwhile.
+    if matches!(File::open(dir)?.try_lock_shared(), Err(TryLockError::WouldBlock)) {
+        return Err(io::Error::other("an agent is using it"));
+    }
+    let raft = dir.join("raft");
+    if !raft.try_exists()? {
+        return Ok(DataDir::default());
+    }
+    let entries = fs::read_dir(&raft)?;
+    let refused = |reason| DataDir { refusal: Some(reason), ..DataDir::default() };
+    let ignored = match original_data::check(dir) {
+        Ok(warning) => warning,
+        Err(error) => return Ok(refused(format!("{error:#}"))),
+    };
+    let disk = copy(entries)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+    let (started, mut repairs) =
+        capture(LevelFilter::ERROR, || runtime.block_on(trial_start(&disk)));
+    repairs.extend(ignored);
+    Ok(match started {
+        Ok(info) => DataDir {
+            refusal: None,
+            repairs,
+            id: info.id,
+            members: info.members.into_iter().map(to_peer).collect(),
+            last_entry: (info.last_log_term, info.last_log_index),
+        },
+        Err(error) => {
+            refused(error.to_string().replacen(&disk.location(), &raft.to_string_lossy(), 1))
+        }
+    })
+}
+
+fn copy(entries: fs::ReadDir) -> io::Result<Arc<dyn Disk>> {
+    let mut files = Vec::new();
+    for entry in entries {
+        let entry = entry?;
+        if entry.file_type()?.is_file() {
+            files.push((entry.metadata()?.len(), entry));
+        }
+    }
+    if files.iter().map(|(length, _)| length).sum::<u64>() > COPY_BYTES_MAX {
+        return Err(io::Error::other("raft/ is larger than 1 GiB"));
+    }
+    let disk = MemoryDisk::new();
+    let mut buffer = vec![0; 1 << 20];
+    for (length, entry) in files {
+        let mut source = File::open(entry.path())?.take(length);
+        let target = disk.create(&entry.file_name().to_string_lossy())?;
+        while let count @ 1.. = source.read(&mut buffer)? {
+            target.write_at(target.len()?, &buffer[..count])?;
+        }
+    }
+    Ok(Arc::new(disk))
+}
+
+async fn trial_start(disk: &Arc<dyn Disk>) -> Result<DirectoryInfo, StartError> {
+    let config = Config::default();
+    // This comes first, because a sole voter extends its log when it starts.
+    let info = match Consensus::inspect(&config, Arc::clone(disk)).await {
+        Err(StartError::Members(_)) => DirectoryInfo::default(),
+        result => result?,
+    };
+    let start =
+        Consensus::start(config, Arc::clone(disk), Box::new(Discard), Arc::new(NoTransport));
+    Box::pin(start).await?.shutdown().await;
+    Ok(info)
+}
+
+/// A state machine without state. Raft verifies the checksums of what it passes in.
+struct Discard;
+
+impl StateMachine for Discard {
+    fn apply(&mut self, batch: Vec<Committed>) -> ApplyFuture<'_> {
+        let responses: Vec<_> = batch.iter().map(|_| Box::new(()) as ApplyResponse).collect();
+        Box::pin(std::future::ready(Ok(responses)))
+    }
+
+    fn view(&mut self) -> Option<Box<dyn StateView>> {
+        None
+    }
+
+    fn install(&mut self, source: &mut dyn io::Read) -> Result<(), MachineError> {
+        io::copy(source, &mut io::sink())
+            .map(drop)
+            .map_err(|error| MachineError::new(error.to_string()))
+    }
+}

@@ -1,0 +1,72 @@
+//! Collects the facts for `consul doctor`. The crate `doctor` has the rules.
+
+mod catalog;
+mod data_dir;
+mod host;
+mod load;
+mod logged;
+mod message;
+mod servers;
+mod timeout;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use agent::Agent;
+use doctor::{Finding, facts};
+use futures::FutureExt as _;
+use model::Text;
+use rpc::Cluster;
+use tokio::sync::Semaphore;
+
+pub(crate) use load::Limits;
+pub(crate) use servers::Reporter;
+
+use crate::config::Settings;
+
+/// The most diagnoses that an agent runs at once. Further requests wait.
+const DIAGNOSES_MAX: usize = 2;
+
+/// Examines an agent's files without changing them. Without `settings`, the directory counts as a server's.
+pub async fn examine_files(data_dir: Option<&Path>, settings: Option<&Settings>) -> Vec<Finding> {
+    let host = host::collect(data_dir, settings.map(|it| it.tls.clone())).await;
+    let state = match data_dir.filter(|_| settings.is_none_or(|it| it.server.enabled)) {
+        Some(dir) => Some(data_dir::collect(dir.to_owned()).await),
+        None => None,
+    };
+    doctor::diagnose_files(settings.map(|it| it.node.name.as_str()), &host, state.as_ref())
+}
+
+/// Examines a running agent and its servers.
+pub(crate) struct Examiner {
+    pub(crate) reporter: Arc<Reporter>,
+    pub(crate) cluster: Cluster,
+    pub(crate) agent: Agent,
+    pub(crate) limits: Limits,
+}
+
+impl Examiner {
+    /// Returns the function behind `/v1/agent/doctor`.
+    pub(crate) fn into_endpoint(self) -> api::Diagnose {
+        let shared = Arc::new((self, Semaphore::new(DIAGNOSES_MAX)));
+        Arc::new(move |token| {
+            let shared = Arc::clone(&shared);
+            async move {
+                let (examiner, permits) = &*shared;
+                let _permit = permits.acquire().await;
+                let findings = doctor::diagnose_agent(&examiner.collect(token).await);
+                serde_json::to_string(&findings).expect("findings consist of strings")
+            }
+            .boxed()
+        })
+    }
+
+    async fn collect(&self, token: Text) -> facts::Agent {
+        let ((client, servers), catalog, load) = tokio::join!(
+            self.reporter.survey().boxed(),
+            timeout::bounded(catalog::collect(&self.cluster, &self.agent, token).boxed()),
+            load::collect(self.agent.clone(), self.limits.clone()),
+        );
+        facts::Agent { client, servers, catalog, load }
+    }
+}

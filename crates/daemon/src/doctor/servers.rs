@@ -1,0 +1,277 @@
+//! Makes this agent's report, and fetches those of the servers. None of this needs a leader.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::{Consensus, State};
+use doctor::facts::{Membership, Observed, Peer, Port, Probe, Raft, Report, Server};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, join_all};
+use gossip::{Gossip, Member, Status};
+use model::{FeatureLevel, Operation, OperationResponse};
+use rpc::tls::{self, Tls};
+use rpc::{
+    Hop, OperateOptions, Pool, PoolConfig, Request, Response, RpcClient as _, ServerAddress,
+};
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+
+use super::timeout::{TIMEOUT, bounded, within};
+use super::{host, message};
+use crate::config::Settings;
+
+/// The most servers that are contacted.
+const SERVERS_MAX: usize = 64;
+
+/// The most reports that a server makes for other agents at once. Further requests wait.
+const REPORTS_MAX: usize = 4;
+
+/// The source of this agent's report.
+pub(crate) struct Reporter {
+    node: String,
+    datacenter: String,
+    data_dir: Option<PathBuf>,
+    election_timeout: Duration,
+    gossip: Gossip,
+    consensus: Option<Consensus>,
+    tls: Tls,
+    /// The TLS settings as of the last reload.
+    tls_config: Mutex<tls::Config>,
+    permits: Semaphore,
+}
+
+/// A server to contact.
+struct Target {
+    rpc: ServerAddress,
+    id: u64,
+    /// `None` for a Raft member that gossip does not know.
+    member: Option<Member>,
+}
+
+impl Target {
+    fn tag(&self, name: &str) -> Option<&str> {
+        self.member.as_ref()?.tags.get(name).map(String::as_str)
+    }
+
+    fn peer(&self) -> Peer {
+        Peer { id: self.id, name: self.rpc.node.clone(), address: self.rpc.address.to_string() }
+    }
+}
+
+impl Reporter {
+    pub(crate) fn new(
+        settings: &Settings,
+        tls: &Tls,
+        gossip: &Gossip,
+        consensus: Option<Consensus>,
+        election_timeout: Duration,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: settings.node.name.clone(),
+            datacenter: settings.node.datacenter.clone(),
+            data_dir: settings.node.data_dir.clone(),
+            election_timeout,
+            gossip: gossip.clone(),
+            consensus,
+            tls: tls.clone(),
+            tls_config: Mutex::new(settings.tls.clone()),
+            permits: Semaphore::new(REPORTS_MAX),
+        })
+    }
+
+    pub(crate) fn set_tls_config(&self, config: tls::Config) {
+        *self.tls_config.lock().unwrap_or_else(PoisonError::into_inner) = config;
+    }
+
+    /// Returns the response to a message on a Raft connection, if it requests the report.
+    pub(crate) fn respond(self: &Arc<Self>, request: &[u8]) -> Option<BoxFuture<'static, Bytes>> {
+        let this = (request == message::REQUEST).then(|| Arc::clone(self))?;
+        Some(Box::pin(async move {
+            let _permit = this.permits.acquire().await;
+            message::encode(&this.report().boxed().await)
+        }))
+    }
+
+    /// Returns this agent's report if it is a client agent, and the facts about every server.
+    pub(super) async fn survey(&self) -> (Option<Report>, Vec<Server>) {
+        let (pool, targets) = (self.new_pool(), self.targets());
+        let servers: Vec<_> =
+            targets.iter().map(|it| self.examine(&pool, it, &targets).boxed()).collect();
+        let client = async {
+            if self.consensus.is_none() { Some(self.report().boxed().await) } else { None }
+        };
+        tokio::join!(client, join_all(servers))
+    }
+
+    /// Returns a pool without connections. Open ones would hide a new firewall rule or an expired certificate.
+    fn new_pool(&self) -> Pool {
+        Pool::new(PoolConfig::default(), Some(self.tls.clone()), &self.datacenter)
+    }
+
+    /// Returns the servers in gossip that have not left, and the voters.
+    fn targets(&self) -> Vec<Target> {
+        let rpc = |node: &str, address| ServerAddress {
+            address,
+            node: node.to_owned(),
+            datacenter: self.datacenter.clone(),
+        };
+        let mut members = self.gossip.members_tagged("role", "consul").to_vec();
+        members
+            .retain(|it| it.status != Status::Left && it.tags.get("dc") == Some(&self.datacenter));
+        // A renamed server is known under both names for a while.
+        members.sort_by_key(|it| it.status != Status::Alive);
+        let members = members.into_iter().filter_map(|member| {
+            let address =
+                SocketAddr::new(member.address.ip(), member.tags.get("port")?.parse().ok()?);
+            let id = member.tags.get("_raft").and_then(|it| u64::from_str_radix(it, 16).ok());
+            Some(Target {
+                rpc: rpc(&member.name, address),
+                id: id.unwrap_or(0),
+                member: Some(member),
+            })
+        });
+        let voters = self.consensus.iter().flat_map(|it| it.status().voters).filter_map(|voter| {
+            Some(Target {
+                rpc: rpc(&voter.name, voter.address.parse().ok()?),
+                id: voter.id,
+                member: None,
+            })
+        });
+        let mut targets: Vec<Target> = Vec::new();
+        for new in members.chain(voters) {
+            let is_same = |it: &Target| {
+                it.rpc.address == new.rpc.address
+                    || it.rpc.node == new.rpc.node
+                    || (it.id == new.id && it.id != 0)
+            };
+            if targets.len() < SERVERS_MAX && !targets.iter().any(is_same) {
+                targets.push(new);
+            }
+        }
+        targets
+    }
+
+    async fn examine(&self, pool: &Pool, target: &Target, all: &[Target]) -> Server {
+        let requested = now_ms();
+        let (report, peers) = if target.rpc.node == self.node {
+            (Ok(self.report().boxed().await), Err("this agent is no server".to_owned()))
+        } else {
+            let (report, peers) =
+                (self.fetch_report(pool, target), fetch_membership(pool, target, all));
+            tokio::join!(report, peers)
+        };
+        let raft = report.as_ref().ok().and_then(|it| it.raft.as_ref());
+        Server {
+            peer: Peer { id: raft.map_or(target.id, |it| it.id), ..target.peer() },
+            expect: target.tag("bootstrap").or(target.tag("expect")).and_then(|it| it.parse().ok()),
+            membership: raft.map_or(peers, |it| Ok(it.membership.clone())),
+            report,
+            round_trip_ms: (requested, now_ms()),
+        }
+    }
+
+    async fn fetch_report(&self, pool: &Pool, target: &Target) -> Observed<Report> {
+        if target.member.is_none() {
+            return Err("gossip does not list it; run `consul join`".to_owned());
+        }
+        if FeatureLevel::from_tag(target.tag(FeatureLevel::TAG)) < message::LEVEL {
+            return Err("it runs a release before 0.2.0".to_owned());
+        }
+        if self.consensus.is_none() && self.tls.raft_needs_server_certificate() {
+            return Err("with verify_server_hostname, run `consul doctor` on a server".to_owned());
+        }
+        let request = Bytes::from_static(message::REQUEST);
+        let response = pool.send_raft_message(target.rpc.address, &target.rpc.node, request);
+        message::decode(&within(TIMEOUT * 2, response).await?)
+    }
+
+    async fn report(&self) -> Report {
+        let began = now_ms();
+        let (pool, targets) = (self.new_pool(), self.targets());
+        let probes: Vec<_> = targets
+            .iter()
+            .filter(|it| it.rpc.node != self.node)
+            .map(|it| probe(&pool, it).boxed())
+            .collect();
+        let tls = self.tls_config.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let (probes, host) =
+            tokio::join!(join_all(probes), host::collect(self.data_dir.as_deref(), Some(tls)));
+        Report {
+            node: self.node.clone(),
+            collected_ms: (began, now_ms()),
+            raft: self.consensus.as_ref().map(|it| raft_state(it, self.election_timeout)),
+            probes: probes.concat(),
+            host,
+        }
+    }
+}
+
+fn raft_state(consensus: &Consensus, election_timeout: Duration) -> Raft {
+    let (status, (voted_for, stalled)) = (consensus.status(), consensus.vote_and_stall());
+    let has_contact = status.last_contact.is_some_and(|ago| ago < election_timeout);
+    Raft {
+        id: consensus.id(),
+        membership: Membership {
+            is_leader: status.state == State::Leader,
+            voters: status.voters.into_iter().map(to_peer).collect(),
+            learners: status.learners.iter().map(|it| it.id).collect(),
+        },
+        term: status.term,
+        voted_for,
+        follows: status.leader.filter(|_| has_contact).map(|it| it.name),
+        last_entry: (status.last_log_term, status.last_log_index),
+        stalled_ms: u64::try_from(stalled.as_millis()).unwrap_or(u64::MAX),
+        tail_lost: status.tail_lost,
+    }
+}
+
+/// Asks for a server's Raft configuration with a request that every release answers.
+async fn fetch_membership(pool: &Pool, target: &Target, all: &[Target]) -> Observed<Membership> {
+    let request = Request::Operate(Operation::Peers, OperateOptions::default());
+    let response = bounded(pool.call(&target.rpc, Hop::First, request)).await?;
+    let Response::Operate(OperationResponse::Peers(peers)) = response else {
+        return Err("unexpected response type".to_owned());
+    };
+    // The ids of the voters come first, in the order of their addresses.
+    let voters = peers.ids.iter().zip(&peers.servers).map(|(id, address)| {
+        let known = all.iter().map(Target::peer).find(|it| it.address == *address);
+        Peer {
+            id: *id,
+            name: known.map_or_else(|| address.clone(), |it| it.name),
+            address: address.clone(),
+        }
+    });
+    Ok(Membership {
+        is_leader: peers.leader == target.peer().address,
+        voters: voters.collect(),
+        learners: peers.ids.iter().skip(peers.servers.len()).copied().collect(),
+    })
+}
+
+async fn probe(pool: &Pool, target: &Target) -> Vec<Probe> {
+    let outcome = |port, address: SocketAddr, error| Probe {
+        to: target.rpc.node.clone(),
+        port,
+        address: address.to_string(),
+        error,
+    };
+    let gossip = async {
+        let address = target.member.as_ref()?.address;
+        let error = bounded(TcpStream::connect(address)).await.err();
+        Some(outcome(Port::Gossip, address, error))
+    };
+    let (ping, gossip) =
+        tokio::join!(bounded(pool.call(&target.rpc, Hop::First, Request::Ping)), gossip);
+    [outcome(Port::Rpc, target.rpc.address, ping.err())].into_iter().chain(gossip).collect()
+}
+
+pub(super) fn to_peer(peer: consensus::Peer) -> Peer {
+    Peer { id: peer.id, name: peer.name, address: peer.address }
+}
+
+fn now_ms() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
+}

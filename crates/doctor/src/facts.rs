@@ -1,0 +1,238 @@
+//! What was observed, without any judgement.
+//!
+//! Servers send a [`Report`] to other agents, so its field names must stay, and new fields need defaults.
+
+use serde::{Deserialize, Serialize};
+
+/// A fact, or the reason why it could not be collected.
+pub type Observed<T> = Result<T, String>;
+
+/// What a running agent has found out about itself and its datacenter.
+#[derive(Debug, Clone)]
+pub struct Agent {
+    /// Its own report if it is a client agent. That of a server is in `servers`.
+    pub client: Option<Report>,
+    /// The servers that it knows from gossip or Raft.
+    pub servers: Vec<Server>,
+    /// The catalog, as the leader returned it.
+    pub catalog: Observed<Catalog>,
+    /// Its load.
+    pub load: Observed<Load>,
+}
+
+/// A server as the examining agent sees it.
+#[derive(Debug, Clone)]
+pub struct Server {
+    /// Its identity. The id is 0 if it is unknown.
+    pub peer: Peer,
+    /// Its `bootstrap_expect`; 1 in bootstrap mode.
+    pub expect: Option<usize>,
+    /// Its Raft configuration, which all releases return. An error means that it did not respond.
+    pub membership: Observed<Membership>,
+    /// Its report.
+    pub report: Observed<Report>,
+    /// When the report was requested and received, by the examining agent's clock, in milliseconds since 1970.
+    pub round_trip_ms: (i64, i64),
+}
+
+/// The identity of a server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Peer {
+    /// The Raft id, which belongs to the data directory.
+    pub id: u64,
+    /// The node name.
+    pub name: String,
+    /// The RPC address.
+    pub address: String,
+}
+
+/// One server's Raft configuration.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Membership {
+    /// Whether that server leads.
+    pub is_leader: bool,
+    /// The voters; none before the bootstrap.
+    pub voters: Vec<Peer>,
+    /// The ids of the members without a vote.
+    pub learners: Vec<u64>,
+}
+
+/// What an agent reports about itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// Its node name.
+    pub node: String,
+    /// When it began and finished the report, by its own clock, in milliseconds since 1970.
+    pub collected_ms: (i64, i64),
+    /// Its Raft state, on a server.
+    pub raft: Option<Raft>,
+    /// Its attempts to open new connections to the servers.
+    pub probes: Vec<Probe>,
+    /// Its disk and certificates.
+    pub host: Host,
+}
+
+/// The Raft state of a server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Raft {
+    /// Its id.
+    pub id: u64,
+    /// Its configuration.
+    pub membership: Membership,
+    /// Its current term.
+    pub term: u64,
+    /// The server that it voted for, or accepted as leader, in that term.
+    pub voted_for: Option<u64>,
+    /// The name of a leader that it has heard from within an election timeout.
+    pub follows: Option<String>,
+    /// Term and index of its last entry. The greater log is ahead (Raft paper, section 5.4.1).
+    pub last_entry: (u64, u64),
+    /// The age of its oldest unfinished write, in milliseconds.
+    pub stalled_ms: u64,
+    /// Whether it refuses to vote because the tail of its log was lost.
+    pub tail_lost: bool,
+}
+
+/// An attempt to connect to a server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Probe {
+    /// The server's node name.
+    pub to: String,
+    /// The kind of port.
+    pub port: Port,
+    /// The address that was dialled.
+    pub address: String,
+    /// Why the attempt failed, if it did.
+    pub error: Option<String>,
+}
+
+/// A TCP port of a server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Port {
+    /// Requests and Raft.
+    Rpc,
+    /// LAN gossip.
+    Gossip,
+}
+
+/// The disk and the certificates of an agent.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Host {
+    /// The disk of the data directory, if there is one.
+    pub disk: Option<Observed<Disk>>,
+    /// The TLS files, if the configuration is known.
+    pub tls: Option<Observed<Tls>>,
+}
+
+/// Measurements of a disk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Disk {
+    /// The space that unprivileged users may take.
+    pub free_bytes: u64,
+    /// The median duration of a synced write in microseconds, or the timeout if it did not finish.
+    pub sync_us: Observed<u64>,
+}
+
+/// The state of the TLS files.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tls {
+    /// Why the files cannot be loaded, or peers will reject the agent's certificate.
+    pub errors: Vec<String>,
+    /// Problems of authorities, which may be unused.
+    pub warnings: Vec<String>,
+    /// The certificates.
+    pub certificates: Vec<Certificate>,
+}
+
+/// The validity of a certificate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Certificate {
+    /// Its subject and file.
+    pub name: String,
+    /// The length of its validity period, in seconds.
+    pub lifetime: u64,
+    /// The seconds until it expires; 0 if it has.
+    pub remaining: u64,
+}
+
+/// Service instances in the catalog that no agent maintains.
+#[derive(Debug, Clone, Default)]
+pub struct Catalog {
+    /// Nodes whose agent has failed, with the ids of their services.
+    pub failed: Vec<(String, Vec<String>)>,
+    /// The number of further failed nodes.
+    pub failed_omitted: usize,
+    /// Services on the examining agent's node that the agent does not have.
+    pub disowned: Vec<String>,
+}
+
+/// The load on an agent.
+#[derive(Debug, Clone, Default)]
+pub struct Load {
+    /// The use of limited resources.
+    pub limits: Vec<Limit>,
+    /// HTTP connections by client address.
+    pub clients: Vec<(String, u64)>,
+    /// HTTP requests by endpoint, in the last interval of the metrics.
+    pub endpoints: Vec<(String, u64)>,
+}
+
+/// The use of a limited resource.
+#[derive(Debug, Clone)]
+pub struct Limit {
+    /// The resource, in the plural.
+    pub resource: &'static str,
+    /// What raises the limit.
+    pub setting: &'static str,
+    /// The amount in use.
+    pub used: u64,
+    /// The limit.
+    pub max: u64,
+}
+
+/// What a server would find in its data directory at a start.
+#[derive(Debug, Clone, Default)]
+pub struct DataDir {
+    /// Why it would refuse to start.
+    pub refusal: Option<String>,
+    /// Damage from which it would recover.
+    pub repairs: Vec<String>,
+    /// The Raft id of the directory.
+    pub id: u64,
+    /// The members in its log.
+    pub members: Vec<Peer>,
+    /// Term and index of its last entry.
+    pub last_entry: (u64, u64),
+}
+
+impl Agent {
+    pub(crate) fn reports(&self) -> impl Iterator<Item = &Report> {
+        self.client.iter().chain(self.servers.iter().filter_map(|it| it.report.as_ref().ok()))
+    }
+
+    /// Returns whether any agent has reached the server's RPC port.
+    pub(crate) fn is_up(&self, server: &Server) -> bool {
+        server.membership.is_ok()
+            || self.reports().any(|it| it.reaches(&server.peer.name, Port::Rpc))
+    }
+}
+
+impl Server {
+    pub(crate) fn raft(&self) -> Option<&Raft> {
+        self.report.as_ref().ok()?.raft.as_ref()
+    }
+
+    pub(crate) fn leads(&self) -> bool {
+        self.membership.as_ref().is_ok_and(|it| it.is_leader)
+    }
+
+    pub(crate) fn voters(&self) -> &[Peer] {
+        self.membership.as_ref().map(|it| it.voters.as_slice()).unwrap_or_default()
+    }
+}
+
+impl Report {
+    pub(crate) fn reaches(&self, node: &str, port: Port) -> bool {
+        self.probes.iter().any(|it| it.to == node && it.port == port && it.error.is_none())
+    }
+}

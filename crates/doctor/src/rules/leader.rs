@@ -1,0 +1,136 @@
+//! Finds the leader, or the reason why there is none.
+
+use super::list;
+use crate::Finding;
+use crate::Severity::{Critical, Info};
+use crate::facts::{Agent, Peer, Port, Server};
+
+/// The age from which an unfinished write counts as hanging.
+pub(super) const STALL_MS: u64 = 2_000;
+
+pub(super) fn explain(facts: &Agent) -> Finding {
+    if let Some(leader) = name(facts) {
+        return Info.finding("leader", format!("{leader} is the leader"));
+    }
+    if facts.catalog.is_ok() {
+        return Info.finding("leader", "a leader answers requests, but could not be identified");
+    }
+    if facts.servers.is_empty() {
+        return no_leader("this agent knows no server").remedy(
+            "Run `consul join` with a server's address, and check retry_join, datacenter and encrypt",
+        );
+    }
+    if facts.servers.iter().all(|it| it.membership.is_err()) {
+        return no_leader("no server responds to this agent")
+            .remedy("Start the servers, or run `consul doctor` on one of them");
+    }
+    match voters(facts) {
+        [] => bootstrap(facts),
+        voters => election(facts, voters),
+    }
+}
+
+/// Returns the name of the leader. Followers remember a dead leader, so only recent contact counts.
+pub(super) fn name(facts: &Agent) -> Option<&str> {
+    let leaders = facts.servers.iter().filter(|it| it.leads());
+    if let Some(leader) = leaders.max_by_key(|it| it.raft().map(|raft| raft.term)) {
+        return Some(&leader.peer.name);
+    }
+    // A leader that has lost its quorum still sends heartbeats at times.
+    let denies =
+        |name: &str| facts.servers.iter().any(|it| it.peer.name == name && it.membership.is_ok());
+    facts.servers.iter().filter_map(|it| it.raft()?.follows.as_deref()).find(|name| !denies(name))
+}
+
+/// Returns the voters according to the leader, or else to the server whose log is ahead.
+pub(super) fn voters(facts: &Agent) -> &[Peer] {
+    let members = facts.servers.iter().filter(|it| !it.voters().is_empty());
+    let best = members.max_by_key(|it| (it.leads(), it.raft().map(|raft| raft.last_entry)));
+    best.map(Server::voters).unwrap_or_default()
+}
+
+fn no_leader(reason: impl std::fmt::Display) -> Finding {
+    Critical.finding("leader", format!("no leader: {reason}"))
+}
+
+/// Explains why servers without a Raft configuration have not formed a cluster.
+fn bootstrap(facts: &Agent) -> Finding {
+    let (up, down): (Vec<_>, Vec<_>) = facts.servers.iter().partition(|it| it.membership.is_ok());
+    if !down.is_empty() {
+        let names = list(down.iter().map(|it| &it.peer.name));
+        return no_leader(format!(
+            "the responding servers belong to no cluster yet, and there is no response from {names}"
+        ))
+        .remedy("Start those servers, or open their RPC port: they may have the cluster's data");
+    }
+    let expecting: Vec<_> = up.iter().filter_map(|it| Some((&it.peer.name, it.expect?))).collect();
+    let Some(&(_, expected)) = expecting.first() else {
+        return no_leader("no known server belongs to a cluster or has bootstrap_expect").remedy(
+            "Join the existing cluster; for a new one, set bootstrap_expect on all servers",
+        );
+    };
+    if expecting.iter().any(|(_, count)| *count != expected) {
+        let values = list(expecting.iter().map(|(name, count)| format!("{name} expects {count}")));
+        return no_leader(format!("the servers disagree on bootstrap_expect: {values}"))
+            .remedy("Restart them with the same value");
+    }
+    let (found, names) = (expecting.len(), list(expecting.iter().map(|(name, _)| name)));
+    if found < expected {
+        let missing = expected - found;
+        return no_leader(format!("{found} of {expected} expected servers found ({names})"))
+            .remedy(format!(
+                "Start {missing} more with -bootstrap-expect={expected}, and join them"
+            ));
+    }
+    no_leader("all expected servers are present, but have not formed a cluster yet").remedy(
+        "Fix any ports listed below; if this lasts 30 s, see `no cluster yet` in the servers' logs",
+    )
+}
+
+/// Returns the running server of a voter that can vote, or the reason why it cannot.
+pub(super) fn able_voter<'a>(facts: &'a Agent, voter: &Peer) -> Result<&'a Server, String> {
+    let known = facts.servers.iter().find(|it| it.peer.id == voter.id);
+    let name = known.map_or(&voter.name, |it| &it.peer.name);
+    let up = || facts.servers.iter().filter(|it| facts.is_up(it));
+    let Some(server) = up().find(|it| it.peer.id == voter.id) else {
+        let mut identified = up().filter(|it| it.peer.id != 0);
+        return Err(if identified.any(|it| it.peer.name == voter.name) {
+            format!("{name} came back with another data directory")
+        } else {
+            format!("{name} does not respond")
+        });
+    };
+    match server.raft() {
+        Some(raft) if raft.stalled_ms >= STALL_MS => Err(format!("the disk of {name} hangs")),
+        Some(raft) if raft.tail_lost => Err(format!("{name} has lost the tail of its log")),
+        _ => Ok(server),
+    }
+}
+
+/// Explains why the voters elect no leader.
+fn election(facts: &Agent, voters: &[Peer]) -> Finding {
+    let states: Vec<_> = voters.iter().map(|voter| able_voter(facts, voter)).collect();
+    let able: Vec<&Server> = states.iter().flatten().copied().collect();
+    let quorum = voters.len() / 2 + 1;
+    let count =
+        format!("{} of {} voters can vote, and the quorum is {quorum}", able.len(), voters.len());
+    if able.len() < quorum {
+        let reasons = list(states.iter().filter_map(|it| it.as_ref().err()));
+        return no_leader(format!("{count}: {reasons}")).remedy(format!(
+            "Bring back {} of these with the original data, or repair the network; only if they are lost for good, \
+             recover with raft/peers.json",
+            quorum - able.len()
+        ));
+    }
+    let may_reach = |from: &Server, to: &Server| {
+        from.peer.id == to.peer.id
+            || from.report.as_ref().ok().is_none_or(|it| it.reaches(&to.peer.name, Port::Rpc))
+    };
+    if !able.iter().any(|from| able.iter().filter(|to| may_reach(from, to)).count() >= quorum) {
+        return no_leader(format!("{count}, but none can connect to a quorum"))
+            .remedy("Fix the ports or certificates listed below");
+    }
+    no_leader(format!("{count}, so an election is probably in progress")).remedy(
+        "Try again in 10 s; if this lasts, fix the findings below, or raise performance.raft_multiplier",
+    )
+}

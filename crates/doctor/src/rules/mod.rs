@@ -1,0 +1,54 @@
+//! Applies all rules, and sorts their findings.
+
+mod host;
+mod leader;
+mod network;
+mod servers;
+#[cfg(test)]
+mod tests;
+mod workload;
+
+use crate::Finding;
+use crate::facts::{Agent, DataDir, Host, Observed};
+
+/// The most names in one finding.
+const NAMES_MAX: usize = 10;
+
+/// Returns the findings about a running agent and its servers, worst first. A missing leader is the first of all.
+pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
+    let mut findings = vec![leader::explain(facts)];
+    findings.extend(servers::clusters(facts));
+    findings.extend(servers::availability(facts));
+    findings.extend(servers::logs(facts));
+    findings.extend(network::ports(facts));
+    findings.extend(network::clocks(facts));
+    for report in facts.reports() {
+        findings.extend(host::check(&report.node, &report.host, report.raft.is_some()));
+    }
+    findings.extend(workload::catalog(&facts.catalog));
+    findings.extend(workload::load(&facts.load));
+    findings.sort_by_key(|it| it.severity);
+    findings
+}
+
+/// Returns the findings about an agent's files, worst first. `node` is its name, if the configuration is known.
+pub fn diagnose_files(
+    node: Option<&str>,
+    host: &Host,
+    data_dir: Option<&Observed<DataDir>>,
+) -> Vec<Finding> {
+    let mut findings = data_dir.map(|it| host::data_dir(node, it)).unwrap_or_default();
+    findings.extend(host::check(node.unwrap_or("this machine"), host, data_dir.is_some()));
+    findings.sort_by_key(|it| it.severity);
+    findings
+}
+
+/// Joins the first names with commas, and counts the rest.
+fn list(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let mut names = names.into_iter();
+    let first: Vec<_> = names.by_ref().take(NAMES_MAX).map(|it| it.as_ref().to_owned()).collect();
+    match names.count() {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
+}

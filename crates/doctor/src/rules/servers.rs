@@ -1,0 +1,100 @@
+//! Rules about the servers: separate clusters, availability, votes and logs.
+
+use std::collections::BTreeSet;
+
+use super::{leader, list};
+use crate::Finding;
+use crate::Severity::{Critical, Info, Unchecked, Warning};
+use crate::facts::{Agent, Raft, Server};
+
+/// Finds groups of servers whose Raft configurations have no member in common.
+pub(super) fn clusters(facts: &Agent) -> Option<Finding> {
+    let mut groups: Vec<(BTreeSet<u64>, BTreeSet<&str>)> = Vec::new();
+    for server in facts.servers.iter().filter(|it| !it.voters().is_empty()) {
+        let learners = server.membership.iter().flat_map(|it| it.learners.iter().copied());
+        let mut ids: BTreeSet<u64> =
+            server.voters().iter().map(|it| it.id).chain(learners).collect();
+        // A new member may have received only configurations from before its time.
+        ids.insert(server.peer.id);
+        let mut names = BTreeSet::from([server.peer.name.as_str()]);
+        while let Some(index) = groups.iter().position(|(others, _)| !others.is_disjoint(&ids)) {
+            let (more_ids, more_names) = groups.remove(index);
+            ids.extend(more_ids);
+            names.extend(more_names);
+        }
+        groups.push((ids, names));
+    }
+    (groups.len() > 1).then(|| {
+        let names = list(groups.iter().map(|(_, names)| format!("[{}]", list(names))));
+        let message = format!("{} separate clusters have this datacenter's name: {names}", groups.len());
+        Critical.finding("clusters", message).remedy(
+            "Save a snapshot of each and keep one; restart the other servers with empty data directories and without -bootstrap",
+        )
+    })
+}
+
+pub(super) fn availability(facts: &Agent) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for server in &facts.servers {
+        let (name, address) = (&server.peer.name, &server.peer.address);
+        match (&server.membership, &server.report) {
+            (Err(reason), _) if !facts.is_up(server) => findings.push(
+                Warning.finding("server", format!("{name} at {address} does not respond: {reason}")).remedy(
+                    "Start it, or check its RPC port and certificate; if it is gone for good, run `consul force-leave`",
+                ),
+            ),
+            (_, Err(reason)) => findings.push(Unchecked.finding(
+                "server",
+                format!("vote, log, disk, clock and certificates of {name}: {reason}"),
+            )),
+            (_, Ok(_)) => {}
+        }
+    }
+    let voters = leader::voters(facts);
+    let unable: Vec<_> =
+        voters.iter().filter_map(|it| leader::able_voter(facts, it).err()).collect();
+    if leader::name(facts).is_some() && !unable.is_empty() {
+        let spare = (voters.len() - unable.len()).saturating_sub(voters.len() / 2 + 1);
+        let message = format!("{spare} more of {} voters may fail: {}", voters.len(), list(unable));
+        findings.push(
+            Warning
+                .finding("quorum", message)
+                .remedy("Repair or replace these before you stop another server"),
+        );
+    }
+    findings
+}
+
+/// Reports hanging writes and, while there is no leader, each server's vote and log.
+pub(super) fn logs(facts: &Agent) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for server in &facts.servers {
+        let (name, Some(raft)) = (&server.peer.name, server.raft()) else { continue };
+        if raft.stalled_ms >= leader::STALL_MS {
+            let message =
+                format!("a write to the log of {name} has hung for {} s", raft.stalled_ms / 1000);
+            findings.push(
+                Critical.finding("disk", message).remedy("Check its volume and the kernel log"),
+            );
+        }
+        if leader::name(facts).is_none() && raft.term > 0 {
+            findings
+                .push(Info.finding("election", format!("{name} {}", vote_and_log(facts, raft))));
+        }
+    }
+    findings
+}
+
+fn vote_and_log(facts: &Agent, raft: &Raft) -> String {
+    let mut peers = facts.servers.iter().map(|it| &it.peer).chain(&raft.membership.voters);
+    let candidate = peers.find(|it| Some(it.id) == raft.voted_for);
+    let candidate = candidate.map_or("an unknown server", |it| it.name.as_str());
+    let is_behind =
+        facts.servers.iter().filter_map(Server::raft).any(|it| it.last_entry > raft.last_entry);
+    let rank = if is_behind { "another log is ahead" } else { "no reported log is ahead" };
+    let (term, index) = raft.last_entry;
+    format!(
+        "voted for {candidate} in term {}; its log ends at index {index} of term {term}, and {rank}",
+        raft.term
+    )
+}

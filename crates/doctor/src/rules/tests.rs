@@ -1,0 +1,193 @@
+use super::*;
+use crate::Severity;
+use crate::facts::*;
+
+/// A change of the facts, and a part of the first finding.
+type Case = (fn(&mut Agent), &'static str);
+
+/// Returns three healthy servers, of which `s0` leads.
+fn healthy() -> Agent {
+    let peers =
+        [0, 1, 2].map(|n| Peer { id: n + 1, name: format!("s{n}"), address: format!("a{n}") });
+    let server = |peer: &Peer| {
+        let membership =
+            Membership { is_leader: peer.id == 1, voters: peers.to_vec(), learners: Vec::new() };
+        let probe = |to: &Peer| Probe {
+            to: to.name.clone(),
+            port: Port::Rpc,
+            address: to.address.clone(),
+            error: None,
+        };
+        let report = Report {
+            node: peer.name.clone(),
+            raft: Some(Raft { term: 2, voted_for: Some(1), last_entry: (2, 9), ..Raft::default() }),
+            probes: peers.iter().filter(|it| *it != peer).map(probe).collect(),
+            ..Report::default()
+        };
+        Server {
+            peer: peer.clone(),
+            expect: Some(3),
+            membership: Ok(membership),
+            report: Ok(report),
+            round_trip_ms: (0, 0),
+        }
+    };
+    Agent {
+        client: None,
+        servers: peers.iter().map(server).collect(),
+        catalog: Ok(Catalog::default()),
+        load: Ok(Load::default()),
+    }
+}
+
+fn report(facts: &mut Agent, server: usize) -> &mut Report {
+    facts.servers[server].report.as_mut().unwrap()
+}
+
+fn raft(facts: &mut Agent, server: usize) -> &mut Raft {
+    report(facts, server).raft.as_mut().unwrap()
+}
+
+fn close_port(facts: &mut Agent, server: usize) {
+    let probes =
+        facts.servers.iter_mut().flat_map(|it| &mut it.report).flat_map(|it| &mut it.probes);
+    for probe in probes.filter(|it| it.to == format!("s{server}")) {
+        probe.error = Some("refused".into());
+    }
+}
+
+fn stop(facts: &mut Agent, server: usize) {
+    close_port(facts, server);
+    facts.servers[server].membership = Err("refused".into());
+    facts.servers[server].report = Err("refused".into());
+}
+
+fn without_leader() -> Agent {
+    let mut facts = Agent { catalog: Err("no leader".into()), ..healthy() };
+    stop(&mut facts, 0);
+    facts
+}
+
+fn disk(facts: &mut Agent, free_mib: u64, sync_ms: u64) {
+    report(facts, 1).host.disk =
+        Some(Ok(Disk { free_bytes: free_mib << 20, sync_us: Ok(sync_ms * 1000) }));
+}
+
+fn certificate(facts: &mut Agent, days: u64, days_left: u64) {
+    let certificate =
+        Certificate { name: "c".into(), lifetime: days * 86_400, remaining: days_left * 86_400 };
+    report(facts, 1).host.tls = Some(Ok(Tls { certificates: vec![certificate], ..Tls::default() }));
+}
+
+fn files(facts: &mut Agent, used: u64) {
+    facts.load.as_mut().unwrap().limits.push(Limit {
+        resource: "files",
+        setting: "it",
+        used,
+        max: 100,
+    });
+}
+
+fn assert_first(start: &Agent, cases: &[Case]) {
+    for (change, expected) in cases {
+        let mut facts = start.clone();
+        change(&mut facts);
+        let findings = diagnose_agent(&facts);
+        assert!(findings[0].to_string().contains(expected), "{expected}: {findings:#?}");
+        assert!(findings.iter().all(|it| it.severity > Severity::Warning || !it.remedy.is_empty()));
+    }
+}
+
+#[test]
+fn harmless_facts_raise_no_alarm() {
+    const CALM: &str = "INFO      leader: s0 is the leader";
+    assert_first(
+        &healthy(),
+        &[
+            (|_| (), CALM),
+            (|it| it.servers[1].round_trip_ms = (-9_000, 1), CALM),
+            (|it| it.servers[1].round_trip_ms = (-1, 9_000), CALM),
+            (|it| it.servers[1].membership = Ok(Membership::default()), CALM),
+            (|it| disk(it, 512, 99), CALM),
+            (|it| certificate(it, 3, 1), CALM),
+            (|it| files(it, 79), CALM),
+        ],
+    );
+}
+
+#[test]
+fn faults_beside_a_leader() {
+    assert_first(
+        &healthy(),
+        &[
+            (|it| stop(it, 2), "WARNING   server: s2 at a2 does not respond"),
+            (|it| drop(it.servers.pop()), "0 more of 3 voters may fail: s2 does not respond"),
+            (|it| close_port(it, 2), "s0 cannot reach the RPC port of s2 at a2, but the other"),
+            (|it| it.servers[1].report = Err("older".into()), "UNCHECKED server"),
+            (|it| report(it, 1).collected_ms = (5_000, 5_000), "s1 is at least 5 s ahead"),
+            (|it| report(it, 1).collected_ms = (-5_000, -5_000), "s1 is at least 5 s behind"),
+            (|it| raft(it, 1).stalled_ms = 3_000, "s1 has hung for 3 s"),
+            (|it| disk(it, 0, 1), "CRITICAL  disk: s1 has 0 MiB free"),
+            (|it| disk(it, 100, 1), "WARNING   disk: s1 has 100 MiB free"),
+            (|it| disk(it, 999, 250), "WARNING   disk: a sync on s1 takes 250.0ms"),
+            (|it| certificate(it, 365, 29), "c expires in 29 d"),
+            (|it| files(it, 80), "WARNING   limit: 80 of 100 files"),
+            (|it| files(it, 100), "CRITICAL  limit"),
+            (
+                |it| it.catalog.as_mut().unwrap().failed = vec![("n".into(), vec!["web".into()])],
+                "n has failed, and still has web",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn reasons_for_a_missing_leader() {
+    assert_first(
+        &without_leader(),
+        &[
+            (|_| (), "2 of 3 voters can vote, and the quorum is 2, so an election"),
+            (|it| stop(it, 1), "s0 does not respond, s1 does not respond. Bring back 1 "),
+            (|it| raft(it, 1).stalled_ms = 3_000, "the disk of s1 hangs"),
+            (|it| raft(it, 1).tail_lost = true, "s1 has lost the tail"),
+            (|it| it.servers[1].peer.id = 9, "s1 came back with another data directory"),
+            (|it| (1..3).for_each(|n| close_port(it, n)), "none can connect to a quorum"),
+            (|it| (1..3).for_each(|n| stop(it, n)), "no server responds"),
+            (|it| it.servers.clear(), "knows no server"),
+            (|it| raft(it, 1).follows = Some("s2".into()), "no leader"),
+            // The leader works, but accepts no new connections.
+            (|it| raft(it, 1).follows = Some("s0".into()), "WARNING   server: s0"),
+            (|it| it.catalog = Ok(Catalog::default()), "WARNING   server: s0"),
+        ],
+    );
+}
+
+#[test]
+fn reasons_for_a_missing_bootstrap() {
+    let mut facts = Agent { catalog: Err("no leader".into()), ..healthy() };
+    facts.servers.iter_mut().for_each(|it| it.membership = Ok(Membership::default()));
+    assert_first(
+        &facts,
+        &[
+            (|_| (), "all expected servers are present"),
+            (|it| it.servers[2].expect = None, "2 of 3 expected servers found (s0, s1). Start 1 "),
+            (|it| it.servers[2].expect = Some(5), "s1 expects 3, s2 expects 5"),
+            (|it| it.servers.iter_mut().for_each(|it| it.expect = None), "or has bootstrap_expect"),
+            (|it| stop(it, 2), "no response from s2"),
+        ],
+    );
+}
+
+#[test]
+fn a_later_term_is_ahead_of_a_longer_log() {
+    let mut facts = without_leader();
+    raft(&mut facts, 2).last_entry = (1, 50);
+    let lines: Vec<_> = servers::logs(&facts).into_iter().map(|it| it.message).collect();
+    assert_eq!(
+        lines,
+        [
+            "s1 voted for s0 in term 2; its log ends at index 9 of term 2, and no reported log is ahead",
+            "s2 voted for s0 in term 2; its log ends at index 50 of term 1, and another log is ahead",
+        ]
+    );
+}

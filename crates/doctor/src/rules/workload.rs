@@ -1,0 +1,73 @@
+//! Rules about what applications do: abandoned services, busy clients and limits.
+
+use std::cmp::Reverse;
+
+use super::list;
+use crate::Finding;
+use crate::Severity::{Critical, Info, Unchecked, Warning};
+use crate::facts::{Catalog, Limit, Load, Observed};
+
+pub(super) fn catalog(observed: &Observed<Catalog>) -> Vec<Finding> {
+    let catalog = match observed {
+        Ok(catalog) => catalog,
+        Err(reason) => {
+            return vec![
+                Unchecked.finding("services", format!("cannot read the catalog: {reason}")),
+            ];
+        }
+    };
+    let mut findings = Vec::new();
+    for (node, services) in catalog.failed.iter().filter(|(_, services)| !services.is_empty()) {
+        let message = format!("the agent of {node} has failed, and still has {}", list(services));
+        findings.push(
+            Warning
+                .finding("services", message)
+                .remedy("Start it, or remove the node with `consul force-leave`"),
+        );
+    }
+    if catalog.failed_omitted > 0 {
+        findings.push(
+            Unchecked.finding("services", format!("{} more failed nodes", catalog.failed_omitted)),
+        );
+    }
+    if !catalog.disowned.is_empty() {
+        let message = format!(
+            "the catalog lists {} on this node, but its agent does not",
+            list(&catalog.disowned)
+        );
+        findings.push(Warning.finding("services", message).remedy(
+            "Register with the agent, or anti-entropy removes them; if they stay, check the agent's token",
+        ));
+    }
+    findings
+}
+
+pub(super) fn load(observed: &Observed<Load>) -> Vec<Finding> {
+    let load = match observed {
+        Ok(load) => load,
+        Err(reason) => {
+            return vec![Unchecked.finding("limit", format!("limits and load: {reason}"))];
+        }
+    };
+    let limits = load.limits.iter().filter_map(limit);
+    limits
+        .chain(top("most HTTP connections", &load.clients))
+        .chain(top("most requests in 10 s", &load.endpoints))
+        .collect()
+}
+
+fn limit(&Limit { resource, setting, used, max }: &Limit) -> Option<Finding> {
+    let severity = if used >= max { Critical } else { Warning };
+    (used >= max - max / 5).then(|| {
+        severity
+            .finding("limit", format!("{used} of {max} {resource} are in use"))
+            .remedy(format!("Raise {setting}, or reduce the load"))
+    })
+}
+
+fn top(title: &str, counts: &[(String, u64)]) -> Option<Finding> {
+    let mut sorted: Vec<_> = counts.iter().collect();
+    sorted.sort_by_key(|(_, count)| Reverse(*count));
+    let names = list(sorted.iter().take(3).map(|(name, count)| format!("{name} ({count})")));
+    (!names.is_empty()).then(|| Info.finding("load", format!("{title}: {names}")))
+}
