@@ -56,7 +56,8 @@ pub(crate) fn register_service(call: Call<'_>) -> Result<ResponseFuture, Respons
     let replaces = replaces.is_some_and(|it| it.is_empty() || it.eq_ignore_ascii_case(b"true"));
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let service = decode_body(&body, read_service)?.definition(token)?;
+        let service =
+            decode_body(&body, read_service)?.definition(token, api.config.legacy_responses)?;
         drop(body);
         verify_origin(&service.checks)?;
         let local = local.await?;

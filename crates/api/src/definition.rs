@@ -17,7 +17,7 @@ use crate::json::{DecodeError, Reader, decode};
 const CHECKS_MAX: usize = 1_000;
 
 /// The body of a check registration.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 pub(crate) struct CheckBody {
     id: Text,
     /// The id of a check inside of a service.
@@ -67,6 +67,23 @@ impl CheckBody {
         }
     }
 
+    /// Rejects a check of a service that is neither complete nor empty. The texts begin like those of a current Consul.
+    fn reject_incomplete(&self) -> Result<(), Response> {
+        let fields = &self.fields;
+        // Clients that send unset fields have this one as `false`.
+        let unset = CheckFields { h2ping_use_tls: fields.h2ping_use_tls, ..CheckFields::default() };
+        if fields.clone().kind().is_some() || *self == (Self { fields: unset, ..Self::default() }) {
+            return Ok(());
+        }
+        let has_target =
+            fields.script.is_some() || !fields.http.is_empty() || !fields.tcp.is_empty();
+        Err(bad_request(if has_target {
+            "Invalid check: Interval must be > 0 for Script, HTTP, or TCP checks"
+        } else {
+            "Invalid check: TTL must be > 0 for TTL checks; other checks need a target such as HTTP"
+        }))
+    }
+
     /// Converts the body into a check definition without validating its name and its kind.
     fn into_definition(self, token: Text, bad_status: &str) -> Result<CheckDefinition, Response> {
         let status = match (self.status.is_empty(), Status::from_name(&self.status)) {
@@ -94,17 +111,24 @@ impl CheckBody {
 impl ServiceBody {
     /// Validates the body and converts it into a service definition.
     ///
-    /// As in the original, checks without a complete kind are ignored before their other fields are validated. They are
-    /// logged.
-    pub(crate) fn definition(self, token: Text) -> Result<ServiceDefinition, Response> {
+    /// Empty checks are ignored. With `is_legacy`, as in the original, so are those without a complete kind, before their
+    /// other fields are validated. They are logged.
+    pub(crate) fn definition(
+        self,
+        token: Text,
+        is_legacy: bool,
+    ) -> Result<ServiceDefinition, Response> {
         if self.service.name.is_empty() {
             return Err(bad_request("Missing service name"));
         }
         self.checks.iter().try_for_each(CheckBody::reject_unsupported)?;
+        if !is_legacy {
+            self.checks.iter().try_for_each(CheckBody::reject_incomplete)?;
+        }
         let name = &self.service.name;
         let complete = |check: &CheckBody| {
             let is_complete = check.fields.clone().kind().is_some();
-            if !is_complete && check.fields != CheckFields::default() {
+            if is_legacy && !is_complete && check.fields != CheckFields::default() {
                 tracing::warn!(
                     "ignoring a check of service {name:?}: it needs a TTL, or an Interval and a target such as HTTP"
                 );
@@ -283,8 +307,10 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     if let Ok(check) = decode(bytes, read_check) {
         let _ = check.definition(Text::default());
     }
-    if let Ok(service) = decode(bytes, read_service) {
-        let _ = service.definition(Text::default());
+    for is_legacy in [false, true] {
+        if let Ok(service) = decode(bytes, read_service) {
+            let _ = service.definition(Text::default(), is_legacy);
+        }
     }
 }
 

@@ -19,9 +19,14 @@ fn check(body: &str) -> Result<CheckDefinition, String> {
     check.definition(Text::from("t")).map_err(text)
 }
 
+/// Decodes a service as Consul 0.7.1 does.
 fn service(body: &str) -> Result<ServiceDefinition, String> {
+    service_as(body, true)
+}
+
+fn service_as(body: &str, is_legacy: bool) -> Result<ServiceDefinition, String> {
     let service = decode(body.as_bytes(), read_service).map_err(|error| error.to_string())?;
-    service.definition(Text::from("t")).map_err(text)
+    service.definition(Text::from("t"), is_legacy).map_err(text)
 }
 
 const fn timing(interval: u64, timeout: u64) -> Timing {
@@ -271,5 +276,32 @@ fn later_fields_in_both_spellings() {
         assert_eq!(check.fields, expected, "{body}");
         assert_eq!(check.check_id, "c");
         assert_eq!((check.failures_before_warning, check.output_max_size), (2, 9));
+    }
+}
+
+#[test]
+fn incomplete_checks_of_a_service_are_refused_unless_empty_or_legacy() {
+    for (check, missing) in [
+        (r#"{"HTTP":"http://a/"}"#, Some("Interval")),
+        (r#"{"TCP":"a:1","Interval":"0s"}"#, Some("Interval")),
+        (r#"{"Args":["true"]}"#, Some("Interval")),
+        (r#"{"HTPP":"http://a/","Interval":"1s"}"#, Some("TTL")),
+        (r#"{"Name":"alive"}"#, Some("TTL")),
+        (r#"{"HTTP":"","Args":[],"Header":{},"TTL":null,"H2PingUseTLS":false}"#, None),
+        ("{}", None),
+        ("null", None),
+    ] {
+        for checks in [format!(r#"],"Check":{check}"#), format!(",{check}]")] {
+            let body = format!(r#"{{"Name":"n","Checks":[{{"TTL":"1s"}}{checks}}}"#);
+            let count = |is_legacy| service_as(&body, is_legacy).map(|it| it.checks.len());
+            assert_eq!(count(true), Ok(1), "{body}");
+            match missing {
+                None => assert_eq!(count(false), Ok(1), "{body}"),
+                Some(field) => {
+                    let error = count(false).unwrap_err();
+                    assert!(error.starts_with(&format!("Invalid check: {field} must")), "{error}");
+                }
+            }
+        }
     }
 }

@@ -135,6 +135,20 @@ fn service(
     Ok(ServiceDefinition { service, checks, token: definition.text("token")?.into() })
 }
 
+/// Returns a problem for each service from which [`services`] drops a check with a warning.
+pub(super) fn incomplete_checks(document: &Document) -> impl Iterator<Item = Problem> {
+    const REASON: &str = "a service's check needs a ttl, or an interval and a target such as http";
+    let is_incomplete = |fields: &Map<String, Value>| {
+        fields.values().any(unsupported::is_set)
+            && check(Definition(fields)).is_ok_and(|check| check.kind.is_none())
+    };
+    list(document, "services").iter().filter_map(move |service| {
+        let mut checks = Definition(service.as_object()?).embedded_checks().ok()?.into_iter();
+        let (steps, _) = checks.find(|(_, check)| check.as_object().is_some_and(is_incomplete))?;
+        Some(Problem::from(REASON.to_owned()).below(steps).in_element("services", service))
+    })
+}
+
 /// Decodes `tags`, or else the legacy field `tag`.
 fn tags(definition: Definition<'_>) -> Result<Option<Vec<Text>>, Problem> {
     let single = definition.text("tag")?;

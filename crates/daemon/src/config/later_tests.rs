@@ -199,3 +199,13 @@ fn unknown_keys_of_definitions_are_warnings_in_json_and_errors_in_hcl() {
     let (_dir, sources) = directory(&[("a.hcl", text)]);
     assert_eq!(review(&sources, &host()).files[0].findings[0].verdict, Verdict::Invalid);
 }
+
+#[test]
+fn an_incomplete_check_of_a_service_is_an_error_in_hcl() {
+    let text = r#"service { name = "a" check { http = "http://a/" } }"#;
+    let error = from_hcl(text).unwrap_err();
+    assert!(error.starts_with("a service's check needs a ttl, or an interval"), "{error}");
+    assert!(error.contains("(service.check in "), "{error}");
+    from_hcl(&format!(r#"{text} compatible_version = "0.7.1""#)).unwrap();
+    from_hcl(r#"service { name = "a" check {} }"#).unwrap();
+}

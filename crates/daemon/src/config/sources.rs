@@ -24,9 +24,9 @@ pub(super) struct Loaded {
     pub(super) files: Files,
     /// Warnings about skipped files and keys.
     pub(super) warnings: Vec<String>,
-    /// Unknown keys of definitions in HCL.
+    /// Unknown keys and incomplete checks of definitions in HCL.
     refused_keys: Vec<Problem>,
-    /// Warnings about those in JSON, which releases before 0.2.0 accepted.
+    /// Warnings about unknown keys in JSON, which releases before 0.2.0 accepted.
     ignored_keys: Vec<String>,
 }
 
@@ -37,8 +37,9 @@ impl Loaded {
         let is_hcl = parsed.is_hcl();
         self.files.add(path, parsed);
         if is_hcl {
-            merge::overwrite(&mut self.document, document);
             self.refused_keys.extend(unknown);
+            self.refused_keys.extend(definitions::incomplete_checks(&document));
+            merge::overwrite(&mut self.document, document);
         } else {
             merge::merge(&mut self.document, document);
             let located = unknown.iter().map(|it| self.files.explain(it, &Document::new()));
@@ -46,7 +47,7 @@ impl Loaded {
         }
     }
 
-    /// Returns the unknown keys of definitions that are errors, and warns about the others.
+    /// Returns the problems of definitions that are errors, and warns about the others.
     /// Call it after the last file, which may select the behaviour of Consul 0.7.1: to ignore all.
     pub(super) fn settle_unknown_keys(&mut self) -> Vec<Problem> {
         if self.document.get("compatible_version").is_some_and(|it| it == model::LEGACY_VERSION) {
