@@ -7,14 +7,15 @@ pub(crate) mod policy;
 mod requests;
 pub(crate) mod role;
 mod rows;
+mod selectors;
 pub(crate) mod token;
 
 use model::{AclInfo, AclList, AclToken, CLIENT, Command, Text, TokenId};
 use rpc::{WithMeta, WriteOptions};
 
 use crate::call::{
-    Call, ResponseFuture, collect_json, decode_body, decode_optional_body, json, read_error,
-    with_meta,
+    Call, ResponseFuture, collect_json, decode_body, decode_optional_body, json, json_list,
+    read_error, with_meta,
 };
 use crate::error::{bad_request, cluster_error, not_found};
 use crate::http::Response;
@@ -109,7 +110,11 @@ pub(crate) fn info(call: Call<'_>) -> Result<ResponseFuture, Response> {
 pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let mut options = call.read_options()?;
     options.datacenter = call.api.config.acl_datacenter.clone();
-    Ok(call.read_json(AclList, options))
+    let list = call.read_selected(AclList, options, selectors::legacy_token, read_error);
+    let pretty = call.pretty();
+    Ok(ResponseFuture::new(async move {
+        list.await.map(|list| with_meta(json_list(list.response, pretty), &list.meta))
+    }))
 }
 
 fn write_options(call: &Call<'_>) -> WriteOptions {

@@ -48,6 +48,7 @@ pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let name = call.query.non_empty("name").map(Text::from);
     let (authorization, pretty) = (call.authorization(), call.pretty());
     let events = call.api.agent.events().clone();
+    let selection = call.selection(filter::event::event);
     let config = &call.api.config;
     // As in the original, the default is the maximum, without a random part.
     let wait = match wait {
@@ -56,15 +57,17 @@ pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     };
     Ok(ResponseFuture::new(async move {
         let authorization = authorization.await?;
+        let filter = selection.compile().await?;
         let has_name = |event: &UserEvent| name.as_ref().is_none_or(|name| event.name == *name);
         let is_visible =
             |event: &UserEvent| authorization.allows(Resource::Event, &event.name, Access::Read);
         let is_wanted = |event: &UserEvent| has_name(event) && is_visible(event);
-        let buffered = if index == 0 {
+        let mut buffered = if index == 0 {
             events.list(is_wanted)
         } else {
             events.list_after(index, wait, is_wanted).await
         };
+        buffered.events = filter.apply(buffered.events).await?;
         let hidden = events.list(|event| has_name(event) && !is_visible(event));
         Ok(mark_filtered(to_response(&buffered, pretty), !hidden.events.is_empty()))
     }))

@@ -70,10 +70,9 @@ pub(crate) fn delete(call: Call<'_>) -> Result<ResponseFuture, Response> {
 pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let pretty = call.pretty();
-    let cluster = call.api.cluster.clone();
+    let list = call.read_selected(QueryList, options, filter::query::query, cluster_error);
     Ok(ResponseFuture::new(async move {
-        let result = cluster.read(QueryList, options).await;
-        let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
+        let WithMeta { response, meta } = list.await?;
         Ok(mark_filtered(json_list(response, pretty), meta.is_filtered))
     }))
 }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use filter::catalog::{has_node_meta, has_tag};
 use filter::{Budget, Predicate, Schema};
-use model::{Instance, Node, Text, TextMap};
+use futures::future::BoxFuture;
+use model::{Error, Instance, Node, Text, TextMap, TypedRead};
+use rpc::{ReadOptions, WithMeta};
 use scheduler::Priority;
 
 use crate::call::Call;
@@ -16,6 +18,9 @@ use crate::routes::Api;
 
 /// The longest list that is filtered on the event loop, which also frees the rejected rows.
 const INLINE_ROWS_MAX: usize = 1024;
+
+/// A read of rows of type `T`.
+type PendingList<T> = BoxFuture<'static, Result<WithMeta<Vec<Arc<T>>>, Response>>;
 
 /// The criteria of a request for rows of type `T`.
 pub(crate) struct Selection<T> {
@@ -44,6 +49,26 @@ impl Call<'_> {
             datacenter: self.row_format().datacenter,
             predicates: Vec::new(),
         }
+    }
+
+    /// Reads a list from the cluster, and applies `?filter` to it. `on_error` renders a failed read.
+    pub(crate) fn read_selected<Q, T>(
+        &self,
+        request: Q,
+        options: ReadOptions,
+        schema: Schema<T>,
+        on_error: fn(&Error) -> Response,
+    ) -> PendingList<T>
+    where
+        Q: TypedRead<Response = Vec<Arc<T>>> + 'static,
+        T: Send + Sync + 'static,
+    {
+        let (cluster, selection) = (self.read_cluster(), self.selection(schema));
+        Box::pin(async move {
+            let filter = selection.compile().await?;
+            let list = cluster.read(request, options).await.map_err(|error| on_error(&error))?;
+            Ok(WithMeta { response: filter.apply(list.response).await?, meta: list.meta })
+        })
     }
 
     /// The selection of `?filter` and `?node-meta`.

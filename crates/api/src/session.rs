@@ -1,15 +1,19 @@
 //! `/v1/session/`: sessions, the holders of locks.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::{
     Behavior, Command, CommandResponse, GoDuration, Operation, OperationResponse, SERF_HEALTH,
-    Session, SessionInfo, SessionList, SessionNode, SessionStatus, Text, Uuid, parse_typed_uuid,
+    Session, SessionInfo, SessionList, SessionNode, SessionStatus, Text, TypedRead, Uuid,
+    parse_typed_uuid,
 };
-use rpc::OperateOptions;
+use rpc::{OperateOptions, ReadOptions};
 
-use crate::call::{Call, ResponseFuture, collect_json, decode_optional_body, json};
+use crate::call::{
+    Call, ResponseFuture, collect_json, decode_optional_body, json, read_error, with_meta,
+};
 use crate::catalog::{EncodeRow, RowFormat, skip_or_refuse};
 use crate::error::{cluster_error, internal_error, not_found};
 use crate::http::Response;
@@ -94,13 +98,25 @@ pub(crate) fn info(call: Call<'_>) -> Result<ResponseFuture, Response> {
 pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let node = Text::from(call.required_path_param("Missing node name")?);
-    Ok(call.read_rows(SessionNode { node }, options))
+    Ok(read_sessions(&call, SessionNode { node }, options))
 }
 
 /// Returns all sessions.
 pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    Ok(call.read_rows(SessionList, options))
+    Ok(read_sessions(&call, SessionList, options))
+}
+
+fn read_sessions(
+    call: &Call<'_>,
+    request: impl TypedRead<Response = Vec<Arc<Session>>> + 'static,
+    options: ReadOptions,
+) -> ResponseFuture {
+    let (pretty, format) = (call.pretty(), call.row_format());
+    let list = call.read_selected(request, options, filter::session::session, read_error);
+    ResponseFuture::new(async move {
+        list.await.map(|list| with_meta(format.list(list.response, pretty), &list.meta))
+    })
 }
 
 /// Parses the path parameter as an id. As in the original, an invalid id is a 500.

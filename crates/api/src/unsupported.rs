@@ -8,14 +8,21 @@ use crate::call::Call;
 use crate::error::bad_request;
 use crate::http::Response;
 
-/// The prefixes of the paths whose handlers apply `?filter`.
-const FILTERED_PATHS: [&str; 6] = [
+/// The prefixes of the paths whose handlers apply `?filter`. So does `/v1/query`, but nothing below it.
+const FILTERED_PATHS: [&str; 13] = [
     "/v1/catalog/node",
     "/v1/catalog/service",
     "/v1/health/",
     "/v1/agent/services",
     "/v1/agent/checks",
     "/v1/agent/members",
+    "/v1/session/list",
+    "/v1/session/node/",
+    "/v1/acl/list",
+    "/v1/acl/tokens",
+    "/v1/acl/policies",
+    "/v1/acl/roles",
+    "/v1/event/list",
 ];
 
 /// The headers that stand for a parameter.
@@ -81,8 +88,8 @@ fn refusal(path: &[u8], name: &[u8], value: &[u8]) -> Option<&'static str> {
         b"local-only" if is_below("/v1/operator/keyring") && !is_false(value) => {
             "the keys of all datacenters are listed; omit it"
         }
-        b"filter" if !FILTERED_PATHS.into_iter().any(is_below) => {
-            "only the nodes, services, checks and members of /v1/catalog, /v1/health and /v1/agent can be filtered"
+        b"filter" if path != b"/v1/query" && !FILTERED_PATHS.into_iter().any(is_below) => {
+            "only lists of the catalog, members, sessions, ACLs, queries and events can be filtered"
         }
         _ => return None,
     })

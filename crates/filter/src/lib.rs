@@ -1,13 +1,16 @@
 //! The expressions of `?filter=`, in the language of HashiCorp's go-bexpr. `docs/filtering.md` describes it.
 //!
 //! [`compile`] resolves each selector once, against a [`Schema`], and returns a closure over typed rows. So errors don't
-//! depend on the rows, and evaluation looks up no field by name. A new selector is a line in [`catalog`].
+//! depend on the rows, and evaluation looks up no field by name. A new selector is a line in a schema, as in [`catalog`].
 
 mod budget;
 pub mod catalog;
 mod condition;
+pub mod event;
 mod lexer;
 mod parser;
+pub mod query;
+pub mod session;
 pub mod values;
 
 pub use budget::Budget;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use memchr::memmem::Finder;
-use model::{Text, re2, strconv};
+use model::{Text, Uuid, re2, strconv};
 
 use crate::budget::steps_for;
 use crate::condition::Operator::{Contains, Equals, IsEmpty, Matches};
@@ -17,6 +17,9 @@ const PROGRAM_SIZES: [usize; 4] = [4 << 10, 16 << 10, 64 << 10, 256 << 10];
 
 /// The size of a compiled regular expression that takes one step for each byte of text.
 const PROGRAM_BYTES_PER_STEP: usize = 512;
+
+/// The steps of formatting an id or a time.
+const FORMAT_STEPS: usize = 8;
 
 /// A string.
 pub fn text(condition: Condition<'_>) -> Compiled<[u8]> {
@@ -53,6 +56,19 @@ pub fn owned_text<T: AsRef<[u8]> + 'static>(condition: Condition<'_>) -> Compile
     condition.field(text, |value: &T| value.as_ref())
 }
 
+/// A short value that responses show as a string.
+pub fn formatted<T: 'static>(condition: Condition<'_>, format: fn(&T) -> String) -> Compiled<T> {
+    let test = text(condition)?;
+    Ok(Box::new(move |value, budget| {
+        budget.spend(FORMAT_STEPS) && test(format(value).as_bytes(), budget)
+    }))
+}
+
+/// An id.
+pub fn uuid(condition: Condition<'_>) -> Compiled<Uuid> {
+    formatted(condition, Uuid::to_string)
+}
+
 /// An integer.
 pub fn integer(condition: Condition<'_>) -> Compiled<i64> {
     scalar(condition, "an integer", |text| strconv::parse_int(text).ok())
@@ -76,7 +92,7 @@ pub(crate) fn scalar<T: PartialEq + Send + Sync + 'static>(
 }
 
 /// A list of strings.
-pub(crate) fn texts(condition: Condition<'_>) -> Compiled<[Text]> {
+pub fn texts(condition: Condition<'_>) -> Compiled<[Text]> {
     match condition.operation()? {
         (IsEmpty, _) => condition.test(|_| 1, <[Text]>::is_empty),
         (Contains, value) => {
@@ -86,6 +102,17 @@ pub(crate) fn texts(condition: Condition<'_>) -> Compiled<[Text]> {
         }
         (Equals | Matches, _) => Err(condition.error("is a list; use in, contains or is empty")),
     }
+}
+
+/// A list of objects. A condition on their fields holds if it holds for one of them.
+pub fn objects<T: 'static>(condition: Condition<'_>, element: Schema<T>) -> Compiled<[T]> {
+    if matches!(condition.operation(), Ok((IsEmpty, _))) {
+        return condition.test(|_| 1, <[T]>::is_empty);
+    }
+    let test = element(condition)?;
+    Ok(Box::new(move |list, budget| {
+        budget.spend(1 + list.len()) && list.iter().any(|it| test(it, budget))
+    }))
 }
 
 /// A map of strings.

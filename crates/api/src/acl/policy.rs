@@ -6,6 +6,7 @@ use scheduler::Priority;
 use super::body::read_policy;
 use super::requests::{self, parse_id, path_link, same_id};
 use super::rows::encode_listed_policy;
+use super::selectors;
 use crate::call::{Call, ResponseFuture, decode_body, json_rows, with_meta};
 use crate::error::acl_error;
 use crate::http::Response;
@@ -41,9 +42,9 @@ pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Lists the policies without their rules.
 pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (options, pretty) = (call.read_options()?, call.pretty());
-    let cluster = call.api.cluster.clone();
+    let list = call.read_selected(PolicyList, options, selectors::policy, acl_error);
     Ok(ResponseFuture::new(async move {
-        let list = cluster.read(PolicyList, options).await.map_err(|error| acl_error(&error))?;
+        let list = list.await?;
         // The hashes cover the rules, so even a short response can take long.
         let size: usize = list.response.iter().map(|policy| policy.rules.len()).sum();
         let encode = move || {

@@ -1,5 +1,8 @@
 //! What the handlers for tokens, policies and roles share: ids in paths, reads, writes and their errors.
 
+use std::sync::Arc;
+
+use filter::Schema;
 use model::{AclLink, AclOp, Command, CommandResponse, Error, TypedRead, Uuid, parse_uuid};
 
 use super::rows::Bootstrapped;
@@ -57,6 +60,20 @@ pub(super) fn read<Q: TypedRead + 'static>(
     Ok(ResponseFuture::new(async move {
         let result = cluster.read(request, options).await.map_err(|error| acl_error(&error))?;
         Ok(with_meta(show(result.response, pretty), &result.meta))
+    }))
+}
+
+/// Like [`read`], for a list to which `?filter` applies.
+pub(super) fn read_list<T: Send + Sync + 'static>(
+    call: &Call<'_>,
+    request: impl TypedRead<Response = Vec<Arc<T>>> + 'static,
+    schema: Schema<T>,
+    show: impl FnOnce(Vec<Arc<T>>, bool) -> Response + Send + 'static,
+) -> Result<ResponseFuture, Response> {
+    let list = call.read_selected(request, call.read_options()?, schema, acl_error);
+    let pretty = call.pretty();
+    Ok(ResponseFuture::new(async move {
+        list.await.map(|list| with_meta(show(list.response, pretty), &list.meta))
     }))
 }
 

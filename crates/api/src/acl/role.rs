@@ -4,6 +4,7 @@ use model::{AclOp, AclRole, RoleGet, RoleList};
 
 use super::body::read_role;
 use super::requests::{self, link_filter, parse_id, path_link, same_id};
+use super::selectors;
 use crate::call::{Call, ResponseFuture, decode_body, json_list};
 use crate::http::Response;
 
@@ -34,7 +35,7 @@ pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Lists all roles, or those with `?policy`.
 pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let has_policy = link_filter(call.query.non_empty("policy"), "policy")?;
-    requests::read(&call, RoleList, move |mut roles, pretty| {
+    requests::read_list(&call, RoleList, selectors::role, move |mut roles, pretty| {
         roles.retain(|role| has_policy(&role.privileges.policies));
         json_list(roles, pretty)
     })

@@ -176,7 +176,7 @@ impl Encode for TemplatedPolicy {
 }
 
 /// Keeps the milliseconds, since clients send an expiration time back with an update.
-fn rfc3339(ms: Option<u64>) -> String {
+pub(super) fn rfc3339(ms: Option<u64>) -> String {
     let Some(ms) = ms else { return ZERO_TIME.to_owned() };
     let time = Timestamp::from_millisecond(i64::try_from(ms).unwrap_or(i64::MAX));
     time.unwrap_or(Timestamp::MAX).to_string()

@@ -5,6 +5,7 @@ use model::{AclOp, Error, Text, Token, TokenGet, TokenId, TokenList, TokenSelf};
 use super::body::{TokenBody, read_bootstrap, read_token};
 use super::requests::{self, link_filter, parse_id, same_id};
 use super::rows::encode_listed_token;
+use super::selectors;
 use crate::call::{Call, ResponseFuture, decode_body, decode_optional_body, json, json_rows};
 use crate::error::{bad_request, cluster_error};
 use crate::http::Response;
@@ -82,7 +83,7 @@ pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let service = call.query.non_empty("servicename").map(Text::from);
     let auth_method = call.query.non_empty("authmethod").map(Text::from);
     let is_redacted = call.query.has("redact");
-    requests::read(&call, TokenList, move |mut tokens, pretty| {
+    requests::read_list(&call, TokenList, selectors::token, move |mut tokens, pretty| {
         tokens.retain(|token| {
             let privileges = &token.details.privileges;
             let mut services = privileges.service_identities.iter();

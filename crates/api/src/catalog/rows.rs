@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::{
-    Check, DefinitionValue, GoDuration, Instance, Node, Service, ServiceAddress, Text, TypedRead,
-    Weights,
+    Check, DefinitionValue, GoDuration, Instance, Node, Service, ServiceAddress, Text, Weights,
 };
-use rpc::ReadOptions;
 
-use crate::call::{Call, ResponseFuture, json_rows};
+use crate::call::{Call, json_rows};
 use crate::http::Response;
 use crate::json::{Encode, Envelope, Lossy, Object, object};
 
@@ -23,16 +21,6 @@ pub(crate) struct RowFormat {
 }
 
 impl Call<'_> {
-    /// Like [`read`](Self::read), with the resulting rows as JSON.
-    pub(crate) fn read_rows<Q, T>(&self, request: Q, options: ReadOptions) -> ResponseFuture
-    where
-        Q: TypedRead<Response = Vec<T>> + 'static,
-        T: EncodeRow + Send + 'static,
-    {
-        let (pretty, format) = (self.pretty(), self.row_format());
-        self.read(request, options, move |rows| format.list(rows, pretty))
-    }
-
     /// The format of the rows in the response.
     pub(crate) fn row_format(&self) -> RowFormat {
         let datacenter =

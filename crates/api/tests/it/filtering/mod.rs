@@ -1,4 +1,4 @@
-//! `?filter`: the language, its limits, and where it is evaluated. `scripts/filter.txt` has each endpoint.
+//! `?filter`: the language, its limits, and where it is evaluated. `scripts/filter.txt` has the endpoints of the catalog.
 
 use std::sync::Arc;
 
@@ -11,6 +11,7 @@ use testkit::{FakeCluster, FakeResponse};
 use crate::agent_services::TestAgent;
 use crate::fixtures;
 
+mod other_lists;
 mod random;
 
 /// An instance in which each field has a different value.
@@ -59,20 +60,32 @@ fn list(
     rows: Vec<Arc<Instance>>,
     expression: &str,
 ) -> (Result<Vec<Value>, String>, bool) {
-    let fake = FakeCluster::new();
     let wrap = if subject == "health" {
         ReadResponse::HealthService
     } else {
         ReadResponse::CatalogService
     };
-    fake.push_response(FakeResponse::Read(wrap(rows), rpc::Meta::default()));
+    let response = FakeResponse::Read(wrap(rows), rpc::Meta::default());
+    get(&format!("{subject}/service/web"), Some(response), expression)
+}
+
+/// Like [`list`], for any path below `/v1/` and any response of the cluster.
+fn get(
+    path: &str,
+    response: Option<FakeResponse>,
+    expression: &str,
+) -> (Result<Vec<Value>, String>, bool) {
+    let fake = FakeCluster::new();
+    if let Some(response) = response {
+        fake.push_response(response);
+    }
+    let config = api::Config { acl_datacenter: "dc1".into(), ..api::Config::default() };
     let escaped: String = expression.bytes().map(|byte| format!("%{byte:02x}")).collect();
-    let target = format!("/v1/{subject}/service/web?filter={escaped}");
+    let target = format!("/v1/{path}?filter={escaped}");
     let request = Request::new(&Method::GET, &target, &[], Default::default()).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let (response, is_offloaded) = runtime.block_on(async {
-        match api::service(fake.cluster(), fixtures::agent(), api::Config::default()).call(request)
-        {
+        match api::service(fake.cluster(), fixtures::agent(), config).call(request) {
             ServiceResponse::Ready(response) => (response, false),
             ServiceResponse::LongPoll(pending) | ServiceResponse::Deferred(pending) => {
                 (pending.await, true)
