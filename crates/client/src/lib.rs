@@ -47,6 +47,7 @@ mod session_lock;
 mod snapshot;
 mod tls;
 mod transport;
+mod usage;
 mod watch;
 mod webhook;
 
@@ -74,6 +75,7 @@ pub use session_lock::{LockError, Loss};
 pub use snapshot::{RestoreOptions, RestoreReport, Skipped, SnapshotDownload};
 pub use tls::Tls;
 pub use transport::{Body, Pieces, Request, Response, Transport};
+pub use usage::Usage;
 pub use watch::{Change, Failure, Plan, PlanError, Source, Watch, Watched};
 pub use webhook::{Webhook, WebhookConfig};
 

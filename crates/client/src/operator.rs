@@ -95,6 +95,17 @@ struct KeyBody<'a> {
     key: &'a str,
 }
 
+/// Creates the request of a read that doesn't block.
+pub(crate) fn read_request(path: &'static str, options: &QueryOptions) -> ApiRequest {
+    let mut request = ApiRequest::new(Method::GET, path)
+        .parameters(datacenter_parameter(&options.datacenter))
+        .token(&options.token);
+    if options.consistency == Consistency::Stale {
+        request = request.parameter("stale", "");
+    }
+    request
+}
+
 impl Client {
     /// Returns the Raft configuration.
     ///
@@ -113,12 +124,7 @@ impl Client {
         path: &'static str,
         options: &QueryOptions,
     ) -> Result<T, Error> {
-        let mut request = ApiRequest::new(Method::GET, path)
-            .parameters(datacenter_parameter(&options.datacenter))
-            .token(&options.token);
-        if options.consistency == Consistency::Stale {
-            request = request.parameter("stale", "");
-        }
+        let request = read_request(path, options);
         let response = self.send_ok(request).await?;
         self.json(response).await
     }

@@ -31,6 +31,7 @@ mod migrate;
 mod mock_agent;
 mod monitor;
 mod operator;
+mod operator_usage;
 mod output;
 mod reload;
 mod remote_session;
@@ -121,6 +122,8 @@ pub enum Command {
     AutopilotState,
     /// `operator raft`
     OperatorRaft,
+    /// `operator usage instances`
+    OperatorUsage,
     /// `reload`
     Reload,
     /// `rtt`
@@ -215,6 +218,7 @@ impl Command {
         Self::AutopilotSetConfig,
         Self::AutopilotState,
         Self::OperatorRaft,
+        Self::OperatorUsage,
         Self::Reload,
         Self::Rtt,
         Self::ServicesDeregister,
@@ -268,6 +272,7 @@ impl Command {
             Self::AutopilotSetConfig => &autopilot::SET_CONFIG,
             Self::AutopilotState => &autopilot::STATE,
             Self::OperatorRaft => &operator::RAFT,
+            Self::OperatorUsage => &operator_usage::INSTANCES,
             Self::Reload => &reload::SYNTAX,
             Self::Rtt => &rtt::SYNTAX,
             Self::ServicesDeregister => &services::DEREGISTER,
@@ -321,6 +326,7 @@ impl Command {
             Self::AutopilotSetConfig => autopilot::run(parsed, console, autopilot::set_config),
             Self::AutopilotState => autopilot::run(parsed, console, autopilot::state),
             Self::OperatorRaft => operator::raft(parsed, console),
+            Self::OperatorUsage => autopilot::run(parsed, console, operator_usage::instances),
             Self::Reload => reload::run(parsed, console),
             Self::Rtt => rtt::run(parsed, console),
             Self::ServicesDeregister => services::deregister(parsed, console),
@@ -394,6 +400,11 @@ const GROUPS: &[Group] = &[
         name: "operator autopilot",
         summary: "Configure autopilot and show the health of the servers",
         about: "Autopilot tracks the health of the servers, promotes new ones, and can remove failed ones.",
+    },
+    Group {
+        name: "operator usage",
+        summary: "Show the size of the catalog",
+        about: "Show the size of the catalog in one datacenter or in all.",
     },
     Group {
         name: "snapshot",

@@ -71,6 +71,8 @@ fn operator_commands() {
     }
     let usage = r#"{"Nodes":3,"Services":2,"ServiceInstances":3,"BillableServiceInstances":2}"#;
     agent.wait_for_body("/v1/operator/usage?global", usage);
+    let counts = consul_json(&agent, "operator usage instances");
+    assert_eq!(counts["dc1"], usage.parse::<Value>().unwrap());
     let host = get(&agent, "/v1/agent/host?pretty");
     assert!(host["Errors"].is_null() && host["Memory"]["total"].as_u64() > Some(0), "{host}");
 }
