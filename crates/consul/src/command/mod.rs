@@ -649,6 +649,7 @@ mod tests {
             (Command::AutopilotSetConfig, &[&flag]),
             (Command::AutopilotState, &[&flag]),
             (Command::OperatorRaft, &[&flag, "-list-peers"]),
+            (Command::OperatorUsage, &[&flag]),
             (Command::Reload, &[&flag]),
             (Command::Rtt, &[&flag, "a", "b"]),
             (Command::ServicesDeregister, &[&flag, "-id=a"]),
