@@ -4,7 +4,7 @@
 //! Status codes and JSON are defined here and nowhere else. Domain rules, such as who may lock a key, belong to the servers.
 //!
 //! Start with the table in `routes.rs`. The handlers of each subject are in a file with its name.
-//! To add an endpoint, write its handler there and add its route to `ROUTES`.
+//! To add an endpoint, write its handler there, add its route to `ROUTES`, and describe it in `openapi/endpoints.txt`.
 //! [`http`] is the HTTP server, which knows nothing of the endpoints.
 //!
 //! | endpoints | file |
@@ -94,6 +94,7 @@ mod event;
 mod health;
 mod kv;
 mod kv_replication;
+mod openapi;
 mod operator;
 mod query;
 mod restore_preview;

@@ -135,6 +135,7 @@ const ROUTES: &[Route] = &[
     route(Any, Exact("/v1/coordinate/nodes"), Read, coordinate::nodes),
     route(Get, Prefix("/v1/coordinate/node/"), Read, coordinate::node),
     route(Put, Exact("/v1/coordinate/update"), Write, coordinate::update),
+    route(Get, Exact("/v1/openapi.json"), Read, crate::openapi::document),
     route(Any, Exact("/v1/status/leader"), Read, status::leader),
     route(Any, Exact("/v1/status/peers"), Read, status::peers),
     route(Any, Exact("/v1/agent/self"), Read, agent_self::agent_self),

@@ -10,7 +10,7 @@ mod filtering;
 mod fixtures;
 mod http;
 mod near;
-mod page;
+mod openapi;
 mod released;
 mod scripts;
 mod ui;

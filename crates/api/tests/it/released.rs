@@ -17,14 +17,18 @@ fn no_endpoint_is_gone() {
     released::assert_released("endpoints", endpoints);
 }
 
+/// The entry of the route table for a request.
+pub(crate) fn route(method: &str, path: &str) -> Option<(&'static str, &'static str)> {
+    api::endpoints().find(|(verb, known)| {
+        let is_its_path = path == *known || (known.ends_with('/') && path.starts_with(known));
+        is_its_path && (*verb == "ANY" || *verb == method)
+    })
+}
+
 /// The endpoint for a request, as method and path of its route.
 fn endpoint(method: &str, target: &str) -> Option<String> {
     let path = target.split('?').next().unwrap_or_default();
-    let found = api::endpoints().find(|(verb, known)| {
-        let is_its_path = path == *known || (known.ends_with('/') && path.starts_with(known));
-        is_its_path && (*verb == "ANY" || *verb == method)
-    });
-    let (verb, known) = found?;
+    let (verb, known) = route(method, path)?;
     // Executing or explaining a prepared query has another response than reading it.
     let suffix = ["/execute", "/explain"].into_iter().find(|end| path.ends_with(end));
     Some(match suffix {
@@ -122,9 +126,8 @@ fn subject(file: &str) -> &str {
     file.split(['/', '.']).next().unwrap_or_default()
 }
 
-/// The decoder matches field names in lower case, since their case doesn't matter.
-#[test]
-fn no_field_of_a_request_is_gone() {
+/// The fields that the decoders match. They are in lower case, since their case doesn't matter.
+pub(crate) fn request_fields() -> BTreeSet<String> {
     let mut fields = BTreeSet::new();
     for (file, code) in released::code("api") {
         for text in code.split("b\"").skip(1) {
@@ -142,12 +145,18 @@ fn no_field_of_a_request_is_gone() {
             }
         }
     }
+    fields
+}
+
+#[test]
+fn no_field_of_a_request_is_gone() {
+    let fields = request_fields();
     assert!(fields.contains("session lockdelay"), "{fields:?}");
     released::assert_released("requests", fields);
 }
 
-#[test]
-fn no_parameter_or_header_is_gone() {
+/// The parameters (`?name`) and headers (`Name:`) in the source code.
+pub(crate) fn parameters_and_headers() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (file, code) in released::code("api") {
         if file.starts_with("http/") {
@@ -164,6 +173,12 @@ fn no_parameter_or_header_is_gone() {
             }
         }
     }
+    names
+}
+
+#[test]
+fn no_parameter_or_header_is_gone() {
+    let names = parameters_and_headers();
     for name in ["options ?dc", "kv ?cas", "call X-Consul-Index:"] {
         assert!(names.contains(name), "{name}: {names:?}");
     }

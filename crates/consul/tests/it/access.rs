@@ -204,6 +204,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             "GET",
             "/v1/operator/autopilot/configuration"
             | "/v1/operator/autopilot/health"
+            | "/v1/openapi.json"
             | "/v1/operator/autopilot/state"
             | "/v1/operator/usage"
             | "/v1/agent/doctor"

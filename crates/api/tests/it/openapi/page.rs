@@ -1,0 +1,46 @@
+//! The generator of the endpoint tables in `docs/http-api.md`.
+
+use super::source::{self, ADDITION, Endpoint, Parameter};
+
+/// Replaces the endpoint table of each section, and keeps all other text.
+pub(super) fn with_tables(page: &str) -> String {
+    let mut endpoints = source::endpoints();
+    let (mut section, mut paragraphs) = ("", Vec::new());
+    for paragraph in page.trim_end().split("\n\n") {
+        section = paragraph.strip_prefix("## ").unwrap_or(section);
+        paragraphs.push(if paragraph.starts_with("| endpoint |") {
+            table(&Vec::from_iter(endpoints.extract_if(.., |it| it.section == section)))
+        } else {
+            paragraph.to_owned()
+        });
+    }
+    assert!(endpoints.is_empty(), "the page has no table in {:?}", endpoints[0].section);
+    paragraphs.join("\n\n") + "\n"
+}
+
+fn table(endpoints: &[Endpoint]) -> String {
+    let columns = if endpoints.iter().all(|it| it.parameters.is_empty()) { 2 } else { 3 };
+    let row =
+        |cells: [&str; 3]| format!("| {} |", cells[..columns].join(" | ")).replace("|  |", "| |");
+    let mut rows = vec![row(["endpoint", "does", "parameters"]), row(["---"; 3])];
+    for endpoint in endpoints {
+        let any = if endpoint.accepts_any_method() { " *" } else { "" };
+        let addition = if endpoint.is_addition { ADDITION } else { "" };
+        let name = format!("`{} {}`{any}{addition}", endpoint.method, endpoint.path);
+        let parameters: String = endpoint.parameters.iter().map(list_item).collect();
+        rows.push(row([&name, &endpoint.summary, parameters.trim_end_matches([',', ';', ' '])]));
+    }
+    rows.join("\n")
+}
+
+/// A parameter with the separator that follows it.
+fn list_item(parameter: &Parameter) -> String {
+    let Parameter { name, kind, meaning, .. } = parameter;
+    let addition = if parameter.is_addition { ADDITION } else { "" };
+    let values = match kind.strip_prefix('(') {
+        Some(values) => format!("={}", values.trim_end_matches(')').replace(' ', "` or `")),
+        None => String::new(),
+    };
+    let name = format!("`{name}{values}`{addition}");
+    if meaning.is_empty() { format!("{name}, ") } else { format!("{name}: {meaning}; ") }
+}

@@ -1,0 +1,90 @@
+//! Checks the responses in the transcripts against the document.
+
+use serde_json::Value;
+
+use super::document;
+use super::schema::{resolve, validate};
+use super::source::{self, Endpoint, split};
+
+/// A request of a transcript, with its response.
+struct Exchange<'a> {
+    method: &'a str,
+    path: &'a str,
+    status: u16,
+    media_type: Option<&'a str>,
+    body: String,
+}
+
+impl<'a> Exchange<'a> {
+    fn parse(block: &'a str) -> Option<Self> {
+        let lines =
+            |prefix: &'static str| block.lines().filter_map(move |line| line.strip_prefix(prefix));
+        let (method, target) = split(lines("> ").next()?, " ");
+        Some(Self {
+            method,
+            path: split(target, "?").0,
+            status: lines("< ").find_map(|line| line.parse().ok())?,
+            media_type: lines("< Content-Type: ").next().map(|value| split(value, ";").0),
+            body: Vec::from_iter(lines("< | ")).join("\n"),
+        })
+    }
+
+    /// The length of the literal parts of the endpoint's path, if this request matches it.
+    fn match_length(&self, endpoint: &Endpoint) -> Option<usize> {
+        let (prefix, rest) = split(&endpoint.path, "{");
+        let (parameter, suffix) = split(rest, "}");
+        let value = self.path.strip_prefix(prefix)?.strip_suffix(suffix)?;
+        let is_match = (value.is_empty() || !parameter.is_empty())
+            && (endpoint.method == self.method || endpoint.accepts_any_method());
+        is_match.then_some(prefix.len() + suffix.len())
+    }
+
+    fn check(&self, document: &Value, endpoint: &Endpoint) -> Result<(), String> {
+        let responses =
+            &document["paths"][&endpoint.path][endpoint.method.to_lowercase()]["responses"];
+        let range = responses.get(format!("{}XX", self.status / 100));
+        let response = responses.get(self.status.to_string()).or(range);
+        let response = resolve(document, response.ok_or("the status is not described")?);
+        let Some(media_type) = self.media_type else {
+            // Text and bytes can be empty; JSON can't.
+            let content = response["content"].as_object();
+            let may_be_empty =
+                content.is_none_or(|it| it.keys().any(|it| it != "application/json"));
+            let is_allowed = may_be_empty && self.body.is_empty();
+            return if is_allowed { Ok(()) } else { Err("Content-Type is missing".to_owned()) };
+        };
+        let content = response.get("content").unwrap_or(&response["x-optional-content"]);
+        let content = content.get(media_type).ok_or("the media type is not described")?;
+        if media_type != "application/json" {
+            return Ok(());
+        }
+        let body: Value = serde_json::from_str(&self.body).map_err(|error| error.to_string())?;
+        validate(document, &content["schema"], &body)
+    }
+}
+
+#[test]
+fn the_document_allows_every_response() {
+    let (document, endpoints) = (document::generate(), source::endpoints());
+    let (mut checked, mut errors) = (0, Vec::new());
+    for entry in std::fs::read_dir(source::path("tests/it/scripts")).unwrap() {
+        let file = entry.unwrap().path();
+        let script = std::fs::read_to_string(&file).unwrap();
+        for exchange in script.split("\n\n").filter_map(Exchange::parse) {
+            let Exchange { method, path, status, .. } = exchange;
+            let matches = endpoints.iter().filter_map(|it| Some((exchange.match_length(it)?, it)));
+            let result = match matches.max_by_key(|(length, _)| *length) {
+                Some((_, endpoint)) => exchange.check(&document, endpoint),
+                // The router refuses or redirects the request.
+                None if status >= 300 || path == "/" => continue,
+                None => Err("no endpoint matches".to_owned()),
+            };
+            checked += 1;
+            if let Err(error) = result {
+                errors.push(format!("{}: {method} {path}: {status}: {error}", file.display()));
+            }
+        }
+    }
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
+    assert!(checked > 400, "only {checked} responses were found");
+}
