@@ -4,6 +4,7 @@ use anyhow::{Result, bail};
 
 use crate::arguments::Arguments;
 use crate::cargo::{cargo, has, output, root, run};
+use crate::package::licenses;
 use crate::steps::Steps;
 use crate::tidy;
 
@@ -13,6 +14,7 @@ pub(crate) fn check(arguments: Arguments) -> Result<()> {
     let mut steps = Steps::default();
     steps.run("format", || format(&["--check"]));
     steps.run("tidy", tidy_rules);
+    steps.run("licenses", || licenses::third_party().map(drop));
     steps.run("lints", || {
         run(&mut cargo(&[
             "clippy",

@@ -13,6 +13,7 @@ mod cargo;
 mod check;
 mod cluster;
 mod console;
+mod package;
 mod planted;
 mod rolling;
 mod rounds;
@@ -54,6 +55,12 @@ const COMMANDS: &[Command] = &[
         operands: "[TEST…] [--no-build] [--binary PATH]",
         about: "check the web console: types, lints, and tests in a browser; requires npm and Chromium",
         run: console::console,
+    },
+    Command {
+        name: "package",
+        operands: "[deb | rpm | tar | image]… [--binary PATH] [--output DIRECTORY] [--quick]",
+        about: "make packages and the container image in target/packages; requires Debian's tools and rpmbuild; --quick: compress lightly",
+        run: package::package,
     },
     Command {
         name: "sim",

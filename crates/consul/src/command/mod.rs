@@ -13,6 +13,7 @@ mod compatibility;
 mod completion;
 mod configtest;
 mod doctor;
+mod entrypoint;
 mod event;
 mod exec;
 mod force_leave;
@@ -441,7 +442,10 @@ pub fn main() -> ExitCode {
     };
     let arguments = std::env::args_os().skip(1).map(std::ffi::OsString::into_string);
     let status = match arguments.collect::<Result<Vec<_>, _>>() {
-        Ok(arguments) => dispatch(&arguments, &mut console),
+        Ok(arguments) => match strip_name(&arguments, entrypoint::NAME) {
+            Some(rest) => entrypoint::run(rest, &mut console),
+            None => dispatch(&arguments, &mut console),
+        },
         Err(argument) => {
             console.eprintln(format_args!("argument is not valid UTF-8: {}", argument.display()));
             FAILED

@@ -15,6 +15,12 @@ pub(super) const SYNTAX: Syntax = Syntax {
     flags: &[output::FORMAT],
 };
 
+/// The commit of a packaged program, else empty. A build script that asked git would rebuild after every commit.
+const COMMIT: &str = match option_env!("BUILD_COMMIT") {
+    Some(commit) => commit,
+    None => "",
+};
+
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     output::print(parsed, console, &json(), print)
 }
@@ -22,7 +28,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 fn json() -> serde_json::Value {
     serde_json::json!({
         "Version": COMPATIBLE_VERSION,
-        "Revision": "",
+        "Revision": COMMIT,
         "Prerelease": "",
         "BuildDate": agent::UNKNOWN_BUILD_DATE,
         "RPC": {"Default": PROTOCOL_DEFAULT, "Min": PROTOCOL_MIN, "Max": PROTOCOL_MAX},
@@ -37,5 +43,22 @@ pub(super) fn print(console: &mut Console<'_>) {
         "Protocol {PROTOCOL_DEFAULT} spoken by default, understands {PROTOCOL_MIN} to {PROTOCOL_MAX} (agent will \
          automatically use protocol >2 when speaking to compatible agents)"
     ));
-    console.println(format_args!("Build {BUILD} (Rust, an independent implementation)"));
+    console.println(build_line(COMMIT));
+}
+
+fn build_line(commit: &str) -> String {
+    let label = if commit.is_empty() { "" } else { ", commit " };
+    format!("Build {BUILD} (Rust, an independent implementation){label}{commit}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_build_line_ends_in_the_commit_if_it_is_known() {
+        let plain = format!("Build {BUILD} (Rust, an independent implementation)");
+        assert_eq!(build_line(""), plain);
+        assert_eq!(build_line("0123abcd"), format!("{plain}, commit 0123abcd"));
+    }
 }

@@ -9,6 +9,7 @@ mod crash;
 mod data_dirs;
 mod dns_client;
 mod doctor;
+mod entrypoint;
 mod events;
 mod files;
 mod guide;

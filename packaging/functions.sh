@@ -1,0 +1,49 @@
+# Shared by the installation scripts of the Debian package and the RPM.
+
+systemd_runs() {
+  [ -d /run/systemd/system ]
+}
+
+reload_units() {
+  if systemd_runs; then
+    systemctl daemon-reload || true
+  fi
+}
+
+create_users_and_directories() {
+  for name in consul consul-snapshot; do
+    getent group "$name" >/dev/null || groupadd --system "$name"
+    getent passwd "$name" >/dev/null ||
+      useradd --system --gid "$name" --home-dir "/var/lib/$name" --no-create-home --shell /usr/sbin/nologin "$name"
+    # Existing directories keep their owner and mode.
+    [ -d "/etc/$name.d" ] || install -d -m 0750 -o root -g "$name" "/etc/$name.d"
+    [ -d "/var/lib/$name" ] || install -d -m 0750 -o "$name" -g "$name" "/var/lib/$name"
+  done
+  [ -d /var/backups/consul ] || install -d -m 0750 -o consul-snapshot -g consul-snapshot /var/backups/consul
+}
+
+# Nothing is restarted: servers that are upgraded at the same time would lose their quorum.
+print_restart_commands() {
+  systemd_runs || return 0
+  for unit in consul.service consul-snapshot.service; do
+    if systemctl is-active --quiet "$unit"; then
+      echo "$unit still runs the previous version. Restart it, one machine at a time: systemctl restart $unit"
+    fi
+  done
+}
+
+after_install() {
+  create_users_and_directories
+  reload_units
+  print_restart_commands
+}
+
+before_removal() {
+  set -- consul-snapshot-once.timer consul-snapshot.service consul.service
+  if systemd_runs; then
+    systemctl stop "$@" || true
+  fi
+  if command -v systemctl >/dev/null; then
+    systemctl disable --quiet "$@" || true
+  fi
+}

@@ -1,0 +1,83 @@
+//! The Debian package, the RPM and the tar archive.
+
+use std::env::consts::ARCH;
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+
+use super::{Contents, NAME, architecture, tool, write};
+use crate::cargo::{output, run};
+
+pub(super) fn deb(contents: &Contents, work: &Path) -> Result<String> {
+    let tree = work.join("tree");
+    contents.stage(&tree.join("usr"), "/usr")?;
+    // Debian's zsh searches another directory than that of other distributions.
+    let zsh = tree.join("usr/share/zsh");
+    fs::rename(zsh.join("site-functions"), zsh.join("vendor-completions"))?;
+
+    let size = output(tool("du", &tree).args(["-sk", "--apparent-size", "usr"]))?;
+    let headers = output(tool("objdump", &tree).args(["-p", "usr/bin/consul"]))?;
+    let control = contents
+        .template("debian/control")?
+        .replace("@ARCHITECTURE@", architecture())
+        .replace("@SIZE@", size.split('\t').next().unwrap_or_default())
+        .replace("@GLIBC@", required_glibc(&headers).context("the program doesn't link glibc")?);
+    let metadata = tree.join("DEBIAN");
+    write(&metadata.join("control"), control)?;
+    let scripts = ["postinst", "prerm", "postrm"];
+    for script in scripts {
+        write(&metadata.join(script), contents.template(&format!("debian/{script}"))?)?;
+    }
+    run(tool("chmod", &metadata).args(["755", ".", ".."]).args(scripts))?;
+
+    let file = format!("{NAME}_{}_{}.deb", contents.version, architecture());
+    output(
+        tool("dpkg-deb", work)
+            .env("SOURCE_DATE_EPOCH", &contents.timestamp)
+            .arg(format!("-z{}", contents.gzip_level))
+            .args(["-Zgzip", "--root-owner-group", "--build", "tree", &file]),
+    )?;
+    Ok(file)
+}
+
+/// Returns the highest glibc version in the output of `objdump -p`.
+fn required_glibc(headers: &str) -> Option<&str> {
+    let versions = headers.split_whitespace().filter_map(|word| word.strip_prefix("GLIBC_"));
+    versions.max_by_key(|version| {
+        version.split('.').map(|part| part.parse::<u32>().ok()).collect::<Vec<_>>()
+    })
+}
+
+pub(super) fn rpm(contents: &Contents, work: &Path) -> Result<String> {
+    contents.stage(&work.join("usr"), "/usr")?;
+    let spec = contents.template("rpm/package.spec")?;
+    write(&work.join("package.spec"), spec.replace("@LEVEL@", &contents.gzip_level.to_string()))?;
+    run(tool("rpmbuild", work)
+        .env("SOURCE_DATE_EPOCH", &contents.timestamp)
+        .args(["--define", &format!("_topdir {}", work.display())])
+        .args(["--quiet", "--nodeps", "-bb", "package.spec"]))?;
+    let file = format!("{NAME}-{}-1.{ARCH}.rpm", contents.version);
+    fs::rename(work.join("RPMS").join(ARCH).join(&file), work.join(&file))
+        .with_context(|| format!("moving {file}"))?;
+    Ok(file)
+}
+
+pub(super) fn archive(contents: &Contents, work: &Path) -> Result<String> {
+    let name = format!("{NAME}-{}-linux-{}", contents.version, architecture());
+    contents.stage(&work.join(&name), "/usr/local")?;
+    let file = format!("{name}.tar");
+    run(contents.tar(work, &file, (0, 0)).arg(&name))?;
+    contents.gzip(work, &file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn glibc_versions_are_compared_as_numbers() {
+        let headers = "04 GCC_4.2.0\n05 GLIBC_2.9\n06 GLIBC_2.34\n07 GLIBC_2.3.4\n08 GLIBC_PRIVATE";
+        assert_eq!(required_glibc(headers), Some("2.34"));
+    }
+}
