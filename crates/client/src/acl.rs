@@ -2,6 +2,7 @@
 //!
 //! Objects stay JSON. An update replaces a whole object, so a type that dropped unknown fields would change its rights.
 
+use model::{Access, Resource};
 use reqwest::Method;
 use serde_json::{Map, Value, json};
 
@@ -144,6 +145,26 @@ impl Client {
     ) -> Result<(), Error> {
         let request = ApiRequest::new(Method::DELETE, kind.path(&[id]));
         self.send_ok(request.parameters(options.parameters()).token(&options.token)).await.map(drop)
+    }
+
+    /// Returns whether the token of the request allows this access.
+    ///
+    /// # Errors
+    /// If the request fails, or the token doesn't exist.
+    pub async fn acl_allows(
+        &self,
+        resource: Resource,
+        name: &str,
+        access: Access,
+        options: &QueryOptions,
+    ) -> Result<bool, Error> {
+        let body =
+            json!([{"Resource": resource.as_str(), "Segment": name, "Access": access.as_str()}]);
+        let request = ApiRequest::new(Method::POST, "/v1/internal/acl/authorize");
+        let answer: Answer<Value> = self.read(request.body(body.to_string()), options).await?;
+        answer.value[0]["Allow"]
+            .as_bool()
+            .ok_or_else(|| Error::Decode("Allow is missing".to_owned()))
     }
 
     /// Replaces one of the agent's own tokens, such as `default` or `agent`.

@@ -31,6 +31,7 @@ mod catalog_filter;
 mod clock;
 mod coordinate;
 mod doctor;
+mod document;
 mod error;
 mod event;
 mod health;

@@ -168,6 +168,11 @@ impl Client {
         Self::with_transport(transport, config)
     }
 
+    /// Returns the token of requests that name no other.
+    pub fn token(&self) -> &str {
+        &self.config.token
+    }
+
     /// Sends a request and returns the response, whatever its status.
     pub(crate) async fn send(&self, request: ApiRequest) -> Result<Response, Error> {
         let verb = verb(&request.method);

@@ -32,6 +32,7 @@ mod reload;
 mod runtime_metrics;
 mod stats;
 mod tasks;
+mod thread_cpu;
 mod tokens;
 mod watches;
 

@@ -12,6 +12,7 @@ mod child;
 mod compatibility;
 mod completion;
 mod configtest;
+mod debug;
 mod doctor;
 mod entrypoint;
 mod event;
@@ -77,6 +78,8 @@ pub enum Command {
     Completion,
     /// `configtest`
     Configtest,
+    /// `debug`
+    Debug,
     /// `doctor`
     Doctor,
     /// `event`
@@ -190,12 +193,15 @@ impl Command {
         Self::Acl(AclCommand::List(AclKind::Token)),
         Self::Acl(AclCommand::Read(AclKind::Token)),
         Self::Acl(AclCommand::Update(AclKind::Token)),
+        Self::Acl(AclCommand::WhoCan),
+        Self::Acl(AclCommand::Why),
         Self::Agent,
         Self::CatalogDatacenters,
         Self::CatalogNodes,
         Self::CatalogServices,
         Self::Completion,
         Self::Configtest,
+        Self::Debug,
         Self::Doctor,
         Self::Event,
         Self::Exec,
@@ -250,6 +256,7 @@ impl Command {
             Self::CatalogServices => &catalog::SERVICES,
             Self::Completion => &completion::SYNTAX,
             Self::Configtest => &configtest::TEST,
+            Self::Debug => &debug::SYNTAX,
             Self::Doctor => &doctor::SYNTAX,
             Self::Event => &event::SYNTAX,
             Self::Exec => &exec::SYNTAX,
@@ -304,6 +311,7 @@ impl Command {
             Self::CatalogServices => catalog::services(parsed, console),
             Self::Completion => completion::run(parsed, console),
             Self::Configtest => configtest::test(parsed, console),
+            Self::Debug => debug::run(parsed, console),
             Self::Doctor => doctor::run(parsed, console),
             Self::Event => event::run(parsed, console),
             Self::Exec => exec::run(parsed, console),
@@ -631,6 +639,7 @@ mod tests {
             (Command::CatalogServices, &[&flag]),
             (Command::Completion, &["nonsense"]),
             (Command::Configtest, &["-config-file=/nonexistent"]),
+            (Command::Debug, &[&flag, "-output=/nonexistent/d"]),
             (Command::Doctor, &["-format=xml"]),
             (Command::Event, &[&flag, "-name=e"]),
             (Command::Exec, &[&flag, "true"]),

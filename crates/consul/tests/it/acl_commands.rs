@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 use crate::dns_client::{A, query_udp};
 use crate::process::{Agent, free_ports};
 
-const ROOT: &str = "11111111-2222-4333-8444-555555555555";
+pub(crate) const ROOT: &str = "11111111-2222-4333-8444-555555555555";
 
 /// Starts a server with a service in its configuration, on a loopback address of this process.
-fn start(dir: &Path, ports: [u16; 5]) -> Agent {
+pub(crate) fn start(dir: &Path, ports: [u16; 5]) -> Agent {
     let [http, rpc, dns, lan, wan] = ports;
     let [.., high, low] = std::process::id().to_be_bytes();
     let ip = Ipv4Addr::new(127, high, low, 180);
@@ -33,7 +33,7 @@ fn start(dir: &Path, ports: [u16; 5]) -> Agent {
 }
 
 /// Runs `consul acl LINE`, and returns its output or its error.
-fn acl(agent: &Agent, line: &str, input: &str) -> Result<String, String> {
+pub(crate) fn acl(agent: &Agent, line: &str, input: &str) -> Result<String, String> {
     let arguments: Vec<String> = format!("acl {line}").split(' ').map(str::to_owned).collect();
     let (mut stdin, mut stdout, mut stderr) = (input.as_bytes(), Vec::new(), Vec::new());
     let env = [("CONSUL_HTTP_ADDR", agent.address.to_string()), ("CONSUL_HTTP_TOKEN", ROOT.into())];
@@ -51,7 +51,7 @@ fn acl(agent: &Agent, line: &str, input: &str) -> Result<String, String> {
     }
 }
 
-fn acl_json(agent: &Agent, line: &str) -> Value {
+pub(crate) fn acl_json(agent: &Agent, line: &str) -> Value {
     serde_json::from_str(&acl(agent, &format!("{line} -format=json"), "").unwrap()).unwrap()
 }
 

@@ -4,9 +4,12 @@
 
 mod access;
 mod acl_commands;
+mod acl_why;
 mod cli_page;
 mod crash;
+mod dashboard;
 mod data_dirs;
+mod debug;
 mod dns_client;
 mod doctor;
 mod entrypoint;

@@ -15,6 +15,7 @@ use rpc::{
 use server::Server;
 use tokio::runtime::Handle;
 
+use super::thread_cpu::ThreadCpu;
 use crate::doctor::Reporter;
 
 /// The sampling period: once per aggregation interval of the registry.
@@ -23,6 +24,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// Samples the runtime, gossip and Raft gauges periodically. Never returns.
 pub(super) async fn sample(gossip: Gossip, server: Option<Arc<Server>>) {
     let tasks = Handle::current().metrics();
+    let mut cpu = ThreadCpu::default();
     loop {
         metrics::gauge!("runtime.num_goroutines").set(to_f64(tasks.num_alive_tasks()));
         if let Some(bytes) = memory("VmRSS:") {
@@ -37,11 +39,15 @@ pub(super) async fn sample(gossip: Gossip, server: Option<Arc<Server>>) {
         metrics::histogram!("serf.queue.Intent").record(to_f64(stats.intent_queue));
         metrics::histogram!("serf.queue.Query").record(to_f64(stats.query_queue));
         if let Some(server) = &server {
-            let log = server.status().log;
+            let status = server.status();
+            let log = status.log;
+            metrics::gauge!("raft.isLeader").set(f64::from(status.is_leader));
+            metrics::gauge!("raft.hasLeader").set(f64::from(log.leader.is_some()));
             if let Some(ago) = log.last_contact {
                 metrics::gauge!("raft.lastContact").set(ago.as_secs_f64() * 1000.0);
             }
         }
+        cpu.sample().await;
         tokio::time::sleep(INTERVAL).await;
     }
 }

@@ -1,5 +1,6 @@
 //! `consul acl`: bootstrap, tokens, policies, roles, and the agent's own tokens.
 
+mod explain;
 mod fields;
 mod lookup;
 mod print;
@@ -35,6 +36,10 @@ pub enum AclCommand {
     CloneToken,
     /// `acl set-agent-token`
     SetAgentToken,
+    /// `acl who-can`
+    WhoCan,
+    /// `acl why`
+    Why,
 }
 
 impl AclCommand {
@@ -58,6 +63,8 @@ impl AclCommand {
             Self::List(Token) => &syntax::TOKEN_LIST,
             Self::Read(Token) => &syntax::TOKEN_READ,
             Self::Update(Token) => &syntax::TOKEN_UPDATE,
+            Self::WhoCan => &syntax::WHO_CAN,
+            Self::Why => &syntax::WHY,
         }
     }
 
@@ -90,6 +97,7 @@ impl AclCommand {
             Self::Delete(kind) => format!("Error deleting {}", kind.as_str()),
             Self::CloneToken => "Error cloning token".to_owned(),
             Self::SetAgentToken => "Failed to set ACL token".to_owned(),
+            Self::WhoCan | Self::Why => "Error evaluating the rules".to_owned(),
         }
     }
 
@@ -141,6 +149,8 @@ impl AclCommand {
                 Outcome::One(Token, client.acl_clone_token(&id, description, &options).await?)
             }
             Self::SetAgentToken => set_agent_token(&client, parsed, console).await?,
+            Self::WhoCan => Outcome::Message(explain::who_can(&lookup, parsed).await?),
+            Self::Why => Outcome::Message(explain::why(&lookup, parsed).await?),
         })
     }
 }

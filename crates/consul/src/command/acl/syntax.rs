@@ -246,3 +246,23 @@ pub(super) const TOKEN_UPDATE: Syntax = Syntax {
     example: "consul acl token update -accessor-id=anonymous -append-policy-name=dns",
     flags: &[ACCESSOR, DESCRIPTION, GRANTS, ROLES, APPEND, FORMAT, META, DATACENTER, STALE, AGENT],
 };
+
+pub(super) const WHO_CAN: Syntax = Syntax {
+    name: "acl who-can",
+    arguments: "RESOURCE ACCESS [NAME]",
+    summary: "List the tokens that allow an action",
+    about: "List the tokens that allow an action, each with the rule that decides. The arguments are those of consul acl why.",
+    example: "consul acl who-can kv write app/x\nconsul acl who-can -format=json operator write",
+    flags: &[FORMAT, DATACENTER, STALE, AGENT],
+};
+
+pub(super) const WHY: Syntax = Syntax {
+    name: "acl why",
+    arguments: "RESOURCE ACCESS [NAME]",
+    summary: "Explain why a token allows or denies an action",
+    about: "Show the rule that decides an action and, if it is denied, the smallest policy that would allow it. RESOURCE is kv, \
+            service, node, session, agent, event or query with a NAME, or keyring, operator or acl. ACCESS is read or write, \
+            or list for kv. The exit status is 0 for either verdict.",
+    example: "consul acl why -accessor-id=6a12 kv write app/x",
+    flags: &[ACCESSOR, FORMAT, DATACENTER, STALE, AGENT],
+};

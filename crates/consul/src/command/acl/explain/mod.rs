@@ -1,0 +1,126 @@
+//! `consul acl why` and `who-can`. They evaluate rules here, so they need no secret of the tokens in question.
+
+mod sources;
+mod verdict;
+
+use anyhow::{Context as _, Result, ensure};
+use client::{AclKind, QueryOptions};
+use model::{ANONYMOUS, ANONYMOUS_ACCESSOR, Access, Resource, Text, Uuid};
+use serde::Serialize;
+use serde_json::Value;
+
+use self::sources::{Collector, has_legacy_rules, text};
+use self::verdict::{Action, Defaults, Verdict};
+use super::lookup::Lookup;
+use crate::command::output::to_json;
+use crate::command::table::Table;
+use crate::flags::Parsed;
+
+/// The verdict for one token.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Explanation {
+    #[serde(rename = "AccessorID")]
+    accessor: String,
+    description: String,
+    #[serde(flatten)]
+    verdict: Verdict,
+}
+
+impl Explanation {
+    fn new(token: &Value, verdict: Verdict) -> Self {
+        let field = |name: &str| text(&token[name]).to_owned();
+        Self { accessor: field("AccessorID"), description: field("Description"), verdict }
+    }
+}
+
+/// Returns the output of `acl why`.
+pub(super) async fn why(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<String> {
+    let action = Action::parse(&parsed.arguments)?;
+    let token = Value::from(lookup.selected(AclKind::Token, parsed).await?);
+    let (datacenter, defaults) = settings(lookup).await?;
+    let rules = Collector::new(lookup, &action, &datacenter).collect(&token).await?;
+    let verdict = Verdict::new(&action, rules, defaults);
+    if parsed.text("format") == "json" {
+        return Ok(to_json(&Explanation::new(&token, verdict)));
+    }
+    let word = if verdict.allowed { "Allowed" } else { "Denied" };
+    let mut lines =
+        vec![format!("{word}: {action} in {datacenter}"), format!("Reason: {}", verdict.reason)];
+    for (label, rules) in [
+        ("Overridden", &verdict.overridden),
+        ("Only in other datacenters", &verdict.other_datacenters),
+        ("Remove first, since deny wins", &verdict.conflicts),
+    ] {
+        lines.extend(rules.iter().map(|rule| format!("{label}: {rule}")));
+    }
+    if let Some(policy) = verdict.proposed_policy {
+        lines.push("To allow it, link a policy with these rules:".to_owned());
+        lines.extend(policy.lines().map(|line| format!("  {line}")));
+    }
+    Ok(lines.join("\n"))
+}
+
+/// Returns the output of `acl who-can`. It fails if a token can't be evaluated, since a short list would mislead an audit.
+pub(super) async fn who_can(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<String> {
+    let action = Action::parse(&parsed.arguments)?;
+    let tokens = lookup.client.acl_list(AclKind::Token, &lookup.options).await?.value;
+    let (datacenter, defaults) = settings(lookup).await?;
+    let mut collector = Collector::new(lookup, &action, &datacenter);
+    let mut allowed = Vec::new();
+    for token in tokens.into_iter().map(Value::from) {
+        ensure!(
+            !has_legacy_rules(&token) || text(&token["AccessorID"]).parse() != Ok(Uuid::nil()),
+            "reading the legacy token {} needs acl = \"write\", because its secret is no UUID",
+            token["Description"]
+        );
+        let verdict = Verdict::new(&action, collector.collect(&token).await?, defaults);
+        if verdict.allowed {
+            allowed.push(Explanation::new(&token, verdict));
+        }
+    }
+    if parsed.text("format") == "json" {
+        return Ok(to_json(&allowed));
+    }
+    let mut table = Table::new(["AccessorID", "Description", "Reason"]);
+    for it in &allowed {
+        table.row([&it.accessor, &daemon::escape::field(&it.description), &it.verdict.reason]);
+    }
+    Ok(table.to_string())
+}
+
+/// Returns the datacenter in question and the cluster's defaults.
+async fn settings(lookup: &Lookup<'_>) -> Result<(String, Defaults)> {
+    let body = lookup.client.document("/v1/agent/self", &[]).await;
+    let own: Value = serde_json::from_slice(&body.context("reading the agent's ACL settings")?)?;
+    let config = &own["Config"];
+    let here = text(&config["Datacenter"]);
+    let allows = if config["Server"] == true && config["ACLDatacenter"] == here {
+        config["ACLDefaultPolicy"] == "allow"
+    } else {
+        let unknown = "this agent can't tell the default policy; set -http-addr to a server of the ACL datacenter";
+        allows_by_default(lookup, here).await?.context(unknown)?
+    };
+    let access = if allows { Access::Write } else { Access::Deny };
+    let datacenter = Some(lookup.options.datacenter.as_str()).filter(|name| !name.is_empty());
+    let defaults = Defaults { access, version_8: config["ACLEnforceVersion8"] == true };
+    Ok((datacenter.unwrap_or(here).to_owned(), defaults))
+}
+
+/// Asks about an action for which the anonymous token has no rule, if there is one.
+///
+/// Only the default policy of the ACL datacenter's servers counts; other agents may be configured with another.
+async fn allows_by_default(lookup: &Lookup<'_>, here: &str) -> Result<Option<bool>> {
+    for resource in [Resource::Keyring, Resource::Event, Resource::Operator, Resource::Key] {
+        let action = Action { resource, access: Access::Write, name: Text::default() };
+        let mut collector = Collector::new(lookup, &action, here);
+        let anonymous = collector.read(AclKind::Token, &ANONYMOUS_ACCESSOR.to_string()).await?;
+        if collector.collect(&anonymous).await?.matching.is_empty() {
+            let options = QueryOptions { token: ANONYMOUS.to_owned(), ..QueryOptions::default() };
+            return Ok(Some(
+                lookup.client.acl_allows(resource, "", action.access, &options).await?,
+            ));
+        }
+    }
+    Ok(None)
+}

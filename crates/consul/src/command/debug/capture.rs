@@ -1,0 +1,165 @@
+//! Fetches the parts of the archive. A part that fails is noted; only a failure to write the archive ends the capture.
+
+use std::fs::File;
+use std::io::{self, Seek};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use client::{Client, Consistency, QueryOptions};
+use futures::future::join_all;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+
+use super::Plan;
+use super::archive::Archive;
+use super::profile::Profile;
+use super::scrub::{self, Scrubber};
+use crate::command::http;
+use crate::command::output::to_json;
+
+/// Longer than servers hold a request while there is no leader, so that their error arrives.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+const LOG_BYTES_MAX: usize = 32 << 20;
+
+type Parameters = &'static [(&'static str, &'static str)];
+
+/// Part, file, path and parameters of the JSON documents.
+const DOCUMENTS: [(&str, &str, &str, Parameters); 7] = [
+    ("agent", "agent.json", "/v1/agent/self", &[]),
+    ("agent", "services.json", "/v1/agent/services", &[]),
+    ("agent", "checks.json", "/v1/agent/checks", &[]),
+    ("host", "host.json", "/v1/agent/host", &[]),
+    ("members", "members.json", "/v1/agent/members", &[]),
+    ("members", "members-wan.json", "/v1/agent/members", &[("wan", "1")]),
+    ("raft", "raft.json", "/v1/operator/raft/configuration", &[("stale", "")]),
+];
+
+/// Captures the planned parts, or as much as has arrived before a signal.
+pub(super) async fn all(
+    client: &Client,
+    plan: &Plan<'_>,
+    archive: &mut Archive,
+    scrubber: &mut Scrubber,
+) -> io::Result<()> {
+    let (mut log, mut profile) = (Vec::new(), Profile::default());
+    let steps = async {
+        documents(client, plan, archive).await?;
+        let (written, followed) = tokio::join!(
+            metrics(client, plan, archive, &mut profile),
+            follow_log(client, plan, &mut log)
+        );
+        written?;
+        if let Err(error) = followed {
+            archive.fail("consul.log", error);
+        }
+        // The snapshot comes last, so that its cost is not in the profile.
+        if plan.has("state") {
+            match redacted_state(client).await {
+                Ok(mut file) => archive.add("state.snap", file.metadata()?.len(), &mut file)?,
+                Err(error) => archive.fail("state.snap", error),
+            }
+        }
+        io::Result::Ok(())
+    };
+    let steps = Box::pin(steps);
+    match http::interruptible(async { Ok(steps.await) }).await {
+        Ok(written) => written?,
+        Err(signal) => archive.fail("the rest", signal),
+    }
+    if !log.is_empty() {
+        archive.add_text("consul.log", &scrubber.log(&String::from_utf8_lossy(&log)))?;
+    }
+    profile.report().map_or(Ok(()), |report| archive.add_text("profile.txt", &report))
+}
+
+async fn with_timeout<T>(request: impl Future<Output = Result<T, client::Error>>) -> Result<T> {
+    let response = timeout(REQUEST_TIMEOUT, request).await;
+    Ok(response.with_context(|| format!("no response within {REQUEST_TIMEOUT:?}"))??)
+}
+
+async fn documents(client: &Client, plan: &Plan<'_>, archive: &mut Archive) -> io::Result<()> {
+    let planned = DOCUMENTS.into_iter().filter(|(part, ..)| plan.has(part));
+    let requests = planned.map(|(_, name, path, parameters)| async move {
+        (name, with_timeout(client.document(path, parameters)).await)
+    });
+    for (name, body) in join_all(requests).await {
+        match body.and_then(|body| Ok(serde_json::from_slice(&body)?)) {
+            Ok(mut value) => {
+                scrub::json(&mut value);
+                archive.add_text(name, &to_json(&value))?;
+            }
+            Err(error) => archive.fail(name, error),
+        }
+    }
+    Ok(())
+}
+
+/// Samples the metrics at the start, after each interval, and at the end. Gives up only if the first sample fails.
+async fn metrics(
+    client: &Client,
+    plan: &Plan<'_>,
+    archive: &mut Archive,
+    profile: &mut Profile,
+) -> io::Result<()> {
+    if !plan.has("metrics") {
+        return Ok(());
+    }
+    let end = Instant::now() + plan.duration;
+    for number in 0..=super::INTERVALS_MAX {
+        let (name, now) = (format!("metrics/{number:04}.prom"), Instant::now());
+        let body =
+            with_timeout(client.document("/v1/agent/metrics", &[("format", "prometheus")])).await;
+        match &body {
+            Ok(body) => {
+                let text = scrub::metrics(&String::from_utf8_lossy(body));
+                profile.add(now, &text);
+                archive.add_text(&name, &text)?;
+            }
+            Err(error) => archive.fail(&name, error),
+        }
+        if now >= end || (number == 0 && body.is_err()) {
+            break;
+        }
+        sleep_until(end.min(now + plan.interval)).await;
+    }
+    Ok(())
+}
+
+async fn follow_log(client: &Client, plan: &Plan<'_>, log: &mut Vec<u8>) -> Result<()> {
+    if !plan.has("logs") {
+        return Ok(());
+    }
+    // At TRACE, libraries may log the content of messages.
+    let mut stream = with_timeout(client.agent_monitor("DEBUG")).await?;
+    let end = Instant::now() + plan.duration;
+    while let Ok(chunk) = timeout_at(end, stream.next()).await {
+        let Some(chunk) = chunk? else { bail!("the agent ended the log early") };
+        ensure!(
+            log.len() + chunk.len() <= LOG_BYTES_MAX,
+            "truncated at {} MiB",
+            LOG_BYTES_MAX >> 20
+        );
+        log.extend_from_slice(&chunk);
+    }
+    Ok(())
+}
+
+/// Redacts a snapshot while it arrives, so that its secrets reach no disk. A stale one needs no leader.
+async fn redacted_state(client: &Client) -> Result<File> {
+    let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
+    let mut download = client.snapshot_save(&options).await?;
+    let (sender, reader) = backup::pipe_to_thread();
+    let redacted = tokio::task::spawn_blocking(move || -> Result<File> {
+        let mut file = tempfile::tempfile()?;
+        backup::redact(reader, &mut file)?;
+        file.rewind()?;
+        Ok(file)
+    });
+    while let Some(chunk) = download.chunk().await? {
+        if sender.send(chunk).await.is_err() {
+            break;
+        }
+    }
+    drop(sender);
+    redacted.await?
+}

@@ -1,0 +1,128 @@
+//! `consul debug`: one archive for a support ticket.
+
+mod archive;
+mod capture;
+mod profile;
+mod scrub;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use self::archive::Archive;
+use self::scrub::Scrubber;
+use super::{OK, http, usage_error};
+use crate::console::Console;
+use crate::flags::{Flag, Parsed, Syntax, Value};
+
+pub(super) const SYNTAX: Syntax = Syntax {
+    name: "debug",
+    arguments: "",
+    summary: "Record an archive for a support ticket",
+    about: "Record an agent's metrics and log, and archive them with its settings, the cluster's state, and a profile of CPU \
+            time by thread and of wall time by endpoint and operation. Secrets are removed; names and addresses remain. An \
+            interrupt ends the recording early. If a part fails, the others are still saved, and the exit status is 2.",
+    example: "consul debug\nconsul debug -duration=5m -capture=metrics -capture=logs -output=ticket",
+    flags: &[
+        &[
+            Flag::new("duration", Value::Duration("1m"), "duration", "How long to record."),
+            Flag::new(
+                "interval",
+                Value::Duration("10s"),
+                "duration",
+                "Time between two samples of the metrics.",
+            ),
+            Flag::new(
+                "output",
+                Value::Text(""),
+                "file",
+                "Name of the archive; .tar.gz is appended if missing. [default: consul-debug-TIME]",
+            ),
+            Flag::new(
+                "capture",
+                Value::List,
+                "part",
+                "Capture only this part: agent, host, members, raft, metrics, logs or state.",
+            ),
+        ],
+        http::AGENT,
+    ],
+};
+
+const PARTS: [&str; 7] = ["agent", "host", "members", "raft", "metrics", "logs", "state"];
+
+/// The most intervals of a recording.
+const INTERVALS_MAX: u32 = 1000;
+
+/// Exit status if the archive lacks a part.
+const INCOMPLETE: u8 = 2;
+
+/// What to record, and where to.
+struct Plan<'a> {
+    duration: Duration,
+    interval: Duration,
+    parts: Vec<&'a str>,
+    path: String,
+}
+
+impl<'a> Plan<'a> {
+    fn from_flags(parsed: &'a Parsed) -> Result<Self, String> {
+        if !parsed.arguments.is_empty() {
+            return Err("Too many arguments; name the archive with -output".to_owned());
+        }
+        let positive = |name: &str| {
+            let span = parsed.duration(name).filter(|span| !span.is_zero());
+            span.ok_or_else(|| format!("-{name} must be positive"))
+        };
+        let (duration, interval) = (positive("duration")?, positive("interval")?);
+        if duration / INTERVALS_MAX > interval {
+            return Err(format!(
+                "-duration is more than {INTERVALS_MAX} intervals; raise -interval"
+            ));
+        }
+        let parts: Vec<&str> = parsed.values("capture").collect();
+        if let Some(part) = parts.iter().find(|part| !PARTS.contains(part)) {
+            return Err(format!("Unknown part {part:?}: expected one of {}", PARTS.join(", ")));
+        }
+        let name = match parsed.text("output") {
+            "" => jiff::Timestamp::now().strftime("consul-debug-%Y%m%dT%H%M%SZ").to_string(),
+            name => name.strip_suffix(".tar.gz").unwrap_or(name).to_owned(),
+        };
+        Ok(Self { duration, interval, parts, path: name + ".tar.gz" })
+    }
+
+    fn has(&self, part: &str) -> bool {
+        self.parts.is_empty() || self.parts.contains(&part)
+    }
+}
+
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    match Plan::from_flags(parsed) {
+        Ok(plan) => save(&plan, parsed, console).unwrap_or_else(|error| http::fail(console, error)),
+        Err(message) => usage_error(console, &SYNTAX, message),
+    }
+}
+
+fn save(plan: &Plan<'_>, parsed: &Parsed, console: &mut Console<'_>) -> Result<u8, String> {
+    let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
+    let mut scrubber = Scrubber::new(client.token().to_owned());
+    let writing = |error| format!("Error writing {}: {error}", plan.path);
+    let mut archive = Archive::create(plan.path.as_ref()).map_err(writing)?;
+    if plan.has("metrics") || plan.has("logs") {
+        console.eprintln(format_args!("Recording for {}...", parsed.text("duration")));
+    }
+    http::block_on(async {
+        Box::pin(capture::all(&client, plan, &mut archive, &mut scrubber)).await.map_err(writing)
+    })?;
+    for (name, cause) in &mut archive.failures {
+        *cause = scrubber.line(cause);
+        console.println(format_args!("Failed to capture {name}: {cause}"));
+    }
+    if archive.is_empty() {
+        return Err("Nothing was captured; check -http-addr and -token".to_owned());
+    }
+    let status = if archive.failures.is_empty() { OK } else { INCOMPLETE };
+    archive.finish().map_err(writing)?;
+    console.println(format_args!("Saved debug archive: {}", plan.path));
+    Ok(status)
+}

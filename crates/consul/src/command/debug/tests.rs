@@ -1,0 +1,63 @@
+use std::time::Duration;
+
+use super::profile::Profile;
+use super::scrub::Scrubber;
+use crate::command::mock_agent::{MockAgent, MockResponse};
+
+#[test]
+fn the_profile_sums_increases_across_a_restart() {
+    let (mut profile, mut now) = (Profile::default(), tokio::time::Instant::now());
+    for total in [10, 13, 2] {
+        let mut text =
+            format!("# HELP c c.runtime.cpu_ms\n# TYPE c counter\nc{{thread=\"disk\"}} {total}0\n");
+        for (name, ms) in
+            [("http.GET", 1), ("fsm.kvs", 2), ("raft.commitTime", 3), ("serf.msgs.sent", 4)]
+        {
+            text += &format!("# HELP m c.{name}\nm_sum {}\nm_count {total}\n", total * ms);
+        }
+        now += Duration::from_secs(10);
+        profile.add(now, &text);
+    }
+    let report = profile.report().unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+    for expected in ["over 20.0 s", "CPU ms disk 50 Wall", "ms c.http.GET 5.0 5 1.000 Wall"] {
+        assert!(report.contains(expected), "{expected}: {report}");
+    }
+    assert!(
+        report.ends_with("ms c.raft.commitTime 15.0 5 3.000 c.fsm.kvs 10.0 5 2.000"),
+        "{report}"
+    );
+}
+
+#[test]
+fn log_lines_lose_their_secrets() {
+    let mut scrubber = Scrubber::new("hunter2".to_owned());
+    for (line, expected) in [
+        ("token hunter2\n", "token <hidden>\n"),
+        ("Get https://a:b@host:1/c?d=e failed\n", "Get https://host:1 failed\n"),
+        ("ä-0e4c0b04-7d5c-4a5f-9a4d-4a1a4f5b3e11-ä\n", "ä-<uuid-1>-ä\n"),
+        ("0E4C0B04-7D5C-4A5F-9A4D-4A1A4F5B3E11\n", "<uuid-1>\n"),
+        ("request for {a=b.web.service.consul.}\n", "request for {a=<hidden>\n"),
+        ("whole\ntoken hunt", "whole\n"),
+    ] {
+        assert_eq!(scrubber.log(line), expected);
+    }
+}
+
+#[test]
+fn failures_leave_no_file_and_replace_none() {
+    let mock = MockAgent::tcp(|_| MockResponse::status(500, "no"));
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("old.tar.gz"), "old").unwrap();
+    for (arguments, expected) in [
+        ("new", "Nothing was captured"),
+        ("old", "the file exists"),
+        ("new -interval=0s", "-interval must be positive"),
+        ("new -duration=24h", "raise -interval"),
+        ("new -capture=pprof", "Unknown part \"pprof\""),
+    ] {
+        let (status, output) =
+            mock.run("debug", &format!("-output={}/{arguments}", dir.path().display()));
+        assert!(status == 1 && output.contains(expected), "{arguments}: {output}");
+        assert_eq!(dir.path().read_dir().unwrap().count(), 1);
+    }
+}

@@ -1,0 +1,140 @@
+//! `consul acl why` and `who-can` against the verdicts of a server.
+
+use serde_json::{Value, json};
+
+use crate::acl_commands::{ROOT, acl, acl_json, start};
+use crate::process::{Agent, free_ports};
+
+const APP: &str = r#"key_prefix "app/" { policy = "write" } key_prefix "app/ro/" { policy = "read" }
+    key "app/pw" { policy = "write" } operator = "read""#;
+const LEGACY: &str =
+    r#"key "app/" { policy = "deny" } key "app/" { policy = "read" } operator = "deny""#;
+const ACTIONS: [&str; 10] = [
+    "key write app/x",
+    "key read app/pw",
+    "key read app/pw2",
+    "key list app/ro/",
+    "key write ä\"${\\",
+    "service write web",
+    "service write db",
+    "node write n1",
+    "operator read",
+    "acl read",
+];
+
+/// Creates tokens with all sources of rules, and returns the list of tokens.
+fn create_tokens(agent: &Agent) -> Vec<Value> {
+    for (line, input) in [
+        ("bootstrap -", ROOT),
+        ("policy create -name=app -rules=-", APP),
+        ("policy create -name=guard -rules=-", r#"key "app/pw" { policy = "deny" }"#),
+        (
+            "policy create -name=far -valid-datacenter=dc2 -rules=-",
+            r#"key_prefix "" { policy = "write" }"#,
+        ),
+        (
+            "role create -name=team -policy-name=guard -service-identity=web -node-identity=n1:dc2",
+            "",
+        ),
+        ("token create -description=team -policy-name=app -policy-name=far -role-name=team", ""),
+        ("token create -node-identity=n1:dc1 -service-identity=db:dc2", ""),
+    ] {
+        acl(agent, line, input).unwrap();
+    }
+    for body in [json!({"Rules": LEGACY}), json!({"Type": "management"})] {
+        agent.request_ok(
+            "PUT",
+            &format!("/v1/acl/create?token={ROOT}"),
+            body.to_string().as_bytes(),
+        );
+    }
+    serde_json::from_value(acl_json(agent, "token list")).unwrap()
+}
+
+fn server_allows(agent: &Agent, token: &Value, action: &str) -> bool {
+    let words: Vec<&str> = action.split(' ').collect();
+    let body = json!([{"Resource": words[0], "Access": words[1], "Segment": words.get(2)}]);
+    let path = format!("/v1/internal/acl/authorize?token={}", token["SecretID"].as_str().unwrap());
+    agent.request("POST", &path, body.to_string().as_bytes()).json()[0]["Allow"].as_bool().unwrap()
+}
+
+fn selector(token: &Value) -> String {
+    format!("-accessor-id={}", token["AccessorID"].as_str().unwrap())
+}
+
+fn explain(agent: &Agent, command: &str, action: &str) -> Value {
+    serde_json::from_str(&acl(agent, &format!("{command} -format=json {action}"), "").unwrap())
+        .unwrap()
+}
+
+#[test]
+fn verdicts_are_the_servers_and_proposals_grant_only_the_action() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = start(dir.path(), free_ports());
+    let tokens = create_tokens(&agent);
+    for action in ACTIONS {
+        let listed = explain(&agent, "who-can", action);
+        let listed = listed.as_array().unwrap().iter().map(selector);
+        let allowed = tokens.iter().filter(|token| server_allows(&agent, token, action));
+        assert!(listed.eq(allowed.map(selector)), "{action}");
+    }
+    let mut proposals = 0;
+    for token in &tokens {
+        let verdicts = || ACTIONS.map(|action| server_allows(&agent, token, action));
+        let mut expected = verdicts();
+        for (at, action) in ACTIONS.into_iter().enumerate() {
+            let why = explain(&agent, &format!("why {}", selector(token)), action);
+            assert_eq!(why["Allowed"], expected[at], "{action}: {why}");
+            if !expected[at] {
+                proposals += 1;
+                let rules = why["ProposedPolicy"].as_str().unwrap();
+                acl(&agent, &format!("policy create -name=p{proposals} -rules=-"), rules).unwrap();
+                acl_json(
+                    &agent,
+                    &format!("token update {} -append-policy-name=p{proposals}", selector(token)),
+                );
+                expected[at] = why["Conflicts"] == json!([]);
+                assert_eq!(verdicts(), expected, "{action}: {why}");
+            }
+        }
+    }
+    assert!(proposals > 30, "{proposals}");
+}
+
+#[test]
+fn the_deciding_rule_is_named_as_in_the_manual() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = start(dir.path(), free_ports());
+    let team = create_tokens(&agent).into_iter().find(|it| it["Description"] == "team").unwrap();
+    let why = |rest: &str| acl(&agent, &format!("why {} {rest}", selector(&team)), "");
+    let page = include_str!("../../../../docs/acl-policies.md");
+    assert_eq!(why("kv write app/pw").unwrap().trim(), manual::example(page, "text why").trim());
+    for (action, error) in [
+        ("kv write", "kv needs a NAME"),
+        ("operator read a", "operator takes no NAME"),
+        ("node list a", "ACCESS must be"),
+        ("keys read a", "RESOURCE must be"),
+    ] {
+        assert!(why(action).unwrap_err().contains(error), "{action}");
+    }
+
+    let put =
+        |body: &str| agent.request("PUT", &format!("/v1/acl/policy?token={ROOT}"), body.as_bytes());
+    let refused = put(r#"{"Name": "trial", "Enforce": false}"#);
+    assert!(refused.status == 400 && refused.text().contains("\"Enforce\": false"), "{refused:?}");
+    assert_eq!(put(r#"{"Name": "trial", "Enforce": true}"#).status, 200);
+}
+
+#[test]
+fn the_default_policy_is_that_of_the_servers() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let flag = |policy: &str| format!("-hcl=acl {{ enabled = true, default_policy = {policy:?} }}");
+    let server = Agent::start_as(dirs[0].path(), "one", &[&flag("allow")]);
+    acl(&server, "bootstrap -", ROOT).unwrap();
+    let client = Agent::start_client(dirs[1].path(), "two", &server, &[&flag("deny")]);
+    for agent in [&server, &client] {
+        let why = |action| explain(agent, "why -accessor-id=anonymous", action);
+        assert_eq!(why("kv write a")["Reason"], "no rule matches, and the default policy is allow");
+        assert_eq!(why("acl read")["Allowed"], false);
+    }
+}

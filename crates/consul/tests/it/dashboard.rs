@@ -1,0 +1,138 @@
+//! Generates the Grafana dashboard from the manual's table of metrics, and checks the alert rules against that table.
+//!
+//! `UPDATE_DOCS=1` rewrites the dashboard.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::ErrorKind;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+const MANUAL: &str = include_str!("../../../../docs/telemetry.md");
+const PACKAGING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging");
+
+/// Title, metric and Grafana unit of the panels, three to a row.
+const PANELS: [(&str, &str, &str); 24] = [
+    ("Leader", "raft.isLeader", "none"),
+    ("Last contact with the leader", "raft.lastContact", "ms"),
+    ("Elections won", "raft.state.leader", "ops"),
+    ("Writes", "raft.apply", "ops"),
+    ("Commit time", "raft.commitTime", "ms"),
+    ("Log write and sync time", "raft.leader.dispatchLog", "ms"),
+    ("Replication time", "raft.replication.appendEntries.rpc", "ms"),
+    ("Key write time", "consul.kvs.apply", "ms"),
+    ("Registration time", "consul.catalog.register", "ms"),
+    ("Reads", "consul.rpc.query", "ops"),
+    ("Requests from members", "consul.rpc.request", "ops"),
+    ("Service lookups", "consul.health.service.query", "ops"),
+    ("CPU milliseconds per second", "runtime.cpu_ms", "none"),
+    ("Memory", "runtime.sys_bytes", "bytes"),
+    ("Event loop delay", "runtime.delay", "ms"),
+    ("Gossip health score", "memberlist.health.score", "none"),
+    ("Member failures", "serf.member.failed", "ops"),
+    ("Probe time", "memberlist.probeNode", "ms"),
+    ("Sessions with a TTL", "consul.session_ttl.active", "none"),
+    ("Token resolution time", "consul.acl.resolveToken", "ms"),
+    ("Stale DNS responses", "consul.dns.stale_queries", "ops"),
+    ("Checkpoint time", "raft.snapshot.takeSnapshot", "ms"),
+    ("Requests to other datacenters", "consul.rpc.cross-dc", "ops"),
+    ("Key replication lag", "consul.kv_replication.lag", "s"),
+];
+
+/// Returns the name, kind, labels and meaning of each metric.
+fn table() -> impl Iterator<Item = [&'static str; 4]> {
+    MANUAL.lines().filter_map(|line| {
+        let (name, rest) = line.strip_prefix("| `")?.strip_suffix(" |")?.split_once("` | ")?;
+        let mut cells = rest.split(" | ");
+        Some([name, cells.next()?, cells.next()?, cells.next()?])
+    })
+}
+
+fn prometheus_name(name: &str) -> String {
+    format!("consul_{}", name.trim_start_matches("consul.").replace(['.', '-'], "_"))
+}
+
+fn datasource() -> Value {
+    json!({"type": "prometheus", "uid": "${datasource}"})
+}
+
+fn panel(at: usize, (title, metric, unit): (&str, &str, &str)) -> Value {
+    let [_, kind, labels, meaning] = table().find(|row| row[0] == metric).expect(metric);
+    let name = prometheus_name(metric);
+    let series = |suffix: &str| format!(r#"{name}{suffix}{{job=~"$job",instance=~"$instance"}}"#);
+    let rate = |suffix: &str| format!("rate({}[$__rate_interval])", series(suffix));
+    let (query, statistic) = match kind {
+        "gauge" => (series(""), "Current value"),
+        "counter" => (rate(""), "Per second"),
+        _ => (format!("{} / {}", rate("_sum"), rate("_count")), "Mean"),
+    };
+    let labels = ["instance"].into_iter().chain(labels.split(", ").filter(|it| *it != "–"));
+    let legend: Vec<_> = labels.map(|label| ["{{", label, "}}"].concat()).collect();
+    // Links into the manual lead nowhere in Grafana.
+    let words = meaning.trim_end_matches("; not in 0.7.1").split('[').map(|part| {
+        match part.split_once("](") {
+            Some((text, rest)) => [text, rest.split_once(')').unwrap().1].concat(),
+            None => part.to_owned(),
+        }
+    });
+    json!({
+        "id": at + 1, "type": "timeseries", "title": title, "datasource": datasource(),
+        "description": format!("{statistic}: {}", words.collect::<String>()),
+        "gridPos": {"x": at % 3 * 8, "y": at / 3 * 8, "w": 8, "h": 8},
+        "fieldConfig": {"defaults": {"unit": unit, "min": 0}, "overrides": []},
+        "targets": [{"refId": "A", "expr": query, "legendFormat": legend.join(" ")}],
+    })
+}
+
+fn dashboard() -> Value {
+    let variable = |name: &str, selector: &str| {
+        json!({
+            "name": name, "type": "query", "datasource": datasource(), "refresh": 2,
+            "query": format!("label_values(consul_runtime_num_goroutines{selector}, {name})"),
+            "multi": true, "includeAll": true, "allValue": ".*",
+            "current": {"text": "All", "value": "$__all"},
+        })
+    };
+    let source = json!({"name": "datasource", "type": "datasource", "query": "prometheus"});
+    let panels: Vec<_> = PANELS.into_iter().enumerate().map(|(at, row)| panel(at, row)).collect();
+    json!({
+        "uid": "consul-agents", "title": "Consul", "schemaVersion": 39, "refresh": "30s",
+        "time": {"from": "now-1h", "to": "now"}, "panels": panels,
+        "templating": {"list": [source, variable("job", ""), variable("instance", r#"{job=~"$job"}"#)]},
+    })
+}
+
+#[test]
+fn the_dashboard_is_current_and_every_metric_exists() {
+    let (path, expected) = (format!("{PACKAGING}/grafana/consul.json"), dashboard());
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        fs::write(&path, format!("{expected:#}\n")).unwrap();
+    }
+    let written = fs::read_to_string(path).unwrap();
+    assert!(written.parse::<Value>().unwrap() == expected, "run this test with UPDATE_DOCS=1");
+
+    let series = table().flat_map(|[name, kind, ..]| {
+        let suffixes = if kind == "sample" { ["_sum", "_count"] } else { [""; 2] };
+        suffixes.map(|suffix| prometheus_name(name) + suffix)
+    });
+    let known: BTreeSet<String> = series.collect();
+    for text in [written, fs::read_to_string(format!("{PACKAGING}/prometheus/alerts.yml")).unwrap()]
+    {
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let used: Vec<&str> = words.filter(|word| word.starts_with("consul_")).collect();
+        assert!(used.len() > 10);
+        assert_eq!(used.into_iter().find(|name| !known.contains(*name)), None);
+    }
+}
+
+#[test]
+fn each_alert_fires_for_its_fault() {
+    let tests = format!("{PACKAGING}/prometheus/alerts_test.yml");
+    match Command::new("promtool").args(["test", "rules", &tests]).output() {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            eprintln!("skipped: promtool is not installed")
+        }
+        output => assert!(output.as_ref().unwrap().status.success(), "{output:?}"),
+    }
+}

@@ -1,0 +1,78 @@
+# Alert rules for Prometheus. docs/telemetry.md has the scrape configuration.
+groups:
+  - name: consul
+    rules:
+      - alert: ConsulAgentDown
+        expr: up{job=~"consul.*"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: Check the agent, and the token of Prometheus.
+      - alert: ConsulNoLeader
+        expr: consul_raft_hasLeader == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader"
+          description: Run consul doctor on this server.
+      - alert: ConsulLeaderSilent
+        expr: consul_raft_lastContact > 10000
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has not heard from a leader for over 10 s"
+          description: Run consul doctor on this server.
+      - alert: ConsulLeaderFlapping
+        expr: sum by (job) (changes(consul_raft_isLeader[15m])) > 6
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader of {{ $labels.job }} changed more than three times in 15 minutes"
+          description: Check the servers' disks and network, or raise performance.raft_multiplier.
+      - alert: ConsulSlowDisk
+        expr: rate(consul_raft_leader_dispatchLog_sum[5m]) / rate(consul_raft_leader_dispatchLog_count[5m]) > 100
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} takes over 100 ms to sync its log"
+          description: Move the data directory to a faster or less busy disk.
+      - alert: ConsulSlowCommits
+        expr: rate(consul_raft_commitTime_sum[5m]) / rate(consul_raft_commitTime_count[5m]) > 250
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} takes over 250 ms to commit a write"
+          description: Check the followers' disks and the network between the servers.
+      - alert: ConsulEventLoopDelayed
+        expr: rate(consul_runtime_delay_sum[5m]) / rate(consul_runtime_delay_count[5m]) > 50
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tasks on {{ $labels.instance }} wait over 50 ms to run"
+          description: Check its CPU limit, and read the profile of consul debug.
+      - alert: ConsulGossipDegraded
+        expr: consul_memberlist_health_score > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} misses responses to its gossip probes"
+          description: Check its load, and that the gossip port is open for UDP and TCP.
+      - alert: ConsulStaleDns
+        expr: rate(consul_dns_stale_queries[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} answers DNS queries from stale data"
+          description: Check that every server reaches the leader.
+      - alert: ConsulKeyReplicationLagging
+        expr: consul_kv_replication_lag > 900 and on (job, instance) consul_raft_isLeader == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The copies under {{ $labels.prefix }} are over 15 minutes behind"
+          description: Check consul members -wan and the replication token.
+      - alert: ConsulKeyDeletionsHeld
+        expr: consul_kv_replication_held_deletions > 0 and on (job, instance) consul_raft_isLeader == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "Deletions under {{ $labels.prefix }} wait for an operator"
+          description: Restore the source keys, or accept the deletions.
