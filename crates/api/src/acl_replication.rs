@@ -2,7 +2,6 @@
 
 use jiff::Timestamp;
 use model::{AclReplicationStatus, FeatureLevel, Operation, OperationResponse};
-use rpc::OperateOptions;
 
 use crate::call::{Call, ResponseFuture, json};
 use crate::error::{cluster_error, internal_error};
@@ -12,7 +11,7 @@ use crate::json::{Encode, object};
 /// Returns the status of ACL replication.
 pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (cluster, options, pretty) =
-        (call.api.cluster.clone(), leader_options(&call), call.pretty());
+        (call.api.cluster.clone(), call.leader_options(), call.pretty());
     Ok(ResponseFuture::new(async move {
         match cluster.operate(Operation::AclReplication, options).await {
             Ok(OperationResponse::AclReplication(status)) => Ok(json(&*status, pretty)),
@@ -29,17 +28,12 @@ pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Deletes the tokens that the replica has retained after the ACL datacenter lost them.
 pub(crate) fn accept_loss(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (cluster, options, pretty) =
-        (call.api.cluster.clone(), leader_options(&call), call.pretty());
+        (call.api.cluster.clone(), call.leader_options(), call.pretty());
     Ok(ResponseFuture::new(async move {
         let result = cluster.operate(Operation::AclReplicationAcceptLoss, options).await;
         result.map_err(|error| cluster_error(&error))?;
         Ok(json(&true, pretty))
     }))
-}
-
-/// The options of an operation that only the leader can answer, so that `?stale` is ignored.
-pub(crate) fn leader_options(call: &Call<'_>) -> OperateOptions {
-    OperateOptions { token: call.token(), datacenter: call.datacenter(), stale: false }
 }
 
 impl Encode for AclReplicationStatus {

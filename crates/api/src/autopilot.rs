@@ -8,7 +8,7 @@ use model::{
     OperationResponse, ServerHealth,
 };
 
-use crate::acl_replication::{leader_options, rfc3339};
+use crate::acl_replication::rfc3339;
 use crate::call::{Call, ResponseFuture, collect_json, json};
 use crate::error::{bad_request, cluster_error};
 use crate::http::{Response, StatusCode};
@@ -63,7 +63,7 @@ pub(crate) fn state(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 fn with_health(call: &Call<'_>, show: fn(&ClusterHealth, bool) -> Response) -> ResponseFuture {
     let (cluster, options, pretty) =
-        (call.api.cluster.clone(), leader_options(call), call.pretty());
+        (call.api.cluster.clone(), call.leader_options(), call.pretty());
     ResponseFuture::new(async move {
         match cluster.operate(Operation::AutopilotHealth, options).await {
             Ok(OperationResponse::AutopilotHealth(health)) => Ok(show(&health, pretty)),

@@ -4,7 +4,6 @@ use model::{
     Coordinate, CoordinateLookup, CoordinateNodes, DatacenterCoordinates, NodeCoordinate,
     Operation, Text,
 };
-use rpc::OperateOptions;
 
 use crate::call::{Call, ResponseFuture, collect_json, decode_body, json_list};
 use crate::catalog::skip_or_refuse;
@@ -36,8 +35,7 @@ pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Sets the LAN coordinate of a node without an agent. The leader stores it with its next batch.
 pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let options =
-        OperateOptions { token: call.token(), datacenter: call.datacenter(), stale: false };
+    let options = call.leader_options();
     let api = call.api.clone();
     Ok(ResponseFuture::new(async move {
         let update = decode_body(&collect_json(&api, call.body).await?, read_update)?;

@@ -4,7 +4,6 @@ use ::agent::EventList;
 use model::{
     Access, EventFilters, NewEvent, Operation, OperationResponse, Resource, Text, UserEvent,
 };
-use rpc::OperateOptions;
 use rpc::event::SIZE_MAX;
 
 use crate::call::{Call, ResponseFuture, json, mark_filtered};
@@ -18,8 +17,7 @@ pub(crate) fn fire(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let filter = |name| Text::from(call.query.non_empty(name).unwrap_or_default());
     let filters =
         EventFilters { node: filter("node"), service: filter("service"), tag: filter("tag") };
-    let options =
-        OperateOptions { token: call.token(), datacenter: call.datacenter(), stale: false };
+    let options = call.leader_options();
     let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
     Ok(ResponseFuture::new(async move {

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use model::{GoDuration, Text};
-use rpc::{Cluster, Consistency, ReadOptions, WriteOptions};
+use rpc::{Cluster, Consistency, OperateOptions, ReadOptions, WriteOptions};
 
 use crate::call::Call;
 use crate::error::bad_request;
@@ -29,6 +29,11 @@ impl Call<'_> {
     /// The options of a write.
     pub(crate) fn write_options(&self) -> WriteOptions {
         WriteOptions { token: self.token(), datacenter: self.datacenter() }
+    }
+
+    /// The options of an operation that ignores `?stale`.
+    pub(crate) fn leader_options(&self) -> OperateOptions {
+        OperateOptions { token: self.token(), datacenter: self.datacenter(), stale: false }
     }
 
     /// The value of `?dc`; empty for the agent's datacenter.

@@ -9,7 +9,7 @@ use model::{
     Session, SessionInfo, SessionList, SessionNode, SessionStatus, Text, TypedRead, Uuid,
     parse_typed_uuid,
 };
-use rpc::{OperateOptions, ReadOptions};
+use rpc::ReadOptions;
 
 use crate::call::{
     Call, ResponseFuture, collect_json, decode_optional_body, json, read_error, with_meta,
@@ -66,8 +66,7 @@ pub(crate) fn destroy(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Renews a session: its TTL begins again.
 pub(crate) fn renew(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let options =
-        OperateOptions { token: call.token(), datacenter: call.datacenter(), stale: false };
+    let options = call.leader_options();
     let id = session_id(&call)?;
     let typed = String::from_utf8_lossy(call.path_param).into_owned();
     let (pretty, format) = (call.pretty(), call.row_format());

@@ -3,7 +3,7 @@
 use client::{AutopilotConfiguration, Client};
 
 use super::table::Table;
-use super::{OK, http, output};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
@@ -71,15 +71,14 @@ pub(super) fn run(
     console: &mut Console<'_>,
     action: impl AsyncFnOnce(&Client, &Parsed, &mut Console<'_>) -> Result<(), String>,
 ) -> u8 {
-    let done = http::block_on(async {
-        // `-cleanup-dead-servers false` would otherwise turn the cleanup on.
-        if let Some(argument) = parsed.arguments.first() {
-            return Err(format!("Unexpected argument {argument:?}: write flags as -name=value"));
-        }
-        let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
-        action(&client, parsed, console).await
-    });
-    done.map_or_else(|error| http::fail(console, error), |()| OK)
+    // `-cleanup-dead-servers false` would otherwise turn the cleanup on.
+    if let Some(argument) = parsed.arguments.first() {
+        let error = format!("Unexpected argument {argument:?}: write flags as -name=value");
+        return http::fail(console, error);
+    }
+    http::with_client(parsed, console, async |client, console| {
+        action(client, parsed, console).await
+    })
 }
 
 async fn read(

@@ -1,6 +1,7 @@
 /**
  * Statuses, tags and checks.
  *
+ * @import { Child } from "../lib/dom.js"
  * @import { ChangeTime, Check, Status } from "../lib/health.js"
  * @import { Page } from "../lib/page.js"
  * @typedef {(service: string) => Status | undefined} StatusLookup
@@ -33,6 +34,13 @@ export const badge = (status, label = status) =>
     icon(...SHAPES[status]),
     label && h("span", null, label),
   );
+
+/**
+ * A card in the colour of a status, whose header begins with its badge.
+ * @param {{ key: string, status: Status, isGone?: boolean }} row @param {Child} header @param {Child} body
+ */
+export const statusCard = ({ key, status, isGone }, header, body) =>
+  h("article", { key, class: isGone ? "card gone" : `card ${status}` }, h("header", null, badge(status), header), body);
 
 /** @param {string[] | null} names */
 export const tags = (names) =>

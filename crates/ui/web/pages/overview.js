@@ -11,7 +11,7 @@
 import { button, command, emptyState, heading } from "../components/controls.js";
 import { tokenNeeded } from "../components/sign-in.js";
 import { StableList } from "../components/stable-list.js";
-import { badge, checkOutput, since } from "../components/status.js";
+import { checkOutput, since, statusCard } from "../components/status.js";
 import { currentToken, hasStatus } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { abridge, ago, number, plural } from "../lib/format.js";
@@ -170,13 +170,9 @@ function problemCard(page, { key, status, check, nodes, affected, isGone }, serv
         h("span", "quiet", isLost ? `${plural(affected.length, "service")} affected.` : check.Name),
       ];
   const lookup = (/** @type {string} */ name) => services.get(name) && statusOf(services.get(name)?.FailingCheck);
-  return h(
-    "article",
-    { key, class: isGone ? "card gone" : `card ${status}` },
-    h(
-      "header",
-      null,
-      badge(status),
+  return statusCard(
+    { key, status, isGone },
+    [
       subject,
       h(
         "span",
@@ -185,7 +181,7 @@ function problemCard(page, { key, status, check, nodes, affected, isGone }, serv
         service && check.StatusSince && ", ",
         since(check.StatusSince),
       ),
-    ),
+    ],
     checkOutput(page, check, lookup),
   );
 }

@@ -8,7 +8,7 @@
 
 import { addressButton, button, crumb, emptyState, heading } from "../components/controls.js";
 import { maintenanceButton } from "../components/maintenance.js";
-import { badge, checkDetails, tags } from "../components/status.js";
+import { checkDetails, statusCard, tags } from "../components/status.js";
 import { statusList } from "../components/status-list.js";
 import { h } from "../lib/dom.js";
 import { number, plural } from "../lib/format.js";
@@ -74,19 +74,15 @@ async function readMentioned(page, rows) {
 
 /** @param {Page} page @param {Row} row @param {Map<string, Status>} mentioned */
 function instanceCard(page, { key, status, node, instance, checks, isGone }, mentioned) {
-  return h(
-    "article",
-    { key, class: isGone ? "card gone" : `card ${status}` },
-    h(
-      "header",
-      null,
-      badge(status),
+  return statusCard(
+    { key, status, isGone },
+    [
       h("h2", null, page.rowLink("nodes", node.Node)),
       addressButton(endpoint(node, instance)),
       tags(instance.Tags),
       h("span", { class: "trailing quiet", title: "Service ID" }, instance.ID),
       maintenanceButton(page, node, instance.ID),
-    ),
+    ],
     checks.map((check) => checkDetails(page, check, (name) => mentioned.get(name))),
   );
 }
