@@ -96,6 +96,7 @@ fn the_archive_has_every_part_and_no_secret() {
         ("agent.json", "\"rack\": \"<hidden>\""),
         ("services.json", "auth=<hidden>"),
         ("checks.json", "service:web"),
+        ("doctor.json", "Remedy"),
         ("host.json", "Disk"),
         ("members.json", "one"),
         ("raft.json", "Voter"),

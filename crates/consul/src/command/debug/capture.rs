@@ -24,10 +24,11 @@ const LOG_BYTES_MAX: usize = 32 << 20;
 type Parameters = &'static [(&'static str, &'static str)];
 
 /// Part, file, path and parameters of the JSON documents.
-const DOCUMENTS: [(&str, &str, &str, Parameters); 7] = [
+const DOCUMENTS: [(&str, &str, &str, Parameters); 8] = [
     ("agent", "agent.json", "/v1/agent/self", &[]),
     ("agent", "services.json", "/v1/agent/services", &[]),
     ("agent", "checks.json", "/v1/agent/checks", &[]),
+    ("doctor", "doctor.json", "/v1/agent/doctor", &[]),
     ("host", "host.json", "/v1/agent/host", &[]),
     ("members", "members.json", "/v1/agent/members", &[]),
     ("members", "members-wan.json", "/v1/agent/members", &[("wan", "1")]),

@@ -42,14 +42,14 @@ pub(super) const SYNTAX: Syntax = Syntax {
                 "capture",
                 Value::List,
                 "part",
-                "Capture only this part: agent, host, members, raft, metrics, logs or state.",
+                "Capture only this part: agent, doctor, host, members, raft, metrics, logs or state.",
             ),
         ],
         http::AGENT,
     ],
 };
 
-const PARTS: [&str; 7] = ["agent", "host", "members", "raft", "metrics", "logs", "state"];
+const PARTS: [&str; 8] = ["agent", "doctor", "host", "members", "raft", "metrics", "logs", "state"];
 
 /// The most intervals of a recording.
 const INTERVALS_MAX: u32 = 1000;
