@@ -26,7 +26,7 @@ use crate::bench::connection::{once, succeed};
 use crate::cargo::{cargo, root, run};
 
 /// The longest time until all agents are healthy again.
-const TIMEOUT: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(150);
 
 /// How long a request whose response differs is repeated.
 const SETTLING: Duration = Duration::from_secs(5);
@@ -98,14 +98,14 @@ impl<'a> Cluster<'a> {
         Ok(cluster)
     }
 
-    /// Waits until every agent sees all agents as healthy, and the servers agree on the leader.
+    /// Waits until every agent sees all agents as healthy and synced, and the servers agree on the leader.
     fn wait_until_healthy(&self) -> Result<()> {
         let start = Instant::now();
         let sees_all_healthy = |agent: &Agent| {
             let passing = get_json(agent, "/v1/health/state/passing").unwrap_or_default();
             let passing = passing.as_array().map_or(&[][..], Vec::as_slice);
             let members = passing.iter().filter(|check| check["CheckID"] == "serfHealth");
-            members.count() == self.agents.len()
+            members.count() == self.agents.len() && synced_nodes(agent) >= self.agents.len()
         };
         loop {
             let missing = self.agents.iter().find(|agent| !sees_all_healthy(agent));
@@ -200,6 +200,13 @@ fn retries() -> impl FnMut() -> bool {
 
 fn age(is_new: bool) -> &'static str {
     if is_new { "new" } else { "old" }
+}
+
+/// Counts the nodes whose agent has synced since it joined. The leader registers a node without tagged addresses.
+fn synced_nodes(agent: &Agent) -> usize {
+    let nodes = get_json(agent, "/v1/catalog/nodes").unwrap_or_default();
+    let nodes = nodes.as_array().into_iter().flatten();
+    nodes.filter(|node| node["TaggedAddresses"].is_object()).count()
 }
 
 fn get_json(agent: &Agent, path: &str) -> Result<Value> {
