@@ -45,13 +45,14 @@ impl<'a> Exchange<'a> {
         let range = responses.get(format!("{}XX", self.status / 100));
         let response = responses.get(self.status.to_string()).or(range);
         let response = resolve(document, response.ok_or("the status is not described")?);
-        let Some(media_type) = self.media_type else {
+        // The HTTP server, which transcripts don't pass, adds this type.
+        let default = (!self.body.is_empty()).then_some("text/plain");
+        let Some(media_type) = self.media_type.or(default) else {
             // Text and bytes can be empty; JSON can't.
             let content = response["content"].as_object();
             let may_be_empty =
                 content.is_none_or(|it| it.keys().any(|it| it != "application/json"));
-            let is_allowed = may_be_empty && self.body.is_empty();
-            return if is_allowed { Ok(()) } else { Err("Content-Type is missing".to_owned()) };
+            return if may_be_empty { Ok(()) } else { Err("the body is missing".to_owned()) };
         };
         let content = response.get("content").unwrap_or(&response["x-optional-content"]);
         let content = content.get(media_type).ok_or("the media type is not described")?;
