@@ -26,7 +26,8 @@ create_users_and_directories() {
 print_restart_commands() {
   systemd_runs || return 0
   for unit in consul.service consul-snapshot.service; do
-    if systemctl is-active --quiet "$unit"; then
+    # Unlike is-active, this includes an agent that is still starting.
+    if systemctl show --property=MainPID "$unit" | grep -q '=[1-9]'; then
       echo "$unit still runs the previous version. Restart it, one machine at a time: systemctl restart $unit"
     fi
   done
