@@ -82,7 +82,7 @@ fn examine(parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Finding>, S
         Some(Ok(_)) => Info.finding("config", "the settings are valid"),
         Some(Err(error)) => Critical
             .finding("config", error.to_string())
-            .remedy("Correct the configuration; pass what the agent gets as flags with -hcl"),
+            .remedy("Correct the configuration; pass the agent's flags with -data-dir and -hcl"),
     });
     findings.push(
         Unchecked
@@ -104,7 +104,7 @@ async fn ask_agent(client: &Client) -> Vec<Finding> {
             )
         }
         Ok(Err(error)) => Critical.finding("agent", error.to_string()).remedy(
-            "Check -http-addr; if the agent does not start, run `consul doctor -config-dir=DIR`",
+            "Check -http-addr; if the agent does not start, run `consul doctor -config-dir=DIR -data-dir=DIR`",
         ),
         Err(_) => Critical
             .finding("agent", format!("no response within {TIMEOUT:?}"))
