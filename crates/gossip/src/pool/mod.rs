@@ -556,7 +556,7 @@ impl Pool {
             Some(Item::Leave(leave)) => self.handle_leave(now, leave),
             Some(Item::User(event)) => self.handle_user_event(event),
             Some(Item::Nack { number, target }) => self.handle_nack(number, target),
-            Some(Item::WhoAreYou) => self.introduce_self(now, from),
+            Some(Item::WhoAreYou) => self.handle_who_are_you(now, from),
             Some(Item::Coordinate(coordinate)) => return Ok(Some(coordinate)),
             None => {}
         }

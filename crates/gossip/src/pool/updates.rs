@@ -76,6 +76,14 @@ impl Pool {
         if !is_newer_generation && !is_same_generation {
             return;
         }
+        if (record_generation, alive.record.revision)
+            == (entry.record_generation, entry.record.revision)
+            && alive.record.tags != entry.record.tags
+        {
+            // Two runs of the member used the same version. Only the member can outdate the earlier one.
+            let to = entry.identity.address;
+            self.send_state(now, id, to);
+        }
         if is_record_newer && !self.is_admitted(alive) {
             return;
         }
@@ -593,6 +601,22 @@ impl Pool {
             self.logged_refusals.pop_first();
         }
         self.logged_refusals.insert(id)
+    }
+
+    /// Introduces this member to one that doesn't know it, at a limited rate.
+    ///
+    /// A known member that asks may have restarted unnoticed and reused the version of its record. It also gets
+    /// the record that is known here, and begins a new generation if that is from its earlier run.
+    pub(super) fn handle_who_are_you(&mut self, now: Instant, from: std::net::SocketAddr) {
+        if !self.unknown_replies.allows(now) {
+            return;
+        }
+        self.send_sections(from, &Item::Alive(self.local_alive()).encode());
+        let is_sender =
+            |entry: &&Entry| entry.identity.address == from && !entry.liveness.is_down();
+        if let Some(known) = self.entries.values().find(is_sender).map(Entry::alive) {
+            self.send_sections(from, &Item::Alive(known).encode());
+        }
     }
 
     /// Sends the known state of a member to an address that uses an outdated identity of it.

@@ -187,3 +187,15 @@ async fn check_replication(federation: &Federation) -> Result<(), Violation> {
     federation.record_outage(ACL_DATACENTER, contact_end);
     check_tokens(&federation.history.borrow(), policies).and(decided)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::tests::assert_seeds_pass;
+
+    #[test]
+    fn regression_seeds_pass() {
+        let what = "a wiped server reuses the version of its gossip record, so the leader keeps its old Raft id";
+        assert_seeds_pass(run_datacenters, &[(870, what)]);
+    }
+}
