@@ -21,7 +21,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             With a configuration or -data-dir, examine these files instead, without changing them. Exit with 0 if \
             nothing is wrong, 1 for warnings, 2 for critical findings, and 3 if nothing could be checked.",
     example: "consul doctor\n\
-              consul doctor -config-dir=/etc/consul.d",
+              consul doctor -config-dir=/etc/consul.d -data-dir=/var/lib/consul",
     flags: &[
         output::FORMAT,
         &[Flag::new("data-dir", Value::Text(""), "path", "Data directory of a stopped agent.")],

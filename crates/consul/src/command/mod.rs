@@ -396,7 +396,7 @@ const GROUPS: &[Group] = &[
     },
     Group {
         name: "operator",
-        summary: "Inspect and repair the Raft peers of a cluster",
+        summary: "Manage Raft peers and autopilot, and show usage",
         about: "Inspect the servers and repair the set of Raft peers. A repair is needed only when servers were lost for good; a wrong \
                 change can cost the cluster its quorum.",
     },
