@@ -18,6 +18,8 @@ pub enum FeatureLevel {
     Two,
     /// Several datacenters; `docs/upgrades.md` lists the features.
     Three,
+    /// Write limits and traces; `docs/upgrades.md` lists the features.
+    Four,
 }
 
 /// The start of the error for servers that are too old.
@@ -28,10 +30,10 @@ const NAMED_REFUSAL: &str = "need all servers on this release";
 
 impl FeatureLevel {
     /// All levels, in order.
-    const ALL: [Self; 3] = [Self::One, Self::Two, Self::Three];
+    const ALL: [Self; 4] = [Self::One, Self::Two, Self::Three, Self::Four];
 
     /// The level of this program.
-    pub const NEWEST: Self = Self::Three;
+    pub const NEWEST: Self = Self::Four;
 
     /// The gossip tag in which a server announces its level.
     pub const TAG: &str = "_level";
@@ -42,6 +44,7 @@ impl FeatureLevel {
             Self::One => "0.0.0",
             Self::Two => "0.1.0",
             Self::Three => "0.2.0",
+            Self::Four => "0.3.0",
         }
     }
 
@@ -51,6 +54,7 @@ impl FeatureLevel {
             Self::One => 1,
             Self::Two => 2,
             Self::Three => 3,
+            Self::Four => 4,
         }
     }
 
