@@ -14,7 +14,7 @@
 //! awareness (the Lifeguard extensions), graceful leave, user events, full state sync between two
 //! members, reaping, and keys.
 //!
-//! To add a gossiped message: a variant of `Item` in `item.rs`, and its arm in `pool/mod.rs`.
+//! To add a gossiped message: a variant of `Item` in `item.rs`, and its arm in `pool/receive.rs`.
 //!
 //! `docs/gossip.md` specifies the wire format.
 

@@ -8,9 +8,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::*;
+use crate::exchange::Request;
+use crate::handle::KeyOperation;
 use crate::identity::encode_header;
-use crate::item::Suspect;
+use crate::item::{Alive, Down, Item, Leave, Suspect};
 use crate::member::Versions;
+use crate::packet;
 
 fn address(last: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, last], 8301))
