@@ -1,3 +1,4 @@
+use super::unicode::{CATEGORIES, SCRIPTS, unicode_class};
 use super::*;
 
 /// Returns the first match of an expression in a text.
