@@ -1,0 +1,316 @@
+use backup::stores::{Azure, AzureCloud, Gcs, S3};
+use client::{Address, Tls};
+
+use super::super::SYNTAX;
+use super::*;
+
+/// Resolves the settings from flags, an object `snapshot_agent` and environment variables.
+pub(in super::super) fn resolve(
+    args: &[&str],
+    section: &str,
+    environment: &[(&str, &str)],
+) -> Result<Settings, String> {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("agent.json");
+    fs::write(&file, format!(r#"{{"snapshot_agent": {section}}}"#)).unwrap();
+    let mut line: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
+    line.insert(0, format!("-config-file={}", file.display()));
+    let raw = RawSettings::read(&SYNTAX.parse(&line).unwrap())?;
+    let (mut output, mut errors) = (Vec::new(), Vec::new());
+    raw.resolve(&mut Console {
+        stdin: &mut &b""[..],
+        stdout: &mut output,
+        stderr: &mut errors,
+        stdout_is_terminal: false,
+        stderr_is_terminal: false,
+        env: environment.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect(),
+    })
+}
+
+fn address(settings: &Settings) -> String {
+    format!("{:?}", settings.client.address)
+}
+
+#[test]
+fn precedence_is_flags_then_files_then_environment() {
+    let environment = [
+        ("CONSUL_HTTP_ADDR", "environment:1"),
+        ("CONSUL_HTTP_TOKEN", "environment"),
+        ("CONSUL_CAPATH", "/environment"),
+    ];
+    let file =
+        r#"{"http_addr": "file:1", "token": "file", "snapshot": {"retain": 7, "interval": "2h"}}"#;
+    let flags = ["-http-addr=flag:1", "-token=flag", "-retain=8", "-interval=3h"];
+    let seen = |args: &[&str], file: &str, environment: &[(&str, &str)]| {
+        let settings = resolve(args, file, environment).unwrap();
+        (
+            address(&settings),
+            settings.client.token.clone(),
+            settings.retention.newest,
+            settings.interval.unwrap().as_secs() / 3600,
+        )
+    };
+    let http = |host: &str| format!("{:?}", Address::Http(format!("{host}:1")));
+    let default = format!("{:?}", Address::default());
+    assert_eq!(seen(&[], "{}", &[]), (default, String::new(), 30, 1));
+    assert_eq!(
+        seen(&[], "{}", &environment),
+        (http("environment"), "environment".to_owned(), 30, 1)
+    );
+    assert_eq!(seen(&[], file, &environment), (http("file"), "file".to_owned(), 7, 2));
+    assert_eq!(seen(&flags, file, &environment), (http("flag"), "flag".to_owned(), 8, 3));
+    // Empty values count as not set.
+    assert_eq!(seen(&["-token="], r#"{"token": ""}"#, &environment).1, "environment");
+    let tls =
+        resolve(&["-client-cert=c"], r#"{"key_file": "k"}"#, &environment).unwrap().client.tls;
+    assert_eq!(
+        tls,
+        Tls {
+            ca_path: Some("/environment".into()),
+            cert_file: Some("c".into()),
+            key_file: Some("k".into()),
+            ..Tls::default()
+        }
+    );
+}
+
+#[test]
+fn environment_variables_for_tls_and_authentication() {
+    let environment = [
+        ("CONSUL_HTTP_SSL", "true"),
+        ("CONSUL_HTTP_SSL_VERIFY", "false"),
+        ("CONSUL_HTTP_AUTH", "user:word"),
+    ];
+    let client = resolve(&[], r#"{"http_addr": "h:1"}"#, &environment).unwrap().client;
+    assert!(matches!(client.address, Address::Https(_)));
+    assert!(client.tls.skip_verification);
+    assert_eq!(client.credentials.unwrap().user, "user");
+}
+
+#[test]
+fn defaults_are_those_of_the_original() {
+    let settings = resolve(&[], "{}", &[]).unwrap();
+    assert_eq!(settings.log_level, LogLevel::Info);
+    assert_eq!(settings.syslog, None);
+    assert_eq!(settings.interval, Some(Duration::from_secs(3600)));
+    assert_eq!(settings.deregister_after, Some(Duration::from_secs(72 * 3600)));
+    assert_eq!(settings.service, "consul-snapshot");
+    assert_eq!(settings.lock_key, "consul-snapshot/lock");
+    assert_eq!((settings.max_failures, settings.stale), (3, false));
+    assert_eq!(settings.warnings, [""; 0]);
+    let storage = Storage {
+        destination: StoreSettings::Local(".".into()),
+        retention: Retention { newest: 30, ..Retention::default() },
+    };
+    assert_eq!(settings.destinations, [storage]);
+    let settings = resolve(&["-deregister-after=0", "-interval=0", "-syslog"], "{}", &[]).unwrap();
+    assert_eq!((settings.deregister_after, settings.interval), (None, None));
+    assert_eq!(settings.syslog, Some(Facility::LOCAL0));
+}
+
+#[test]
+fn passes_all_cloud_settings_to_the_store() {
+    let amazon = r#"{"aws_storage": {
+            "access_key_id": "id", "secret_access_key": "secret", "session_token": "token", "iam_endpoint": "http://iam",
+            "role_arn": "arn", "role_session_name": "name", "web_identity_token_file": "/token",
+            "sts_endpoint": "http://sts", "s3_region": "r", "s3_bucket": "b", "s3_key_prefix": "p",
+            "s3_server_side_encryption": true, "s3_static_snapshot_name": "static", "s3_enable_kms": true,
+            "s3_kms_key": "kms", "s3_endpoint": "http://s3", "s3_force_path_style": true}}"#;
+    let s3 = S3 {
+        region: "r".into(),
+        bucket: "b".into(),
+        key_prefix: "p".into(),
+        access_key_id: "id".into(),
+        secret_access_key: "secret".into(),
+        session_token: "token".into(),
+        endpoint: "http://s3".into(),
+        force_path_style: true,
+        server_side_encryption: true,
+        enable_kms: true,
+        kms_key: "kms".into(),
+        static_snapshot_name: "static".into(),
+        role_arn: "arn".into(),
+        role_session_name: "name".into(),
+        web_identity_token_file: "/token".into(),
+        sts_endpoint: "http://sts".into(),
+        iam_endpoint: "http://iam".into(),
+    };
+    let destination = |args: &[&str], file: &str, environment: &[(&str, &str)]| {
+        let mut settings = resolve(args, file, environment).unwrap();
+        assert_eq!(settings.destinations.len(), 1);
+        settings.destinations.remove(0).destination
+    };
+    assert_eq!(destination(&[], amazon, &[]), StoreSettings::S3(s3));
+    // Environment variables of the cloud providers are left to the store.
+    let environment = [("AWS_REGION", "there"), ("AWS_ROLE_ARN", "arn")];
+    let s3 = S3 { bucket: "b".into(), key_prefix: "consul-snapshot".into(), ..S3::default() };
+    assert_eq!(destination(&["-aws-s3-bucket=b"], "{}", &environment), StoreSettings::S3(s3));
+    let azure = r#"{"azure_blob_storage": {"account_name": "a", "account_key": "k", "container_name": "c",
+            "environment": "AzureChinaCloud", "service_principal_id": "id", "service_principal_secret": "secret",
+            "tenant_id": "t", "key_prefix": "p", "endpoint": "http://az"}}"#;
+    let expected = Azure {
+        account_name: "a".into(),
+        account_key: "k".into(),
+        container_name: "c".into(),
+        prefix: "p".into(),
+        environment: AzureCloud::China,
+        service_principal_id: "id".into(),
+        service_principal_secret: "secret".into(),
+        tenant_id: "t".into(),
+        endpoint: "http://az".into(),
+    };
+    assert_eq!(destination(&[], azure, &[]), StoreSettings::Azure(expected));
+    let expected =
+        Gcs { bucket: "b".into(), prefix: "consul-snapshot".into(), endpoint: "http://g".into() };
+    assert_eq!(
+        destination(&["-gcs-bucket=b", "-gcs-endpoint=http://g"], "{}", &[]),
+        StoreSettings::Gcs(expected)
+    );
+}
+
+#[test]
+fn destinations_have_their_own_retention() {
+    let file = r#"{"snapshot": {"retain": 5, "retain_daily": 6}, "backup_destinations": {
+            "local_storage": [{"path": "/a"}, {"path": "/b", "retain": 0, "retain_monthly": 2}],
+            "aws_storage": [{"s3_bucket": "x", "s3_region": "r"}, {"s3_bucket": "x", "s3_region": "r", "s3_key_prefix": "other"}]}}"#;
+    let settings = resolve(&["-retain-daily=9"], file, &[]).unwrap();
+    let mut shown: Vec<_> = settings
+        .destinations
+        .iter()
+        .map(|storage| {
+            let Retention { newest, daily, monthly, .. } = storage.retention;
+            (location_of(&storage.destination), newest, daily, monthly)
+        })
+        .collect();
+    shown.sort();
+    let expected = [
+        ("/a", 5, 9, 0),
+        ("/b", 0, 9, 2),
+        ("s3://x/consul-snapshot/", 5, 9, 0),
+        ("s3://x/other/", 5, 9, 0),
+    ];
+    assert_eq!(
+        shown,
+        expected.map(|(location, newest, daily, monthly)| (
+            location.to_owned(),
+            newest,
+            daily,
+            monthly
+        ))
+    );
+
+    // Several kinds outside of the list are several destinations, except for the directory.
+    let args = ["-aws-s3-bucket=b", "-gcs-bucket=b", "-local-path=/a"];
+    let settings = resolve(&args, "{}", &[]).unwrap();
+    assert_eq!(settings.destinations.len(), 2);
+    assert_eq!(
+        settings.warnings,
+        [
+            "ignoring local_storage.path: another storage is configured; use backup_destinations for several"
+        ]
+    );
+}
+
+#[test]
+fn reports_invalid_settings() {
+    let cases: &[(&[&str], &str, &str)] = &[
+        (
+            &["-interval=1ms"],
+            "{}",
+            "snapshot.interval: 1ms is out of range: must be 0 or from 1s to 8784h0m0s",
+        ),
+        (
+            &["-interval=9000h"],
+            "{}",
+            "snapshot.interval: 9000h0m0s is out of range: must be 0 or from 1s to 8784h0m0s",
+        ),
+        (
+            &["-log-level=loud"],
+            "{}",
+            "log.level: Invalid log level: LOUD. Valid log levels are: [TRACE DEBUG INFO WARN ERR]",
+        ),
+        (
+            &["-syslog", "-syslog-facility=x"],
+            "{}",
+            "log.syslog_facility: invalid syslog facility: x",
+        ),
+        (&["-http-addr=a b"], "{}", "http_addr: invalid address \"a b\""),
+        (&["extra"], "{}", "Too many arguments (expected 0, got 1): \"extra\" is not a flag"),
+        (
+            &["-azure-blob-container-name=c", "-azure-blob-environment=moon"],
+            "{}",
+            "azure_blob_storage.environment: unknown cloud \"moon\": expected AZUREPUBLICCLOUD, AZURECHINACLOUD, \
+                 AZUREGERMANCLOUD or AZUREUSGOVERNMENTCLOUD",
+        ),
+        (&["-aws-s3-region=r"], "{}", "aws_storage.s3_region requires aws_storage.s3_bucket"),
+        (
+            &["-encrypt-to=ssh-ed25519 AAAA"],
+            "{}",
+            "snapshot.encrypt_to: SSH keys are not supported; create a key with age-keygen",
+        ),
+        (
+            &["-local-scratch-path=/dev/null/x"],
+            "{}",
+            "snapshot.local_scratch_path: cannot write to /dev/null/x: not a directory",
+        ),
+        (
+            &["-login-auth-method=k8s"],
+            "{}",
+            "login.auth_method: auth methods are not supported by this release; use a token instead",
+        ),
+        (
+            &["-gcs-bucket=b"],
+            r#"{"backup_destinations": {"local_storage": [{"path": "/a"}]}}"#,
+            "google_storage.bucket can't be combined with backup_destinations: move it into backup_destinations",
+        ),
+        (
+            &[],
+            r#"{"backup_destinations": {"google_storage": [{"bucket": "a"}, {}]}}"#,
+            "backup_destinations.google_storage[1]: missing google_storage.bucket",
+        ),
+        (
+            &[],
+            r#"{"backup_destinations": {"local_storage": [{"path": "/a", "retain": 3}, {"path": "/a"}]}}"#,
+            "duplicate destination: /a",
+        ),
+        (
+            &[],
+            r#"{"backup_destinations": {"aws_storage": [{"s3_bucket": "a"}, {"s3_bucket": "a", "s3_key_prefix": "/consul-snapshot/"}]}}"#,
+            "duplicate destination: s3://a/consul-snapshot/",
+        ),
+    ];
+    for (args, file, message) in cases {
+        assert_eq!(resolve(args, file, &[]).err().as_deref(), Some(*message));
+    }
+}
+
+#[test]
+fn accepts_the_sample_file_of_the_original() {
+    // From its documentation: every key with its default.
+    let file = r#"{"http_addr": "127.0.0.1:8500", "token": "", "datacenter": "", "ca_file": "", "ca_path": "",
+            "cert_file": "", "key_file": "", "license_path": "/etc/license.hclic", "tls_server_name": "",
+            "login": {"auth_method": "", "bearer_token": "", "bearer_token_file": "", "meta": {}},
+            "log": {"level": "INFO", "enable_syslog": false, "syslog_facility": "LOCAL0"},
+            "snapshot": {"interval": "1h", "retain": 30, "stale": false, "service": "consul-snapshot",
+                "deregister_after": "72h", "lock_key": "consul-snapshot/lock", "max_failures": 3, "local_scratch_path": ""},
+            "local_storage": {"path": "."},
+            "aws_storage": {"access_key_id": "", "secret_access_key": "", "s3_region": "", "s3_bucket": "",
+                "s3_key_prefix": "consul-snapshot", "s3_server_side_encryption": false, "s3_static_snapshot_name": ""},
+            "azure_blob_storage": {"account_name": "", "account_key": "", "container_name": ""},
+            "google_storage": {"bucket": ""}}"#;
+    let settings = resolve(&[], file, &[]).unwrap();
+    assert_eq!(settings.destinations.len(), 1);
+    assert_eq!(settings.warnings, ["ignoring the license: none is needed"]);
+}
+
+#[test]
+fn lists_changed_keys() {
+    let raw = |args: &[&str]| {
+        let args: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
+        RawSettings::read(&SYNTAX.parse(&args).unwrap()).unwrap()
+    };
+    let before = raw(&["-token=a", "-retain=3"]);
+    assert_eq!(before.differences(&before), [""; 0]);
+    let after = raw(&["-token=b", "-stale"]);
+    assert_eq!(after.differences(&before), ["token", "snapshot.retain", "snapshot.stale"]);
+}
