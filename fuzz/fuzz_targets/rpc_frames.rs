@@ -2,7 +2,7 @@
 #![no_main]
 
 use rpc::frame::{self, Assembler, ByteBudget, Kind};
-use rpc::{Hop, Request};
+use rpc::{Envelope, Hop, Request};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let budget = ByteBudget::new(1 << 20);
@@ -25,6 +25,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
                     }
                     _ => assembler.finish(frame.id, frame.payload).map(|message| {
                         let _ = wire::compact::from_slice::<(Hop, Request)>(&message);
+                        let _ = wire::compact::from_slice::<(Hop, Request, Envelope)>(&message);
                     }),
                 };
                 if result.is_err() {

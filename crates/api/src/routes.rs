@@ -7,10 +7,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Instant;
 
 use ::agent::Agent;
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use metrics::Histogram;
 use model::Text;
-use rpc::Cluster;
+use rpc::{Cluster, Source};
 use tokio::sync::Semaphore;
 
 use crate::call::{Call, Handler, ResponseFuture};
@@ -274,6 +275,8 @@ pub struct Api {
     pub(crate) rng: Rng,
     /// A shared empty text, so that requests without `?dc` need no allocation.
     pub(crate) empty: Text,
+    /// This agent as `node.datacenter`, for the sources of its local clients.
+    agent_name: Text,
     headers: RwLock<Headers>,
     /// The latency metrics, indexed like [`ROUTES`] and then like [`METHODS`].
     timers: Vec<[Histogram; METHODS.len()]>,
@@ -292,6 +295,7 @@ impl Api {
         let headers = response_headers(&config.response_headers, &config, &agent);
         Self {
             cluster,
+            agent_name: format!("{}.{}", agent.node(), agent.datacenter()).into(),
             agent,
             rng: Rng::new(config.seed),
             empty: Text::default(),
@@ -367,7 +371,10 @@ impl Service for Arc<Api> {
             restrictions
                 .check_writer(&request, !matches!(route.policy, Read))
                 .and_then(|()| unsupported::check(&call, &path))
-                .and_then(|()| (route.handler)(call))
+                .and_then(|()| match route.policy {
+                    Write => self.source(&request).sync_scope(|| (route.handler)(call)),
+                    Read | Stream => (route.handler)(call),
+                })
                 .unwrap_or_else(ResponseFuture::Ready)
         } else {
             Response::new(StatusCode::INTERNAL_SERVER_ERROR).into()
@@ -380,9 +387,10 @@ impl Service for Arc<Api> {
             (ResponseFuture::Pending(response), Read) => {
                 ServiceResponse::LongPoll(self.finish(timer, response))
             }
-            (ResponseFuture::Pending(response), Write) => ServiceResponse::Deferred(
-                self.finish(timer, self.with_body_permit(length, response)),
-            ),
+            (ResponseFuture::Pending(response), Write) => {
+                let response = self.source(&request).scope(self.with_body_permit(length, response));
+                ServiceResponse::Deferred(self.finish(timer, response))
+            }
             (ResponseFuture::Pending(response), Stream) => {
                 ServiceResponse::Deferred(self.finish(timer, response))
             }
@@ -391,6 +399,11 @@ impl Service for Arc<Api> {
 }
 
 impl Api {
+    /// Returns the client that the writes of this request count for.
+    fn source(&self, request: &Request) -> Source {
+        Source::of_client(&self.agent_name, request.peer().map(|peer| peer.ip()))
+    }
+
     /// Delays a handler until the permits for a body of this length are available.
     fn with_body_permit(
         &self,
@@ -414,14 +427,13 @@ impl Api {
     fn finish(
         &self,
         timer: Timer,
-        response: BoxFuture<'static, Response>,
+        response: impl Future<Output = Response> + Send + 'static,
     ) -> BoxFuture<'static, Response> {
         let headers = self.headers();
-        Box::pin(async move {
-            let response = response.await;
+        Box::pin(response.map(move |response| {
             timer.stop();
             with_headers(response, &headers)
-        })
+        }))
     }
 
     /// Replaces the configured headers of all further responses.

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::{
-    ByteStream, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions,
+    ByteStream, Envelope, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions,
     SnapshotStream, WithMeta, WriteOptions,
 };
 
@@ -51,6 +51,8 @@ pub enum Hop {
     FirstFrom(FeatureLevel),
     /// [`Self::Forwarded`], from a server that decodes responses of this level.
     ForwardedFrom(FeatureLevel),
+    /// [`Self::Wan`], from a server that decodes responses of this level. Only servers of level 4 decode it.
+    WanFrom(FeatureLevel),
 }
 
 /// A request from one member to another.
@@ -169,6 +171,17 @@ pub trait RpcClient: Send + Sync + 'static {
         hop: Hop,
         request: Request,
     ) -> BoxFuture<'static, Result<Response, CallError>>;
+
+    /// Sends a request with its envelope. By default the envelope is left out.
+    fn call_with_envelope(
+        &self,
+        server: &ServerAddress,
+        hop: Hop,
+        request: Request,
+        _envelope: Envelope,
+    ) -> BoxFuture<'static, Result<Response, CallError>> {
+        self.call(server, hop, request)
+    }
 
     /// Requests a snapshot from this server.
     fn save(

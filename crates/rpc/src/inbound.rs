@@ -11,6 +11,7 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
+use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -29,12 +30,13 @@ use wire::compact;
 
 use self::encoder::{Encoder, Reply};
 use self::long_responses::{Call, LongResponses};
+use crate::envelope::RequestMessage;
 use crate::frame::{self, Assembler, ByteBudget, FrameError, Kind, PAYLOAD_MAX};
 use crate::frame_io::{BATCH_MAX, FrameIo, SendQueue};
 use crate::limits::Budgets;
 use crate::protocol::{PROGRESS_INTERVAL, Protocol, RESPONSE, WRITE_TIMEOUT};
 use crate::turn::{self, Quota, TurnEnd};
-use crate::{Hop, Request, Response, RpcHandler, ServerError};
+use crate::{Request, Response, RpcHandler, ServerError};
 
 /// How often deadlines are checked.
 const TICK: Duration = Duration::from_secs(5);
@@ -70,6 +72,7 @@ pub(crate) struct Shared {
 /// Its requests are charged to these budgets, together with those of other connections from the same address.
 pub(crate) async fn run<T>(
     io: T,
+    peer: IpAddr,
     protocol: Protocol,
     handler: Arc<dyn RpcHandler>,
     shared: Arc<Shared>,
@@ -85,6 +88,7 @@ where
         Protocol::Requests | Protocol::Snapshot => budgets.running,
     };
     let mut connection = InboundConnection {
+        peer,
         protocol,
         io: FrameIo::new(io),
         queue: SendQueue::default(),
@@ -117,6 +121,7 @@ where
 }
 
 struct InboundConnection<T> {
+    peer: IpAddr,
     protocol: Protocol,
     io: FrameIo<T>,
     queue: SendQueue,
@@ -378,7 +383,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
             Ok(place) => place,
             Err(error) => return self.respond_with_error(id, error),
         };
-        let (hop, request) = match compact::from_slice::<(Hop, Request)>(&message) {
+        let RequestMessage { hop, request, envelope } = match compact::from_slice(&message) {
             Ok(request) => request,
             Err(error) => {
                 let text = format!("cannot decode the request: {error}");
@@ -389,7 +394,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
             Request::Read(_, options) => (true, options.index > 0),
             Request::Write(..) | Request::Operate(..) | Request::Ping => (false, false),
         };
-        let response = self.handler.handle(hop, request);
+        let response = envelope.dispatch(self.peer, &*self.handler, hop, request);
         let work = if is_blocking {
             let (handle, registration) = AbortHandle::new_pair();
             self.blocking_reads.insert(id, handle);

@@ -18,7 +18,10 @@ mod stream;
 
 mod remote;
 
+mod envelope;
 mod sender_level;
+mod source;
+pub mod trace;
 
 mod server_list;
 
@@ -62,9 +65,11 @@ pub use cluster::{
     Backend, Cluster, Consistency, Meta, OperateOptions, ReadOptions, RestoreOptions,
     RestoreSummary, SaveOptions, SnapshotStream, WithMeta, WriteOptions,
 };
+pub use envelope::Envelope;
 pub use listener::{Listener, ListenerConfig};
 pub use pool::{Pool, PoolConfig};
 pub use remote::{RPC_HOLD_TIMEOUT, RemoteBackend};
 pub use sender_level::call_with_level;
 pub use server_list::ServerList;
+pub use source::Source;
 pub use stream::{Bodies, ByteSender, ByteStream, CheckedSender, StreamError, byte_stream};

@@ -52,7 +52,7 @@ pub(crate) struct LimitReached {
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit {
     sources: Arc<SourceLimits>,
-    address: IpAddr,
+    pub(crate) address: IpAddr,
     /// The budgets that all connections from this address share.
     pub(crate) budgets: Budgets,
 }

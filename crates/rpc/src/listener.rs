@@ -290,8 +290,8 @@ impl ConnectionHandler {
         Ok(match protocol {
             Protocol::Snapshot => snapshots::serve(stream, rpc_handler).await,
             Protocol::Raft | Protocol::Requests => {
-                let shared = Arc::clone(&self.shared);
-                inbound::run(stream, protocol, rpc_handler, shared, permit.budgets.clone()).await
+                let (shared, budgets) = (Arc::clone(&self.shared), permit.budgets.clone());
+                inbound::run(stream, permit.address, protocol, rpc_handler, shared, budgets).await
             }
         })
     }

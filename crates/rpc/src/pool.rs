@@ -14,12 +14,13 @@ use tokio::time::{Instant, timeout};
 use wire::compact;
 
 use crate::dialer::Dialer;
+use crate::envelope::RequestMessage;
 use crate::outbound::{self, Connection, OnDrop, ResponseFuture, SendError};
 use crate::protocol::Protocol;
 use crate::tls::Tls;
 use crate::{
-    ByteStream, CallError, Hop, Request, Response, RestoreOptions, RestoreSummary, RpcClient,
-    SaveOptions, ServerAddress, ServerError, SnapshotStream, snapshots,
+    ByteStream, CallError, Envelope, Hop, Request, Response, RestoreOptions, RestoreSummary,
+    RpcClient, SaveOptions, ServerAddress, ServerError, SnapshotStream, snapshots,
 };
 
 /// The timeouts of a [`Pool`].
@@ -279,32 +280,37 @@ impl Pool {
         }
     }
 
-    async fn request(
+    /// Encodes a request at once, so that the future needs no room for it. The first poll sends it.
+    fn request(
         self,
-        server: ServerAddress,
-        hop: Hop,
-        request: Request,
-    ) -> Result<Response, CallError> {
-        let deadline = Instant::now() + self.response_timeout(&request);
-        let on_drop = if matches!(&request, Request::Read(_, options) if options.index > 0) {
+        server: &ServerAddress,
+        message: &RequestMessage,
+    ) -> impl Future<Output = Result<Response, CallError>> + use<> {
+        let response_timeout = self.response_timeout(&message.request);
+        let on_drop = if matches!(&message.request, Request::Read(_, options) if options.index > 0)
+        {
             OnDrop::Cancel
         } else {
             OnDrop::Ignore
         };
-        let message =
-            compact::to_vec(&(hop, request)).map_err(|error| outcome_unknown(error.to_string()))?;
-        let response = self.send(
-            Protocol::Requests,
-            server.address,
-            &server.datacenter,
-            Bytes::from(message),
-            deadline,
-            on_drop,
-        )?;
-        let response = response.await?;
-        let answer: Result<Response, ServerError> =
-            response.decode().await.map_err(|error| outcome_unknown(error.to_string()))?;
-        Ok(answer?)
+        let (address, protocol, datacenter) = requests_key(server);
+        let encoded = compact::to_vec(message).map_err(|error| outcome_unknown(error.to_string()));
+        async move {
+            let deadline = Instant::now() + response_timeout;
+            let message = Bytes::from(encoded?);
+            let response = self.send(
+                protocol,
+                address,
+                &datacenter.to_str_lossy(),
+                message,
+                deadline,
+                on_drop,
+            )?;
+            let response = response.await?;
+            let answer: Result<Response, ServerError> =
+                response.decode().await.map_err(|error| outcome_unknown(error.to_string()))?;
+            Ok(answer?)
+        }
     }
 
     /// How long the server may take to respond.
@@ -331,7 +337,17 @@ impl RpcClient for Pool {
         hop: Hop,
         request: Request,
     ) -> BoxFuture<'static, Result<Response, CallError>> {
-        Box::pin(self.clone().request(server.clone(), hop, request))
+        self.call_with_envelope(server, hop, request, Envelope::default())
+    }
+
+    fn call_with_envelope(
+        &self,
+        server: &ServerAddress,
+        hop: Hop,
+        request: Request,
+        envelope: Envelope,
+    ) -> BoxFuture<'static, Result<Response, CallError>> {
+        Box::pin(self.clone().request(server, &RequestMessage { hop, request, envelope }))
     }
 
     fn save(

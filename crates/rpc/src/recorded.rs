@@ -18,6 +18,7 @@ use crate::{
 };
 
 mod catalog;
+mod envelope;
 
 mod acl;
 mod autopilot;
@@ -733,8 +734,14 @@ fn parts() -> Vec<Messages> {
     let behaviors = [Behavior::Release, Behavior::Delete];
     let modes = [RestoreMode::Replace, RestoreMode::Merge];
     let level = FeatureLevel::Three;
-    let hops =
-        [Hop::First, Hop::Forwarded, Hop::Wan, Hop::FirstFrom(level), Hop::ForwardedFrom(level)];
+    let hops = [
+        Hop::First,
+        Hop::Forwarded,
+        Hop::Wan,
+        Hop::FirstFrom(level),
+        Hop::ForwardedFrom(level),
+        Hop::WanFrom(FeatureLevel::Four),
+    ];
     let nodes = [NodeSummaries::All, NodeSummaries::Node(text()), NodeSummaries::Service(text())];
     let roles = [ServerRole::Leader, ServerRole::Follower, ServerRole::Leaderless];
     vec![
@@ -759,7 +766,9 @@ fn parts() -> Vec<Messages> {
         encoded(each_variant!(Section { Catalog, Sessions, Acl, Kv, Queries } of Section::ALL)),
         encoded(each_variant!(RestoreMode { Replace, Merge } of modes)),
         encoded(each_variant!(Consistency { Default, Consistent, Stale } of levels)),
-        encoded(each_variant!(Hop { First, Forwarded, Wan, FirstFrom, ForwardedFrom } of hops)),
+        encoded(
+            each_variant!(Hop { First, Forwarded, Wan, FirstFrom, ForwardedFrom, WanFrom } of hops),
+        ),
         encoded(each_variant!(NodeSummaries { All, Node, Service } of nodes)),
         encoded(each_variant!(ServerRole { Leader, Follower, Leaderless } of roles)),
         encoded(each_variant!(Error {
@@ -778,6 +787,7 @@ fn messages_match_the_first_release() {
     let messages = vec![
         frames(),
         envelopes(),
+        envelope::parts(),
         snapshots(),
         encoded(vec![("Entry".to_owned(), entry)]),
         encoded(each_variant!(Command {

@@ -4,9 +4,9 @@
 
 use model::{Error, FeatureLevel};
 
-use crate::{CallError, Hop, Request, Response, RpcClient, ServerAddress, ServerError};
+use crate::{CallError, Envelope, Hop, Request, Response, RpcClient, ServerAddress, ServerError};
 
-/// How releases 0.0.0 and 0.1.0 begin the error for a request that they can't decode.
+/// How older releases begin the error for a request that they can't decode.
 const UNDECODABLE: [&str; 2] =
     ["this server does not understand the request: ", "cannot decode the request: "];
 
@@ -17,23 +17,28 @@ impl Hop {
             Self::First | Self::Forwarded => FeatureLevel::One,
             // Older servers reach no other datacenter.
             Self::Wan => FeatureLevel::Three,
-            Self::FirstFrom(level) | Self::ForwardedFrom(level) => level,
+            Self::FirstFrom(level) | Self::ForwardedFrom(level) | Self::WanFrom(level) => level,
         }
     }
 
-    fn with_own_level(self) -> Self {
-        match self {
-            Self::First | Self::FirstFrom(_) => Self::FirstFrom(FeatureLevel::NEWEST),
-            Self::Forwarded | Self::ForwardedFrom(_) => Self::ForwardedFrom(FeatureLevel::NEWEST),
-            Self::Wan => self,
-        }
+    /// Adds this program's level, if a server of `server_level` can decode that.
+    fn for_server(self, server_level: FeatureLevel) -> Self {
+        let own = FeatureLevel::NEWEST;
+        let (announced, since) = match self {
+            Self::First | Self::FirstFrom(_) => (Self::FirstFrom(own), FeatureLevel::Three),
+            Self::Forwarded | Self::ForwardedFrom(_) => {
+                (Self::ForwardedFrom(own), FeatureLevel::Three)
+            }
+            Self::Wan | Self::WanFrom(_) => (Self::WanFrom(own), FeatureLevel::Four),
+        };
+        if server_level >= since { announced } else { self }
     }
 }
 
-/// Sends a request with this program's level, unless `server_level` is too old for that.
+/// Sends a request with this program's level and the current [`Envelope`], as far as `server_level` allows.
 ///
 /// Gossip may not know the server's level yet, or not its downgrade. Such a server rejects the request without executing
-/// it, and gets the request from `rebuild` without a level.
+/// it, and gets the request from `rebuild`: first without the envelope, then also without the level.
 ///
 /// # Errors
 /// As [`RpcClient::call`].
@@ -45,16 +50,41 @@ pub fn call_with_level<'a>(
     request: Request,
     rebuild: impl FnOnce() -> Request + Send + 'a,
 ) -> impl Future<Output = Result<Response, CallError>> + Send + 'a {
-    let announces = server_level.is_none_or(|level| level >= FeatureLevel::Three);
+    let server_level = server_level.unwrap_or(FeatureLevel::NEWEST);
+    let announced = hop.for_server(server_level);
+    let envelope = if server_level >= FeatureLevel::Four {
+        Envelope::current(&request)
+    } else {
+        Envelope::default()
+    };
+    let has_envelope = !envelope.is_empty();
     // Outside of the future, which would otherwise hold the request for as long as a blocking query waits.
-    let call = client.call(server, if announces { hop.with_own_level() } else { hop }, request);
+    let call = client.call_with_envelope(server, announced, request, envelope);
     async move {
         match call.await {
-            Err(error) if announces && is_undecodable(&error) => {}
+            Err(error) if announced != hop && is_undecodable(&error) => {}
             result => return result,
         }
-        client.call(server, hop, rebuild()).await
+        Box::pin(call_older(client, server, hop, has_envelope, rebuild())).await
     }
+}
+
+/// Repeats a request that the server could not decode, in the forms of older releases.
+async fn call_older(
+    client: &dyn RpcClient,
+    server: &ServerAddress,
+    hop: Hop,
+    had_envelope: bool,
+    request: Request,
+) -> Result<Response, CallError> {
+    let announced = hop.for_server(FeatureLevel::Three);
+    if had_envelope && announced != hop {
+        match client.call(server, announced, request.clone()).await {
+            Err(error) if is_undecodable(&error) => {}
+            result => return result,
+        }
+    }
+    client.call(server, hop, request).await
 }
 
 fn is_undecodable(error: &CallError) -> bool {

@@ -46,13 +46,12 @@ pub(crate) async fn operate(
             },
             Target::Remote(leader) => leader,
         };
-        let request = Request::Operate(operation.clone(), options.clone());
-        let is_repeatable = request.is_idempotent();
+        let request = || Request::Operate(operation.clone(), options.clone());
         match route::forward_write(core, leader, request).await? {
             ForwardOutcome::Response(Response::Operate(outcome)) => return Ok(outcome),
             ForwardOutcome::Response(_) => return Err(route::unexpected_response()),
             ForwardOutcome::NotDone => {}
-            ForwardOutcome::Unknown if is_repeatable => {}
+            ForwardOutcome::Unknown if request().is_idempotent() => {}
             ForwardOutcome::Unknown => return Err(ServerError::Failed(Error::OutcomeUnknown)),
         }
         routing.failed(&target);

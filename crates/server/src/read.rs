@@ -48,11 +48,9 @@ pub(crate) async fn read(
                 result => return result.map_err(ServerError::Failed),
             },
             Target::Remote(leader) => {
-                let options = ReadOptions {
-                    wait: deadline.map_or(Duration::ZERO, |at| at.duration_since(started)),
-                    ..options.clone()
-                };
-                let forwarded = Request::Read(request.clone(), options);
+                let wait = deadline.map_or(Duration::ZERO, |at| at.duration_since(started));
+                let forwarded =
+                    move || Request::Read(request.clone(), ReadOptions { wait, ..options.clone() });
                 // Boxed so that it doesn't enlarge the future of every local blocking query.
                 match Box::pin(route::forward_read(core, leader, forwarded)).await? {
                     ForwardOutcome::Response(Response::Read(result)) => return Ok(result),

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{Leadership, NodeId};
-use futures::future::BoxFuture;
 use model::Error;
 use rpc::{CallError, Hop, Request, Response, ServerAddress, ServerError};
 use tokio::time::Instant;
@@ -95,7 +94,7 @@ impl<'a> LeaderRequest<'a> {
             let now = Instant::now();
             if now >= deadline {
                 return Err(match self.hop {
-                    Hop::First | Hop::FirstFrom(_) | Hop::Wan => {
+                    Hop::First | Hop::FirstFrom(_) | Hop::Wan | Hop::WanFrom(_) => {
                         ServerError::Failed(Error::NoLeader)
                     }
                     Hop::Forwarded | Hop::ForwardedFrom(_) => ServerError::NotLeader,
@@ -124,7 +123,9 @@ impl<'a> LeaderRequest<'a> {
             return Ok(Some(Target::Local));
         }
         match self.hop {
-            Hop::First | Hop::FirstFrom(_) | Hop::Wan => Ok(self.core.leader().map(Target::Remote)),
+            Hop::First | Hop::FirstFrom(_) | Hop::Wan | Hop::WanFrom(_) => {
+                Ok(self.core.leader().map(Target::Remote))
+            }
             Hop::Forwarded | Hop::ForwardedFrom(_) if self.core.is_elected() => Ok(None),
             Hop::Forwarded | Hop::ForwardedFrom(_) => Err(ServerError::NotLeader),
         }
@@ -172,10 +173,14 @@ pub(crate) async fn target_without_hold(core: &Core, hop: Hop) -> Result<Target,
         return LeaderRequest::new(core, Hop::Forwarded).target().await;
     }
     match (hop, core.leader()) {
-        (Hop::First | Hop::FirstFrom(_) | Hop::Wan, Some(leader)) if core.knows_leader() => {
+        (Hop::First | Hop::FirstFrom(_) | Hop::Wan | Hop::WanFrom(_), Some(leader))
+            if core.knows_leader() =>
+        {
             Ok(Target::Remote(leader))
         }
-        (Hop::First | Hop::FirstFrom(_) | Hop::Wan, _) => Err(ServerError::Failed(Error::NoLeader)),
+        (Hop::First | Hop::FirstFrom(_) | Hop::Wan | Hop::WanFrom(_), _) => {
+            Err(ServerError::Failed(Error::NoLeader))
+        }
         (Hop::Forwarded | Hop::ForwardedFrom(_), _) => Err(ServerError::NotLeader),
     }
 }
@@ -194,10 +199,9 @@ pub(crate) enum ForwardOutcome {
 pub(crate) async fn forward_read(
     core: &Core,
     leader: &Leader,
-    request: Request,
+    request: impl Fn() -> Request + Send,
 ) -> Result<ForwardOutcome, ServerError> {
-    directory::require_level(core, request.level()).map_err(ServerError::Failed)?;
-    let call = call_leader(core, leader, request);
+    let call = call_leader(core, leader, request).map_err(ServerError::Failed)?;
     tokio::select! {
         biased;
         result = call => outcome(leader, result),
@@ -210,30 +214,32 @@ pub(crate) async fn forward_read(
 pub(crate) async fn forward_write(
     core: &Core,
     leader: &Leader,
-    request: Request,
+    request: impl Fn() -> Request + Send,
 ) -> Result<ForwardOutcome, ServerError> {
-    directory::require_level(core, request.level()).map_err(ServerError::Failed)?;
-    let mut call = call_leader(core, leader, request);
+    let call = call_leader(core, leader, request).map_err(ServerError::Failed)?;
     let too_late = async {
         core.deposed(leader).await;
         tokio::time::sleep(core.config.rpc_hold_timeout).await;
     };
     tokio::select! {
         biased;
-        result = &mut call => outcome(leader, result),
+        result = call => outcome(leader, result),
         () = too_late => Ok(ForwardOutcome::Unknown),
     }
 }
 
-/// Sends a request to the leader, with this server's feature level.
+/// Sends a request to the leader, with this server's feature level. Fails unless all servers support the request.
+///
+/// `build` runs a second time only if the leader is older than gossip says.
 pub(crate) fn call_leader<'a>(
     core: &'a Core,
     leader: &'a Leader,
-    request: Request,
-) -> BoxFuture<'a, Result<Response, CallError>> {
-    let (server, first) = (&leader.server, request.clone());
+    build: impl Fn() -> Request + Send + 'a,
+) -> Result<impl Future<Output = Result<Response, CallError>> + Send + 'a, Error> {
+    let (server, request) = (&leader.server, build());
+    directory::require_level(core, request.level())?;
     let level = directory::level_of(core, &server.node);
-    Box::pin(rpc::call_with_level(&*core.rpc, server, level, Hop::Forwarded, first, || request))
+    Ok(rpc::call_with_level(&*core.rpc, server, level, Hop::Forwarded, request, build))
 }
 
 fn outcome(

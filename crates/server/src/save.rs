@@ -35,7 +35,9 @@ pub(crate) async fn save(
     if !options.stale {
         match route::target_without_hold(core, hop).await? {
             Target::Local => core.consensus.read_barrier().await.map_err(|_| match hop {
-                Hop::First | Hop::FirstFrom(_) | Hop::Wan => ServerError::Failed(Error::NoLeader),
+                Hop::First | Hop::FirstFrom(_) | Hop::Wan | Hop::WanFrom(_) => {
+                    ServerError::Failed(Error::NoLeader)
+                }
                 Hop::Forwarded | Hop::ForwardedFrom(_) => ServerError::NotLeader,
             })?,
             Target::Remote(leader) => {

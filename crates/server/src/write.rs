@@ -41,7 +41,7 @@ pub(crate) async fn write(
             },
             Target::Remote(leader) => leader,
         };
-        let request = Request::Write(command.clone(), options.clone());
+        let request = || Request::Write(command.clone(), options.clone());
         match route::forward_write(core, leader, request).await? {
             ForwardOutcome::Response(Response::Write(reply)) => return Ok(reply),
             ForwardOutcome::Response(_) => return Err(route::unexpected_response()),

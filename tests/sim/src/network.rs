@@ -18,8 +18,8 @@ use gossip::sim::{LinkConditions, Net};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rpc::{
-    ByteStream, CallError, Hop, Request, Response, RestoreOptions, RestoreSummary, RpcClient,
-    RpcHandler, SaveOptions, ServerAddress, SnapshotStream,
+    ByteStream, CallError, Envelope, Hop, Request, Response, RestoreOptions, RestoreSummary,
+    RpcClient, RpcHandler, SaveOptions, ServerAddress, SnapshotStream,
 };
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
@@ -454,6 +454,16 @@ impl RpcClient for Endpoint {
         hop: Hop,
         request: Request,
     ) -> BoxFuture<'static, Result<Response, CallError>> {
+        self.call_with_envelope(server, hop, request, Envelope::default())
+    }
+
+    fn call_with_envelope(
+        &self,
+        server: &ServerAddress,
+        hop: Hop,
+        request: Request,
+        envelope: Envelope,
+    ) -> BoxFuture<'static, Result<Response, CallError>> {
         let (endpoint, server) = (self.clone(), server.clone());
         self.network.count_call(self.from, &request);
         let waits = match &request {
@@ -464,7 +474,10 @@ impl RpcClient for Endpoint {
             }
         };
         Box::pin(async move {
-            let call = move |server: Arc<dyn RpcHandler>| server.handle(hop, request);
+            let sender = pool_address(endpoint.from).ip();
+            let call = move |server: Arc<dyn RpcHandler>| {
+                envelope.dispatch(sender, &*server, hop, request)
+            };
             endpoint.call_at(&server, "request", DEADLINE + waits, call).await
         })
     }

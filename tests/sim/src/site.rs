@@ -11,8 +11,8 @@ use futures::future::BoxFuture;
 use gossip::Gossip;
 use gossip::member_file::MemoryStorage;
 use rpc::{
-    ByteStream, CallError, Hop, Request, Response, RestoreOptions, RestoreSummary, RpcClient,
-    SaveOptions, ServerAddress, SnapshotStream,
+    ByteStream, CallError, Envelope, Hop, Request, Response, RestoreOptions, RestoreSummary,
+    RpcClient, SaveOptions, ServerAddress, SnapshotStream,
 };
 use tokio::time::sleep;
 
@@ -144,7 +144,17 @@ impl RpcClient for Router {
         hop: Hop,
         request: Request,
     ) -> BoxFuture<'static, Result<Response, CallError>> {
-        self.network(server).call(server, hop, request)
+        self.call_with_envelope(server, hop, request, Envelope::default())
+    }
+
+    fn call_with_envelope(
+        &self,
+        server: &ServerAddress,
+        hop: Hop,
+        request: Request,
+        envelope: Envelope,
+    ) -> BoxFuture<'static, Result<Response, CallError>> {
+        self.network(server).call_with_envelope(server, hop, request, envelope)
     }
 
     fn save(

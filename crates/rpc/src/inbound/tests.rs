@@ -6,8 +6,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use super::*;
 use crate::frame::{Frame, HEADER_SIZE, PARTIAL_MAX};
 use crate::{
-    ByteStream, Meta, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions, SnapshotStream,
-    WithMeta,
+    ByteStream, Hop, Meta, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions,
+    SnapshotStream, WithMeta,
 };
 
 type Answer<T> = BoxFuture<'static, Result<T, ServerError>>;
@@ -76,8 +76,14 @@ impl Peer {
         let shared = Arc::new(Shared { requests: AtomicUsize::new(0), requests_max: usize::MAX });
         let budgets = Budgets { partial: ByteBudget::new(0), running: ByteBudget::new(usize::MAX) };
         let handler = Arc::new(Keys { count, gate: gate.boxed().shared() });
-        let server =
-            tokio::spawn(run(io, Protocol::Requests, handler, Arc::clone(&shared), budgets));
+        let server = tokio::spawn(run(
+            io,
+            [127, 0, 0, 1].into(),
+            Protocol::Requests,
+            handler,
+            Arc::clone(&shared),
+            budgets,
+        ));
         Self { stream, shared, server }
     }
 

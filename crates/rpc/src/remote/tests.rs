@@ -257,6 +257,28 @@ async fn the_level_is_announced_to_servers_that_decode_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_request_with_an_envelope_falls_back_to_older_forms() {
+    let (first, wan) = (Hop::FirstFrom(FeatureLevel::NEWEST), Hop::WanFrom(FeatureLevel::NEWEST));
+    for (level, hop, attempts) in [
+        (Some(FeatureLevel::Four), Hop::First, &[first, first][..]),
+        (None, Hop::First, &[first, first, Hop::First]),
+        (Some(FeatureLevel::Four), Hop::Wan, &[wan]),
+        (Some(FeatureLevel::Four), Hop::Wan, &[wan, Hop::Wan]),
+        (Some(FeatureLevel::Three), Hop::Wan, &[Hop::Wan]),
+    ] {
+        let refusal = || Outcome::Failed(Error::Internal("cannot decode the request: x".into()));
+        let script = (1..attempts.len())
+            .fold(ScriptedClient::default(), |script, _| script.then(NOW, refusal()))
+            .then(NOW, Outcome::Done);
+        let server = remote(&script, &["a"]).first(b"").unwrap();
+        let write = || Request::Write(Command::Txn(Vec::new()), WriteOptions::default());
+        let call = || call_with_level(&script, &server, level, hop, write(), write);
+        crate::Source::UnixSocket("a.dc1".into()).sync_scope(call).await.unwrap();
+        assert_eq!(script.0.lock().unwrap().hops, attempts);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_dry_run_is_not_sent_to_older_servers() {
     let remote = remote(&ScriptedClient::default(), &["a"]);
     remote.servers().set_levels(vec![("a".to_owned(), FeatureLevel::Two)]);

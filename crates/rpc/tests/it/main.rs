@@ -4,6 +4,7 @@
 
 mod calls;
 mod docs;
+mod envelope;
 mod faults;
 mod liveness;
 mod member;

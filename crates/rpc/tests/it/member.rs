@@ -31,6 +31,8 @@ pub(crate) struct Echo {
     pub(crate) wake: Notify,
     /// Number of snapshot chunks sent.
     pub(crate) pieces: AtomicUsize,
+    /// The context in which the last request ran.
+    pub(crate) envelope: std::sync::Mutex<rpc::Envelope>,
 }
 
 struct WaitGuard(Arc<Echo>);
@@ -71,6 +73,8 @@ impl RpcHandler for Member {
     ) -> BoxFuture<'static, Result<Response, ServerError>> {
         let echo = Arc::clone(&self.0);
         Box::pin(async move {
+            let (source, trace) = (rpc::Source::current(), rpc::trace::SpanContext::current());
+            *echo.envelope.lock().unwrap() = rpc::Envelope { source, trace };
             match request {
                 Request::Read(ReadRequest::KvGet(KvGet { key }), options) => {
                     if options.index > 0 {

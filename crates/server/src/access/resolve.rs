@@ -165,7 +165,7 @@ async fn resolve_on_leader(core: &Core, hop: Hop, token: &Text) -> Result<Resolv
         Err(_) => Operation::ResolveToken,
     };
     let options = OperateOptions { token: token.clone(), ..OperateOptions::default() };
-    let call = call_leader(core, &leader, Request::Operate(operation, options));
+    let call = call_leader(core, &leader, || Request::Operate(operation.clone(), options.clone()))?;
     match tokio::time::timeout(LEADER_TIMEOUT, call).await {
         Ok(Ok(Response::Operate(OperationResponse::Policy(resolved)))) => {
             Resolved::from_response(core, *resolved)

@@ -10,7 +10,7 @@ use model::{
 };
 use rpc::{
     CallError, Consistency, Hop, OperateOptions, ReadOptions, Request, Response, ServerError,
-    WithMeta, WriteOptions,
+    WithMeta, WriteOptions, call_with_level,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -81,6 +81,8 @@ pub(super) struct WanRequest<'a> {
     needs_leader: bool,
     tried: Vec<SocketAddr>,
     last_error: Option<Error>,
+    /// The level of the server that was chosen last.
+    server_level: Option<FeatureLevel>,
 }
 
 /// The result of comparing the paths to a datacenter.
@@ -101,19 +103,27 @@ impl<'a> WanRequest<'a> {
         if hop != Hop::First {
             return Err(ServerError::Failed(Error::NoPath));
         }
-        Ok(Self { core, datacenter, needs_leader, tried: Vec::new(), last_error: None })
+        Ok(Self {
+            core,
+            datacenter,
+            needs_leader,
+            tried: Vec::new(),
+            last_error: None,
+            server_level: None,
+        })
     }
 
     async fn call(
         &mut self,
         level: FeatureLevel,
-        attempt: impl Fn() -> Request,
+        attempt: impl Fn() -> Request + Sync,
     ) -> Result<Response, Error> {
         loop {
             let (path, _demand) = self.next_path(level).await?;
+            let (rpc, server) = (&*self.core.rpc, &path.server);
             let request = attempt();
             let is_idempotent = request.is_idempotent();
-            let call = self.core.rpc.call(&path.server, Hop::Wan, request);
+            let call = call_with_level(rpc, server, self.server_level, Hop::Wan, request, &attempt);
             match path.unless_silent(call).await {
                 Ok(response) => return Ok(response),
                 Err(CallError::OutcomeUnknown(reason)) if !is_idempotent => {
@@ -155,6 +165,7 @@ impl<'a> WanRequest<'a> {
             match self.choose(datacenter) {
                 Choice::Use(path) => {
                     metrics::CROSS_DATACENTER.increment(1);
+                    self.server_level = datacenter.level_of(path);
                     return Ok((Arc::clone(path), demand));
                 }
                 Choice::WaitForProbes => {}

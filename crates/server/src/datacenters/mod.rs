@@ -80,8 +80,10 @@ pub(crate) fn admit(core: &Core, hop: Hop, datacenter: &[u8]) -> Result<Hop, Ser
     match hop {
         Hop::First | Hop::FirstFrom(_) => Ok(Hop::First),
         Hop::Forwarded | Hop::ForwardedFrom(_) => Ok(Hop::Forwarded),
-        Hop::Wan if datacenter == core.config.datacenter.as_bytes() => Ok(Hop::First),
-        Hop::Wan => Err(ServerError::NotLeader),
+        Hop::Wan | Hop::WanFrom(_) if datacenter == core.config.datacenter.as_bytes() => {
+            Ok(Hop::First)
+        }
+        Hop::Wan | Hop::WanFrom(_) => Err(ServerError::NotLeader),
     }
 }
 

@@ -81,6 +81,11 @@ impl Datacenter {
         self.servers.iter().map(|server| &server.path)
     }
 
+    /// Returns the level of the server at the end of this path.
+    pub(super) fn level_of(&self, path: &Arc<Path>) -> Option<FeatureLevel> {
+        self.servers.iter().find(|it| Arc::ptr_eq(&it.path, path)).map(|it| it.level)
+    }
+
     /// Whether one of its servers is alive in gossip or responds to probes.
     pub(super) fn is_alive(&self) -> bool {
         let is_up = |path: &Arc<Path>| matches!(path.health(), Health::Up(_));

@@ -10,8 +10,8 @@ use futures::future::BoxFuture;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rpc::{
-    ByteStream, CallError, Hop, Request, Response, RestoreOptions, RestoreSummary, RpcClient,
-    RpcHandler, SaveOptions, ServerAddress, SnapshotStream,
+    ByteStream, CallError, Envelope, Hop, Request, Response, RestoreOptions, RestoreSummary,
+    RpcClient, RpcHandler, SaveOptions, ServerAddress, SnapshotStream,
 };
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -193,8 +193,20 @@ impl RpcClient for SimRpcClient {
         hop: Hop,
         request: Request,
     ) -> BoxFuture<'static, Result<Response, CallError>> {
+        self.call_with_envelope(server, hop, request, Envelope::default())
+    }
+
+    fn call_with_envelope(
+        &self,
+        server: &ServerAddress,
+        hop: Hop,
+        request: Request,
+        envelope: Envelope,
+    ) -> BoxFuture<'static, Result<Response, CallError>> {
         let (rpc_network, from, to) = (self.rpc_network.clone(), self.from, server.address);
-        Box::pin(rpc_network.deliver(from, to, move |handler| handler.handle(hop, request)))
+        Box::pin(rpc_network.deliver(from, to, move |handler| {
+            envelope.dispatch(from.ip(), &*handler, hop, request)
+        }))
     }
 
     fn last_received(&self, _: &ServerAddress) -> Option<Instant> {
