@@ -14,7 +14,7 @@ use model::{Access, DownPolicy, Error, Grant, Permissions, Policy, ResolvedToken
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ring::hmac;
-use rpc::Cluster;
+use rpc::{Cluster, DryRunLog};
 use tokio::time::Instant;
 
 use crate::SharedToken;
@@ -70,7 +70,9 @@ impl Authorization {
     pub(crate) fn allow_scripts(&self) -> bool {
         match self {
             Self::Unenforced => false,
-            Self::Enforced(authority) => authority.is_unlimited() || authority.denies_by_default(),
+            Self::Enforced(authority) => {
+                authority.denies_by_default() || authority.allows_everything()
+            }
         }
     }
 }
@@ -113,6 +115,7 @@ struct Inner {
     down_policy: DownPolicy,
     /// Never locked across an await.
     cache: Mutex<Cache>,
+    dry_run_log: DryRunLog,
 }
 
 /// The keyed hash of a token.
@@ -161,6 +164,7 @@ impl AclResolver {
             master_permissions: master_permissions(config.node),
             down_policy: config.down_policy,
             cache: Mutex::new(Cache::default()),
+            dry_run_log: DryRunLog::default(),
         })))
     }
 
@@ -222,6 +226,10 @@ impl Inner {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn for_request(&self, permissions: Permissions) -> Authorization {
+        Authorization::Enforced(self.dry_run_log.observe(permissions))
+    }
+
     /// Returns the authorization if it is known without a request to the servers.
     fn cached(&self, digest: &TokenDigest) -> Option<Authorization> {
         let now = Instant::now();
@@ -238,7 +246,7 @@ impl Inner {
         let known = cache.tokens.get_mut(digest)?;
         known.last_used = used;
         (now < known.expires && known.is_valid(now))
-            .then(|| Authorization::Enforced(known.permissions.clone()))
+            .then(|| self.for_request(known.permissions.clone()))
     }
 
     /// Caches the response of the servers, and converts it to an authorization.
@@ -266,7 +274,7 @@ impl Inner {
             last_used: cache.uses,
         };
         cache.tokens.insert(digest, known);
-        Ok(Authorization::Enforced(authority))
+        Ok(self.for_request(authority))
     }
 
     /// Applies the down policy while the servers are unreachable.
@@ -296,7 +304,7 @@ impl Inner {
                 Some(known) => {
                     // Otherwise each request would wait for the servers' timeout again.
                     known.expires = now + EXTENDED_TTL;
-                    Authorization::Enforced(known.permissions.clone())
+                    self.for_request(known.permissions.clone())
                 }
                 None => uniform_authorization(Access::Deny),
             },

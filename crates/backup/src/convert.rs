@@ -97,6 +97,9 @@ fn rewrite(
         bytes.clear();
     }
     let acls = acls.into_view();
+    for policy in acls.acl_definitions().all_policies().filter(|it| !it.is_enforced()) {
+        losses.named.add(&format!("policy {:?} becomes enforced", policy.name));
+    }
     match release {
         Release::Original => original::write_acls(&acls, datacenter, &mut bytes, &mut losses),
         Release::Current => current::write_acls(&acls, &mut bytes, &mut losses),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Access, Error, Index, Permissions, Policy, Text, TokenDetails};
+use crate::{Access, DryRun, Error, Index, Permissions, Policy, Text, TokenDetails};
 
 /// The id of the token that applies to requests without one.
 pub const ANONYMOUS: &str = "anonymous";
@@ -161,6 +161,7 @@ impl ResolvedToken {
     /// Returns the form that releases before 0.2.0 can decode. It never grants more.
     #[must_use]
     pub fn for_older_members(mut self) -> Self {
+        self.grant = self.grant.without_dry_run();
         if let Grant::Rules(policy) = &mut self.grant {
             *policy = policy.as_prefixes();
         }
@@ -180,9 +181,21 @@ pub enum Grant {
     Everything,
     /// The token's rules apply.
     Rules(Policy),
+    /// The token's rules apply, but some are not enforced.
+    DryRun(DryRun),
 }
 
 impl Grant {
+    /// Returns a form that release 0.2.0 can decode. It allows the same, but nothing is reported.
+    #[must_use]
+    pub fn without_dry_run(self) -> Self {
+        match self {
+            Self::DryRun(dry_run) if dry_run.is_unlimited => Self::Everything,
+            Self::DryRun(dry_run) => Self::Rules(dry_run.policy().clone()),
+            Self::Disabled | Self::Unknown | Self::Everything | Self::Rules(_) => self,
+        }
+    }
+
     /// Converts it to the [`Permissions`] that requests are authorized with.
     ///
     /// # Errors
@@ -192,6 +205,7 @@ impl Grant {
             Self::Disabled | Self::Everything => Ok(Permissions::unlimited()),
             Self::Unknown => Err(Error::AclNotFound),
             Self::Rules(policy) => Ok(Permissions::limited(policy, version_8)),
+            Self::DryRun(dry_run) => Ok(Permissions::with_dry_run(dry_run, version_8)),
         }
     }
 }

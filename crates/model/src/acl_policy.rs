@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{Access, Index, Permissions, Resource, Row, Text};
+use crate::{Access, FeatureLevel, Index, Permissions, Resource, Row, Text};
 
 /// The id of the built-in policy `global-management`.
 pub const GLOBAL_MANAGEMENT_ID: Uuid = Uuid::from_u128(1);
@@ -30,9 +30,28 @@ pub struct AclPolicy {
     pub create_index: Index,
     /// The index at which it was last modified.
     pub modify_index: Index,
+    /// `Some(false)` if its denials are only reported. An update with `None` keeps the stored value, and `Some(true)` is
+    /// stored as `None`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub enforce: Option<bool>,
 }
 
 impl AclPolicy {
+    /// Returns whether its rules may deny something.
+    pub fn is_enforced(&self) -> bool {
+        self.enforce != Some(false)
+    }
+
+    /// Returns the name of its feature, for the error about older servers.
+    pub fn feature(&self) -> &'static str {
+        if self.enforce.is_some() { "unenforced policies" } else { "policies" }
+    }
+
+    /// Returns the level that members need to decode it.
+    pub fn level(&self) -> FeatureLevel {
+        if self.enforce.is_some() { FeatureLevel::Four } else { FeatureLevel::Three }
+    }
+
     /// Returns the policies that exist without being stored.
     pub fn built_in() -> &'static [Arc<Self>] {
         static POLICIES: LazyLock<[Arc<AclPolicy>; 2]> = LazyLock::new(|| {
@@ -68,6 +87,7 @@ fn uniform(id: Uuid, name: &str, grants: &str, access: Access) -> Arc<AclPolicy>
         datacenters: Vec::new(),
         create_index: 1,
         modify_index: 1,
+        enforce: None,
     })
 }
 

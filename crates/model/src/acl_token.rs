@@ -193,7 +193,8 @@ impl AclOp {
             | Self::TokenClone { .. }
             | Self::TokenDelete(_)
             | Self::TokensExpire { .. } => "tokens with accessors",
-            Self::PolicyCreate(_) | Self::PolicyUpdate(_) | Self::PolicyDelete(_) => "policies",
+            Self::PolicyCreate(policy) | Self::PolicyUpdate(policy) => policy.feature(),
+            Self::PolicyDelete(_) => "policies",
             Self::RoleCreate(_) | Self::RoleUpdate(_) | Self::RoleDelete(_) => "roles",
         }
     }

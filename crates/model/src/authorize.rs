@@ -462,6 +462,12 @@ fn authorize_deregistration(
     if !permissions.enforces_version_8() {
         return Ok(());
     }
+    // Either permission below suffices, so losing only one is not reported.
+    if let Some(enforced) = permissions.if_enforced()
+        && authorize_target(deregistration, &enforced, state).is_ok()
+    {
+        return Ok(());
+    }
     let node = &deregistration.node;
     // As in a current Consul, so that a node identity can remove a service whose token is gone.
     if permissions.policy().is_some_and(|policy| policy.is_merged)
@@ -469,7 +475,16 @@ fn authorize_deregistration(
     {
         return Ok(());
     }
-    match &deregistration.target {
+    authorize_target(deregistration, permissions, state)
+}
+
+/// Checks write access to the node, service or check that is deregistered.
+fn authorize_target(
+    Deregistration { node, target }: &Deregistration,
+    permissions: &Permissions,
+    state: &dyn StateLookup,
+) -> Result<(), Error> {
+    match target {
         DeregisterTarget::Node => authorize_node(Resource::Node, node, permissions, state),
         DeregisterTarget::Service(id) => match state.service(node, id) {
             Some(service) => permissions.require(Resource::Service, &service.name, Access::Write),

@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{Command, Error, KvOp, KvVerb, Operation, ReadRequest};
+use crate::{AclChange, AclObject, AclOp, Command, Error, KvOp, KvVerb, Operation, ReadRequest};
 
 /// The level of commands, read requests and operations that a server supports. It includes all lower levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -162,12 +162,24 @@ impl Command {
             | Self::RestoreBegin(_)
             | Self::RestoreChunk(_)
             | Self::RestoreCommit(_) => FeatureLevel::One,
-            Self::CatalogTxn(_)
-            | Self::KvReplication(_)
-            | Self::AutopilotSet(_)
-            | Self::AclReplicate(_)
-            | Self::Acl(_) => FeatureLevel::Three,
+            Self::CatalogTxn(_) | Self::KvReplication(_) | Self::AutopilotSet(_) => {
+                FeatureLevel::Three
+            }
+            Self::Acl(op) => match &**op {
+                AclOp::PolicyCreate(policy) | AclOp::PolicyUpdate(policy) => policy.level(),
+                _ => FeatureLevel::Three,
+            },
+            Self::AclReplicate(batch) => {
+                batch.changes.iter().map(change_level).max().unwrap_or(FeatureLevel::Three)
+            }
         }
+    }
+}
+
+fn change_level(change: &AclChange) -> FeatureLevel {
+    match change {
+        AclChange::Put(AclObject::Policy(policy)) => policy.level(),
+        _ => FeatureLevel::Three,
     }
 }
 

@@ -12,6 +12,7 @@ impl ReadResponse {
         if permissions.is_unlimited() {
             return false;
         }
+        let permissions = permissions.unobserved();
         let hides = |resource, name: &[u8]| !permissions.allows(resource, name, Access::Read);
         let hides_below =
             |resource, prefix: &[u8]| !permissions.allows_prefix(resource, prefix, Access::Read);

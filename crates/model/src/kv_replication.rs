@@ -29,9 +29,14 @@ impl KvSource {
     /// Requires read access to all replicated keys. In a filtered response, hidden keys would look deleted.
     pub(crate) fn authorize(&self, permissions: &Permissions) -> Result<(), Error> {
         let policy = permissions.policy().into_iter();
-        let mut rules = policy.flat_map(|policy| policy.rules_under(Resource::Key, &self.prefix));
-        let hidden = rules.find(|(name, access)| *access < Access::Read && !self.excludes(name));
-        hidden.map_or(Ok(()), |(name, _)| Err(permission_denied(Resource::Key, name, Access::Read)))
+        let rules = policy.flat_map(|policy| policy.rules_under(Resource::Key, &self.prefix));
+        for (name, access) in rules.filter(|(name, _)| !self.excludes(name)) {
+            // The second check reports unenforced rules, even if no key matches them.
+            if access < Access::Read || !permissions.allows(Resource::Key, name, Access::Read) {
+                return Err(permission_denied(Resource::Key, name, Access::Read));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -8,7 +8,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Policy};
+pub use self::unenforced::DryRunObserver;
+use self::unenforced::Mode;
+use crate::{AclAction, DryRun, Error, Policy};
+
+mod unenforced;
 
 /// A kind of resource that ACL rules control.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -132,10 +136,34 @@ pub struct Permissions(Option<Arc<Limits>>);
 
 #[derive(PartialEq, Eq)]
 struct Limits {
-    policy: Policy,
+    rules: Rules,
     version_8: bool,
     /// Why the token's own rules are unknown, if a down policy applies instead.
     unresolved: Option<String>,
+}
+
+#[derive(PartialEq, Eq)]
+enum Rules {
+    Enforced(Policy),
+    DryRun(Box<DryRun>, Mode),
+}
+
+impl Limits {
+    #[inline]
+    fn policy(&self) -> &Policy {
+        match &self.rules {
+            Rules::Enforced(policy) => policy,
+            Rules::DryRun(dry_run, _) => dry_run.policy(),
+        }
+    }
+
+    #[inline]
+    fn passes_dry_run(&self, action: AclAction<'_>) -> bool {
+        match &self.rules {
+            Rules::Enforced(_) => true,
+            Rules::DryRun(dry_run, mode) => mode.allows(dry_run, action),
+        }
+    }
 }
 
 impl fmt::Debug for Permissions {
@@ -152,13 +180,17 @@ impl Permissions {
 
     /// Allows what a policy grants. Without `version_8`, access to nodes, sessions and agents is not restricted.
     pub fn limited(policy: Policy, version_8: bool) -> Self {
-        Self(Some(Arc::new(Limits { policy, version_8, unresolved: None })))
+        Self(Some(Arc::new(Limits { rules: Rules::Enforced(policy), version_8, unresolved: None })))
     }
 
     /// Grants the same access to everything, for a token that can't be resolved. Denials give `reason` instead of a rule.
     pub fn unresolved(access: Access, version_8: bool, reason: String) -> Self {
         let policy = Policy::new([], access);
-        Self(Some(Arc::new(Limits { policy, version_8, unresolved: Some(reason) })))
+        Self(Some(Arc::new(Limits {
+            rules: Rules::Enforced(policy),
+            version_8,
+            unresolved: Some(reason),
+        })))
     }
 
     /// Returns the error for a token that is denied everything because it can't be resolved.
@@ -172,7 +204,7 @@ impl Permissions {
 
     /// Returns the policy; `None` if everything is allowed.
     pub fn policy(&self) -> Option<&Policy> {
-        self.0.as_ref().map(|limits| &limits.policy)
+        self.0.as_ref().map(|limits| limits.policy())
     }
 
     /// Returns whether everything is allowed.
@@ -188,7 +220,7 @@ impl Permissions {
     /// Returns whether access is denied where no rule matches.
     pub fn denies_by_default(&self) -> bool {
         let limits = self.0.as_ref();
-        limits.is_some_and(|limits| limits.policy.default_access == Access::Deny)
+        limits.is_some_and(|limits| limits.policy().default_access == Access::Deny)
     }
 
     /// Returns whether this access to the resource with this name is allowed.
@@ -196,7 +228,10 @@ impl Permissions {
         match &self.0 {
             None => true,
             Some(limits) if resource.requires_version_8() && !limits.version_8 => true,
-            Some(limits) => limits.policy.access(resource, name) >= access,
+            Some(limits) => {
+                limits.policy().access(resource, name) >= access
+                    && limits.passes_dry_run(AclAction { resource, name, is_prefix: false, access })
+            }
         }
     }
 
@@ -205,8 +240,13 @@ impl Permissions {
     pub fn allows_in_order(&self, resource: Resource, access: Access) -> impl FnMut(&[u8]) -> bool {
         let limits = self.0.as_deref();
         let limits = limits.filter(|limits| limits.version_8 || !resource.requires_version_8());
-        let mut granted = limits.map(|limits| limits.policy.access_in_order(resource));
-        move |name| granted.as_mut().is_none_or(|granted| granted(name) >= access)
+        let mut granted = limits.map(|limits| (limits, limits.policy().access_in_order(resource)));
+        move |name| {
+            granted.as_mut().is_none_or(|(limits, granted)| {
+                granted(name) >= access
+                    && limits.passes_dry_run(AclAction { resource, name, is_prefix: false, access })
+            })
+        }
     }
 
     /// Returns whether this access is allowed to all resources with this name prefix.
@@ -214,7 +254,15 @@ impl Permissions {
         match &self.0 {
             None => true,
             Some(limits) if resource.requires_version_8() && !limits.version_8 => true,
-            Some(limits) => limits.policy.allows_prefix(resource, prefix, access),
+            Some(limits) => {
+                limits.policy().allows_prefix(resource, prefix, access)
+                    && limits.passes_dry_run(AclAction {
+                        resource,
+                        name: prefix,
+                        is_prefix: true,
+                        access,
+                    })
+            }
         }
     }
 
@@ -333,75 +381,4 @@ impl<T: Row> Filter for Option<T> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Text;
-
-    fn policy(rules: &[(&str, Access)], default_access: Access) -> Policy {
-        let rules = rules.iter().map(|(name, access)| (Resource::Key, Text::from(*name), *access));
-        Policy::new(rules, default_access)
-    }
-
-    #[test]
-    fn longest_prefix_decides() {
-        use Access::{Deny, Read, Write};
-        let rules =
-            [("", Read), ("a", Deny), ("a/b", Write), ("a/b/c", Deny), ("ab", Write), ("b", Write)];
-        let policy = policy(&rules, Deny);
-        for (name, expected) in [
-            ("", Read),
-            ("x", Read),
-            ("a", Deny),
-            ("a/", Deny),
-            ("a/b", Write),
-            ("a/b/", Write),
-            ("a/b/c/d", Deny),
-            ("a/b/d", Write),
-            ("a/c", Deny),
-            ("abc", Write),
-            ("ac", Deny),
-            ("b/x", Write),
-            ("c", Read),
-        ] {
-            assert_eq!(policy.access(Resource::Key, name.as_bytes()), expected, "{name}");
-        }
-        // Names in any order give the same result.
-        let permissions = Permissions::limited(policy.clone(), false);
-        let names =
-            ["", "a", "a/", "a/b", "a/b/c/d", "a/c", "ab", "abc", "b", "c", "a/b/d", "", "zz"];
-        for access in [Deny, Read, Write] {
-            let mut allows = permissions.allows_in_order(Resource::Key, access);
-            for name in names.map(str::as_bytes) {
-                assert_eq!(allows(name), permissions.allows(Resource::Key, name, access));
-            }
-            let mut allows = permissions.allows_in_order(Resource::Node, access);
-            assert!(allows(b"n"), "nodes are unrestricted before version 8");
-            let everything = Permissions::unlimited();
-            assert!(everything.allows_in_order(Resource::Key, access)(b"a"));
-        }
-        assert_eq!(policy.access(Resource::Service, b"a/b"), Deny);
-        for (prefix, expected) in
-            [("", false), ("a/b", false), ("a/b/d", true), ("ab", true), ("b", true), ("a", false)]
-        {
-            assert_eq!(
-                policy.allows_prefix(Resource::Key, prefix.as_bytes(), Write),
-                expected,
-                "{prefix}"
-            );
-        }
-    }
-
-    #[test]
-    fn version_8_rules_are_ignored_before_version_8() {
-        let deny = || Policy::new([], Access::Deny);
-        let before = Permissions::limited(deny(), false);
-        assert!(before.allows(Resource::Node, b"n", Access::Write));
-        assert!(!before.allows(Resource::Key, b"k", Access::Read));
-        let after = Permissions::limited(deny(), true);
-        assert!(!after.allows(Resource::Node, b"n", Access::Write));
-        let error = after.require(Resource::Key, b"a\"b", Access::Write).unwrap_err();
-        assert_eq!(error.to_string(), "Permission denied: requires write on key \"a\\\"b\"");
-        assert!(Permissions::unlimited().require_management().is_ok());
-        assert!(after.require_management().is_err());
-    }
-}
+mod tests;

@@ -1,13 +1,17 @@
 //! Compiled ACL rules, by kind of resource and by exact name or prefix.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Access, Resource, Text};
+use crate::{Access, Resource, Text, go_quoted};
+
+/// What a rule applies to: the kind of resource, the name, and whether the name is a prefix. It sorts like [`Rule`].
+pub(crate) type Target<'a> = (Resource, &'a [u8], bool);
 
 /// One rule of a policy.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Rule {
     /// The kind of resource.
     pub resource: Resource,
@@ -28,6 +32,24 @@ impl Rule {
     /// Creates a rule for all names with a prefix.
     pub fn prefix(resource: Resource, prefix: impl Into<Text>, access: Access) -> Self {
         Self { is_prefix: true, ..Self::exact(resource, prefix, access) }
+    }
+
+    pub(crate) fn target(&self) -> Target<'_> {
+        (self.resource, self.name.as_bytes(), self.is_prefix)
+    }
+}
+
+/// Formats the rule as one line of HCL.
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, access) = (self.resource.as_str(), self.access.as_str());
+        if !self.resource.is_named() {
+            return write!(f, "{kind} = \"{access}\"");
+        }
+        let suffix = if self.is_prefix { "_prefix" } else { "" };
+        // In HCL, `${` suspends quotes and escapes.
+        let name = go_quoted(&self.name).replace("${", "\\u0024{");
+        write!(f, "{kind}{suffix} {name} {{ policy = \"{access}\" }}")
     }
 }
 
@@ -86,6 +108,13 @@ impl PrefixRules {
             }
             at = rule.parent?;
         }
+    }
+
+    /// Returns the prefixes that match a name, longest first.
+    fn matching(&self, name: &[u8]) -> impl Iterator<Item = &[u8]> {
+        std::iter::successors(self.upper_bound(name).checked_sub(1), |at| self.0[*at].parent)
+            .map(|at| self.0[at].prefix.as_bytes())
+            .filter(move |prefix| name.starts_with(prefix))
     }
 
     /// Returns the rules whose prefix starts with `prefix`.
@@ -173,6 +202,35 @@ impl Policy {
         Self { rules: rules.collect(), exact, default_access, is_merged: false }
     }
 
+    /// Replaces the access of each rule, broader rules first. `decide` gets the access that would apply without the rule.
+    pub(crate) fn reassign(&mut self, decide: impl Fn(Target<'_>, Access) -> Access) {
+        for resource in Resource::ALL {
+            let fallback = self.fallback(resource);
+            if let Some(PrefixRules(rules)) = self.rules.get_mut(&resource) {
+                for at in 0..rules.len() {
+                    let inherited =
+                        rules[at].parent.map_or(fallback, |parent| rules[parent].access);
+                    rules[at].access =
+                        decide((resource, rules[at].prefix.as_bytes(), true), inherited);
+                }
+            }
+            let prefixes = self.rules.get(&resource);
+            for (name, access) in self.exact.get_mut(&resource).into_iter().flatten() {
+                let inherited = prefixes.and_then(|rules| rules.longest_match(name));
+                *access = decide((resource, name.as_bytes(), false), inherited.unwrap_or(fallback));
+            }
+        }
+    }
+
+    /// Returns the targets of the rules that cover all of `target`, the most specific first.
+    pub(crate) fn matching<'a>(&'a self, target: Target<'a>) -> impl Iterator<Item = Target<'a>> {
+        let (resource, name, is_prefix) = target;
+        let is_exact =
+            !is_prefix && self.exact.get(&resource).is_some_and(|it| it.contains_key(name));
+        let prefixes = self.rules.get(&resource).into_iter().flat_map(move |it| it.matching(name));
+        is_exact.then_some(target).into_iter().chain(prefixes.map(move |it| (resource, it, true)))
+    }
+
     fn prefix_rules(&self) -> impl Iterator<Item = (Resource, Text, Access)> {
         self.rules.iter().flat_map(|(resource, rules)| {
             rules.0.iter().map(|rule| (*resource, rule.prefix.clone(), rule.access))
@@ -258,4 +316,4 @@ impl Policy {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

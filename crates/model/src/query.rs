@@ -208,7 +208,7 @@ impl PreparedQuery {
 
     /// Hides the token unless the caller has a management token.
     pub(crate) fn redact(query: &mut Arc<Self>, permissions: &Permissions) {
-        if !permissions.is_management() && !query.token.is_empty() {
+        if !query.token.is_empty() && !permissions.is_management() {
             Arc::make_mut(query).token = Text::from(REDACTED_TOKEN);
         }
     }

@@ -231,9 +231,12 @@ impl Row for Arc<AclToken> {
 impl Row for Arc<PreparedQuery> {
     /// Queries without a name are listed for management tokens only, since their id is all that is needed to execute them.
     fn is_visible(&self, permissions: &Permissions) -> bool {
-        permissions.is_management()
-            || (self.is_acl_protected()
-                && permissions.allows(Resource::Query, &self.name, Access::Read))
+        let allows = |it: &Permissions| {
+            it.is_management()
+                || (self.is_acl_protected() && it.allows(Resource::Query, &self.name, Access::Read))
+        };
+        // Either permission suffices, so losing only one is not reported.
+        permissions.if_enforced().is_some_and(|it| allows(&it)) || allows(permissions)
     }
 
     fn redact(&mut self, permissions: &Permissions) {

@@ -58,7 +58,13 @@ impl Filter for ServiceTags {
     }
 
     fn filter(&mut self, permissions: &Permissions) {
-        if !permissions.is_unlimited() {
+        if permissions.dry_run().is_some() {
+            *self = self.visible_to(&permissions.unobserved());
+            // The cache skips the checks, which report what would be denied.
+            for entry in self.iter() {
+                entry.is_visible(permissions);
+            }
+        } else if !permissions.is_unlimited() {
             *self = self.visible_to(permissions);
         }
     }

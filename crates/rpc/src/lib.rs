@@ -11,6 +11,7 @@
 
 mod cluster;
 mod datacenter_lists;
+mod dry_run;
 
 mod calls;
 
@@ -65,6 +66,7 @@ pub use cluster::{
     Backend, Cluster, Consistency, Meta, OperateOptions, ReadOptions, RestoreOptions,
     RestoreSummary, SaveOptions, SnapshotStream, WithMeta, WriteOptions,
 };
+pub use dry_run::DryRunLog;
 pub use envelope::Envelope;
 pub use listener::{Listener, ListenerConfig};
 pub use pool::{Pool, PoolConfig};

@@ -714,6 +714,7 @@ fn parts() -> Vec<Messages> {
         Grant::Unknown,
         Grant::Everything,
         Grant::Rules(Policy::new([], Access::Write)),
+        Grant::DryRun(acl::dry_run()),
     ];
     let shown = [
         RecordType::Srv,
@@ -754,7 +755,7 @@ fn parts() -> Vec<Messages> {
         ),
         encoded(each_variant!(DeregisterTarget { Node, Service, Check } of ends)),
         encoded(each_variant!(KeyringVerb { List, Install, Use, Remove } of keyring)),
-        encoded(each_variant!(Grant { Disabled, Unknown, Everything, Rules } of grants)),
+        encoded(each_variant!(Grant { Disabled, Unknown, Everything, Rules, DryRun } of grants)),
         encoded(each_variant!(Resource {
             Key, Service, Event, Query, Node, Session, Agent, Keyring, Operator, Acl, Mesh, Peering,
         } of Resource::ALL)),

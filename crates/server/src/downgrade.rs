@@ -3,10 +3,14 @@
 use model::FeatureLevel;
 use rpc::Response;
 
+pub(crate) mod acl;
 mod catalog;
 
 /// Returns the response for a member of this level.
 pub(crate) async fn for_level(mut response: Response, level: FeatureLevel) -> Response {
+    if level < FeatureLevel::Four {
+        acl::strip(&mut response);
+    }
     if level >= FeatureLevel::Three {
         return response;
     }

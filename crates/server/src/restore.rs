@@ -85,7 +85,7 @@ async fn restore_local(
 
     let checked = verify_upload(core, options, archive).await?;
     if let feature @ Some(_) = checked.verified.feature {
-        crate::directory::require_level(core, FeatureLevel::Three)
+        crate::directory::require_level(core, checked.verified.level)
             .map_err(|error| FeatureLevel::name_feature(error, feature))?;
     }
     // Lock only after verification, so that a slow upload blocks no other restore.

@@ -38,7 +38,9 @@ async fn authorize(api: &Api, caller: Text) -> Result<(), Error> {
     let permissions = match api.agent.acl().resolve(&caller).await? {
         Authorization::Enforced(permissions) => permissions,
         Authorization::Unenforced => {
-            api.cluster.resolve_token(caller).await?.grant.permissions(true)?
+            let grant = api.cluster.resolve_token(caller).await?.grant;
+            // Tokens change rarely, so this log needs no shared rate limit.
+            rpc::DryRunLog::default().observe(grant.permissions(true)?)
         }
     };
     permissions.require(Resource::Agent, api.agent.node().as_bytes(), Access::Write)

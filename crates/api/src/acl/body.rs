@@ -15,9 +15,6 @@ use crate::json::{DecodeError, Reader, decode};
 /// The most elements of a list that are decoded. Servers accept no more.
 const ITEMS_MAX: usize = 1024;
 
-const NO_DRY_RUN: &str =
-    "\"Enforce\": false is not supported; link the policy to a test token and use `consul acl why`";
-
 /// A token in a request.
 #[derive(Default)]
 pub(super) struct TokenBody {
@@ -53,10 +50,7 @@ pub(super) fn read_policy(reader: &mut Reader<'_>) -> Result<AclPolicy, DecodeEr
         b"name" => read_text(reader, &mut policy.name),
         b"description" => read_text(reader, &mut policy.description),
         b"rules" => read_text(reader, &mut policy.rules),
-        b"enforce" => match reader.bool()? {
-            Some(false) => Err(invalid(NO_DRY_RUN)),
-            Some(true) | None => Ok(()),
-        },
+        b"enforce" => reader.bool().map(|it| policy.enforce = it),
         b"datacenters" => reader.texts().map(|it| policy.datacenters = it.unwrap_or_default()),
         _ => skip_or_refuse(reader, name),
     })

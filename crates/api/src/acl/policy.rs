@@ -19,7 +19,12 @@ const INLINE_BYTES_MAX: usize = 128 << 10;
 pub(crate) fn put(call: Call<'_>) -> Result<ResponseFuture, Response> {
     if call.path_param.is_empty() {
         return Ok(requests::write(call, |body| {
-            decode_body(body, read_policy).map(AclOp::PolicyCreate)
+            let policy = decode_body(body, read_policy)?;
+            // Older servers can't decode the field, and `true` is its default.
+            Ok(AclOp::PolicyCreate(AclPolicy {
+                enforce: policy.enforce.filter(|it| !it),
+                ..policy
+            }))
         }));
     }
     let id = parse_id(call.path_param, "policy")?;

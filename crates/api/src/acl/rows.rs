@@ -92,6 +92,9 @@ fn policy_fields(o: &mut Object<'_>, policy: &AclPolicy) {
     let content = |o: &mut Object<'_>| {
         o.field("Name", &policy.name).field("Description", &policy.description);
         list_field(o, "Datacenters", &policy.datacenters);
+        if !policy.is_enforced() {
+            o.field("Enforce", &false);
+        }
     };
     content(o.field("ID", &policy.id));
     version_fields(o, content, &policy.rules, [policy.create_index, policy.modify_index]);

@@ -43,6 +43,7 @@ pub(super) fn policy(condition: Condition<'_>) -> Compiled<AclPolicy> {
         "Name" => field(text, &policy.name),
         "Description" => field(text, &policy.description),
         "Datacenters" => field(texts, &policy.datacenters),
+        "Enforce" => computed(boolean, policy.is_enforced()),
     })
 }
 

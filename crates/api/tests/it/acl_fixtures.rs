@@ -30,6 +30,10 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         "no-self" => ReadResponse::TokenSelf(None),
         "tokens" => ReadResponse::TokenList(vec![token(), legacy_token(), login_token()]),
         "policy" => ReadResponse::PolicyGet(Some(policy())),
+        "unenforced-policy" => ReadResponse::PolicyGet(Some(Arc::new(AclPolicy {
+            enforce: Some(false),
+            ..Arc::unwrap_or_clone(policy())
+        }))),
         "no-policy" => ReadResponse::PolicyGet(None),
         "policies" => ReadResponse::PolicyList(vec![AclPolicy::built_in()[0].clone(), policy()]),
         "role" => ReadResponse::RoleGet(Some(role())),
@@ -72,6 +76,7 @@ fn policy() -> Arc<AclPolicy> {
         datacenters: vec!["dc1".into()],
         create_index: 3,
         modify_index: 4,
+        enforce: None,
     })
 }
 

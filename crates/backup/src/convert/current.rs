@@ -71,7 +71,7 @@ pub(super) fn write_acls(view: &View, out: &mut Vec<u8>, losses: &mut Losses) {
     }
     let definitions = view.acl_definitions();
     for policy in definitions.all_policies().cloned().chain(created.into_values()) {
-        Record::AclPolicy(policy).encode(out);
+        Record::AclPolicy(AclPolicy { enforce: None, ..policy }).encode(out);
     }
     definitions.all_roles().for_each(|role| Record::AclRole(role.clone()).encode(out));
     let issued = view.tokens().filter(|token| token.id != ANONYMOUS);
@@ -105,6 +105,7 @@ fn privileges(
             datacenters: Vec::new(),
             create_index: token.create_index,
             modify_index: token.modify_index,
+            enforce: None,
         }
     });
     let link = AclLink { id: policy.id, name: policy.name.clone() };

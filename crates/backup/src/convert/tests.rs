@@ -1,4 +1,6 @@
-use model::{DefaultPolicy, GLOBAL_MANAGEMENT_ID, Node, Policy, Registration, Rule, Service};
+use model::{
+    AclPolicy, DefaultPolicy, GLOBAL_MANAGEMENT_ID, Node, Policy, Registration, Rule, Service, Uuid,
+};
 use proptest::prelude::*;
 use proptest::sample::select;
 use store::View;
@@ -47,6 +49,23 @@ fn policies_become_legacy_rules() {
         assert!(losses.contains(expected), "{expected}: {losses}");
     }
     assert!(!losses.contains("55555555") && !losses.contains("-000000000001"), "{losses}");
+}
+
+#[test]
+fn an_unenforced_policy_is_pointed_out_and_becomes_enforced() {
+    let [enforced, unenforced] = [None, Some(false)].map(|enforce| {
+        let (id, name) = (Uuid::from_u128(300), "p".into());
+        archive_of(&[Record::AclPolicy(AclPolicy { id, name, enforce, ..AclPolicy::default() })])
+    });
+    let digest = |bytes: &[u8]| crate::digest(bytes).unwrap().digest;
+    assert_ne!(digest(&enforced), digest(&unenforced));
+    let report = crate::inspect::inspect(&unenforced[..], &Default::default()).unwrap();
+    assert!(report.warnings[0].starts_with("policy \"p\" is not enforced"));
+    for release in [Release::Original, Release::Current] {
+        let (state, _, losses) = converted(&unenforced, release);
+        assert_eq!(state, converted(&enforced, release).0);
+        assert_eq!(losses.last().unwrap(), "policy \"p\" becomes enforced");
+    }
 }
 
 #[test]

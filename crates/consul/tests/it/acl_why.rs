@@ -7,6 +7,8 @@ use crate::process::{Agent, free_ports};
 
 const APP: &str = r#"key_prefix "app/" { policy = "write" } key_prefix "app/ro/" { policy = "read" }
     key "app/pw" { policy = "write" } operator = "read""#;
+const TRIAL: &str = r#"key_prefix "app/" { policy = "read" } key "app/pw" { policy = "deny" }
+    node "n1" { policy = "deny" } operator = "deny""#;
 const LEGACY: &str =
     r#"key "app/" { policy = "deny" } key "app/" { policy = "read" } operator = "deny""#;
 const ACTIONS: [&str; 10] = [
@@ -37,7 +39,8 @@ fn create_tokens(agent: &Agent) -> Vec<Value> {
             "",
         ),
         ("token create -description=team -policy-name=app -policy-name=far -role-name=team", ""),
-        ("token create -node-identity=n1:dc1 -service-identity=db:dc2", ""),
+        ("policy create -name=trial -enforce=false -rules=-", TRIAL),
+        ("token create -policy-name=trial -node-identity=n1:dc1 -service-identity=db:dc2", ""),
     ] {
         acl(agent, line, input).unwrap();
     }
@@ -117,12 +120,6 @@ fn the_deciding_rule_is_named_as_in_the_manual() {
     ] {
         assert!(why(action).unwrap_err().contains(error), "{action}");
     }
-
-    let put =
-        |body: &str| agent.request("PUT", &format!("/v1/acl/policy?token={ROOT}"), body.as_bytes());
-    let refused = put(r#"{"Name": "trial", "Enforce": false}"#);
-    assert!(refused.status == 400 && refused.text().contains("\"Enforce\": false"), "{refused:?}");
-    assert_eq!(put(r#"{"Name": "trial", "Enforce": true}"#).status, 200);
 }
 
 #[test]

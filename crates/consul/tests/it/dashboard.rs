@@ -13,7 +13,7 @@ const MANUAL: &str = include_str!("../../../../docs/telemetry.md");
 const PACKAGING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging");
 
 /// Title, metric and Grafana unit of the panels, three to a row.
-const PANELS: [(&str, &str, &str); 24] = [
+const PANELS: [(&str, &str, &str); 25] = [
     ("Leader", "raft.isLeader", "none"),
     ("Last contact with the leader", "raft.lastContact", "ms"),
     ("Elections won", "raft.state.leader", "ops"),
@@ -34,6 +34,7 @@ const PANELS: [(&str, &str, &str); 24] = [
     ("Probe time", "memberlist.probeNode", "ms"),
     ("Sessions with a TTL", "consul.session_ttl.active", "none"),
     ("Token resolution time", "consul.acl.resolveToken", "ms"),
+    ("Denials of unenforced policies", "consul.acl.would_deny", "ops"),
     ("Stale DNS responses", "consul.dns.stale_queries", "ops"),
     ("Checkpoint time", "raft.snapshot.takeSnapshot", "ms"),
     ("Requests to other datacenters", "consul.rpc.cross-dc", "ops"),

@@ -4,6 +4,7 @@
 
 mod access;
 mod acl_commands;
+mod acl_unenforced;
 mod acl_why;
 mod cli_page;
 mod crash;

@@ -6,10 +6,10 @@ use proptest::sample::select;
 use super::*;
 use crate::{KvSource, Permissions};
 
-const LEVELS: &[Access] = &[Access::Deny, Access::Read, Access::List, Access::Write];
+pub(crate) const LEVELS: &[Access] = &[Access::Deny, Access::Read, Access::List, Access::Write];
 
 /// All names of up to three letters. Rules have at most two, and no `c`.
-fn names() -> Vec<String> {
+pub(crate) fn names() -> Vec<String> {
     let mut names = vec![String::new()];
     for at in 0..13 {
         names.extend(["a", "b", "c"].map(|letter| format!("{}{letter}", names[at])));
@@ -17,7 +17,7 @@ fn names() -> Vec<String> {
     names
 }
 
-fn rules() -> impl Strategy<Value = (Vec<Rule>, Access)> {
+pub(crate) fn rules() -> impl Strategy<Value = (Vec<Rule>, Access)> {
     let rule =
         ("[ab]{0,2}", any::<bool>(), select(LEVELS)).prop_map(|(name, is_prefix, access)| Rule {
             resource: Resource::Key,
@@ -28,7 +28,7 @@ fn rules() -> impl Strategy<Value = (Vec<Rule>, Access)> {
     (prop::collection::vec(rule, 0..10), select(&[Access::Deny, Access::Write][..]))
 }
 
-fn naive(rules: &[Rule], default: Access, name: &str) -> Access {
+pub(crate) fn naive(rules: &[Rule], default: Access, name: &str) -> Access {
     let matching = rules.iter().filter(|rule| {
         rule.name == name || (rule.is_prefix && name.as_bytes().starts_with(&rule.name))
     });

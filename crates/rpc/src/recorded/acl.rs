@@ -58,7 +58,13 @@ fn policy() -> AclPolicy {
         datacenters: vec!["dc1".into()],
         create_index: 5,
         modify_index: 6,
+        enforce: None,
     }
+}
+
+pub(super) fn dry_run() -> DryRun {
+    let rule = (Rule::prefix(Resource::Key, "a", Access::Read), "p".into());
+    DryRun::new(&[], &[rule], Access::Write)
 }
 
 fn role() -> AclRole {
@@ -141,6 +147,10 @@ pub(super) fn parts() -> Messages {
         encoded(each_variant!(AclWritten { Token, Policy, Role } of written)),
         encoded(each_variant!(AclKey { Token, Policy, Role } of keys)),
         encoded(vec![("ResolvedRules".to_owned(), resolved)]),
+        encoded(vec![(
+            "UnenforcedPolicy".to_owned(),
+            AclPolicy { enforce: Some(false), ..policy() },
+        )]),
     ]
     .concat()
 }

@@ -7,7 +7,7 @@
 use model::{
     Access, Error, Grant, MANAGEMENT, Permissions, Policy, ResolvedToken, Text, TokenCheck,
 };
-use rpc::Hop;
+use rpc::{DryRunLog, Hop};
 use scheduler::Priority;
 use store::View;
 use store::rules::legacy as rules;
@@ -44,6 +44,7 @@ pub(crate) struct Resolver {
     policies: PolicyCache,
     privileges: PrivilegesCache,
     remote: RemoteTokens,
+    dry_run_log: DryRunLog,
 }
 
 /// Resolves `token` to its permissions, and fails unless it passes `check`.
@@ -66,6 +67,7 @@ pub(crate) async fn authorize(
         TokenCheck::ExistsIfVersion8 | TokenCheck::Exists | TokenCheck::Management => {
             let datacenter = core.config.datacenter.as_bytes();
             let permissions = resolve(core, Hop::First, view, token, datacenter).await?.permissions;
+            let permissions = core.resolver.dry_run_log.observe(permissions);
             if check == TokenCheck::Management {
                 permissions.require_management()?;
             }
@@ -96,7 +98,10 @@ pub(crate) async fn grant(
     if let Some(error) = permissions.unresolved_denial() {
         return Err(error);
     }
-    let grant = permissions.policy().cloned().map_or(Grant::Everything, Grant::Rules);
+    let grant = match permissions.dry_run() {
+        Some(dry_run) => Grant::DryRun(dry_run.clone()),
+        None => permissions.policy().cloned().map_or(Grant::Everything, Grant::Rules),
+    };
     Ok(ResolvedToken { grant, ttl, expires_in })
 }
 

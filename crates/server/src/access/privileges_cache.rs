@@ -74,7 +74,8 @@ impl PrivilegesCache {
     ) -> Compiled {
         let sources = RuleSources::collect(view, privileges, &scope.datacenter);
         let size = sources.size();
-        let permissions = self.compile(sources, scope.default_policy, version_8).await;
+        let shared = self.compile(sources, scope.default_policy, version_8).await;
+        let permissions = shared.map(|it| privileges::with_accessor(it, row));
         let entry = TokenEntry {
             _row: Arc::downgrade(row),
             definitions: Arc::downgrade(view.acl_definitions()),

@@ -49,9 +49,9 @@ pub(crate) async fn prepare(
         }
         AclOp::PolicyCreate(policy) => {
             assign_id(core, &mut policy.id)?;
-            check_policy(policy).await?;
+            prepare_policy(core, policy).await?;
         }
-        AclOp::PolicyUpdate(policy) => check_policy(policy).await?,
+        AclOp::PolicyUpdate(policy) => prepare_policy(core, policy).await?,
         AclOp::RoleCreate(role) => {
             assign_id(core, &mut role.id)?;
             check_role(role)?;
@@ -185,6 +185,20 @@ fn check_role(role: &AclRole) -> Result<(), Error> {
     check_privileges(&role.privileges)
 }
 
+async fn prepare_policy(core: &Core, policy: &mut AclPolicy) -> Result<(), Error> {
+    check_policy(policy).await?;
+    // A redundant value would keep the servers from being downgraded.
+    if policy.is_enforced() && !is_unenforced(core, policy.id) {
+        policy.enforce = None;
+    }
+    Ok(())
+}
+
+/// Returns whether this server has the policy, with `"Enforce": false`.
+pub(crate) fn is_unenforced(core: &Core, id: Uuid) -> bool {
+    core.state.view().acl_definitions().policy(id).is_some_and(|policy| !policy.is_enforced())
+}
+
 async fn check_policy(policy: &AclPolicy) -> Result<(), Error> {
     let AclPolicy { id, name, rules, datacenters, .. } = policy.clone();
     ensure(
@@ -193,7 +207,7 @@ async fn check_policy(policy: &AclPolicy) -> Result<(), Error> {
     )?;
     // The state machine rejects any change of their rules.
     if AclPolicy::find_built_in(id).is_some() {
-        return Ok(());
+        return ensure(policy.is_enforced(), "Invalid Policy: a builtin policy is always enforced");
     }
     let error = "Invalid Policy: invalid Name. Names cannot be prefixed with 'builtin/'";
     ensure(!name.to_lowercase().starts_with(b"builtin/"), error)?;

@@ -61,7 +61,11 @@ impl Head {
 
 pub(super) fn encode_policy(out: &mut Vec<u8>, row: &AclPolicy) {
     let AclPolicy { id, name, description, create_index, modify_index, .. } = row.clone();
-    let mut out = Head { id, name, description, create_index, modify_index }.encode(out, 3);
+    let others = 3 + usize::from(!row.is_enforced());
+    let mut out = Head { id, name, description, create_index, modify_index }.encode(out, others);
+    if !row.is_enforced() {
+        out.raw(b"Enforce").bool(false);
+    }
     put_datacenters(out.raw(b"Rules").raw(&row.rules), &row.datacenters);
     put_hash(&mut out, &(&row.name, &row.description, &row.rules, &row.datacenters));
 }
@@ -72,6 +76,7 @@ pub(super) fn decode_policy(bytes: &[u8]) -> Result<AclPolicy, InvalidRecord> {
         match name {
             b"Rules" => row.rules = text(value)?,
             b"Datacenters" => row.datacenters = datacenters(value)?,
+            b"Enforce" => row.enforce = (!value.bool()?).then_some(false),
             _ => value.skip()?,
         }
         Ok(())

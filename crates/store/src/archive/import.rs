@@ -141,7 +141,8 @@ impl RecordFilter {
             }
             Record::AclPolicy(policy) if model::AclPolicy::find_built_in(policy.id).is_none() => {
                 let problem = match rules::policy::parse(&policy.rules).map(|it| it.unknown) {
-                    Ok(None) => return,
+                    Ok(None) if policy.is_enforced() => return,
+                    Ok(None) => "is not enforced, except by releases before 0.3.0".to_owned(),
                     Ok(Some(cause)) => format!("has a rule without effect: {cause}"),
                     Err(cause) => format!("is invalid, so its tokens are rejected: {cause}"),
                 };

@@ -43,12 +43,12 @@ pub enum Record<'a> {
 }
 
 impl Record<'_> {
-    /// Returns the name of a feature in the record that servers below level 3 would not restore.
+    /// Returns the name of a feature in the record that older servers would not restore.
     pub fn feature(&self) -> Option<&'static str> {
         match self {
             Self::Register(registration) => registration.feature(),
             Self::Acl(token) if token.details.is_some() => Some("tokens with accessors"),
-            Self::AclPolicy(_) => Some("policies"),
+            Self::AclPolicy(policy) => Some(policy.feature()),
             Self::AclRole(_) => Some("roles"),
             Self::ReplicatedKey(_) => Some("records of replicated keys"),
             _ => None,

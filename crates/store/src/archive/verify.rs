@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use model::{Index, RESTORE_CHUNK_MAX, RESTORE_RECORD_MAX, RestorePart};
+use model::{FeatureLevel, Index, RESTORE_CHUNK_MAX, RESTORE_RECORD_MAX, RestorePart};
 use sha2::{Digest, Sha256};
 use wire::msgpack::{Record, RecordReader};
 
@@ -56,10 +56,27 @@ pub struct Verified {
     pub chunks: u32,
     /// The SHA-256 hash of the records of all chunks.
     pub hash: [u8; 32],
-    /// The first [feature](super::Record::feature) among the records that will be restored.
+    /// The first [feature](super::Record::feature) of the highest level among the records that will be restored.
     pub feature: Option<&'static str>,
+    /// The level that servers need for that feature.
+    pub level: FeatureLevel,
     /// The objects of a later release that are left out or will behave differently.
     pub warnings: Vec<String>,
+}
+
+impl Verified {
+    fn note_feature(&mut self, kind: RecordKind, record: &super::Record<'_>) {
+        // Chunks keep the record's type, which older servers don't know even if it holds a legacy token.
+        let of_kind = (kind == RecordKind::AclToken).then_some("tokens of Consul 1.4 and later");
+        let feature = record.feature().or(of_kind);
+        let level = match record {
+            super::Record::AclPolicy(policy) => policy.level(),
+            _ => FeatureLevel::Three,
+        };
+        if feature.is_some() && level > self.level {
+            (self.feature, self.level) = (feature, level);
+        }
+    }
 }
 
 /// Validates all records like a [`Loader`](super::Loader).
@@ -91,6 +108,7 @@ pub fn verify_part(
         chunks: 0,
         hash: [0; 32],
         feature: None,
+        level: FeatureLevel::One,
         warnings: Vec::new(),
     };
     if verified.last_index > INDEX_MAX {
@@ -123,9 +141,7 @@ pub fn verify_part(
         if len > RESTORE_RECORD_MAX {
             return Err(refused(&record, InvalidRecord::TooLarge(len)));
         }
-        // Chunks keep the record's type, which older servers don't know even if it holds a legacy token.
-        let of_kind = (kind == RecordKind::AclToken).then_some("tokens of Consul 1.4 and later");
-        verified.feature = verified.feature.or(validated.feature()).or(of_kind);
+        verified.note_feature(kind, &validated);
         filter.review(&validated);
         verified.records.entry(kind).or_default().add(len);
         hash.update([record.kind]);

@@ -213,7 +213,9 @@ impl Applier<'_> {
             )));
         }
         policies.check_name(policy)?;
-        Ok(AclWritten::Policy(Arc::new(self.put_definition(policy))))
+        let enforce = policy.enforce.or_else(|| policies.get(policy.id)?.enforce);
+        let policy = AclPolicy { enforce: enforce.filter(|it| !it), ..policy.clone() };
+        Ok(AclWritten::Policy(Arc::new(self.put_definition(&policy))))
     }
 
     /// Creates or replaces a role.

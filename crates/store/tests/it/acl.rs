@@ -104,6 +104,7 @@ fn objects(secret: &str, id: u128) -> [Record<'static>; 3] {
             id,
             name: "x".into(),
             datacenters: scope(),
+            enforce: Some(false),
             ..AclPolicy::default()
         }),
         Record::AclRole(AclRole { id, name: "x".into(), privileges, ..AclRole::default() }),
@@ -115,6 +116,7 @@ fn snapshots_and_checkpoints_keep_every_field() {
     let state = state_of(&objects("s", 300));
     let (_, records) = decode_state(&state);
     assert_eq!(records.iter().map(|record| record.kind).collect::<Vec<_>>(), [17, 19, 23]);
+    assert_eq!(records[1].object["Enforce"], false);
     assert_eq!(records[0].object["CreateTime"], json!({"$base64": "AQAAAA53kfcAAAAAAP//"}));
     let (mut checkpoint, mut store) = (Vec::new(), Store::new());
     store::checkpoint::write(&restored(&state), &mut checkpoint).unwrap();

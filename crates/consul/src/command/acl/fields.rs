@@ -52,6 +52,9 @@ pub(super) async fn apply(
     if parsed.given("valid-datacenter") {
         object.insert("Datacenters".into(), values(parsed, "valid-datacenter").into());
     }
+    if parsed.given("enforce") {
+        object.insert("Enforce".into(), parsed.switch("enforce").into());
+    }
     if is_on(parsed, "local") {
         object.insert("Local".into(), true.into());
     }

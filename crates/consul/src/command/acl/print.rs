@@ -18,13 +18,14 @@ pub(super) enum Outcome {
 }
 
 /// Labels of lines. Without its blanks, each is the name of a field.
-const LINES: [&str; 11] = [
+const LINES: [&str; 12] = [
     "AccessorID",
     "SecretID",
     "ID",
     "Name",
     "Description",
     "Datacenters",
+    "Enforce",
     "Local",
     "Auth Method",
     "Create Time",

@@ -32,6 +32,11 @@ const NO_MERGE: &[Flag] =
 const RULES: &[Flag] = &[
     text("rules", "rules", "Rules in HCL or JSON, @FILE, or - for standard input."),
     list("valid-datacenter", "name", "Datacenter in which the policy applies, instead of all."),
+    Flag::switch(
+        "enforce",
+        true,
+        "With false, only log and count what the policy would deny. An update without this flag keeps the setting.",
+    ),
 ];
 
 const GRANTS: &[Flag] = &[

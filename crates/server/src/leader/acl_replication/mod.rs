@@ -27,7 +27,7 @@ pub use self::token::ReplicationToken;
 use crate::access::{ask_source, within};
 use crate::core::Core;
 use crate::write::propose;
-use crate::{directory, metrics, read};
+use crate::{directory, downgrade, metrics, read};
 
 /// The pause between passes, in which changes accumulate.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -44,12 +44,18 @@ pub(super) async fn run(core: &Core) {
         return std::future::pending().await;
     }
     let mut reporter = Reporter::new(core);
-    let mut known = None;
+    let (mut known, mut had_older_servers) = (None, false);
     loop {
         while !core.replicates_acls() {
             tokio::time::sleep(RETRY).await;
         }
-        let result = Box::pin(pass(core, known.take())).await;
+        let has_older_servers = directory::require_level(core, FeatureLevel::Four).is_err();
+        // After an upgrade, the replica gets what older servers could not store.
+        if had_older_servers && !has_older_servers {
+            known = None;
+        }
+        had_older_servers = has_older_servers;
+        let result = Box::pin(pass(core, known.take(), has_older_servers)).await;
         reporter.report(&result);
         known = result.ok();
         tokio::time::sleep(if known.is_some() { PAUSE } else { RETRY }).await;
@@ -75,17 +81,24 @@ pub(crate) async fn accept_loss(core: &Core) -> Result<(), Error> {
 }
 
 /// Brings the replica up to date, and returns its version. `known` is the result of the previous pass.
-async fn pass(core: &Core, known: Option<AclVersion>) -> Result<AclVersion, Error> {
+async fn pass(
+    core: &Core,
+    known: Option<AclVersion>,
+    has_older_servers: bool,
+) -> Result<AclVersion, Error> {
     directory::require_level(core, FeatureLevel::Three)?;
     let version = next_version(core, known.clone()).await?;
     if known.as_ref() == Some(&version) && core.state.view().acl_replica().version == known {
         return Ok(version);
     }
     let started = Instant::now();
-    let objects = match fetch(core).await {
+    let mut objects = match fetch(core).await {
         Ok(objects) => objects,
         Err(error) => return Err(handle_fetch_error(core, &version, error).await),
     };
+    if has_older_servers {
+        downgrade::acl::enforce_all(&mut objects);
+    }
     // The objects may be newer than the version, but an unnoticed restore or rebuild would look like deletions.
     if History::between(Some(&version), &next_version(core, None).await?) != History::Continued {
         return Err(Error::Unavailable("the source was replaced while it was read".to_owned()));

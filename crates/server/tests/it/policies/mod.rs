@@ -3,6 +3,7 @@
 mod datacenters;
 mod management;
 mod random;
+mod unenforced;
 
 use std::sync::Arc;
 use std::time::Duration;

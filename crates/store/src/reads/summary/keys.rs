@@ -17,7 +17,8 @@ impl Read for KeySummaries {
             contains.split(|byte| *byte == b' ').filter(|it| !it.is_empty()).collect();
         let mut may_read = cx.permissions.allows_in_order(Resource::Key, Access::Read);
         // Only the rules decide this. If hidden matches did, searches would reveal hidden names letter by letter.
-        let is_filtered = !cx.permissions.allows_prefix(Resource::Key, prefix, Access::Read);
+        let is_filtered =
+            !cx.permissions.unobserved().allows_prefix(Resource::Key, prefix, Access::Read);
         let mut summary = Summary { rows: Vec::new(), total: 0, is_filtered };
         let (mut newest, mut previous) = (None, None);
         for entry in cx.budget.take(view.state().kv.with_prefix(prefix)) {

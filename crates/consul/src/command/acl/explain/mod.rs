@@ -48,6 +48,7 @@ pub(super) async fn why(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<String> 
     let mut lines =
         vec![format!("{word}: {action} in {datacenter}"), format!("Reason: {}", verdict.reason)];
     for (label, rules) in [
+        ("Would deny if enforced", &verdict.would_deny),
         ("Overridden", &verdict.overridden),
         ("Only in other datacenters", &verdict.other_datacenters),
         ("Remove first, since deny wins", &verdict.conflicts),
@@ -84,7 +85,10 @@ pub(super) async fn who_can(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<Stri
     }
     let mut table = Table::new(["AccessorID", "Description", "Reason"]);
     for it in &allowed {
-        table.row([&it.accessor, &daemon::escape::field(&it.description), &it.verdict.reason]);
+        let denials =
+            it.verdict.would_deny.iter().map(|rule| format!("; would deny if enforced: {rule}"));
+        let reason = it.verdict.reason.clone() + &denials.collect::<Vec<_>>().concat();
+        table.row([&it.accessor, &daemon::escape::field(&it.description), &reason]);
     }
     Ok(table.to_string())
 }

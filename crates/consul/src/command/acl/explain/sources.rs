@@ -31,6 +31,7 @@ struct Source {
     /// The rules that match the action, or the syntax error.
     rules: Result<Vec<Rule>, String>,
     applies_here: bool,
+    is_enforced: bool,
 }
 
 impl<'a> Collector<'a> {
@@ -81,8 +82,13 @@ impl<'a> Collector<'a> {
             self.matching(to.legacy.clone())
         });
         let rules = rules.map_err(|error| error.to_string());
-        Source { name: "the token's legacy rules".to_owned(), rules, applies_here: true }
-            .add("", to);
+        Source {
+            name: "the token's legacy rules".to_owned(),
+            rules,
+            applies_here: true,
+            is_enforced: true,
+        }
+        .add("", to);
         Ok(())
     }
 
@@ -100,7 +106,8 @@ impl<'a> Collector<'a> {
         for (name, identity, privileges) in identities(holder, &here) {
             let rules = RuleSources::collect(&self.view, &privileges, &here).identities;
             let applies_here = self.applies_here(identity);
-            Source { name, rules: Ok(self.matching(rules)), applies_here }.add(suffix, to);
+            Source { name, rules: Ok(self.matching(rules)), applies_here, is_enforced: true }
+                .add(suffix, to);
         }
         Ok(())
     }
@@ -115,6 +122,7 @@ impl<'a> Collector<'a> {
             rules: policy::parse(text(&object["Rules"]).as_bytes())
                 .map(|it| self.matching(it.rules)),
             applies_here: self.applies_here(&object),
+            is_enforced: object["Enforce"] != false,
         };
         self.policies.insert(id.to_owned(), source.clone());
         Ok(source)
@@ -137,9 +145,11 @@ impl Source {
         match self.rules {
             Ok(rules) => {
                 let target = if self.applies_here { &mut to.matching } else { &mut to.elsewhere };
-                target.extend(
-                    rules.into_iter().map(|rule| SourcedRule { rule, source: source.clone() }),
-                );
+                target.extend(rules.into_iter().map(|rule| SourcedRule {
+                    rule,
+                    source: source.clone(),
+                    is_enforced: self.is_enforced,
+                }));
             }
             Err(cause) if self.applies_here => {
                 to.rejection = Some(format!("{source} can't be compiled: {cause}"));

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use model::{Access, Permissions, Policy, Resource, Rule, Text, go_quoted};
+use model::{Access, AclAction, DryRun, Resource, Rule, Text, go_quoted};
 use serde::{Serialize, Serializer};
 
 /// An access to one resource.
@@ -66,27 +66,18 @@ pub(super) struct SourcedRule {
     #[serde(serialize_with = "serialize_rule")]
     pub(super) rule: Rule,
     pub(super) source: String,
+    #[serde(skip)]
+    pub(super) is_enforced: bool,
 }
 
 impl fmt::Display for SourcedRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} in {}", to_hcl(&self.rule), self.source)
+        write!(f, "{} in {}", self.rule, self.source)
     }
 }
 
 fn serialize_rule<S: Serializer>(rule: &Rule, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(&to_hcl(rule))
-}
-
-fn to_hcl(rule: &Rule) -> String {
-    let (kind, access) = (rule.resource.as_str(), rule.access.as_str());
-    if !rule.resource.is_named() {
-        return format!("{kind} = \"{access}\"");
-    }
-    let suffix = if rule.is_prefix { "_prefix" } else { "" };
-    // In HCL, `${` suspends quotes and escapes.
-    let name = go_quoted(&rule.name).replace("${", "\\u0024{");
-    format!("{kind}{suffix} {name} {{ policy = \"{access}\" }}")
+    serializer.collect_str(rule)
 }
 
 /// The rules of a token.
@@ -117,6 +108,8 @@ pub(super) struct Verdict {
     pub(super) reason: String,
     /// Matching rules that lose against the deciding one.
     pub(super) overridden: Vec<SourcedRule>,
+    /// The rules of unenforced policies that would deny an allowed action.
+    pub(super) would_deny: Vec<SourcedRule>,
     pub(super) other_datacenters: Vec<SourcedRule>,
     /// The `deny` rules that would win against the proposed policy.
     pub(super) conflicts: Vec<SourcedRule>,
@@ -129,17 +122,20 @@ impl Verdict {
         if let Some(reason) = rejection {
             return Self { reason, ..Self::default() };
         }
-        let policy = Policy::merge(matching.iter().map(|it| it.rule.clone()), defaults.access);
-        let granted = policy.access(action.resource, &action.name);
-        let permissions = Permissions::limited(policy, defaults.version_8);
-        let allowed = permissions.allows(action.resource, &action.name, action.access);
+        let (granted, would_deny) = evaluate(action, &matching, defaults.access);
+        let is_exempt = action.resource.requires_version_8() && !defaults.version_8;
+        let allowed = is_exempt || granted >= action.access;
+        // An unenforced rule decides nothing where it would take access away.
+        matching.retain(|it| it.is_enforced || it.rule.access >= granted.max(Access::Read));
         let mut verdict = Self { allowed, other_datacenters: elsewhere, ..Self::default() };
         if !allowed {
             verdict.propose(&action.rule(), &matching, &legacy);
+        } else if !is_exempt {
+            verdict.would_deny = would_deny;
         }
         matching
             .sort_by_key(|it| (!it.rule.is_prefix, it.rule.name.len(), it.rule.access == granted));
-        verdict.reason = if action.resource.requires_version_8() && !defaults.version_8 {
+        verdict.reason = if is_exempt {
             format!(
                 "{} rules are not enforced without acl_enforce_version_8",
                 action.resource.as_str()
@@ -162,13 +158,30 @@ impl Verdict {
 
     fn propose(&mut self, missing: &Rule, matching: &[SourcedRule], legacy: &[Rule]) {
         let denial = Rule { access: Access::Deny, ..missing.clone() };
-        let mut lines = vec![to_hcl(missing)];
+        let mut lines = vec![missing.to_string()];
         if legacy.is_empty() {
             self.conflicts = matching.iter().filter(|it| it.rule == denial).cloned().collect();
         } else {
             lines.push("# The token's legacy rules, which end when it gets a policy:".to_owned());
-            lines.extend(legacy.iter().filter(|rule| **rule != denial).map(to_hcl));
+            lines.extend(legacy.iter().filter(|rule| **rule != denial).map(Rule::to_string));
         }
         self.proposed_policy = Some(lines.join("\n") + "\n");
     }
+}
+
+/// Returns the access that the rules grant, and the unenforced rules that would deny the action if that suffices.
+fn evaluate(action: &Action, rules: &[SourcedRule], default: Access) -> (Access, Vec<SourcedRule>) {
+    let enforced =
+        Vec::from_iter(rules.iter().filter(|it| it.is_enforced).map(|it| it.rule.clone()));
+    let unenforced = (rules.iter().filter(|it| !it.is_enforced))
+        .map(|it| (it.rule.clone(), Text::from(it.source.as_str())));
+    let dry_run = DryRun::new(&enforced, &Vec::from_iter(unenforced), default);
+    let (resource, name, access) = (action.resource, action.name.as_bytes(), action.access);
+    let found = dry_run.would_deny(AclAction { resource, name, is_prefix: false, access });
+    let found = found.into_iter().map(|it| SourcedRule {
+        rule: it.rule.clone(),
+        source: it.policy.to_string(),
+        is_enforced: false,
+    });
+    (dry_run.policy().access(resource, name), found.collect())
 }

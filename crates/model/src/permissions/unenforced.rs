@@ -1,0 +1,88 @@
+//! The permissions of tokens with unenforced policies.
+
+use std::sync::Arc;
+
+use super::{Limits, Permissions, Rules};
+use crate::{Access, AclAction, DryRun, Resource, Restriction};
+
+/// Receives each rule that would deny an allowed action.
+pub type DryRunObserver = Box<dyn Fn(&Restriction, AclAction<'_>) + Send + Sync>;
+
+/// What happens to an action that an unenforced rule would deny.
+pub(super) enum Mode {
+    Allow,
+    Report(DryRunObserver),
+    Deny,
+}
+
+/// Modes are equal if they decide alike.
+impl PartialEq for Mode {
+    fn eq(&self, other: &Self) -> bool {
+        matches!(self, Self::Deny) == matches!(other, Self::Deny)
+    }
+}
+
+impl Eq for Mode {}
+
+impl Mode {
+    /// Decides an action that the rules in effect allow.
+    pub(super) fn allows(&self, dry_run: &DryRun, action: AclAction<'_>) -> bool {
+        match self {
+            Self::Allow => true,
+            Self::Report(observer) => {
+                dry_run.would_deny(action).into_iter().for_each(|it| observer(it, action));
+                true
+            }
+            Self::Deny => dry_run.would_deny(action).is_empty(),
+        }
+    }
+}
+
+impl Permissions {
+    /// Like [`limited`](Self::limited), for a token with unenforced policies.
+    pub fn with_dry_run(dry_run: DryRun, version_8: bool) -> Self {
+        Self::in_mode(dry_run, Mode::Allow, version_8)
+    }
+
+    /// Returns the token's rules if some of them are not enforced.
+    pub fn dry_run(&self) -> Option<&DryRun> {
+        match &self.0.as_ref()?.rules {
+            Rules::Enforced(_) => None,
+            Rules::DryRun(dry_run, _) => Some(dry_run),
+        }
+    }
+
+    /// Returns the same permissions, whose checks call `observer`.
+    #[must_use]
+    pub fn observed(&self, observer: DryRunObserver) -> Self {
+        self.with_mode(Mode::Report(observer)).unwrap_or_else(|| self.clone())
+    }
+
+    /// Returns the same permissions, for checks that authorize nothing and must not be reported.
+    #[must_use]
+    pub fn unobserved(&self) -> Self {
+        self.with_mode(Mode::Allow).unwrap_or_else(|| self.clone())
+    }
+
+    /// Returns permissions whose checks decide as if all policies were enforced; `None` if they are.
+    pub(crate) fn if_enforced(&self) -> Option<Self> {
+        self.with_mode(Mode::Deny)
+    }
+
+    /// Checks an action that only [unlimited](Self::is_unlimited) tokens may take. Unenforced rules don't deny it.
+    pub fn allows_everything(&self) -> bool {
+        let is_writable = |resource| self.allows_prefix(resource, b"", Access::Write);
+        self.dry_run().map_or(self.is_unlimited(), |it| {
+            it.is_unlimited && Resource::ALL.into_iter().all(is_writable)
+        })
+    }
+
+    fn with_mode(&self, mode: Mode) -> Option<Self> {
+        Some(Self::in_mode(self.dry_run()?.clone(), mode, self.enforces_version_8()))
+    }
+
+    fn in_mode(dry_run: DryRun, mode: Mode, version_8: bool) -> Self {
+        let rules = Rules::DryRun(Box::new(dry_run), mode);
+        Self(Some(Arc::new(Limits { rules, version_8, unresolved: None })))
+    }
+}
