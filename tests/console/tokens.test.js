@@ -103,6 +103,24 @@ test("a token gets a policy through a role, and loses it with the policy", async
   assert.equal(await write(), 403);
 });
 
+test("a policy is marked as not enforced until it is enforced", async (t) => {
+  const user = await visit(t, agent, "dc1/policies");
+  const onlyLog = user.page.getByLabel("Only log and count");
+  const stored = () => agent.get("acl/policy/name/trial");
+  await user.signIn(MASTER_TOKEN);
+  await user.click("New policy", onlyLog);
+  await user.fill("Name", "trial");
+  await user.click("Save policy");
+  await user.sees("This policy is not enforced");
+  assert.equal((await stored()).Enforce, false);
+  await user.click("Policies");
+  await user.sees("Not enforced");
+
+  await user.click("trial", "Edit", onlyLog, "Save policy");
+  await user.page.getByText("This policy is not enforced").waitFor({ state: "detached" });
+  assert.equal((await stored()).Enforce, undefined);
+});
+
 test("controls that the token may not use are disabled, and name the rule", async (t) => {
   await agent.put("acl/policy", { Name: "theme", Rules: 'key "app/web/theme" { policy = "write" }' });
   const token = await agent.put("acl/token", { Policies: [{ Name: "builtin/global-read-only" }, { Name: "theme" }] });

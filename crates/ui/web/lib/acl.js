@@ -5,7 +5,8 @@
  * @typedef {{ Policies?: Link[], Roles?: Link[], ServiceIdentities?: { ServiceName: string, Datacenters?: string[] }[],
  *   NodeIdentities?: { NodeName: string, Datacenter: string }[], TemplatedPolicies?: { TemplateName: string }[] }} Privileges
  * @typedef {Privileges & Partial<Link & { AccessorID: string, SecretID: string, Description: string, Type: string,
- *   Rules: string, Datacenters: string[], Local: boolean, ExpirationTime: string, ModifyIndex: number }>} AclObject
+ *   Rules: string, Datacenters: string[], Enforce: boolean, Local: boolean, ExpirationTime: string,
+ *   ModifyIndex: number }>} AclObject
  */
 
 import { request } from "./api.js";

@@ -1,6 +1,6 @@
 /** Policies: the list, and one policy with its rules and what links it. */
 
-import { field, heading, properties } from "../components/controls.js";
+import { checkbox, field, heading, notice, properties } from "../components/controls.js";
 import { h } from "../lib/dom.js";
 import {
   deleteButton,
@@ -18,6 +18,9 @@ const EXAMPLE_RULES = 'key_prefix "app/" { policy = "write" }\nservice "web" { p
 /** @param {import("../lib/acl.js").AclObject} policy */
 const scope = (policy) => policy.Datacenters?.join(", ") ?? "All";
 
+/** @param {import("../lib/acl.js").AclObject} policy */
+const summary = (policy) => [policy.Enforce === false && h("strong", null, "Not enforced. "), policy.Description];
+
 /** @type {import("./acl/objects.js").Kind} */
 const POLICY = {
   one: "policy",
@@ -25,16 +28,17 @@ const POLICY = {
   title: "Policies",
   columns: [
     { title: "Datacenters", width: "20%", slot: "aside", cell: scope },
-    { title: "Description", width: "50%", slot: "detail", cell: (row) => row.Description },
+    { title: "Description", width: "50%", slot: "detail", cell: summary },
   ],
   edit(page, policy) {
-    const { Name = "", Description = "", Rules = "", Datacenters = [] } = policy;
-    const form = { Name, Description, Rules, Datacenters: Datacenters.join(", ") };
+    const { Name = "", Description = "", Rules = "", Datacenters = [], Enforce = true } = policy;
+    const form = { Name, Description, Rules, Enforce, Datacenters: Datacenters.join(", ") };
     const body = () => [
       field("Name", form, "Name", { required: true }),
       field("Description", form, "Description"),
       field("Rules", form, "Rules", { rows: 10, placeholder: EXAMPLE_RULES }),
       field("Datacenters", form, "Datacenters", { placeholder: "All" }),
+      checkbox("Only log and count what it would deny", !form.Enforce, (isOn) => (form.Enforce = !isOn)),
     ];
     openEditor(page, POLICY, policy, body, (put) => put({ ...form, Datacenters: form.Datacenters.match(/[^\s,]+/g) }));
   },
@@ -58,6 +62,8 @@ export function open(page) {
             `Tokens and roles lose the rules of ${policy.Name}, including its denials.`,
           ),
         ),
+    policy.Enforce === false &&
+      notice("warning", "This policy is not enforced. Its grants apply; its denials are only logged and counted."),
     properties({ ID: h("code", null, policy.ID), Description: policy.Description, Datacenters: scope(policy) }),
     rulesView(policy),
     tokens(),
