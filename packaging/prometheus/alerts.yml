@@ -50,6 +50,20 @@ groups:
         annotations:
           summary: "Tasks on {{ $labels.instance }} wait over 50 ms to run"
           description: Check its CPU limit, and read the profile of consul debug.
+      - alert: ConsulWritesRefused
+        expr: rate(consul_lane_refused[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes in the {{ $labels.lane }} lane exceed its budget"
+          description: Find the client with consul operator limits, or raise the budget.
+      - alert: ConsulWritesQueued
+        expr: rate(consul_lane_wait_sum[5m]) / rate(consul_lane_wait_count[5m]) > 500
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes in the {{ $labels.lane }} lane wait over 500 ms for their turn"
+          description: Find the client with consul operator limits, and set a budget.
       - alert: ConsulGossipDegraded
         expr: consul_memberlist_health_score > 0
         for: 10m

@@ -23,6 +23,12 @@ tests:
       - {series: 'consul_runtime_delay_sum{job="consul-faulty"}', values: 0+1000x30}
       - {series: 'consul_runtime_delay_count{job="consul-healthy"}', values: 0+10x30}
       - {series: 'consul_runtime_delay_count{job="consul-faulty"}', values: 0+10x30}
+      - {series: 'consul_lane_refused{job="consul-healthy"}', values: 5x30}
+      - {series: 'consul_lane_refused{job="consul-faulty"}', values: 0+5x30}
+      - {series: 'consul_lane_wait_sum{job="consul-healthy"}', values: 0+10x30}
+      - {series: 'consul_lane_wait_sum{job="consul-faulty"}', values: 0+9000x30}
+      - {series: 'consul_lane_wait_count{job="consul-healthy"}', values: 0+10x30}
+      - {series: 'consul_lane_wait_count{job="consul-faulty"}', values: 0+10x30}
       - {series: 'consul_memberlist_health_score{job="consul-healthy"}', values: 0x30}
       - {series: 'consul_memberlist_health_score{job="consul-faulty"}', values: 3x30}
       - {series: 'consul_dns_stale_queries{job="consul-healthy"}', values: 5x30}
@@ -42,6 +48,8 @@ tests:
           - {labels: '{alertname="ConsulSlowDisk",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulSlowCommits",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulEventLoopDelayed",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulWritesRefused",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulWritesQueued",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulGossipDegraded",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulStaleDns",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulKeyReplicationLagging",job="consul-faulty"}', value: 1}

@@ -392,7 +392,7 @@ impl Job {
                 // safe.
                 Err(error) if attempt < ATTEMPTS && is_transient(&error) => {
                     attempt += 1;
-                    sleep(RETRY_DELAY).await;
+                    sleep(error.retry_after().unwrap_or(RETRY_DELAY)).await;
                     continue;
                 }
                 Err(error) => error.to_string(),

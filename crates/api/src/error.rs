@@ -7,7 +7,11 @@ use crate::json::DecodeError;
 
 /// The response to an error of the cluster.
 pub(crate) fn cluster_error(error: &Error) -> Response {
-    Response::text(status(error), error.to_string())
+    match error.retry_after() {
+        Some(delay) => Response::text(StatusCode::TOO_MANY_REQUESTS, error.kind().to_string())
+            .with_header("Retry-After", delay.as_secs()),
+        None => Response::text(status(error), error.to_string()),
+    }
 }
 
 /// The text of the 401 response if ACLs are disabled.

@@ -94,6 +94,7 @@ mod event;
 mod health;
 mod kv;
 mod kv_replication;
+mod lanes;
 mod openapi;
 mod operator;
 mod query;
@@ -139,6 +140,7 @@ pub fn decode_bodies(bytes: &[u8]) {
     txn::fuzz(bytes);
     operator::fuzz(bytes);
     let _ = autopilot::decode_config(bytes);
+    let _ = lanes::decode_limits(bytes);
     definition::fuzz(bytes);
     agent_services::fuzz(bytes);
 }

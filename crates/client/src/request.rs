@@ -11,9 +11,11 @@ use futures::{TryStream, TryStreamExt};
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, StatusCode, Url};
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
+use crate::clock::BootInstant;
 use crate::error::Error;
+use crate::retry::{RETRY_TIMEOUT, retry_delay};
 use crate::transport::{Body, HttpTransport, Pieces, Request, Response, Transport};
 use crate::{Address, Answer, Meta, QueryOptions, Tls};
 
@@ -77,6 +79,7 @@ impl fmt::Debug for Credentials {
 pub struct Client {
     transport: Arc<dyn Transport>,
     config: Config,
+    retry_timeout: Duration,
 }
 
 /// A request before it is sent. It has no `Debug`, because of its token.
@@ -154,7 +157,7 @@ impl Client {
         config: Config,
     ) -> Result<Self, Error> {
         let transport = Arc::new(transport);
-        let client = Self { transport, config };
+        let client = Self { transport, config, retry_timeout: RETRY_TIMEOUT };
         client.headers("")?;
         Ok(client)
     }
@@ -173,12 +176,43 @@ impl Client {
         &self.config.token
     }
 
-    /// Sends a request and returns the response, whatever its status.
-    pub(crate) async fn send(&self, request: ApiRequest) -> Result<Response, Error> {
+    /// Sets how long a request is retried that the servers refuse with 429 and `Retry-After`. Default: 20 s.
+    #[must_use]
+    pub fn with_retry_timeout(self, retry_timeout: Duration) -> Self {
+        Self { retry_timeout, ..self }
+    }
+
+    /// Sends a request, repeats it after refusals, and returns the last response, whatever its status.
+    ///
+    /// The response to a repetition has the time at which that was sent as an extension of type [`BootInstant`].
+    pub(crate) async fn send(&self, mut request: ApiRequest) -> Result<Response, Error> {
+        let (started, mut repeated_at) = (Instant::now(), None);
+        loop {
+            // A streamed body can be sent only once.
+            let is_repeatable = matches!(request.body, Body::Whole(_));
+            let mut response = self.send_once(&mut request).await?;
+            let is_in_time = |delay: &Duration| started.elapsed() + *delay <= self.retry_timeout;
+            let Some(delay) = retry_delay(&response).filter(|it| is_repeatable && is_in_time(it))
+            else {
+                if let Some(at) = repeated_at {
+                    response.extensions_mut().insert::<BootInstant>(at);
+                }
+                return Ok(response);
+            };
+            drop(response);
+            sleep(delay).await;
+            repeated_at = Some(BootInstant::now());
+        }
+    }
+
+    async fn send_once(&self, request: &mut ApiRequest) -> Result<Response, Error> {
         let verb = verb(&request.method);
-        let url = self.url(&request)?;
-        let mut http_request = Request::new(request.body);
-        *http_request.method_mut() = request.method;
+        let url = self.url(request)?;
+        let mut http_request = Request::new(match &mut request.body {
+            Body::Whole(bytes) => Body::Whole(bytes.clone()),
+            stream @ Body::Pieces(_) => std::mem::replace(stream, Body::Whole(Bytes::new())),
+        });
+        *http_request.method_mut() = request.method.clone();
         *http_request.headers_mut() = self.headers(&request.token)?;
         *http_request.uri_mut() =
             (url.as_str().parse()).map_err(|_| Error::Address(url.to_string()))?;

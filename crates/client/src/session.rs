@@ -113,6 +113,15 @@ impl Client {
         session: &NewSession,
         options: &WriteOptions,
     ) -> Result<String, Error> {
+        Ok(self.session_create_timed(session, options).await?.0)
+    }
+
+    /// Creates a session. Returns its id and the time at which the successful request was sent.
+    async fn session_create_timed(
+        &self,
+        session: &NewSession,
+        options: &WriteOptions,
+    ) -> Result<(String, BootInstant), Error> {
         let body = CreateBody {
             name: &session.name,
             node: &session.node,
@@ -129,8 +138,11 @@ impl Client {
             .parameters(options.parameters())
             .token(&options.token)
             .body(body);
-        let created: Created = self.json(self.send_ok(request).await?).await?;
-        Ok(created.id)
+        let first_sent = BootInstant::now();
+        let response = self.send_ok(request).await?;
+        let sent = response.extensions().get().copied().unwrap_or(first_sent);
+        let created: Created = self.json(response).await?;
+        Ok((created.id, sent))
     }
 
     /// Renews a session; `None` if it no longer exists.
@@ -299,8 +311,7 @@ impl Session {
         session: &NewSession,
         options: &WriteOptions,
     ) -> Result<Self, Error> {
-        let sent = BootInstant::now();
-        let id = client.session_create(session, options).await?;
+        let (id, sent) = client.session_create_timed(session, options).await?;
         let lifetime = Arc::new(Lifetime {
             validity: session.ttl.map(validity),
             renewed: Mutex::new(sent),

@@ -37,6 +37,7 @@ impl Command {
             Self::Txn(_) => "Txn",
             Self::CatalogTxn(_) => "CatalogTxn",
             Self::AutopilotSet(_) => "AutopilotSet",
+            Self::LimitsSet(_) => "LimitsSet",
             Self::KvReplication(_) => "KvReplication",
             Self::SessionCreate(_) => "SessionCreate",
             Self::SessionDestroy(_) => "SessionDestroy",
@@ -89,7 +90,9 @@ impl Command {
                 return Ok(denials.map(CommandResponse::CatalogTxn));
             }
             Self::Txn(ops) => return Ok(txn_denials(ops, permissions).map(CommandResponse::Txn)),
-            Self::AutopilotSet(_) => permissions.require(Resource::Operator, b"", Access::Write)?,
+            Self::LimitsSet(_) | Self::AutopilotSet(_) => {
+                permissions.require(Resource::Operator, b"", Access::Write)?
+            }
             Self::KvReplication(op) => op.authorize(permissions)?,
             Self::SessionCreate(session) => {
                 authorize_node(Resource::Session, &session.node, permissions, state)?;
@@ -250,6 +253,7 @@ impl Operation {
             Self::TransferLeader(_) => "TransferLeader",
             Self::AutopilotConfig => "AutopilotConfig",
             Self::AutopilotHealth => "AutopilotHealth",
+            Self::Limits => "Limits",
             Self::KvReplication => "KvReplication",
         }
     }
@@ -286,6 +290,7 @@ impl Operation {
             Self::RaftConfiguration
             | Self::KvReplication
             | Self::AutopilotConfig
+            | Self::Limits
             | Self::AutopilotHealth => permissions.require(Resource::Operator, b"", Access::Read),
             Self::RaftRemovePeer(_) | Self::TransferLeader(_) => {
                 permissions.require(Resource::Operator, b"", Access::Write)

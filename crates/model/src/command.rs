@@ -5,9 +5,9 @@ use uuid::Uuid;
 
 use crate::{
     AclOp, AclReplicate, AclToken, AclWritten, AutopilotSet, CONSUL, CatalogTxnOutcome,
-    Deregistration, Error, Index, KvOp, KvReplicationOp, NodeCoordinate, QuerySet, Registration,
-    RestoreBegin, RestoreChunk, RestoreCommit, Session, Text, TokenCheck, TokenId, TxnOp,
-    TxnOutcome,
+    Deregistration, Error, Index, KvOp, KvReplicationOp, Lane, NodeCoordinate, QuerySet,
+    Registration, RestoreBegin, RestoreChunk, RestoreCommit, Session, Text, TokenCheck, TokenId,
+    TxnOp, TxnOutcome,
 };
 
 /// A change of the replicated state. The variant's name is its tag in the log and must never change.
@@ -64,6 +64,8 @@ pub enum Command {
     Acl(Box<AclOp>),
     /// Replaces the rules of autopilot. Returns [`CommandResponse::Applied`].
     AutopilotSet(Box<AutopilotSet>),
+    /// Sets the budgets of these lanes in writes per second; 0 for none. Returns [`CommandResponse::Nothing`].
+    LimitsSet(Vec<(Lane, u64)>),
 }
 
 impl Command {
@@ -90,6 +92,7 @@ impl Command {
             | Self::CatalogTxn(_)
             | Self::KvReplication(_)
             | Self::AutopilotSet(_)
+            | Self::LimitsSet(_)
             | Self::QuerySet(_)
             | Self::QueryDelete(_) => TokenCheck::Exists,
             Self::Deregister(_) | Self::SessionCreate(_) | Self::SessionDestroy(_) => {

@@ -162,6 +162,7 @@ impl Command {
             | Self::RestoreBegin(_)
             | Self::RestoreChunk(_)
             | Self::RestoreCommit(_) => FeatureLevel::One,
+            Self::LimitsSet(_) => FeatureLevel::Four,
             Self::CatalogTxn(_) | Self::KvReplication(_) | Self::AutopilotSet(_) => {
                 FeatureLevel::Three
             }
@@ -265,6 +266,7 @@ impl Operation {
             | Self::ResolveRules(_)
             | Self::AclReplication
             | Self::AclReplicationAcceptLoss => FeatureLevel::Three,
+            Self::Limits => FeatureLevel::Four,
         }
     }
 }

@@ -8,7 +8,8 @@ use uuid::Uuid;
 
 use crate::{
     AclReplicationStatus, AclVersion, AutopilotConfig, ClusterHealth, DatacenterCoordinates, Index,
-    KvReplicationStatus, NewEvent, NodeCoordinate, ResolvedToken, Session, Text, TokenCheck,
+    KvReplicationStatus, LaneUsage, NewEvent, NodeCoordinate, ResolvedToken, Session, Text,
+    TokenCheck,
 };
 
 /// A request to a server that is neither a read of the state nor a [`Command`](crate::Command) of the caller's own.
@@ -73,6 +74,8 @@ pub enum Operation {
     AutopilotConfig,
     /// Returns the health of the servers, as [`OperationResponse::AutopilotHealth`].
     AutopilotHealth,
+    /// Returns the budgets and the load of the lanes, as [`OperationResponse::Limits`].
+    Limits,
 }
 
 /// The response to an [`Operation`].
@@ -108,6 +111,8 @@ pub enum OperationResponse {
     AutopilotConfig(AutopilotConfig),
     /// The health of the servers.
     AutopilotHealth(ClusterHealth),
+    /// The lanes, by priority.
+    Limits(Vec<LaneUsage>),
 }
 
 impl Operation {
@@ -131,6 +136,7 @@ impl Operation {
             | Self::KvReplication
             | Self::AutopilotConfig
             | Self::AutopilotHealth
+            | Self::Limits
             | Self::Keyring(_)
             | Self::PoolKeyring { .. }
             | Self::FireEvent(_) => TokenCheck::Exists,
@@ -146,6 +152,7 @@ impl Operation {
             | Self::KvReplication
             | Self::AutopilotConfig
             | Self::AutopilotHealth
+            | Self::Limits
             | Self::SessionRenew(_)
             | Self::AclVersion(_)
             | Self::AclReplication

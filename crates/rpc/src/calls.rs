@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::{
-    Command, CommandResponse, Error, FeatureLevel, Operation, OperationResponse, ReadRequest,
+    Command, CommandResponse, Error, FeatureLevel, Lane, Operation, OperationResponse, ReadRequest,
     ReadResponse,
 };
 use serde::{Deserialize, Serialize};
@@ -89,6 +89,17 @@ impl Request {
         }
     }
 
+    /// Whether it keeps a session or a lock, or lets an operator end an overload. It must not wait behind bulk.
+    pub(crate) fn is_urgent(&self) -> bool {
+        match self {
+            Self::Write(command, _) => command.lane() <= Lane::Sessions,
+            Self::Operate(operation, _) => {
+                matches!(operation, Operation::SessionRenew(_) | Operation::Limits)
+            }
+            Self::Read(..) | Self::Ping => false,
+        }
+    }
+
     /// Whether sending it twice has the same effect as sending it once.
     pub fn is_idempotent(&self) -> bool {
         match self {
@@ -102,6 +113,7 @@ impl Request {
                 | Operation::KvReplication
                 | Operation::AutopilotConfig
                 | Operation::AutopilotHealth
+                | Operation::Limits
                 | Operation::Keyring(_)
                 | Operation::PoolKeyring { .. }
                 | Operation::ResolveToken

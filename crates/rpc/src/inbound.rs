@@ -54,6 +54,10 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Blocking queries and other reads count separately, so that neither kind starves the other.
 const LONG_RESPONSES_MAX: usize = 32;
 
+/// The number of urgent requests that are admitted beyond the limits, and the largest size of each.
+const RESERVED_REQUESTS: usize = 4096;
+const RESERVED_SIZE: usize = 16 << 10;
+
 /// Twice the client's own limit.
 fn calls_max(protocol: Protocol) -> usize {
     protocol.calls_max() * 2
@@ -64,7 +68,24 @@ fn calls_max(protocol: Protocol) -> usize {
 pub(crate) struct Shared {
     /// The number of running requests.
     pub(crate) requests: AtomicUsize,
-    pub(crate) requests_max: usize,
+    requests_max: usize,
+    /// Admits urgent requests when others have used up the limits.
+    reserve: Arc<ByteBudget>,
+}
+
+impl Shared {
+    pub(crate) fn new(requests_max: usize) -> Self {
+        let reserve = ByteBudget::new(RESERVED_REQUESTS * RESERVED_SIZE);
+        Self { requests: AtomicUsize::new(0), requests_max, reserve }
+    }
+
+    /// Returns a permit from the reserve, if the message is a small urgent request.
+    fn admit_urgent(self: &Arc<Self>, message: &[u8]) -> Option<RequestPermit> {
+        let is_urgent = message.len() <= RESERVED_SIZE
+            && compact::from_slice::<RequestMessage>(message)
+                .is_ok_and(|it| it.request.is_urgent());
+        is_urgent.then(|| RequestPermit::acquire(self, &self.reserve, RESERVED_SIZE))?
+    }
 }
 
 /// Serves a connection until it ends, and returns the reason.
@@ -379,7 +400,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
             return;
         }
         // Before it is decoded, because decoding may need more memory.
-        let permit = match self.admit(size) {
+        let from_reserve = |error| self.shared.admit_urgent(&message).ok_or(error);
+        let permit = match self.admit(size).or_else(from_reserve) {
             Ok(place) => place,
             Err(error) => return self.respond_with_error(id, error),
         };

@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
@@ -102,10 +101,7 @@ impl Listener {
     ) {
         let Self { socket, config } = self;
         let handler = Arc::new(ConnectionHandler {
-            shared: Arc::new(Shared {
-                requests: AtomicUsize::new(0),
-                requests_max: config.requests_max,
-            }),
+            shared: Arc::new(Shared::new(config.requests_max)),
             preface_timeout: config.preface_timeout,
             rpc_handler,
             tls,

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -29,11 +30,16 @@ const TICK: Duration = Duration::from_secs(1);
 /// How often a connection without calls checks whether it has been idle for too long.
 const IDLE_TICK: Duration = Duration::from_secs(30);
 
+/// The size of the pending requests from which a connection is congested. They may all be in the socket's buffers.
+const CONGESTED_BYTES: usize = 256 << 10;
+
 /// A connection to one server.
 #[derive(Debug)]
 pub(crate) struct Connection {
     protocol: Protocol,
     state: Mutex<State>,
+    /// The size of the requests whose callers wait.
+    pending_bytes: AtomicUsize,
     /// Wakes the task that drives the connection.
     task: AtomicWaker,
 }
@@ -95,6 +101,7 @@ impl Connection {
                 is_stopping: false,
                 closed: None,
             }),
+            pending_bytes: AtomicUsize::new(0),
             task: AtomicWaker::new(),
         })
     }
@@ -134,12 +141,26 @@ impl Connection {
         if state.calls.is_empty() {
             state.busy_since = Instant::now();
         }
+        let size = message.len();
+        self.pending_bytes.fetch_add(size, Ordering::Relaxed);
         let end = state.queue.push_message(REQUEST, id, message);
         let call = PendingCall { reply, deadline, end_offset: end.unwrap_or(u64::MAX) };
         state.calls.insert(id, call);
         drop(state);
         self.task.wake();
-        Ok(ResponseFuture { connection: Arc::clone(self), id, response, on_drop, is_done: false })
+        Ok(ResponseFuture {
+            connection: Arc::clone(self),
+            id,
+            size,
+            response,
+            on_drop,
+            is_done: false,
+        })
+    }
+
+    /// Whether a further call may wait behind many bytes, or meet a limit.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.pending_bytes.load(Ordering::Relaxed) >= CONGESTED_BYTES
     }
 
     /// Returns how the connection ended; `None` while it is open.
@@ -210,6 +231,7 @@ pub(crate) enum OnDrop {
 pub(crate) struct ResponseFuture {
     connection: Arc<Connection>,
     id: u32,
+    size: usize,
     response: oneshot::Receiver<Result<Message, CallError>>,
     on_drop: OnDrop,
     is_done: bool,
@@ -229,6 +251,7 @@ impl Future for ResponseFuture {
 
 impl Drop for ResponseFuture {
     fn drop(&mut self) {
+        self.connection.pending_bytes.fetch_sub(self.size, Ordering::Relaxed);
         if !self.is_done {
             self.connection.cancel(self.id, self.on_drop);
         }

@@ -64,6 +64,7 @@ const SLOTS_MAX: usize = 4096;
 /// A pool of connections to servers. Clones share it.
 ///
 /// Each server has one connection for requests and one for Raft messages, so that a long response doesn't delay heartbeats. Each snapshot has a connection of its own.
+/// Urgent requests get another one only during congestion, because servers could not afford two for every agent.
 #[derive(Debug, Clone)]
 pub struct Pool(Arc<Inner>);
 
@@ -82,11 +83,24 @@ struct Slots {
     is_closed: bool,
 }
 
-/// The datacenter is part of the key, because TLS has verified the connection for that name only.
-type SlotKey = (SocketAddr, Protocol, Text);
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct SlotKey {
+    address: SocketAddr,
+    protocol: Protocol,
+    /// TLS has verified the connection for this name only.
+    datacenter: Text,
+    /// Whether it is the connection on which urgent requests pass a congested one.
+    is_bypass: bool,
+}
+
+impl SlotKey {
+    fn new(address: SocketAddr, protocol: Protocol, datacenter: &str) -> Self {
+        Self { address, protocol, datacenter: datacenter.into(), is_bypass: false }
+    }
+}
 
 fn requests_key(server: &ServerAddress) -> SlotKey {
-    (server.address, Protocol::Requests, server.datacenter.as_str().into())
+    SlotKey::new(server.address, Protocol::Requests, &server.datacenter)
 }
 
 /// The latest connection to a server for one protocol.
@@ -127,13 +141,12 @@ impl Pool {
         message: Bytes,
     ) -> impl Future<Output = Result<Bytes, CallError>> + Send + 'static {
         let deadline = Instant::now() + RAFT_TIMEOUT;
-        let (protocol, on_drop) = (Protocol::Raft, OnDrop::Ignore);
-        let response = self.send(protocol, address, "", message, deadline, on_drop).map_err(
-            |error| match error {
+        let key = SlotKey::new(address, Protocol::Raft, "");
+        let response =
+            self.send(&key, message, deadline, OnDrop::Ignore).map_err(|error| match error {
                 CallError::NotSent(reason) => CallError::NotSent(format!("{node}: {reason}")),
                 CallError::OutcomeUnknown(_) | CallError::Server(_) => error,
-            },
-        );
+            });
         let pool = self.clone();
         async move {
             let response = response?.await;
@@ -154,7 +167,11 @@ impl Pool {
 
     /// Returns the latest connection for requests to this server, without opening one.
     pub(crate) fn requests_connection(&self, server: &ServerAddress) -> Option<Arc<Connection>> {
-        self.slots().by_server.get(&requests_key(server)).map(|slot| Arc::clone(&slot.connection))
+        self.latest(&requests_key(server))
+    }
+
+    fn latest(&self, key: &SlotKey) -> Option<Arc<Connection>> {
+        self.slots().by_server.get(key).map(|slot| Arc::clone(&slot.connection))
     }
 
     pub(crate) fn dialer(&self) -> &Dialer {
@@ -186,14 +203,12 @@ impl Pool {
     /// Sends a request on the connection to this server, which is opened if necessary.
     fn send(
         &self,
-        protocol: Protocol,
-        address: SocketAddr,
-        datacenter: &str,
+        key: &SlotKey,
         message: Bytes,
         deadline: Instant,
         on_drop: OnDrop,
     ) -> Result<ResponseFuture, CallError> {
-        let request_max = protocol.request_max();
+        let request_max = key.protocol.request_max();
         if message.len() > request_max {
             // Servers refuse larger requests.
             let text = format!("request exceeds the maximum of {request_max} bytes");
@@ -201,31 +216,23 @@ impl Pool {
         }
         // The connection may just have been closed because it was idle. The next one is new.
         for _ in 0..3 {
-            let connection = self.connection(protocol, address, datacenter)?;
+            let connection = self.connection(key)?;
             match connection.send(message.clone(), deadline, on_drop) {
                 Ok(response) => return Ok(response),
                 Err(SendError::Full(text)) => return Err(CallError::NotSent(text)),
-                Err(SendError::Closed) => {
-                    self.remove_closed(&(address, protocol, datacenter.into()), &connection)
-                }
+                Err(SendError::Closed) => self.remove_closed(key, &connection),
             }
         }
-        Err(CallError::NotSent(format!("connections to {address} close immediately")))
+        Err(CallError::NotSent(format!("connections to {} close immediately", key.address)))
     }
 
-    fn connection(
-        &self,
-        protocol: Protocol,
-        address: SocketAddr,
-        datacenter: &str,
-    ) -> Result<Arc<Connection>, CallError> {
+    fn connection(&self, key: &SlotKey) -> Result<Arc<Connection>, CallError> {
         let mut slots = self.slots();
         if slots.is_closed {
             return Err(CallError::NotSent("this agent is stopping".to_owned()));
         }
-        let key = (address, protocol, Text::from(datacenter));
         let mut failures = 0;
-        if let Some(slot) = slots.by_server.get(&key) {
+        if let Some(slot) = slots.by_server.get(key) {
             match slot.connection.closed() {
                 None => return Ok(Arc::clone(&slot.connection)),
                 Some(closed) if closed.was_connected => {}
@@ -244,13 +251,17 @@ impl Pool {
         } else if slots.by_server.len() >= SLOTS_MAX {
             slots.by_server.retain(|_, slot| slot.connection.closed().is_none());
         }
-        let connection = Connection::new(protocol);
-        let task = self.drive(Arc::clone(&connection), address, datacenter.to_owned());
+        let connection = Connection::new(key.protocol);
+        let task = self.drive(
+            Arc::clone(&connection),
+            key.address,
+            key.datacenter.to_str_lossy().into_owned(),
+        );
         // Removes finished tasks.
         while slots.tasks.try_join_next().is_some() {}
         slots.tasks.spawn_on(task, &self.0.runtime);
         let slot = Slot { connection: Arc::clone(&connection), failures };
-        slots.by_server.insert(key, slot);
+        slots.by_server.insert(key.clone(), slot);
         Ok(connection)
     }
 
@@ -293,19 +304,13 @@ impl Pool {
         } else {
             OnDrop::Ignore
         };
-        let (address, protocol, datacenter) = requests_key(server);
+        let (mut key, is_urgent) = (requests_key(server), message.request.is_urgent());
         let encoded = compact::to_vec(message).map_err(|error| outcome_unknown(error.to_string()));
         async move {
             let deadline = Instant::now() + response_timeout;
             let message = Bytes::from(encoded?);
-            let response = self.send(
-                protocol,
-                address,
-                &datacenter.to_str_lossy(),
-                message,
-                deadline,
-                on_drop,
-            )?;
+            key.is_bypass = is_urgent && self.latest(&key).is_some_and(|it| it.is_congested());
+            let response = self.send(&key, message, deadline, on_drop)?;
             let response = response.await?;
             let answer: Result<Response, ServerError> =
                 response.decode().await.map_err(|error| outcome_unknown(error.to_string()))?;
@@ -375,11 +380,14 @@ impl RpcClient for Pool {
     }
 
     fn disconnect(&self, server: &ServerAddress) {
-        if let Some(connection) = self.requests_connection(server)
-            && connection.last_received().is_some()
-        {
-            connection.stop();
-            self.remove_closed(&requests_key(server), &connection);
+        for is_bypass in [false, true] {
+            let key = SlotKey { is_bypass, ..requests_key(server) };
+            if let Some(connection) = self.latest(&key)
+                && connection.last_received().is_some()
+            {
+                connection.stop();
+                self.remove_closed(&key, &connection);
+            }
         }
     }
 }

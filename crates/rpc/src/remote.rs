@@ -213,6 +213,8 @@ fn is_server_fault(error: &CallError, is_foreign: bool) -> bool {
     match error {
         // The error is that of another datacenter. The next server would wait for the same dead link again.
         CallError::Server(ServerError::Failed(Error::Remote(_))) if is_foreign => false,
+        // Every server forwards to the same leader.
+        CallError::Server(ServerError::Failed(error)) if error.retry_after().is_some() => false,
         CallError::Server(ServerError::Failed(error)) => match error.kind() {
             Error::NoLeader | Error::Unavailable(_) | Error::Internal(_) => true,
             Error::NoServers

@@ -23,6 +23,7 @@ use crate::bootstrap::BootstrapPromise;
 use crate::coordinates::CoordinateBuffer;
 use crate::datacenters::Datacenters;
 use crate::handlers::{LocalBackend, MemberHandler};
+use crate::lanes::Lanes;
 use crate::leader::SessionTimers;
 use crate::leader::acl_replication::ReplicationToken;
 use crate::leader::autopilot::HealthChanges;
@@ -151,6 +152,7 @@ pub(crate) struct Core {
     pub(crate) restore_abandoned: Notify,
     pub(crate) coordinates: CoordinateBuffer,
     pub(crate) node_locks: NodeLocks,
+    pub(crate) lanes: Lanes,
     pub(crate) kv_replication: ProgressTable,
     pub(crate) health_changes: HealthChanges,
     pub(crate) resolver: Resolver,
@@ -441,6 +443,7 @@ impl Server {
             restore_abandoned: Notify::new(),
             coordinates: CoordinateBuffer::default(),
             node_locks: NodeLocks::new(),
+            lanes: Lanes::default(),
             kv_replication: ProgressTable::default(),
             health_changes: HealthChanges::default(),
             resolver: Resolver::default(),
@@ -481,6 +484,11 @@ impl Server {
             is_leader: self.core.leads(),
             longest_inline_read: self.core.reads.longest_inline(),
         }
+    }
+
+    /// Returns the budget and the load of each lane. Only the leader has a load.
+    pub fn lane_usage(&self) -> Vec<model::LaneUsage> {
+        self.core.lanes.usage(&self.core.state.view())
     }
 
     /// Waits until this server is the leader and serves requests.

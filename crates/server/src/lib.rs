@@ -20,6 +20,7 @@ mod downgrade;
 mod failover;
 mod handlers;
 mod keyring;
+mod lanes;
 mod leader;
 mod leave;
 mod machine;

@@ -6,7 +6,7 @@
 use std::sync::LazyLock;
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
-use model::{Command, KvVerb, ReadRequest, ReadResponse, Text};
+use model::{Command, KvVerb, Lane, ReadRequest, ReadResponse, Text};
 use tokio::time::Instant;
 
 type Count = LazyLock<Counter>;
@@ -44,6 +44,21 @@ pub(crate) static RENEW: Timing = LazyLock::new(|| histogram!("consul.session.re
 pub(crate) static EXPIRE: Timing = LazyLock::new(|| histogram!("consul.session_ttl.invalidate"));
 /// The number of running session timers; zero on followers.
 pub(crate) static TIMERS: LazyLock<Gauge> = LazyLock::new(|| gauge!("consul.session_ttl.active"));
+
+pub(crate) struct LaneMetrics {
+    pub(crate) writes: Counter,
+    pub(crate) refused: Counter,
+    pub(crate) wait: Histogram,
+}
+
+/// The metrics of each lane, in the order of [`Lane::ALL`].
+pub(crate) static LANES: LazyLock<[LaneMetrics; Lane::ALL.len()]> = LazyLock::new(|| {
+    Lane::ALL.map(Lane::name).map(|lane| LaneMetrics {
+        writes: counter!("consul.lane.writes", "lane" => lane),
+        refused: counter!("consul.lane.refused", "lane" => lane),
+        wait: histogram!("consul.lane.wait", "lane" => lane),
+    })
+});
 
 static KVS: Timing = LazyLock::new(|| histogram!("consul.kvs.apply"));
 static TXN: Timing = LazyLock::new(|| histogram!("consul.txn.apply"));
@@ -86,6 +101,7 @@ static FSM_QUERY_DELETE: Timing =
     LazyLock::new(|| histogram!("consul.fsm.prepared-query", "op" => "delete"));
 static FSM_KV_REPLICATION: Timing = LazyLock::new(|| histogram!("consul.fsm.kv_replication"));
 static FSM_AUTOPILOT: Timing = LazyLock::new(|| histogram!("consul.fsm.autopilot"));
+static FSM_LIMITS: Timing = LazyLock::new(|| histogram!("consul.fsm.limits"));
 static FSM_RESTORE: Timing = LazyLock::new(|| histogram!("consul.fsm.restore"));
 
 /// Records the time since `started` in milliseconds, the unit of the original's timers.
@@ -111,6 +127,7 @@ pub(crate) fn write_timer(command: &Command) -> Option<&'static Histogram> {
         | Command::TombstoneReap(_)
         | Command::KvReplication(_)
         | Command::AutopilotSet(_)
+        | Command::LimitsSet(_)
         | Command::RestoreBegin(_)
         | Command::RestoreChunk(_)
         | Command::RestoreCommit(_) => return None,
@@ -140,6 +157,7 @@ pub(crate) fn apply_timer(command: &Command) -> &'static Histogram {
         },
         Command::Txn(_) | Command::CatalogTxn(_) => &FSM_TXN,
         Command::AutopilotSet(_) => &FSM_AUTOPILOT,
+        Command::LimitsSet(_) => &FSM_LIMITS,
         Command::KvReplication(_) => &FSM_KV_REPLICATION,
         Command::SessionCreate(_) => &FSM_CREATE,
         Command::SessionDestroy(_) | Command::SessionExpire { .. } => &FSM_DESTROY,

@@ -87,6 +87,7 @@ async fn operate_local(
         Operation::AutopilotConfig => {
             Ok(OperationResponse::AutopilotConfig(autopilot::config(core)))
         }
+        Operation::Limits => Ok(OperationResponse::Limits(core.lanes.usage(&core.state.view()))),
         Operation::AutopilotHealth if !core.leads() => Err(Error::NoLeader),
         Operation::AutopilotHealth => {
             Ok(OperationResponse::AutopilotHealth(autopilot::evaluate(core)))

@@ -84,6 +84,7 @@ pub(crate) fn prepare(core: &Core, command: &mut Command) -> Result<(), Error> {
         }
         Command::KvReplication(_)
         | Command::AutopilotSet(_)
+        | Command::LimitsSet(_)
         | Command::SessionDestroy(_)
         | Command::AclDelete(_)
         | Command::Acl(_)

@@ -1,8 +1,8 @@
-//! The write pipeline: route, authorize, prepare, propose.
+//! The write pipeline: route, authorize, prepare, admit, propose.
 
 use bytes::Bytes;
 use consensus::ProposeError;
-use model::{ApplyResult, Command, CommandResponse, Error, Filter, LogEntry};
+use model::{ApplyResult, Command, CommandResponse, Error, Filter, Lane, LogEntry};
 use rpc::{Hop, Request, Response, ServerError, WriteOptions};
 use tokio::time::Instant;
 
@@ -11,6 +11,7 @@ use crate::acl;
 use crate::core::Core;
 use crate::datacenters;
 use crate::directory;
+use crate::lanes::Claim;
 use crate::metrics;
 use crate::prepare;
 use crate::registration;
@@ -66,6 +67,7 @@ async fn write_local(
     registration::resolve_kept_node(&view, &mut command);
     let permissions = authorize(core, &view, &options.token, command.token_check()).await?;
     let checked = command.authorize(&permissions, &view);
+    let claim = Claim::of_client(&command, &view);
     drop(view);
     if let Some(reply) = access::log_denial(checked, command.name())? {
         return Ok(reply);
@@ -80,12 +82,7 @@ async fn write_local(
     }
     let is_catalog_write = matches!(command, Command::Register(_) | Command::Deregister(_));
     let timing = metrics::write_timer(&command);
-    let node_lock = match &command {
-        Command::Register(it) => Some(core.node_locks.of(&it.node.name).read().await),
-        _ => None,
-    };
-    let committed = commit(core, command).await;
-    drop(node_lock);
+    let committed = commit(core, command, &claim).await;
     if let Some(timing) = timing {
         metrics::record(timing, started);
     }
@@ -108,20 +105,39 @@ async fn write_local(
 ///
 /// [`Error::NoLeader`] means that this server lost leadership and the command reached no log.
 pub(crate) async fn propose(core: &Core, command: Command) -> Result<CommandResponse, Error> {
-    commit(core, command).await?
+    let claim = Claim::of_duty(&command);
+    commit(core, command, &claim).await?
 }
 
 /// Like [`propose`], but separates commit errors (outer) from the state machine's result (inner).
-async fn commit(core: &Core, mut command: Command) -> Result<ApplyResult, Error> {
+async fn commit(core: &Core, mut command: Command, claim: &Claim) -> Result<ApplyResult, Error> {
     // An older server stops at a log entry that it cannot decode.
     directory::require_level(core, command.level())?;
+    let mut node_lock = None;
     if let Command::Register(registration) = &mut command {
         registration::adapt_to_servers(core, registration);
+        // A duty of the leader already holds the lock.
+        node_lock =
+            (claim.lane() != Lane::Consensus).then(|| core.node_locks.of(&registration.node.name));
     }
     let entry = LogEntry { at_ms: core.now_ms(), command };
     let bytes = wire::compact::to_vec(&entry)
         .map_err(|error| Error::Internal(format!("cannot encode a command: {error}")))?;
     drop(entry);
+    let mut permit = core.lanes.enter(claim, bytes.len())?;
+    if permit.is_queued() {
+        let term = core.term();
+        permit.ready().await;
+        // The entry has a time of that term's log clock.
+        if core.term() != term {
+            return Err(Error::NoLeader);
+        }
+    }
+    // Only after the queue, so that the leader's updates of this node don't wait for it.
+    let _node_guard = match node_lock {
+        Some(lock) => Some(lock.read().await),
+        None => None,
+    };
     match core.consensus.propose(Bytes::from(bytes)).await {
         Ok(proposed) => match proposed.response.downcast::<ApplyResult>() {
             Ok(result) => Ok(*result),

@@ -59,6 +59,7 @@ mod kind {
     pub(super) const KV_REPLICA: u8 = 20;
     pub(super) const REPLICATED_KEY: u8 = 21;
     pub(super) const AUTOPILOT: u8 = 22;
+    pub(super) const LANE_LIMITS: u8 = 23;
     pub(super) const END: u8 = 255;
 }
 
@@ -190,6 +191,9 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     write_kv_replicas(state, &mut out)?;
     if let Some(config) = &state.autopilot {
         out.record(kind::AUTOPILOT, config)?;
+    }
+    if state.lane_limits.iter().any(|limit| *limit != 0) {
+        out.record(kind::LANE_LIMITS, &state.lane_limits)?;
     }
     out.end()
 }
@@ -373,6 +377,7 @@ fn insert(
             (replica.revision, replica.cursor) = (revision, cursor);
         }
         kind::AUTOPILOT => state.autopilot = Some(row(record)?),
+        kind::LANE_LIMITS => state.lane_limits = row(record)?,
         kind::REPLICATED_KEY => state.kv_replicas.insert_key(row(record)?),
         kind => {
             return Err(LoadError::UnknownKind { number: record.number, kind });

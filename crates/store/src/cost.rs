@@ -47,6 +47,7 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
         Command::SessionCreate(_)
         | Command::AclSet(_)
         | Command::AutopilotSet(_)
+        | Command::LimitsSet(_)
         | Command::AclDelete(_)
         | Command::QuerySet(_)
         | Command::QueryDelete(_) => estimate.add(INDEXED_ROW),

@@ -113,6 +113,7 @@ impl OpenRestore {
             return Ok(RestoredState::Part(state, part));
         }
         state.autopilot.clone_from(&live.autopilot);
+        state.lane_limits = live.lane_limits;
         // Rows may have higher indexes than the header claims, and blocking queries compare with those.
         let newest = state.indexes.newest();
         check_index(newest)?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::{AutopilotConfig, Index};
+use model::{AutopilotConfig, Index, Lane};
 
 use crate::changes::Changes;
 use crate::tables::Indexes;
@@ -52,6 +52,7 @@ pub(crate) struct State {
     pub(crate) queries: Queries,
     pub(crate) lock_delays: LockDelays,
     pub(crate) autopilot: Option<Arc<AutopilotConfig>>,
+    pub(crate) lane_limits: [u64; Lane::ALL.len()],
 }
 
 impl State {

@@ -75,6 +75,7 @@ impl Store {
             | Command::CatalogTxn(_)
             | Command::KvReplication(_)
             | Command::AutopilotSet(_)
+            | Command::LimitsSet(_)
             | Command::SessionCreate(_)
             | Command::SessionDestroy(_)
             | Command::SessionExpire { .. }

@@ -577,6 +577,12 @@ impl Schedule {
         self.retry_at = Some(now + self.retry(members));
     }
 
+    /// Schedules a retry of a push that was beyond the servers' budget, after one to two times `delay`.
+    pub(super) fn push_refused(&mut self, now: Instant, delay: Duration) {
+        self.is_push_requested = false;
+        self.retry_at = Some(now + delay + self.random_part(delay));
+    }
+
     /// Cancels a requested push.
     pub(super) fn cancel_push(&mut self) {
         self.is_push_requested = false;

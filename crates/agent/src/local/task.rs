@@ -526,6 +526,7 @@ impl RunningTask {
     ) {
         let outcome = push.outcome(&answer);
         let subject = describe(&push.command);
+        let retry_after = answer.as_ref().err().and_then(Error::retry_after);
         match answer {
             Ok(_) => tracing::info!("Synced {subject}"),
             Err(error) if outcome == Outcome::Done => {
@@ -537,11 +538,17 @@ impl RunningTask {
             Err(error) if outcome == Outcome::Rejected => {
                 tracing::warn!("the servers rejected {subject}: {error}");
             }
+            Err(error) if retry_after.is_some() => {
+                tracing::warn!("delaying the sync of {subject}: {error}")
+            }
             Err(error) => tracing::error!("cannot sync {subject}: {error}"),
         }
         self.state_mut().finish_push(push, outcome);
         if outcome == Outcome::Failed {
-            self.schedule.push_failed(now, members);
+            match retry_after {
+                Some(delay) => self.schedule.push_refused(now, delay),
+                None => self.schedule.push_failed(now, members),
+            }
             self.release_waiters();
         }
     }

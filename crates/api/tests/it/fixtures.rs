@@ -69,6 +69,7 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
             let list = model::DatacenterCoordinates { datacenter: "dc1".into(), coordinates };
             return FakeResponse::Operate(OperationResponse::DatacenterCoordinates(vec![list]));
         }
+        "limits" => return FakeResponse::Operate(limits()),
         "autopilot" => return FakeResponse::Operate(autopilot(rest)),
         "usage" => ReadResponse::CatalogUsage(model::Usage {
             nodes: 5,
@@ -193,6 +194,7 @@ fn error(name: &str) -> Error {
     }
     let text = text.to_owned();
     match kind {
+        "over-budget" => Error::over_budget(model::Lane::Keys, 500, 2),
         "no-leader" => Error::NoLeader,
         "no-servers" => Error::NoServers,
         "no-path" => Error::NoPath,
@@ -729,4 +731,20 @@ fn autopilot(servers: &str) -> OperationResponse {
     };
     let servers = (1..).zip(servers.split(' ')).map(server).collect();
     OperationResponse::AutopilotHealth(model::ClusterHealth { servers })
+}
+
+fn limits() -> OperationResponse {
+    let (lane, address) = (model::Lane::Keys, "10.0.0.7".to_owned());
+    let sources =
+        vec![model::SourceUsage { address, rate: 480, bytes: 9600, refused: 7, waiting: 1 }];
+    OperationResponse::Limits(vec![model::LaneUsage {
+        lane,
+        limit: 500,
+        rate: 499,
+        writes: 9000,
+        refused: 8,
+        in_flight: 3,
+        waiting: 2,
+        sources,
+    }])
 }

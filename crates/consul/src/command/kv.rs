@@ -412,6 +412,8 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     }
     with_client(parsed, console, async |client, console| {
         let options = http::write_options(parsed);
+        // Under a small budget, one transaction is paid for over minutes.
+        let client = client.clone().with_retry_timeout(std::time::Duration::from_secs(600));
         let mut rest = &puts[..];
         let mut count = 0;
         while !rest.is_empty() {

@@ -24,6 +24,7 @@ mod join;
 mod keygen;
 mod keyring;
 mod kv;
+mod lanes;
 mod leave;
 mod lock;
 mod maint;
@@ -124,6 +125,8 @@ pub enum Command {
     AutopilotSetConfig,
     /// `operator autopilot state`
     AutopilotState,
+    /// `operator limits`
+    OperatorLimits,
     /// `operator raft`
     OperatorRaft,
     /// `operator usage instances`
@@ -224,6 +227,7 @@ impl Command {
         Self::AutopilotGetConfig,
         Self::AutopilotSetConfig,
         Self::AutopilotState,
+        Self::OperatorLimits,
         Self::OperatorRaft,
         Self::OperatorUsage,
         Self::Reload,
@@ -279,6 +283,7 @@ impl Command {
             Self::AutopilotGetConfig => &autopilot::GET_CONFIG,
             Self::AutopilotSetConfig => &autopilot::SET_CONFIG,
             Self::AutopilotState => &autopilot::STATE,
+            Self::OperatorLimits => &lanes::LIMITS,
             Self::OperatorRaft => &operator::RAFT,
             Self::OperatorUsage => &operator_usage::INSTANCES,
             Self::Reload => &reload::SYNTAX,
@@ -334,6 +339,7 @@ impl Command {
             Self::AutopilotGetConfig => autopilot::run(parsed, console, autopilot::get_config),
             Self::AutopilotSetConfig => autopilot::run(parsed, console, autopilot::set_config),
             Self::AutopilotState => autopilot::run(parsed, console, autopilot::state),
+            Self::OperatorLimits => autopilot::run(parsed, console, lanes::limits),
             Self::OperatorRaft => operator::raft(parsed, console),
             Self::OperatorUsage => autopilot::run(parsed, console, operator_usage::instances),
             Self::Reload => reload::run(parsed, console),
@@ -396,7 +402,7 @@ const GROUPS: &[Group] = &[
     },
     Group {
         name: "operator",
-        summary: "Manage Raft peers and autopilot, and show usage",
+        summary: "Manage Raft peers, autopilot and limits, and show usage",
         about: "Inspect the servers and repair the set of Raft peers. A repair is needed only when servers were lost for good; a wrong \
                 change can cost the cluster its quorum.",
     },
@@ -661,6 +667,7 @@ mod tests {
             (Command::AutopilotGetConfig, &[&flag]),
             (Command::AutopilotSetConfig, &[&flag]),
             (Command::AutopilotState, &[&flag]),
+            (Command::OperatorLimits, &[&flag]),
             (Command::OperatorRaft, &[&flag, "-list-peers"]),
             (Command::OperatorUsage, &[&flag]),
             (Command::Reload, &[&flag]),

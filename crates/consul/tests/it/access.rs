@@ -152,7 +152,10 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             vec![(Read, ("POST", path.to_owned(), body.to_owned()))]
         }
         ("PUT", "/v1/agent/token/") => vec![put("/v1/agent/token/dns", r#"{"Token":""}"#)],
-        ("PUT", "/v1/acl/create" | "/v1/operator/autopilot/configuration") => vec![put(path, "{}")],
+        (
+            "PUT",
+            "/v1/acl/create" | "/v1/operator/autopilot/configuration" | "/v1/operator/limits",
+        ) => vec![put(path, "{}")],
         ("PUT", "/v1/acl/update") => vec![put(path, r#"{"ID":"extra"}"#)],
         ("PUT", "/v1/acl/destroy/") => vec![put("/v1/acl/destroy/extra", "")],
         ("PUT", "/v1/acl/clone/") => vec![put("/v1/acl/clone/reader", "")],
@@ -206,6 +209,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/operator/autopilot/health"
             | "/v1/openapi.json"
             | "/v1/operator/autopilot/state"
+            | "/v1/operator/limits"
             | "/v1/operator/usage"
             | "/v1/agent/doctor"
             | "/v1/agent/version"

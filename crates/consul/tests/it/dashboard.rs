@@ -13,7 +13,7 @@ const MANUAL: &str = include_str!("../../../../docs/telemetry.md");
 const PACKAGING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging");
 
 /// Title, metric and Grafana unit of the panels, three to a row.
-const PANELS: [(&str, &str, &str); 25] = [
+const PANELS: [(&str, &str, &str); 28] = [
     ("Leader", "raft.isLeader", "none"),
     ("Last contact with the leader", "raft.lastContact", "ms"),
     ("Elections won", "raft.state.leader", "ops"),
@@ -23,6 +23,9 @@ const PANELS: [(&str, &str, &str); 25] = [
     ("Replication time", "raft.replication.appendEntries.rpc", "ms"),
     ("Key write time", "consul.kvs.apply", "ms"),
     ("Registration time", "consul.catalog.register", "ms"),
+    ("Writes by lane", "consul.lane.writes", "ops"),
+    ("Time of queued writes", "consul.lane.wait", "ms"),
+    ("Refused writes", "consul.lane.refused", "ops"),
     ("Reads", "consul.rpc.query", "ops"),
     ("Requests from members", "consul.rpc.request", "ops"),
     ("Service lookups", "consul.health.service.query", "ops"),

@@ -43,6 +43,27 @@ fn every_place_has_the_same_version() {
 }
 
 #[test]
+fn a_budget_survives_a_restore_and_slows_an_import() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start_as(dir.path(), "one", &[]);
+    let snapshot = agent.request_ok("GET", "/v1/snapshot", b"");
+    let table = consul(&agent, "operator limits -keys=30");
+    assert!(
+        table.contains("\ncatalog    none ") && table.contains("\nkeys       30/s "),
+        "{table}"
+    );
+    agent.request_ok("PUT", "/v1/snapshot", &snapshot);
+    let before = get(&agent, "/v1/operator/limits")["Lanes"][4]["Writes"].as_u64().unwrap();
+    let keys: Value = (0..66).map(|n| json!({"key": format!("k{n}"), "value": ""})).collect();
+    let started = std::time::Instant::now();
+    assert_eq!(consul(&agent, &format!("kv import {keys}")).matches("Imported").count(), 66);
+    assert!(started.elapsed().as_secs() >= 1);
+    let lane = &consul_json(&agent, "operator limits -keys=0")["Lanes"][4];
+    assert_eq!([&lane["Limit"], &lane["Writes"]], [0, before + 66]);
+    assert_eq!(lane["Sources"][0]["Address"], "127.0.0.1 on one.dc1");
+}
+
+#[test]
 fn operator_commands() {
     let dir = tempfile::tempdir().unwrap();
     let agent = Agent::start_as(dir.path(), "one", &["-hcl=autopilot { min_quorum = 3 }"]);

@@ -16,6 +16,7 @@ impl RemoteBackend {
     pub(super) fn note_wan_error(&self, datacenter: &[u8], error: &CallError) {
         if let CallError::Server(ServerError::Failed(error)) = error
             && matches!(error.kind(), Error::NoPath | Error::Unavailable(_))
+            && error.retry_after().is_none()
         {
             self.unreachable.send_replace(Text::from(datacenter));
         }

@@ -10,3 +10,4 @@ mod liveness;
 mod member;
 mod snapshots;
 mod suite;
+mod urgent;

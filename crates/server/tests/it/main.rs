@@ -13,6 +13,7 @@ mod filtered;
 mod forwarding;
 mod keyring;
 mod kv_replication;
+mod lanes;
 mod members;
 mod partial_restores;
 mod pipelines;

@@ -15,6 +15,7 @@ pub(crate) mod catalog;
 pub(crate) mod coordinate;
 pub(crate) mod kv;
 pub(crate) mod kv_replication;
+mod lanes;
 pub(crate) mod lock_delay;
 pub(crate) mod query;
 pub(crate) mod session;

@@ -400,6 +400,7 @@ fn may_concern(command: &Command, request: &ReadRequest, before: &Naive, after: 
         | Command::TombstoneReap(_)
         | Command::KvReplication(_)
         | Command::AutopilotSet(_)
+        | Command::LimitsSet(_)
         | Command::CatalogTxn(_)
         | Command::RestoreBegin(_)
         | Command::RestoreChunk(_)

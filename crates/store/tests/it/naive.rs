@@ -155,6 +155,7 @@ impl Naive {
             | Command::RestoreBegin(_)
             | Command::KvReplication(_)
             | Command::AutopilotSet(_)
+            | Command::LimitsSet(_)
             | Command::RestoreChunk(_)
             | Command::RestoreCommit(_) => Err(()),
         }

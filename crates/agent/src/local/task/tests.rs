@@ -153,6 +153,19 @@ async fn unchanged_update_completes_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_sync_beyond_the_budget_is_retried_when_the_servers_say() {
+    let servers = MockServers::default();
+    let agent = Agent::start(&servers, config()).await;
+    sleep(SECOND).await;
+    servers.with(|inner| inner.error = Some(Error::over_budget(model::Lane::Catalog, 1, 2)));
+    agent.register("web", 80).await.unwrap();
+    servers.with(|inner| inner.error = None);
+    let refused = Instant::now();
+    until("synced", || servers.with(|inner| !inner.model.services.is_empty())).await;
+    assert!((2..=4).contains(&refused.elapsed().as_secs()), "{:?}", refused.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn sync_is_retried_without_a_leader() {
     let servers = MockServers::default();
     servers.with(|inner| inner.error = Some(Error::NoLeader));

@@ -1,0 +1,83 @@
+//! `consul operator limits`.
+
+use client::{Client, Lane, LaneUsage};
+
+use super::table::Table;
+use super::{http, output};
+use crate::console::Console;
+use crate::flags::{Flag, Parsed, Syntax, Value};
+
+const fn budget(lane: &'static str, help: &'static str) -> Flag {
+    Flag::new(lane, Value::Uint(0), "rate", help)
+}
+
+pub(super) const LIMITS: Syntax = Syntax {
+    name: "operator limits",
+    arguments: "",
+    summary: "Show and change the budgets for writes",
+    about: "Show the budget and the load of each lane of writes, and the clients that write the most. A flag sets the \
+            budget of its lane in writes per second, and 0 removes it. Writes beyond a budget get status 429.",
+    example: "consul operator limits -keys=500",
+    flags: &[
+        &[
+            budget("sessions", "Limit writes of sessions and locks. Renewals are never limited."),
+            budget("health", "Limit updates of checks."),
+            budget("catalog", "Limit writes of nodes, services and prepared queries."),
+            budget("keys", "Limit all other writes of keys."),
+        ],
+        output::FORMAT,
+        http::STALE,
+        http::DATACENTER,
+        http::AGENT,
+    ],
+};
+
+pub(super) async fn limits(
+    client: &Client,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<(), String> {
+    let wants_json = output::wants_json(parsed)?;
+    let named = parsed.given_flags().filter_map(|(name, _)| Lane::with_budget(name.as_bytes()));
+    let changes: Vec<_> = named.map(|lane| (lane, parsed.uint(lane.name()))).collect();
+    if !changes.is_empty() {
+        let written = client.set_limits(&changes, &http::write_options(parsed)).await;
+        written.map_err(|error| format!("Error setting limits: {error}"))?;
+    }
+    let limits = client.limits(&http::query_options(parsed)).await;
+    let limits = limits.map_err(|error| format!("Error querying limits: {error}"))?;
+    if wants_json {
+        output::print_json(console, &limits);
+        return Ok(());
+    }
+    lanes_table(&limits.lanes).print(console);
+    if limits.lanes.iter().any(|lane| !lane.sources.is_empty()) {
+        console.println("");
+        sources_table(&limits.lanes).print(console);
+    }
+    Ok(())
+}
+
+fn lanes_table(lanes: &[LaneUsage]) -> Table {
+    let mut table = Table::new(["Lane", "Limit", "Writes/s", "InFlight", "Waiting", "Refused"]);
+    for lane in lanes {
+        let limit = if lane.limit == 0 { "none".to_owned() } else { format!("{}/s", lane.limit) };
+        let [rate, in_flight, waiting, refused] =
+            [lane.rate, lane.in_flight, lane.waiting, lane.refused].map(|it| it.to_string());
+        table.row([&lane.name, &limit, &rate, &in_flight, &waiting, &refused]);
+    }
+    table
+}
+
+fn sources_table(lanes: &[LaneUsage]) -> Table {
+    let mut table = Table::new(["Lane", "Source", "Writes/s", "Bytes/s", "Waiting", "Refused"]);
+    for lane in lanes {
+        for source in &lane.sources {
+            let [rate, bytes, waiting, refused] =
+                [source.rate, source.bytes, source.waiting, source.refused]
+                    .map(|it| it.to_string());
+            table.row([&lane.name, &source.address, &rate, &bytes, &waiting, &refused]);
+        }
+    }
+    table
+}
