@@ -196,7 +196,10 @@ impl Consensus {
             trailing_entries: config.trailing_entries,
             trailing_bytes: config.trailing_bytes,
         };
-        tasks.spawn(checkpointer.run(requests, stop.clone()));
+        tasks.spawn(scheduler::profile::label(
+            "checkpoint",
+            checkpointer.run(requests, stop.clone()),
+        ));
         let lost_tail = Arc::new(LostTail::new(
             is_tail_lost,
             identity.id,

@@ -22,6 +22,7 @@ pub(crate) struct Tasks {
 impl Tasks {
     /// Spawns a task. It is aborted when the member is dropped.
     pub(crate) fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
+        let future = scheduler::profile::label("raft", future);
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner).spawn(future);
     }
 

@@ -147,7 +147,7 @@ impl Listener {
         tokio::select! {
             biased;
             () = &mut shutdown => {}
-            () = serve_udp(&udp, &resolver) => {}
+            () = scheduler::profile::label("dns", serve_udp(&udp, &resolver)) => {}
             _ = connection_task.join_next() => {}
         }
         // This closes all connections, too.
@@ -281,7 +281,7 @@ async fn serve_tcp(listener: &TcpListener, resolver: &Arc<Resolver>) {
                 sources.insert(source, count + 1);
                 let resolver = Arc::clone(resolver);
                 open.spawn(async move {
-                    if let Err(error) = serve_connection(stream, peer, &resolver).await {
+                    if let Err(error) = scheduler::profile::label("dns", serve_connection(stream, peer, &resolver)).await {
                         tracing::debug!("the connection from {peer} failed: {error}");
                     }
                     source

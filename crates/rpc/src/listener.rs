@@ -131,7 +131,10 @@ impl Listener {
                         Ok(permit) => {
                             metrics::counter!("consul.rpc.accept_conn").increment(1);
                             let _ = stream.set_nodelay(true);
-                            connections.spawn(Arc::clone(&handler).handle(stream, peer, permit));
+                            connections.spawn(scheduler::profile::label(
+                                "rpc",
+                                Arc::clone(&handler).handle(stream, peer, permit),
+                            ));
                         }
                         Err(LimitReached { limit, is_first: is_new }) => {
                             if is_new {

@@ -161,7 +161,7 @@ impl Pool {
         let mut slots = self.slots();
         if !slots.is_closed {
             while slots.tasks.try_join_next().is_some() {}
-            slots.tasks.spawn_on(task, &self.0.runtime);
+            slots.tasks.spawn_on(scheduler::profile::label("rpc client", task), &self.0.runtime);
         }
     }
 
@@ -257,6 +257,7 @@ impl Pool {
             key.address,
             key.datacenter.to_str_lossy().into_owned(),
         );
+        let task = scheduler::profile::label("rpc client", task);
         // Removes finished tasks.
         while slots.tasks.try_join_next().is_some() {}
         slots.tasks.spawn_on(task, &self.0.runtime);

@@ -9,6 +9,7 @@
 
 mod offload;
 mod pool;
+pub mod profile;
 
 pub use offload::{
     DropInBackground, Priority, drop_in_background, enable_threads, is_offloaded, offload,

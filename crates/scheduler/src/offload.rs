@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::oneshot;
 
 use crate::pool::Pool;
+use crate::profile::RequestLabel;
 
 /// With a nice value of 10, a thread gets a tenth of a contended core: it yields to the event loop, and still makes
 /// progress on a busy machine. The second thread keeps one very long job from delaying all others.
@@ -66,7 +67,9 @@ fn submit<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> oneshot::Receiver<std::thread::Result<T>> {
     let (sender, receiver) = oneshot::channel();
+    let label = RequestLabel::for_offload();
     pool.submit(Box::new(move || {
+        let _scope = label.and_then(|it| it.enter());
         if !sender.is_closed() {
             // An error means that the caller has given up meanwhile.
             let _ = sender.send(run(work));

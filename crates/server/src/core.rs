@@ -349,12 +349,12 @@ async fn run_background(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
         () = tracking_addresses => {}
-        () = leader::run(&core) => {}
-        () = coordinates::run(&core) => {}
+        () = scheduler::profile::label("leader", leader::run(&core)) => {}
+        () = scheduler::profile::label("coordinates", coordinates::run(&core)) => {}
         () = timeline::run(&core) => {}
         () = Box::pin(refresh_tokens(&core)) => {}
         () = bootstrapping => {}
-        () = crate::wan::run(&core) => {}
+        () = scheduler::profile::label("wan", crate::wan::run(&core)) => {}
     }
 }
 
@@ -456,7 +456,10 @@ impl Server {
         });
         crate::wan::configure(&core).map_err(StartError::Tags)?;
         let (shutdown, stop) = watch::channel(false);
-        let duties = tokio::spawn(run_background(Arc::clone(&core), stop));
+        let duties = tokio::spawn(scheduler::profile::label(
+            "server",
+            run_background(Arc::clone(&core), stop),
+        ));
         Ok(Self { core, shutdown, duties: Mutex::new(Some(duties)) })
     }
 

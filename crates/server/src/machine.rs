@@ -98,6 +98,7 @@ impl Machine {
         self.step_rows += budget.spent().max(1);
         let ttl = session_ttl(&entry.command);
         let apply = move |store: &mut Store| {
+            let _scope = scheduler::profile::enter(entry.command.name());
             let (timing, started) = (metrics::apply_timer(&entry.command), Instant::now());
             let applied = store.apply(index, term, entry);
             metrics::record(timing, started);
@@ -175,7 +176,7 @@ fn session_ttl(command: &Command) -> Option<Duration> {
 
 impl StateMachine for Machine {
     fn apply(&mut self, batch: Vec<Committed>) -> ApplyFuture<'_> {
-        Box::pin(self.apply_batch(batch))
+        Box::pin(scheduler::profile::label("apply", self.apply_batch(batch)))
     }
 
     fn view(&mut self) -> Option<Box<dyn StateView>> {

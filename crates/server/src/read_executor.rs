@@ -93,6 +93,7 @@ impl Attempt {
         watch: &mut WatchSet,
         budget: &RowBudget,
     ) -> Option<Outcome> {
+        let _scope = scheduler::profile::enter(format_args!("read {}", request.name()));
         let permissions = &self.permissions;
         if self.after > 0 && registry::is_table_summary(request) {
             let cx = ReadContext { watch, permissions, budget: &RowBudget::new(0) };

@@ -81,6 +81,7 @@ async fn save_local(core: &Core, options: &SaveOptions) -> Result<SnapshotStream
     // The task ends when the archive is complete or the receiver is dropped.
     tokio::task::spawn_blocking(move || {
         let _permit = permit;
+        let _scope = scheduler::profile::enter("server;save snapshot");
         let mut out = ChunkWriter { sender, chunk: Vec::with_capacity(CHUNK_SIZE) };
         let written = job.write(&mut out, compression).and_then(|()| out.flush());
         if let Err(error) = written {

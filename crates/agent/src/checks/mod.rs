@@ -136,7 +136,7 @@ pub(crate) struct Runner {
 impl Runner {
     /// Runs a check that sends its own reports.
     pub(crate) fn spawn(check: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self { task: Some(tokio::spawn(check)) }
+        Self { task: Some(tokio::spawn(scheduler::profile::label("checks", check))) }
     }
 }
 

@@ -169,12 +169,22 @@ impl<S: Service> Server<S> {
     }
 }
 
+/// The label of connections in the profile. Unlike a string, it takes no room in their tasks.
+struct Http;
+
+impl std::fmt::Display for Http {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("http")
+    }
+}
+
 /// Spawns a connection. Only one with a permit needs memory for it.
 fn spawn(
     into: &mut JoinSet<()>,
     permit: Option<ClientPermit>,
     connection: impl Future<Output = ()> + Send + 'static,
 ) {
+    let connection = scheduler::profile::label(Http, connection);
     match permit {
         None => into.spawn(connection),
         Some(permit) => into.spawn(connection.map(move |()| drop(permit))),

@@ -125,6 +125,7 @@ impl Writer {
                     }
                 }
             };
+            let _scope = scheduler::profile::enter("raft;write log");
             let keeps_running = self
                 .handle(next)
                 .now_or_never()

@@ -87,7 +87,7 @@ impl AsyncRuntime for SeededRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        TokioRuntime::spawn(scheduler::profile::label("raft", future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

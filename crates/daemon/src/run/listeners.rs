@@ -62,7 +62,9 @@ impl Listeners {
         let dns: Vec<_> = self.dns.into_iter().map(serve_dns).collect();
         // The task ends with its first listener, so that the main loop notices a failure.
         let dns = (!dns.is_empty()).then(|| tokio::spawn(select_all(dns).map(drop)));
-        let http = Box::pin(async move { server.serve(self.http, until(&stopped)).await });
+        let http = Box::pin(async move {
+            scheduler::profile::label("http;accept", server.serve(self.http, until(&stopped))).await
+        });
         Servers { http, http_threads, dns }
     }
 }

@@ -55,7 +55,7 @@ impl LocalTasks {
         let mut local_tasks = Self {
             stop,
             joined: Some(joined),
-            state_task: Some(tokio::spawn(run_state)),
+            state_task: Some(tokio::spawn(scheduler::profile::label("anti-entropy", run_state))),
             server_watch: Some(spawn_until(&stopped, watch_servers)),
         };
         match has_started.await {

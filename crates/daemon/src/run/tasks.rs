@@ -22,7 +22,7 @@ pub(super) fn spawn_until(
         tokio::select! {
             biased;
             () = stopped => {}
-            () = work => {}
+            () = scheduler::profile::label("agent", work) => {}
         }
     })
 }

@@ -17,6 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gossip::{Event, Events, Gossip, Member, Status};
 use model::Error;
+use scheduler::profile::label;
 use tokio::time::Instant;
 
 use self::reconcile::{CatalogMember, Sweep};
@@ -100,9 +101,9 @@ async fn lead(core: &Core, term: u64) {
             biased;
             // In-flight expirations survive a restore, so this duty is notified instead of
             // restarted.
-            () = sessions::run(core, term) => {}
-            () = lock_delays::run(core) => {}
-            () = autopilot::run(core) => {}
+            () = label("sessions", sessions::run(core, term)) => {}
+            () = label("lock delays", lock_delays::run(core)) => {}
+            () = label("autopilot", autopilot::run(core)) => {}
             () = run_restartable_duties(core) => {}
         }
     };
@@ -122,13 +123,13 @@ async fn run_restartable_duties(core: &Core) {
         tokio::select! {
             biased;
             changed = replaced.changed() => if changed.is_err() { return },
-            () = tombstones::run(core) => {}
+            () = label("tombstones", tombstones::run(core)) => {}
             () = restore::abort_abandoned(core) => {}
-            () = reconcile_peers(core) => {}
-            () = reconcile_catalog(core) => {}
-            () = token_expiry::run(core) => {}
-            () = acl_replication::run(core) => {}
-            () = kv_replication::run(core) => {}
+            () = label("reconcile peers", reconcile_peers(core)) => {}
+            () = label("reconcile catalog", reconcile_catalog(core)) => {}
+            () = label("token expiry", token_expiry::run(core)) => {}
+            () = label("acl replication", acl_replication::run(core)) => {}
+            () = label("kv replication", kv_replication::run(core)) => {}
         }
         tracing::info!("a snapshot was restored; restarting the leader duties");
     }

@@ -1,0 +1,141 @@
+//! Attributes CPU time to labels while a [`Recording`] exists. Otherwise a label costs one relaxed load.
+//!
+//! Each thread has a stack of labels. Whenever that changes, the thread's CPU clock is read, and the time since the last
+//! reading is added to the old stack. Sampling profilers need signal handlers and symbols, and can't tell which request
+//! a shared function works for.
+
+mod recording;
+#[cfg(test)]
+mod tests;
+
+use std::cell::RefCell;
+use std::fmt::{Display, Write as _};
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+pub use recording::{Cost, Origin, Recording, costs, is_recording};
+use recording::{Counters, Reading};
+
+thread_local! {
+    static THREAD: RefCell<Thread> = RefCell::default();
+}
+
+#[derive(Default)]
+struct Thread {
+    /// The labels, outermost first, separated by semicolons.
+    stack: String,
+    origin: Option<Arc<Counters>>,
+    reading: Reading,
+}
+
+impl Thread {
+    fn charge(&mut self) {
+        self.reading.advance(&self.stack, self.origin.as_deref());
+    }
+}
+
+/// Removes its label when it is dropped. It can't be held across an `await`; use [`label`] there.
+#[derive(Debug)]
+pub struct Scope {
+    outer_length: usize,
+    outer_origin: Option<Arc<Counters>>,
+    not_send: PhantomData<*const ()>,
+}
+
+impl Scope {
+    #[cold]
+    fn new(name: &dyn Display, origin: Option<&Arc<Counters>>) -> Self {
+        THREAD.with_borrow_mut(|thread| {
+            thread.charge();
+            let (outer_length, outer_origin) = (thread.stack.len(), thread.origin.clone());
+            let separator = if outer_length == 0 { "" } else { ";" };
+            // Writing to a string does not fail.
+            let _ = write!(thread.stack, "{separator}{name}");
+            thread.origin = origin.or(outer_origin.as_ref()).cloned();
+            Self { outer_length, outer_origin, not_send: PhantomData }
+        })
+    }
+}
+
+impl Drop for Scope {
+    fn drop(&mut self) {
+        THREAD.with_borrow_mut(|thread| {
+            thread.charge();
+            thread.stack.truncate(self.outer_length);
+            thread.origin = self.outer_origin.take();
+        });
+    }
+}
+
+/// Labels this thread's work until the result is dropped. Names are a closed set, and never contain users' text.
+#[inline]
+#[must_use]
+pub fn enter(name: impl Display) -> Option<Scope> {
+    is_recording().then(|| Scope::new(&name, None))
+}
+
+/// Labels each poll of a future. A name without a size adds nothing to the size of the future.
+pub fn label<N: Display, F: Future>(name: N, future: F) -> Labeled<N, F> {
+    Labeled { name, future }
+}
+
+pin_project_lite::pin_project! {
+    /// The future of [`label`].
+    #[derive(Debug)]
+    pub struct Labeled<N, F> {
+        name: N,
+        #[pin]
+        future: F,
+    }
+}
+
+impl<N: Display, F: Future> Future for Labeled<N, F> {
+    type Output = F::Output;
+
+    #[inline]
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        let this = self.project();
+        let _scope = enter(&*this.name);
+        this.future.poll(cx)
+    }
+}
+
+/// The label of one request, whose time also counts for its [`Origin`]. Create it only while [`is_recording`].
+#[derive(Debug, Clone)]
+pub struct RequestLabel {
+    name: String,
+    origin: Option<Arc<Counters>>,
+}
+
+impl RequestLabel {
+    /// Counts a request.
+    pub fn new(name: String, origin: Origin) -> Self {
+        Self { name, origin: recording::count_request(origin) }
+    }
+
+    /// Returns the label with which another thread continues this thread's work.
+    pub(crate) fn for_offload() -> Option<Box<Self>> {
+        is_recording().then(|| {
+            THREAD.with_borrow(|Thread { stack, origin, .. }| {
+                let name = format!("{stack};offloaded").trim_start_matches(';').to_owned();
+                Box::new(Self { name, origin: origin.clone() })
+            })
+        })
+    }
+
+    /// Like [`enter`].
+    #[must_use]
+    pub fn enter(&self) -> Option<Scope> {
+        is_recording().then(|| Scope::new(&self.name, self.origin.as_ref()))
+    }
+
+    /// Like [`label`].
+    pub fn attach<F: Future + Unpin>(self, mut future: F) -> impl Future<Output = F::Output> {
+        std::future::poll_fn(move |cx| {
+            let _scope = self.enter();
+            Pin::new(&mut future).poll(cx)
+        })
+    }
+}

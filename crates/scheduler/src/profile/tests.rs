@@ -1,0 +1,66 @@
+use std::sync::Mutex;
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+
+use super::recording::{ORIGINS_MAX, RECORDINGS_MAX};
+use super::*;
+
+/// Recordings belong to the process, so these tests take turns.
+static TURN: Mutex<()> = Mutex::new(());
+
+fn spin(ms: u64) {
+    let now = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
+    let end = now() + Duration::from_millis(ms);
+    while now() < end {}
+}
+
+fn milliseconds(recording: &Recording, stack: &str) -> u64 {
+    let folded = recording.folded();
+    let time = folded.lines().find_map(|it| it.strip_prefix(stack)?.strip_prefix(' '));
+    time.map_or(0, |it| it.parse::<u64>().unwrap() / 1000)
+}
+
+fn request(client: impl ToString) -> RequestLabel {
+    RequestLabel::new("get".to_owned(), Origin { client: client.to_string(), watch: None })
+}
+
+#[test]
+fn time_counts_for_the_innermost_label_and_follows_work_to_other_threads() {
+    let _turn = TURN.lock().unwrap();
+    let recording = Recording::start().unwrap();
+    spin(40);
+    let offloaded = {
+        let _outer = enter("http");
+        spin(2);
+        let _inner = request("a").enter();
+        spin(40);
+        RequestLabel::for_offload().unwrap()
+    };
+    let later = Recording::start().unwrap();
+    let work = move || {
+        let _scope = offloaded.enter();
+        spin(5);
+    };
+    std::thread::spawn(work).join().unwrap();
+
+    assert!((2..40).contains(&milliseconds(&recording, "http")));
+    assert!(milliseconds(&recording, "http;get") >= 40);
+    assert!(milliseconds(&recording, "other") >= 30);
+    assert_eq!(milliseconds(&later, "http;get"), 0);
+    assert!(milliseconds(&later, "http;get;offloaded") >= 5);
+    let (_, costs) = costs().unwrap();
+    assert!(costs[0].requests == 1 && costs[0].cpu.as_millis() >= 45, "{costs:?}");
+}
+
+#[test]
+fn recordings_are_bounded_and_leave_nothing_behind() {
+    let _turn = TURN.lock().unwrap();
+    let recordings: Vec<_> = std::iter::from_fn(Recording::start).take(99).collect();
+    assert_eq!(recordings.len(), RECORDINGS_MAX);
+    (0..ORIGINS_MAX + 7).map(request).for_each(drop);
+    let (_, found) = costs().unwrap();
+    assert_eq!((found.len(), found[0].requests), (ORIGINS_MAX + 1, 7));
+    drop(recordings);
+    assert!(enter("idle").is_none() && costs().is_none());
+}
