@@ -381,6 +381,7 @@ impl Driver {
                 self.key_reports.insert(caller, keys);
             }
             // Handled in `run`, where the loop can end.
+            DriverRequest::Ping { id, reply } => self.pool.ping(id, reply),
             DriverRequest::Shutdown { .. } => {}
         }
     }

@@ -117,7 +117,7 @@ impl Gossip {
             clippy::disallowed_methods,
             reason = "this is the one task of a member; `shutdown` joins it"
         )]
-        let task = tokio::spawn(task);
+        let task = tokio::spawn(scheduler::profile::label("gossip", task));
         let shared = Shared { local, state: view, requests, task: Mutex::new(Some(task)) };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -271,6 +271,12 @@ impl Gossip {
         self.request(asked).await.unwrap_or_default()
     }
 
+    /// Sends one ping over UDP, and returns whether the member acknowledges it directly within `limit`.
+    pub async fn ping(&self, name: &str, limit: Duration) -> bool {
+        let acked = self.request(|reply| DriverRequest::Ping { id: Id::of(name), reply });
+        matches!(timeout(limit, acked).await, Ok(Some(())))
+    }
+
     /// Returns statistics for operators.
     pub fn stats(&self) -> Stats {
         self.shared.state.roster().stats.clone()
@@ -306,6 +312,7 @@ pub(crate) enum DriverRequest {
     ForceLeave { name: String, reply: oneshot::Sender<()> },
     UserEvent { name: String, payload: Bytes, coalesce: bool, reply: oneshot::Sender<u64> },
     Keys { operation: KeyOperation, limit: Duration, reply: oneshot::Sender<KeyReport> },
+    Ping { id: Id, reply: oneshot::Sender<()> },
     Shutdown { reply: oneshot::Sender<()> },
 }
 

@@ -11,6 +11,7 @@ mod keys;
 mod leave;
 mod local;
 mod members;
+mod ping;
 mod probe;
 mod queue;
 mod rate_limit;
@@ -180,6 +181,8 @@ pub(crate) struct Pool {
     /// This member's own probes of members that others suspect: identity and probe number.
     suspect_probes: BTreeMap<Id, (Identity, u8)>,
     last_suspect_probe: u8,
+    /// Callers that wait for the ack of a member.
+    pings: Vec<(Id, tokio::sync::oneshot::Sender<()>)>,
     /// Local health score. Probe timeouts are multiplied by this plus 1.
     health: u32,
     clocks: Clocks,
@@ -281,6 +284,7 @@ impl Pool {
             indirect_probe_count: 0,
             suspect_probes: BTreeMap::new(),
             last_suspect_probe: 0,
+            pings: Vec::new(),
             health: 0,
             clocks: Clocks { member: 1, event: 1, query: 1 },
             events: BTreeMap::new(),

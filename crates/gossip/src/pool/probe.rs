@@ -199,7 +199,11 @@ impl Pool {
         time * (self.health + 1) / probe_rate(&self.timing, self.size())
     }
 
-    fn send_core_message(&mut self, header: &Header<Identity>, coordinate: Option<&Coordinate>) {
+    pub(super) fn send_core_message(
+        &mut self,
+        header: &Header<Identity>,
+        coordinate: Option<&Coordinate>,
+    ) {
         let mut sections = Vec::with_capacity(DATAGRAM_SIZE_MAX);
         packet::put_core(&encode_header(header), &mut sections);
         let own = match (&header.message, &self.coordinates) {
@@ -388,6 +392,7 @@ impl Pool {
     ) {
         match &header.message {
             Message::Ack(number) => {
+                self.complete_pings(header.src.id);
                 if self.suspect_probes.get(&header.src.id) == Some(&(header.src, *number)) {
                     self.suspect_probes.remove(&header.src.id);
                 }
