@@ -85,6 +85,7 @@ mod agent_doctor;
 mod agent_health;
 mod agent_members;
 mod agent_metrics;
+mod agent_profile;
 mod agent_self;
 mod agent_services;
 mod autopilot;

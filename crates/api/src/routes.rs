@@ -23,8 +23,9 @@ use crate::query_string::QueryString;
 use crate::unsupported::{self, LoggedParameters};
 use crate::{
     acl, acl_replication, agent, agent_doctor, agent_health, agent_members, agent_metrics,
-    agent_self, agent_services, autopilot, catalog, coordinate, event, health, kv, kv_replication,
-    lanes, operator, query, restore_preview, session, snapshot, status, summary, txn, ui, usage,
+    agent_profile, agent_self, agent_services, autopilot, catalog, coordinate, event, health, kv,
+    kv_replication, lanes, operator, query, restore_preview, session, snapshot, status, summary,
+    txn, ui, usage,
 };
 use Path::{Exact, Prefix};
 use Policy::{Read, Stream, Write};
@@ -143,6 +144,7 @@ const ROUTES: &[Route] = &[
     route(Get, Exact("/v1/agent/version"), Read, agent_self::version),
     route(Get, Exact("/v1/agent/host"), Read, agent_self::host),
     route(Get, Exact("/v1/agent/doctor"), Read, agent_doctor::doctor),
+    route(Get, Exact("/v1/agent/profile"), Read, agent_profile::profile),
     route(Any, Exact("/v1/agent/members"), Read, agent_members::members),
     route(Any, Prefix("/v1/agent/join/"), Write, agent::join),
     route(Any, Prefix("/v1/agent/force-leave/"), Write, agent::force_leave),
@@ -206,17 +208,28 @@ const ROUTES: &[Route] = &[
 /// The method and path of every endpoint. The method is `ANY` if all are accepted. A path that ends with a slash is a
 /// prefix.
 pub fn endpoints() -> impl Iterator<Item = (&'static str, &'static str)> {
-    ROUTES.iter().map(|route| {
-        let method = match route.verb {
+    ROUTES.iter().map(Route::endpoint)
+}
+
+impl Route {
+    fn endpoint(&self) -> (&'static str, &'static str) {
+        let method = match self.verb {
             Any => "ANY",
             Get => "GET",
             Put => "PUT",
             Post => "POST",
             Delete => "DELETE",
         };
-        let (Exact(path) | Prefix(path)) = route.path;
+        let (Exact(path) | Prefix(path)) = self.path;
         (method, path)
-    })
+    }
+
+    fn call(&self, call: Call<'_>) -> Result<ResponseFuture, Response> {
+        if scheduler::profile::is_recording() {
+            return agent_profile::call_labeled(call, self.endpoint(), self.handler);
+        }
+        (self.handler)(call)
+    }
 }
 
 /// The methods that have a latency metric.
@@ -374,8 +387,8 @@ impl Service for Arc<Api> {
                 .check_writer(&request, !matches!(route.policy, Read))
                 .and_then(|()| unsupported::check(&call, &path))
                 .and_then(|()| match route.policy {
-                    Write => self.source(&request).sync_scope(|| (route.handler)(call)),
-                    Read | Stream => (route.handler)(call),
+                    Write => self.source(&request).sync_scope(|| route.call(call)),
+                    Read | Stream => route.call(call),
                 })
                 .unwrap_or_else(ResponseFuture::Ready)
         } else {

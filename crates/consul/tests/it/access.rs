@@ -171,6 +171,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         ("ANY", "/v1/agent/force-leave/") => vec![put("/v1/agent/force-leave/nobody", "")],
         ("PUT", "/v1/agent/leave") => vec![(Stops, ("PUT", path.to_owned(), String::new()))],
         ("PUT", "/v1/agent/reload" | "/v1/acl/replication/accept-loss") => vec![put(path, "")],
+        ("GET", "/v1/agent/profile") => vec![send("GET", "/v1/agent/profile?sample=0s", "")],
         ("GET", "/v1/agent/monitor") => vec![(Streams, ("GET", path.to_owned(), String::new()))],
         ("ANY", "/v1/agent/check/register") => vec![
             put(path, r#"{"Name":"node-check","TTL":"1h"}"#),

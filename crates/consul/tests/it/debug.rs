@@ -103,6 +103,8 @@ fn the_archive_has_every_part_and_no_secret() {
         ("consul.log", "watch handler <hidden>"),
         ("metrics/0001.prom", "consul_raft_hasLeader"),
         ("profile.txt", "consul.http.GET.v1.agent.metrics"),
+        ("profile.txt", "CPU time by kind of work"),
+        ("profile.folded", "\nother "),
         ("state.bin", "db/password"),
     ] {
         assert!(files[name].contains(kept), "{name}: {}", files[name]);

@@ -13,11 +13,15 @@ use super::Plan;
 use super::archive::Archive;
 use super::profile::Profile;
 use super::scrub::{self, Scrubber};
+use super::stacks::Stacks;
 use crate::command::http;
 use crate::command::output::to_json;
 
 /// Longer than servers hold a request while there is no leader, so that their error arrives.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The longest sample of the profile, and so the most that an interrupt loses.
+const SAMPLE_MAX: Duration = Duration::from_secs(5);
 
 const LOG_BYTES_MAX: usize = 32 << 20;
 
@@ -28,7 +32,7 @@ const DOCUMENTS: [(&str, &str, &str, Parameters); 8] = [
     ("agent", "agent.json", "/v1/agent/self", &[]),
     ("agent", "services.json", "/v1/agent/services", &[]),
     ("agent", "checks.json", "/v1/agent/checks", &[]),
-    ("doctor", "doctor.json", "/v1/agent/doctor", &[]),
+    ("doctor", "doctor.json", "/v1/agent/doctor", &[("sample", "1s")]),
     ("host", "host.json", "/v1/agent/host", &[]),
     ("members", "members.json", "/v1/agent/members", &[]),
     ("members", "members-wan.json", "/v1/agent/members", &[("wan", "1")]),
@@ -42,16 +46,20 @@ pub(super) async fn all(
     archive: &mut Archive,
     scrubber: &mut Scrubber,
 ) -> io::Result<()> {
-    let (mut log, mut profile) = (Vec::new(), Profile::default());
+    let (mut log, mut profile, mut stacks) = (Vec::new(), Profile::default(), Stacks::default());
     let steps = async {
         documents(client, plan, archive).await?;
-        let (written, followed) = tokio::join!(
+        let (written, followed, sampled) = tokio::join!(
             metrics(client, plan, archive, &mut profile),
-            follow_log(client, plan, &mut log)
+            follow_log(client, plan, &mut log),
+            sample_stacks(client, plan, &mut stacks)
         );
         written?;
         if let Err(error) = followed {
             archive.fail("consul.log", error);
+        }
+        if let Err(error) = sampled {
+            archive.fail("profile.folded", error);
         }
         // The snapshot comes last, so that its cost is not in the profile.
         if plan.has("state") {
@@ -70,7 +78,13 @@ pub(super) async fn all(
     if !log.is_empty() {
         archive.add_text("consul.log", &scrubber.log(&String::from_utf8_lossy(&log)))?;
     }
-    profile.report().map_or(Ok(()), |report| archive.add_text("profile.txt", &report))
+    let report: String = [stacks.report(), profile.report()].into_iter().flatten().collect();
+    for (name, text) in [("profile.txt", report), ("profile.folded", stacks.folded())] {
+        if !text.is_empty() {
+            archive.add_text(name, &text)?;
+        }
+    }
+    Ok(())
 }
 
 async fn with_timeout<T>(request: impl Future<Output = Result<T, client::Error>>) -> Result<T> {
@@ -126,6 +140,24 @@ async fn metrics(
     Ok(())
 }
 
+async fn sample_stacks(client: &Client, plan: &Plan<'_>, stacks: &mut Stacks) -> Result<()> {
+    let end = Instant::now() + plan.duration;
+    while plan.has("metrics") && Instant::now() < end {
+        let until = end.min(Instant::now() + SAMPLE_MAX);
+        let sample = format!("{}us", (until - Instant::now()).as_micros());
+        match with_timeout(client.document("/v1/agent/profile", &[("sample", &sample)])).await {
+            Ok(body) => stacks.add(&String::from_utf8_lossy(&body)),
+            Err(error) => match error.downcast_ref() {
+                // Agents before release 0.3.0 have only the metrics.
+                Some(client::Error::Unexpected { code: 404, .. }) => break,
+                _ => return Err(error),
+            },
+        }
+        sleep_until(until).await;
+    }
+    Ok(())
+}
+
 async fn follow_log(client: &Client, plan: &Plan<'_>, log: &mut Vec<u8>) -> Result<()> {
     if !plan.has("logs") {
         return Ok(());
@@ -146,9 +178,9 @@ async fn follow_log(client: &Client, plan: &Plan<'_>, log: &mut Vec<u8>) -> Resu
 }
 
 /// Redacts a snapshot while it arrives, so that its secrets reach no disk. A stale one needs no leader.
-async fn redacted_state(client: &Client) -> Result<File> {
+pub(super) async fn redacted_state(client: &Client) -> Result<File> {
     let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
-    let mut download = client.snapshot_save(&options).await?;
+    let mut download = with_timeout(client.snapshot_save(&options)).await?;
     let (sender, reader) = backup::pipe_to_thread();
     let redacted = tokio::task::spawn_blocking(move || -> Result<File> {
         let mut file = tempfile::tempfile()?;
@@ -156,7 +188,7 @@ async fn redacted_state(client: &Client) -> Result<File> {
         file.rewind()?;
         Ok(file)
     });
-    while let Some(chunk) = download.chunk().await? {
+    while let Some(chunk) = with_timeout(download.chunk()).await? {
         if sender.send(chunk).await.is_err() {
             break;
         }

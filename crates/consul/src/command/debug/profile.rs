@@ -1,4 +1,4 @@
-//! Where the time went, from the increase of the metrics. There are no stack samples.
+//! Where the time went, from the increase of the metrics.
 
 use std::collections::BTreeMap;
 

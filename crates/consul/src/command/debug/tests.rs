@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use super::profile::Profile;
 use super::scrub::Scrubber;
+use super::stacks::Stacks;
 use crate::command::mock_agent::{MockAgent, MockResponse};
 
 #[test]
@@ -60,4 +61,29 @@ fn failures_leave_no_file_and_replace_none() {
         assert!(status == 1 && output.contains(expected), "{arguments}: {output}");
         assert_eq!(dir.path().read_dir().unwrap().count(), 1);
     }
+}
+
+#[test]
+fn stacks_are_summed_and_ranked() {
+    let mut stacks = Stacks::default();
+    stacks.add("dns 1000\nhttp;GET /v1/kv/ 500\n");
+    stacks.add("http;GET /v1/kv/ 2500\n");
+    assert_eq!(stacks.folded(), "dns 1000\nhttp;GET /v1/kv/ 3000\n");
+    let report = stacks.report().unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(report.ends_with("http;GET /v1/kv/ 3.0 75.0 % dns 1.0 25.0 %"), "{report}");
+}
+
+#[tokio::test]
+async fn the_snapshot_of_a_silent_agent_times_out() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = client::Address::Http(listener.local_addr().unwrap().to_string());
+    let client = client::Client::new(client::Config { address, ..Default::default() }).unwrap();
+    let agent = async {
+        let (stream, _) = listener.accept().await.unwrap();
+        stream.readable().await.unwrap();
+        tokio::time::pause();
+        stream
+    };
+    let (state, _stream) = tokio::join!(super::capture::redacted_state(&client), agent);
+    assert_eq!(state.unwrap_err().to_string(), "no response within 15s");
 }
