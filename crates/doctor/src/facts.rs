@@ -2,6 +2,9 @@
 //!
 //! Servers send a [`Report`] to other agents, so its field names must stay, and new fields need defaults.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 /// A fact, or the reason why it could not be collected.
@@ -18,6 +21,8 @@ pub struct Agent {
     pub catalog: Observed<Catalog>,
     /// Its load.
     pub load: Observed<Load>,
+    /// What its requests have cost, if that was measured.
+    pub traffic: Option<Traffic>,
 }
 
 /// A server as the examining agent sees it.
@@ -70,6 +75,35 @@ pub struct Report {
     pub probes: Vec<Probe>,
     /// Its disk and certificates.
     pub host: Host,
+    /// Its pings of the servers. They are not in `probes`, where release 0.2.0 would reject their kind of port.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pings: Vec<Probe>,
+    /// A server's probes of client agents.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clients: Option<Clients>,
+    /// A server's probes of other datacenters.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remote_servers: Vec<RemoteServer>,
+}
+
+/// The probes of a sample of client agents.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Clients {
+    /// The number of all client agents that are alive.
+    pub alive: usize,
+    /// The probes.
+    pub probes: Vec<Probe>,
+}
+
+/// A server of another datacenter.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoteServer {
+    /// Its datacenter.
+    pub datacenter: String,
+    /// Whether it has responded and named a leader.
+    pub has_leader: bool,
+    /// The probes of its RPC and WAN gossip ports.
+    pub probes: Vec<Probe>,
 }
 
 /// The Raft state of a server.
@@ -93,10 +127,10 @@ pub struct Raft {
     pub tail_lost: bool,
 }
 
-/// An attempt to connect to a server.
+/// An attempt to reach an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
-    /// The server's node name.
+    /// The agent's name in gossip.
     pub to: String,
     /// The kind of port.
     pub port: Port,
@@ -106,13 +140,15 @@ pub struct Probe {
     pub error: Option<String>,
 }
 
-/// A TCP port of a server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// A port of an agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Port {
     /// Requests and Raft.
     Rpc,
-    /// LAN gossip.
+    /// Gossip over TCP.
     Gossip,
+    /// Gossip over UDP.
+    GossipUdp,
 }
 
 /// The disk and the certificates of an agent.
@@ -177,6 +213,32 @@ pub struct Load {
     pub endpoints: Vec<(String, u64)>,
 }
 
+/// What requests have cost an agent during a sample.
+#[derive(Debug, Clone, Default)]
+pub struct Traffic {
+    /// The length of the sample.
+    pub duration: Duration,
+    /// The blocking queries with the most CPU time, in that order.
+    pub watches: Vec<Consumer>,
+    /// The clients with the most CPU time, in that order.
+    pub clients: Vec<Consumer>,
+    /// The number of requests that are in neither, because there were too many different ones.
+    pub omitted: u64,
+}
+
+/// The requests of one watch or client.
+#[derive(Debug, Clone, Default)]
+pub struct Consumer {
+    /// What is watched, or the client's address.
+    pub name: String,
+    /// The senders of the requests.
+    pub clients: BTreeSet<String>,
+    /// Their number.
+    pub requests: u64,
+    /// Their CPU time.
+    pub cpu: Duration,
+}
+
 /// The use of a limited resource.
 #[derive(Debug, Clone)]
 pub struct Limit {
@@ -193,6 +255,8 @@ pub struct Limit {
 /// What a server would find in its data directory at a start.
 #[derive(Debug, Clone, Default)]
 pub struct DataDir {
+    /// Whether an agent holds its lock, so that nothing else is known.
+    pub is_in_use: bool,
     /// Why it would refuse to start.
     pub refusal: Option<String>,
     /// Damage from which it would recover.
@@ -232,7 +296,12 @@ impl Server {
 }
 
 impl Report {
+    pub(crate) fn client_probes(&self) -> impl Iterator<Item = &Probe> {
+        self.clients.iter().flat_map(|it| &it.probes)
+    }
+
     pub(crate) fn reaches(&self, node: &str, port: Port) -> bool {
-        self.probes.iter().any(|it| it.to == node && it.port == port && it.error.is_none())
+        let mut probes = self.probes.iter().chain(&self.pings).chain(self.client_probes());
+        probes.any(|it| it.to == node && it.port == port && it.error.is_none())
     }
 }

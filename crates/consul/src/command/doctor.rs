@@ -19,12 +19,21 @@ pub(super) const SYNTAX: Syntax = Syntax {
     summary: "Find out what is wrong with an agent or its cluster",
     about: "Examine a running agent and its servers, and print one finding a line, worst first, with what to do. \
             With a configuration or -data-dir, examine these files instead, without changing them. Exit with 0 if \
-            nothing is wrong, 1 for warnings, 2 for critical findings, and 3 if nothing could be checked.",
+            nothing is wrong, 1 for warnings, 2 for critical findings, and 3 if the agent or the data directory \
+            could not be examined.",
     example: "consul doctor\n\
               consul doctor -config-dir=/etc/consul.d -data-dir=/var/lib/consul",
     flags: &[
         output::FORMAT,
-        &[Flag::new("data-dir", Value::Text(""), "path", "Data directory of a stopped agent.")],
+        &[
+            Flag::new("data-dir", Value::Text(""), "path", "Data directory of a stopped agent."),
+            Flag::new(
+                "sample",
+                Value::Duration("2s"),
+                "duration",
+                "How long to measure the cost of watches and clients; 0s skips that.",
+            ),
+        ],
         agent::FILES,
         http::AGENT,
     ],
@@ -38,6 +47,9 @@ const EXIT_UNKNOWN: u8 = 3;
 /// The time for the agent's response. Resolving the token may wait 7 s for a leader.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The longest sample that agents accept.
+const SAMPLE_MAX: Duration = Duration::from_secs(5 * 60);
+
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let mut findings = match examine(parsed, console) {
         Ok(findings) => findings,
@@ -49,11 +61,12 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             console.println(daemon::escape::line(&finding.to_string()));
         }
     });
+    let is_unread = findings.iter().any(|it| it.severity == Unchecked && it.check == "data-dir");
     match findings.iter().map(|it| it.severity).find(|it| *it != Unchecked) {
         Some(Critical) => EXIT_CRITICAL,
         Some(Warning) => EXIT_WARNING,
-        Some(Info) => OK,
-        Some(Unchecked) | None => EXIT_UNKNOWN,
+        Some(Info) if !is_unread => OK,
+        Some(Info | Unchecked) | None => EXIT_UNKNOWN,
     }
 }
 
@@ -67,7 +80,9 @@ fn examine(parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Finding>, S
     let data_dir = Some(parsed.text("data-dir")).filter(|it| !it.is_empty());
     if !has_config && data_dir.is_none() {
         let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
-        return http::block_on(async { Ok(ask_agent(&client).await) });
+        let sample = parsed.duration("sample").filter(|it| *it <= SAMPLE_MAX);
+        let sample = sample.ok_or("-sample must be between 0s and 5m")?;
+        return http::block_on(async { Ok(ask_agent(&client, sample).await) });
     }
     if let Some(dir) = data_dir {
         arguments.flags.set_text("data_dir", dir).map_err(|error| format!("Error: {error}"))?;
@@ -92,8 +107,9 @@ fn examine(parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Finding>, S
     Ok(findings)
 }
 
-async fn ask_agent(client: &Client) -> Vec<Finding> {
-    let finding = match tokio::time::timeout(TIMEOUT, client.agent_doctor()).await {
+async fn ask_agent(client: &Client, sample: Duration) -> Vec<Finding> {
+    let limit = TIMEOUT + sample;
+    let finding = match tokio::time::timeout(limit, client.agent_doctor_sampled(sample)).await {
         Ok(Ok(findings)) => return findings,
         Ok(Err(Error::Unexpected { code: 404, .. })) => Unchecked
             .finding("agent", "the agent lacks /v1/agent/doctor")
@@ -107,7 +123,7 @@ async fn ask_agent(client: &Client) -> Vec<Finding> {
             "Check -http-addr; if the agent does not start, run `consul doctor -config-dir=DIR -data-dir=DIR`",
         ),
         Err(_) => Critical
-            .finding("agent", format!("no response within {TIMEOUT:?}"))
+            .finding("agent", format!("no response within {limit:?}"))
             .remedy("Check whether its process is paused, or its machine overloaded"),
     };
     vec![finding]

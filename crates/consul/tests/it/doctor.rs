@@ -1,5 +1,10 @@
 //! `consul doctor` on real agents and files with real faults.
 
+mod load;
+#[cfg(target_os = "linux")]
+mod machine;
+mod network;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
@@ -14,7 +19,7 @@ use crate::process::{Agent, TIMEOUT};
 
 fn doctor(flags: &[&str]) -> (i32, String) {
     let mut program = Command::new(env!("CARGO_BIN_EXE_consul"));
-    let output = program.env_clear().arg("doctor").args(flags).output().unwrap();
+    let output = program.env_clear().args(["doctor", "-sample=0s"]).args(flags).output().unwrap();
     (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
 }
 

@@ -118,6 +118,22 @@ impl Agent {
         Self::start_program(program, dir, "one", SERVER, &[])
     }
 
+    /// Starts a server through a command that executes its last arguments.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn start_wrapped(dir: &Path, wrapper: &[&str], flags: &[&str]) -> Self {
+        let program = || {
+            let mut program = Command::new(wrapper[0]);
+            program.args(&wrapper[1..]).arg(env!("CARGO_BIN_EXE_consul"));
+            program
+        };
+        Self::start_program(program, dir, "one", SERVER, flags)
+    }
+
+    #[cfg(target_os = "linux")]
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     fn start_program(
         program: impl Fn() -> Command,
         dir: &Path,

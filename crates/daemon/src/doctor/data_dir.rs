@@ -28,10 +28,17 @@ pub(super) async fn collect(dir: PathBuf) -> Observed<DataDir> {
         .map_err(|error| format!("{name}: {error}"))
 }
 
+/// Returns why a client agent's directory, which has no log, cannot be read.
+pub(super) async fn read_error(dir: PathBuf) -> Option<String> {
+    let name = dir.display().to_string();
+    let listed = within(TIMEOUT, on_thread(move || fs::read_dir(dir).map(drop))).await;
+    listed.err().map(|error| format!("{name}: {error}"))
+}
+
 fn examine(dir: &Path) -> io::Result<DataDir> {
     // The lock is released at once, so that an agent can start meanwhile.
     if matches!(File::open(dir)?.try_lock_shared(), Err(TryLockError::WouldBlock)) {
-        return Err(io::Error::other("an agent is using it"));
+        return Ok(DataDir { is_in_use: true, ..DataDir::default() });
     }
     let raft = dir.join("raft");
     if !raft.try_exists()? {
@@ -50,6 +57,7 @@ fn examine(dir: &Path) -> io::Result<DataDir> {
     repairs.extend(ignored);
     Ok(match started {
         Ok(info) => DataDir {
+            is_in_use: false,
             refusal: None,
             repairs,
             id: info.id,

@@ -34,6 +34,9 @@ impl Limits {
 }
 
 pub(super) async fn collect(agent: Agent, limits: Limits) -> Observed<Load> {
+    if !cfg!(target_os = "linux") {
+        return Err("only Linux lists connections and descriptors in /proc".to_owned());
+    }
     let load = bounded(on_thread(move || measure(&agent, &limits))).await;
     load.map_err(|error| format!("reading /proc: {error}"))
 }

@@ -3,16 +3,28 @@
 //! They travel on a Raft connection, which needs neither a leader nor a token, and whose peers are fully trusted anyway.
 
 use bytes::Bytes;
-use doctor::facts::{Observed, Report};
+use doctor::Finding;
+use doctor::facts::{Agent, Observed, Peer, Report, Server};
 use model::FeatureLevel;
 
-/// The whole request. A Raft message begins with its version, which is never 0.
-pub(super) const REQUEST: &[u8] = b"\0report";
+/// The beginning of the request. A Raft message begins with its version, which is never 0.
+const REQUEST: &[u8] = b"\0report";
 
 /// The level from which servers answer it.
 pub(super) const LEVEL: FeatureLevel = FeatureLevel::Three;
 
 const RESPONSE_BYTES_MAX: usize = 128 << 10;
+
+/// Encodes the request to a server of this level. From level 4 it names its sender, whose ports the server probes.
+pub(super) fn request(sender: &str, level: FeatureLevel) -> Bytes {
+    let sender = if level >= FeatureLevel::Four { sender } else { "" };
+    [REQUEST, sender.as_bytes()].concat().into()
+}
+
+/// Returns the name in a request, which may be empty; `None` for other messages.
+pub(super) fn requester(message: &[u8]) -> Option<&str> {
+    std::str::from_utf8(message.strip_prefix(REQUEST)?).ok()
+}
 
 pub(super) fn encode(report: &Report) -> Bytes {
     serde_json::to_vec(report).expect("a report has no maps").into()
@@ -23,6 +35,30 @@ pub(super) fn decode(bytes: &[u8]) -> Observed<Report> {
         return Err("its report is too large".to_owned());
     }
     serde_json::from_slice(bytes).map_err(|error| format!("its report is invalid: {error}"))
+}
+
+/// Decodes each line as a request and as a server's report, and applies the rules; for fuzzing.
+#[doc(hidden)]
+pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
+    let server = |line: &[u8]| {
+        let report = decode(line);
+        let Report { node, raft, .. } = report.clone().unwrap_or_default();
+        let address = requester(line).unwrap_or_default().to_owned();
+        Server {
+            peer: Peer { id: raft.as_ref().map_or(0, |it| it.id), name: node, address },
+            expect: Some(3),
+            membership: raft.map(|it| it.membership).ok_or_else(String::new),
+            report,
+            round_trip_ms: (0, 1),
+        }
+    };
+    doctor::diagnose_agent(&Agent {
+        client: None,
+        servers: bytes.split(|it| *it == b'\n').take(5).map(server).collect(),
+        catalog: Err(String::new()),
+        load: Err(String::new()),
+        traffic: None,
+    })
 }
 
 #[cfg(test)]
@@ -43,6 +79,31 @@ mod tests {
     #[test]
     fn the_recorded_response_keeps_its_format() {
         assert_eq!(encode(&decode(RECORDED.as_bytes()).unwrap()), RECORDED);
+    }
+
+    /// A response of release 0.3.0 with the fields that it adds.
+    const RECORDED_LEVEL_4: &str = concat!(
+        r#"{"node":"b","collected_ms":[1,2],"raft":null,"probes":[],"host":{"disk":null,"tls":null},"#,
+        r#""pings":[{"to":"a","port":"GossipUdp","address":"10.0.0.1:8301","error":"lost"}],"#,
+        r#""clients":{"alive":9,"probes":[]},"#,
+        r#""remote_servers":[{"datacenter":"dc2","has_leader":true,"probes":[]}]}"#,
+    );
+
+    #[test]
+    fn reports_of_both_levels_are_judged_together() {
+        assert_eq!(encode(&decode(RECORDED_LEVEL_4.as_bytes()).unwrap()), RECORDED_LEVEL_4);
+        let findings = diagnose_report(format!("{RECORDED}\n{RECORDED_LEVEL_4}").as_bytes());
+        for text in ["a has 0 MiB free", "b cannot reach the UDP gossip port of a", "dc2 responds"]
+        {
+            assert!(findings.iter().any(|it| it.message.contains(text)), "{text}: {findings:#?}");
+        }
+    }
+
+    #[test]
+    fn only_newer_servers_get_the_name_of_the_sender() {
+        assert_eq!(request("c", FeatureLevel::Three), "\0report");
+        assert_eq!(request("c", FeatureLevel::Four), "\0reportc");
+        assert_eq!([requester(b"\0report"), requester(b"\0reportc")], [Some(""), Some("c")]);
     }
 
     #[test]

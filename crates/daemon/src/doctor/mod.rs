@@ -6,8 +6,10 @@ mod host;
 mod load;
 mod logged;
 mod message;
+mod probes;
 mod servers;
 mod timeout;
+mod traffic;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,7 +22,9 @@ use rpc::Cluster;
 use tokio::sync::Semaphore;
 
 pub(crate) use load::Limits;
+pub use message::diagnose_report;
 pub(crate) use servers::Reporter;
+pub(crate) use traffic::rpc_label;
 
 use crate::config::Settings;
 
@@ -30,8 +34,11 @@ const DIAGNOSES_MAX: usize = 2;
 /// Examines an agent's files without changing them. Without `settings`, the directory counts as a server's.
 pub async fn examine_files(data_dir: Option<&Path>, settings: Option<&Settings>) -> Vec<Finding> {
     let host = host::collect(data_dir, settings.map(|it| it.tls.clone())).await;
-    let state = match data_dir.filter(|_| settings.is_none_or(|it| it.server.enabled)) {
-        Some(dir) => Some(data_dir::collect(dir.to_owned()).await),
+    let state = match data_dir.map(Path::to_owned) {
+        Some(dir) if settings.is_none_or(|it| it.server.enabled) => {
+            Some(data_dir::collect(dir).await)
+        }
+        Some(dir) => data_dir::read_error(dir).await.map(Err),
         None => None,
     };
     doctor::diagnose_files(settings.map(|it| it.node.name.as_str()), &host, state.as_ref())
@@ -62,11 +69,12 @@ impl Examiner {
     }
 
     async fn collect(&self, token: Text) -> facts::Agent {
-        let ((client, servers), catalog, load) = tokio::join!(
+        let (traffic, (client, servers), catalog, load) = tokio::join!(
+            traffic::collect(&self.cluster, &token).boxed(),
             self.reporter.survey().boxed(),
-            timeout::bounded(catalog::collect(&self.cluster, &self.agent, token).boxed()),
+            timeout::bounded(catalog::collect(&self.cluster, &self.agent, token.clone()).boxed()),
             load::collect(self.agent.clone(), self.limits.clone()),
         );
-        facts::Agent { client, servers, catalog, load }
+        facts::Agent { client, servers, catalog, load, traffic }
     }
 }

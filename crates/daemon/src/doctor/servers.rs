@@ -1,6 +1,5 @@
 //! Makes this agent's report, and fetches those of the servers. None of this needs a leader.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -9,18 +8,15 @@ use bytes::Bytes;
 use consensus::{Consensus, State};
 use doctor::facts::{Membership, Observed, Peer, Port, Probe, Raft, Report, Server};
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, OptionFuture, join_all};
 use gossip::{Gossip, Member, Status};
-use model::{FeatureLevel, Operation, OperationResponse};
+use model::FeatureLevel;
 use rpc::tls::{self, Tls};
-use rpc::{
-    Hop, OperateOptions, Pool, PoolConfig, Request, Response, RpcClient as _, ServerAddress,
-};
-use tokio::net::TcpStream;
+use rpc::{Pool, PoolConfig, ServerAddress};
 use tokio::sync::Semaphore;
 
-use super::timeout::{TIMEOUT, bounded, within};
-use super::{host, message};
+use super::timeout::{TIMEOUT, within};
+use super::{host, message, probes};
 use crate::config::Settings;
 
 /// The most servers that are contacted.
@@ -36,6 +32,7 @@ pub(crate) struct Reporter {
     data_dir: Option<PathBuf>,
     election_timeout: Duration,
     gossip: Gossip,
+    wan: Option<Gossip>,
     consensus: Option<Consensus>,
     tls: Tls,
     /// The TLS settings as of the last reload.
@@ -66,6 +63,7 @@ impl Reporter {
         settings: &Settings,
         tls: &Tls,
         gossip: &Gossip,
+        wan: Option<Gossip>,
         consensus: Option<Consensus>,
         election_timeout: Duration,
     ) -> Arc<Self> {
@@ -75,6 +73,7 @@ impl Reporter {
             data_dir: settings.node.data_dir.clone(),
             election_timeout,
             gossip: gossip.clone(),
+            wan,
             consensus,
             tls: tls.clone(),
             tls_config: Mutex::new(settings.tls.clone()),
@@ -88,10 +87,10 @@ impl Reporter {
 
     /// Returns the response to a message on a Raft connection, if it requests the report.
     pub(crate) fn respond(self: &Arc<Self>, request: &[u8]) -> Option<BoxFuture<'static, Bytes>> {
-        let this = (request == message::REQUEST).then(|| Arc::clone(self))?;
+        let (requester, this) = (message::requester(request)?.to_owned(), Arc::clone(self));
         Some(Box::pin(async move {
             let _permit = this.permits.acquire().await;
-            message::encode(&this.report().boxed().await)
+            message::encode(&this.report(&requester).boxed().await)
         }))
     }
 
@@ -101,7 +100,11 @@ impl Reporter {
         let servers: Vec<_> =
             targets.iter().map(|it| self.examine(&pool, it, &targets).boxed()).collect();
         let client = async {
-            if self.consensus.is_none() { Some(self.report().boxed().await) } else { None }
+            if self.consensus.is_none() {
+                Some(self.report(&self.node).boxed().await)
+            } else {
+                None
+            }
         };
         tokio::join!(client, join_all(servers))
     }
@@ -124,11 +127,9 @@ impl Reporter {
         // A renamed server is known under both names for a while.
         members.sort_by_key(|it| it.status != Status::Alive);
         let members = members.into_iter().filter_map(|member| {
-            let address =
-                SocketAddr::new(member.address.ip(), member.tags.get("port")?.parse().ok()?);
             let id = member.tags.get("_raft").and_then(|it| u64::from_str_radix(it, 16).ok());
             Some(Target {
-                rpc: rpc(&member.name, address),
+                rpc: probes::rpc_address(&member)?,
                 id: id.unwrap_or(0),
                 member: Some(member),
             })
@@ -157,7 +158,7 @@ impl Reporter {
     async fn examine(&self, pool: &Pool, target: &Target, all: &[Target]) -> Server {
         let requested = now_ms();
         let (report, peers) = if target.rpc.node == self.node {
-            (Ok(self.report().boxed().await), Err("this agent is no server".to_owned()))
+            (Ok(self.report(&self.node).boxed().await), Err("this agent is no server".to_owned()))
         } else {
             let (report, peers) =
                 (self.fetch_report(pool, target), fetch_membership(pool, target, all));
@@ -177,34 +178,50 @@ impl Reporter {
         if target.member.is_none() {
             return Err("gossip does not list it; run `consul join`".to_owned());
         }
-        if FeatureLevel::from_tag(target.tag(FeatureLevel::TAG)) < message::LEVEL {
+        let level = FeatureLevel::from_tag(target.tag(FeatureLevel::TAG));
+        if level < message::LEVEL {
             return Err("it runs a release before 0.2.0".to_owned());
         }
         if self.consensus.is_none() && self.tls.raft_needs_server_certificate() {
             return Err("with verify_server_hostname, run `consul doctor` on a server".to_owned());
         }
-        let request = Bytes::from_static(message::REQUEST);
+        let request = message::request(&self.node, level);
         let response = pool.send_raft_message(target.rpc.address, &target.rpc.node, request);
         message::decode(&within(TIMEOUT * 2, response).await?)
     }
 
-    async fn report(&self) -> Report {
+    async fn report(&self, requester: &str) -> Report {
         let began = now_ms();
         let (pool, targets) = (self.new_pool(), self.targets());
-        let probes: Vec<_> = targets
+        let servers: Vec<_> = targets
             .iter()
             .filter(|it| it.rpc.node != self.node)
-            .map(|it| probe(&pool, it).boxed())
+            .map(|it| probe(&pool, &self.gossip, it).boxed())
             .collect();
         let tls = self.tls_config.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let (probes, host) =
-            tokio::join!(join_all(probes), host::collect(self.data_dir.as_deref(), Some(tls)));
+        let clients =
+            self.consensus.is_some().then(|| probes::clients(&self.gossip, requester).boxed());
+        let remote = self
+            .wan
+            .as_ref()
+            .map(|wan| probes::remote_servers(&pool, wan, &self.datacenter).boxed());
+        let (servers, clients, remote, host) = tokio::join!(
+            join_all(servers),
+            OptionFuture::from(clients),
+            OptionFuture::from(remote),
+            host::collect(self.data_dir.as_deref(), Some(tls))
+        );
+        let (pings, probes) =
+            servers.into_iter().flatten().partition(|it| it.port == Port::GossipUdp);
         Report {
             node: self.node.clone(),
             collected_ms: (began, now_ms()),
             raft: self.consensus.as_ref().map(|it| raft_state(it, self.election_timeout)),
-            probes: probes.concat(),
+            probes,
             host,
+            pings,
+            clients: clients.flatten(),
+            remote_servers: remote.unwrap_or_default(),
         }
     }
 }
@@ -228,13 +245,8 @@ fn raft_state(consensus: &Consensus, election_timeout: Duration) -> Raft {
     }
 }
 
-/// Asks for a server's Raft configuration with a request that every release answers.
 async fn fetch_membership(pool: &Pool, target: &Target, all: &[Target]) -> Observed<Membership> {
-    let request = Request::Operate(Operation::Peers, OperateOptions::default());
-    let response = bounded(pool.call(&target.rpc, Hop::First, request)).await?;
-    let Response::Operate(OperationResponse::Peers(peers)) = response else {
-        return Err("unexpected response type".to_owned());
-    };
+    let peers = probes::peers(pool, &target.rpc).await?;
     // The ids of the voters come first, in the order of their addresses.
     let voters = peers.ids.iter().zip(&peers.servers).map(|(id, address)| {
         let known = all.iter().map(Target::peer).find(|it| it.address == *address);
@@ -251,21 +263,11 @@ async fn fetch_membership(pool: &Pool, target: &Target, all: &[Target]) -> Obser
     })
 }
 
-async fn probe(pool: &Pool, target: &Target) -> Vec<Probe> {
-    let outcome = |port, address: SocketAddr, error| Probe {
-        to: target.rpc.node.clone(),
-        port,
-        address: address.to_string(),
-        error,
-    };
-    let gossip = async {
-        let address = target.member.as_ref()?.address;
-        let error = bounded(TcpStream::connect(address)).await.err();
-        Some(outcome(Port::Gossip, address, error))
-    };
-    let (ping, gossip) =
-        tokio::join!(bounded(pool.call(&target.rpc, Hop::First, Request::Ping)), gossip);
-    [outcome(Port::Rpc, target.rpc.address, ping.err())].into_iter().chain(gossip).collect()
+async fn probe(pool: &Pool, gossip: &Gossip, target: &Target) -> Vec<Probe> {
+    let gossip = target.member.as_ref().map(|it| probes::gossip_port(gossip, it));
+    let (rpc, gossip) =
+        tokio::join!(probes::rpc_port(pool, &target.rpc), OptionFuture::from(gossip));
+    [vec![rpc], gossip.unwrap_or_default()].concat()
 }
 
 pub(super) fn to_peer(peer: consensus::Peer) -> Peer {

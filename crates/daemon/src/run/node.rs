@@ -96,7 +96,8 @@ impl Node {
             |pool: &Gossip| spawn_until(&stopped, agent::member_events::log(pool.clone()));
         let mut tasks: Vec<_> = wan.iter().chain([&gossip]).map(log_events).collect();
         let election_timeout = ELECTION_MIN * settings.server.raft_multiplier;
-        let reporter = |raft| Reporter::new(settings, tls, &gossip, raft, election_timeout);
+        let reporter =
+            |raft| Reporter::new(settings, tls, &gossip, wan.clone(), raft, election_timeout);
         let (cluster, role, reporter) = if let Some(listener) = listener {
             let server = start_server(settings, &gossip, wan.clone(), &pool).await?;
             tokens.attach_server(server.replication_token());

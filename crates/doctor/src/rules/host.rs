@@ -84,8 +84,17 @@ fn certificates(node: &str, tls: &Tls) -> Vec<Finding> {
 pub(super) fn data_dir(node: Option<&str>, observed: &Observed<DataDir>) -> Vec<Finding> {
     let dir = match observed {
         Ok(dir) => dir,
-        Err(reason) => return vec![Unchecked.finding("data-dir", reason)],
+        Err(reason) => {
+            return vec![
+                Unchecked
+                    .finding("data-dir", reason)
+                    .remedy("Check the path, and run the command as the agent's user"),
+            ];
+        }
     };
+    if dir.is_in_use {
+        return vec![Info.finding("data-dir", "an agent is using it, so its log was not read")];
+    }
     if let Some(reason) = &dir.refusal {
         return vec![Critical.finding("data-dir", format!("a server would not start: {reason}"))];
     }

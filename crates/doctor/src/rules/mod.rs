@@ -1,5 +1,6 @@
 //! Applies all rules, and sorts their findings.
 
+mod datacenters;
 mod host;
 mod leader;
 mod network;
@@ -21,12 +22,14 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     findings.extend(servers::availability(facts));
     findings.extend(servers::logs(facts));
     findings.extend(network::ports(facts));
+    findings.extend(datacenters::check(facts));
     findings.extend(network::clocks(facts));
     for report in facts.reports() {
         findings.extend(host::check(&report.node, &report.host, report.raft.is_some()));
     }
     findings.extend(workload::catalog(&facts.catalog));
     findings.extend(workload::load(&facts.load));
+    findings.extend(facts.traffic.iter().flat_map(workload::traffic));
     findings.sort_by_key(|it| it.severity);
     findings
 }

@@ -1,38 +1,62 @@
 //! Rules that compare agents with each other: closed ports and clock offsets.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::list;
 use crate::Finding;
-use crate::Severity::Warning;
-use crate::facts::{Agent, Port, Server};
+use crate::Severity::{Info, Warning};
+use crate::facts::{Agent, Port, Probe, Server};
 
 /// The smallest clock offset that is reported.
 const OFFSET_MIN_MS: u64 = 2_000;
 
-/// Reports failed connections to servers that show a sign of life.
+/// Reports failed probes of client agents, and of servers that show a sign of life.
 pub(super) fn ports(facts: &Agent) -> Vec<Finding> {
-    let mut findings = Vec::new();
+    let up: BTreeSet<_> =
+        facts.servers.iter().filter(|it| facts.is_up(it)).map(|it| &it.peer.name).collect();
+    let mut probes = Vec::new();
     for report in facts.reports() {
-        for probe in &report.probes {
-            let (from, to, Some(error)) = (&report.node, &probe.to, &probe.error) else { continue };
-            if !facts.servers.iter().any(|it| it.peer.name == *to && facts.is_up(it)) {
-                continue;
-            }
-            let is_one_way =
-                facts.reports().any(|it| it.node == *to && it.reaches(from, probe.port));
-            let direction = if is_one_way { ", but the other direction works" } else { "" };
-            let (port, remedy) = match probe.port {
-                Port::Rpc => {
-                    ("RPC", "Check firewalls, the advertised address and the TLS settings of both")
-                }
-                Port::Gossip => ("gossip", "Open the port for TCP and UDP"),
-            };
-            let message = format!(
-                "{from} cannot reach the {port} port of {to} at {}{direction}: {error}",
-                probe.address
-            );
-            findings.push(Warning.finding("port", message).remedy(remedy));
-        }
+        let servers = report.probes.iter().chain(&report.pings).filter(|it| up.contains(&it.to));
+        probes.extend(servers.chain(report.client_probes()).map(|it| (report.node.as_str(), it)));
     }
-    findings
+    closed_ports(facts, probes).into_iter().chain(client_coverage(facts)).collect()
+}
+
+/// Returns a finding for each port with failed probes. Each probe comes with the name of its sender.
+pub(super) fn closed_ports(facts: &Agent, probes: Vec<(&str, &Probe)>) -> Vec<Finding> {
+    let mut senders: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for (from, Probe { to, port, address, error }) in probes {
+        let Some(error) = error else { continue };
+        let is_one_way = facts.reports().any(|it| it.node == *to && it.reaches(from, *port));
+        senders.entry((to, *port, address, is_one_way, error)).or_default().push(from);
+    }
+    let findings = senders.into_iter().map(|((to, port, address, is_one_way, error), from)| {
+        let direction = if is_one_way { ", but the other direction works" } else { "" };
+        let (port, remedy) = match port {
+            Port::Rpc => {
+                ("RPC", "Check firewalls, the advertised address and the TLS settings of both")
+            }
+            Port::Gossip => ("gossip", "Open the port for TCP and UDP"),
+            Port::GossipUdp => {
+                ("UDP gossip", "Open the gossip ports of both for UDP, and compare their keyrings")
+            }
+        };
+        let from = list(from);
+        let message =
+            format!("{from} cannot reach the {port} port of {to} at {address}{direction}: {error}");
+        Warning.finding("port", message).remedy(remedy)
+    });
+    findings.collect()
+}
+
+fn client_coverage(facts: &Agent) -> Option<Finding> {
+    let alive = facts.reports().filter_map(|it| Some(it.clients.as_ref()?.alive)).max()?;
+    let probes = facts.reports().flat_map(|it| it.client_probes());
+    let probed = probes.map(|it| &it.to).collect::<BTreeSet<_>>().len();
+    (probed < alive).then(|| {
+        Info.finding("port", format!("the servers probed {probed} of {alive} client agents"))
+            .remedy("To include a certain one, run `consul doctor` on it")
+    })
 }
 
 pub(super) fn clocks(facts: &Agent) -> impl Iterator<Item = Finding> {

@@ -37,6 +37,7 @@ fn healthy() -> Agent {
         servers: peers.iter().map(server).collect(),
         catalog: Ok(Catalog::default()),
         load: Ok(Load::default()),
+        traffic: None,
     }
 }
 
@@ -122,7 +123,7 @@ fn faults_beside_a_leader() {
         &[
             (|it| stop(it, 2), "WARNING   server: s2 at a2 does not respond"),
             (|it| drop(it.servers.pop()), "0 more of 3 voters may fail: s2 does not respond"),
-            (|it| close_port(it, 2), "s0 cannot reach the RPC port of s2 at a2, but the other"),
+            (|it| close_port(it, 2), "s0, s1 cannot reach the RPC port of s2 at a2, but the other"),
             (|it| it.servers[1].report = Err("older".into()), "UNCHECKED server"),
             (|it| report(it, 1).collected_ms = (5_000, 5_000), "s1 is at least 5 s ahead"),
             (|it| report(it, 1).collected_ms = (-5_000, -5_000), "s1 is at least 5 s behind"),
@@ -190,4 +191,12 @@ fn a_later_term_is_ahead_of_a_longer_log() {
             "s2 voted for s0 in term 2; its log ends at index 50 of term 1, and another log is ahead",
         ]
     );
+}
+
+#[test]
+fn a_sample_of_client_agents_is_named_as_one() {
+    let mut facts = healthy();
+    let own = report(&mut facts, 0);
+    own.clients = Some(Clients { alive: 9, probes: own.probes.clone() });
+    assert_eq!(network::ports(&facts)[0].message, "the servers probed 2 of 9 client agents");
 }

@@ -5,14 +5,16 @@ use std::cmp::Reverse;
 use super::list;
 use crate::Finding;
 use crate::Severity::{Critical, Info, Unchecked, Warning};
-use crate::facts::{Catalog, Limit, Load, Observed};
+use crate::facts::{Catalog, Consumer, Limit, Load, Observed, Traffic};
 
 pub(super) fn catalog(observed: &Observed<Catalog>) -> Vec<Finding> {
     let catalog = match observed {
         Ok(catalog) => catalog,
         Err(reason) => {
             return vec![
-                Unchecked.finding("services", format!("cannot read the catalog: {reason}")),
+                Unchecked
+                    .finding("services", format!("cannot read the catalog: {reason}"))
+                    .remedy("Try again when there is a leader, with a token that the servers know"),
             ];
         }
     };
@@ -27,7 +29,9 @@ pub(super) fn catalog(observed: &Observed<Catalog>) -> Vec<Finding> {
     }
     if catalog.failed_omitted > 0 {
         findings.push(
-            Unchecked.finding("services", format!("{} more failed nodes", catalog.failed_omitted)),
+            Unchecked
+                .finding("services", format!("{} more failed nodes", catalog.failed_omitted))
+                .remedy("List them with `consul members -status=failed`"),
         );
     }
     if !catalog.disowned.is_empty() {
@@ -54,6 +58,27 @@ pub(super) fn load(observed: &Observed<Load>) -> Vec<Finding> {
         .chain(top("most HTTP connections", &load.clients))
         .chain(top("most requests in 10 s", &load.endpoints))
         .collect()
+}
+
+pub(super) fn traffic(traffic: &Traffic) -> Vec<Finding> {
+    let duration = traffic.duration;
+    let cost = |Consumer { name, cpu, requests, .. }: &Consumer| {
+        format!("{name} took {cpu:.1?} of CPU in {duration:.1?} for {requests} requests")
+    };
+    let watches = traffic.watches.iter().map(|it| {
+        Info.finding("watch", format!("{} from {}", cost(it), list(&it.clients)))
+            .remedy("To reduce that, watch less data, or pause between the requests")
+    });
+    let clients = traffic.clients.iter().map(|it| Info.finding("client", cost(it)));
+    let omitted = (traffic.omitted > 0).then(|| {
+        Unchecked
+            .finding(
+                "watch",
+                format!("{} requests of further watches and clients", traffic.omitted),
+            )
+            .remedy("Use a shorter -sample")
+    });
+    watches.chain(clients).chain(omitted).collect()
 }
 
 fn limit(&Limit { resource, setting, used, max }: &Limit) -> Option<Finding> {

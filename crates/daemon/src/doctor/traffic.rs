@@ -1,0 +1,105 @@
+//! Reads what watches and clients have cost during the current recording.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use agent::AclResolver;
+use doctor::facts::{Consumer, Traffic};
+use model::{Access, ReadRequest, Resource, Text};
+use rpc::{Cluster, Request};
+use scheduler::profile::{self, Cost, Origin, RequestLabel};
+use scheduler::{Priority, offload};
+
+use super::timeout::bounded;
+
+/// The number of watches, and of clients, that are reported.
+const TOP: usize = 3;
+
+/// Returns the label of another member's request.
+pub(crate) fn rpc_label(request: &Request) -> RequestLabel {
+    let (kind, watch) = match request {
+        Request::Read(read, options) => {
+            (read.name(), (options.index > 0).then(|| (read.name(), watched_name(read).to_vec())))
+        }
+        Request::Write(command, _) => (command.name(), None),
+        Request::Operate(operation, _) => (operation.name(), None),
+        Request::Ping => ("Ping", None),
+    };
+    RequestLabel::new(kind.to_owned(), Origin { client: "other agents".to_owned(), watch })
+}
+
+fn watched_name(request: &ReadRequest) -> &[u8] {
+    match request {
+        ReadRequest::KvGet(it) => &it.key,
+        ReadRequest::KvList(it) => &it.prefix,
+        ReadRequest::KvKeys(it) => &it.prefix,
+        ReadRequest::HealthService(it) => &it.service,
+        ReadRequest::HealthChecks(it) => &it.service,
+        ReadRequest::CatalogService(it) => &it.service,
+        ReadRequest::HealthNode(it) => &it.node,
+        ReadRequest::CatalogNode(it) => &it.node,
+        _ => b"",
+    }
+}
+
+/// Returns what the name of a watch refers to. Other names, such as ids of tokens and sessions, are never shown.
+fn resource(kind: &str) -> Option<Resource> {
+    match kind {
+        "/v1/kv/" | "KvGet" | "KvList" | "KvKeys" => Some(Resource::Key),
+        "/v1/health/service/"
+        | "/v1/health/checks/"
+        | "/v1/catalog/service/"
+        | "HealthService"
+        | "HealthChecks"
+        | "CatalogService" => Some(Resource::Service),
+        "/v1/health/node/"
+        | "/v1/catalog/node/"
+        | "/v1/catalog/node-services/"
+        | "HealthNode"
+        | "CatalogNode" => Some(Resource::Node),
+        _ => None,
+    }
+}
+
+/// Returns `None` without a recording. Watches have only the names that the token may read.
+pub(super) async fn collect(cluster: &Cluster, token: &Text) -> Option<Traffic> {
+    let (duration, costs) = profile::costs()?;
+    // The agent's own resolver may permit everything although the servers protect keys.
+    let resolver = AclResolver::enforced(Default::default(), cluster.clone());
+    let authorization = bounded(resolver.resolve(token)).await.ok();
+    let describe = move |origin: &Origin| {
+        let (kind, name) = origin.watch.as_ref()?;
+        let is_readable = (authorization.as_ref().zip(resource(kind)))
+            .is_some_and(|(it, resource)| it.allows(resource, name, Access::Read));
+        Some(match String::from_utf8_lossy(name) {
+            name if is_readable && !name.is_empty() => format!("{kind} {name:?}"),
+            _ => (*kind).to_owned(),
+        })
+    };
+    let summarize = move || Traffic {
+        duration,
+        watches: top(&costs, &describe),
+        clients: top(&costs, &|it| Some(it.client.clone()).filter(|it| !it.is_empty())),
+        omitted: costs.iter().filter(|it| it.origin.client.is_empty()).map(|it| it.requests).sum(),
+    };
+    Some(offload(Priority::Low, summarize).await)
+}
+
+/// Groups the costs by name, and returns the groups with the most CPU time.
+fn top(costs: &[Cost], name: &dyn Fn(&Origin) -> Option<String>) -> Vec<Consumer> {
+    let mut groups: BTreeMap<String, Vec<&Cost>> = BTreeMap::new();
+    for (name, cost) in costs.iter().filter_map(|it| Some((name(&it.origin)?, it))) {
+        groups.entry(name).or_default().push(cost);
+    }
+    let consumers = groups.into_iter().map(|(name, costs)| Consumer {
+        name,
+        clients: costs.iter().map(|it| it.origin.client.clone()).collect(),
+        requests: costs.iter().map(|it| it.requests).sum(),
+        cpu: costs.iter().map(|it| it.cpu).sum::<Duration>(),
+    });
+    let mut consumers: Vec<_> = consumers.collect();
+    consumers.sort_by_key(|it| Reverse(it.cpu));
+    consumers.truncate(TOP);
+    consumers
+}

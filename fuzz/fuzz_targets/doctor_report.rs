@@ -1,0 +1,6 @@
+//! A server's report for the doctor: its request, its decoding, and the rules that judge it.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    daemon::doctor::diagnose_report(bytes);
+});
