@@ -23,6 +23,8 @@ pub struct Agent {
     pub load: Observed<Load>,
     /// What its requests have cost, if that was measured.
     pub traffic: Option<Traffic>,
+    /// The write lanes of the leader.
+    pub lanes: Observed<Vec<Lane>>,
 }
 
 /// A server as the examining agent sees it.
@@ -237,6 +239,21 @@ pub struct Consumer {
     pub requests: u64,
     /// Their CPU time.
     pub cpu: Duration,
+}
+
+/// The use of a write lane.
+#[derive(Debug, Clone)]
+pub struct Lane {
+    /// Its name.
+    pub name: &'static str,
+    /// The permitted writes per second; 0 for no limit.
+    pub budget: u64,
+    /// The current writes per second.
+    pub rate: u64,
+    /// Writes per second by recent source.
+    pub writers: Vec<(String, u64)>,
+    /// Refused requests by recent source.
+    pub refused: Vec<(String, u64)>,
 }
 
 /// The use of a limited resource.

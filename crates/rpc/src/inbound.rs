@@ -416,7 +416,12 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
             Request::Read(_, options) => (true, options.index > 0),
             Request::Write(..) | Request::Operate(..) | Request::Ping => (false, false),
         };
-        let response = envelope.dispatch(self.peer, &*self.handler, hop, request);
+        let label =
+            scheduler::profile::is_recording().then(|| crate::profile::label(&request, self.peer));
+        let mut response = envelope.dispatch(self.peer, &*self.handler, hop, request);
+        if let Some(label) = label {
+            response = Box::pin(label.attach(response));
+        }
         let work = if is_blocking {
             let (handle, registration) = AbortHandle::new_pair();
             self.blocking_reads.insert(id, handle);

@@ -51,6 +51,7 @@ pub mod event;
 
 pub mod frame;
 
+mod profile;
 mod protocol;
 
 #[cfg(test)]

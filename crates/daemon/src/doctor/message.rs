@@ -58,6 +58,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
         catalog: Err(String::new()),
         load: Err(String::new()),
         traffic: None,
+        lanes: Ok(Vec::new()),
     })
 }
 

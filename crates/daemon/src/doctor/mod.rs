@@ -3,6 +3,7 @@
 mod catalog;
 mod data_dir;
 mod host;
+mod lanes;
 mod load;
 mod logged;
 mod message;
@@ -24,7 +25,6 @@ use tokio::sync::Semaphore;
 pub(crate) use load::Limits;
 pub use message::diagnose_report;
 pub(crate) use servers::Reporter;
-pub(crate) use traffic::rpc_label;
 
 use crate::config::Settings;
 
@@ -69,12 +69,13 @@ impl Examiner {
     }
 
     async fn collect(&self, token: Text) -> facts::Agent {
-        let (traffic, (client, servers), catalog, load) = tokio::join!(
+        let (traffic, (client, servers), catalog, lanes, load) = tokio::join!(
             traffic::collect(&self.cluster, &token).boxed(),
             self.reporter.survey().boxed(),
             timeout::bounded(catalog::collect(&self.cluster, &self.agent, token.clone()).boxed()),
+            lanes::collect(&self.cluster, token.clone()).boxed(),
             load::collect(self.agent.clone(), self.limits.clone()),
         );
-        facts::Agent { client, servers, catalog, load, traffic }
+        facts::Agent { client, servers, catalog, load, traffic, lanes }
     }
 }

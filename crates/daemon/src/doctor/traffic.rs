@@ -6,42 +6,15 @@ use std::time::Duration;
 
 use agent::AclResolver;
 use doctor::facts::{Consumer, Traffic};
-use model::{Access, ReadRequest, Resource, Text};
-use rpc::{Cluster, Request};
-use scheduler::profile::{self, Cost, Origin, RequestLabel};
+use model::{Access, Resource, Text};
+use rpc::Cluster;
+use scheduler::profile::{self, Cost, Origin};
 use scheduler::{Priority, offload};
 
 use super::timeout::bounded;
 
 /// The number of watches, and of clients, that are reported.
 const TOP: usize = 3;
-
-/// Returns the label of another member's request.
-pub(crate) fn rpc_label(request: &Request) -> RequestLabel {
-    let (kind, watch) = match request {
-        Request::Read(read, options) => {
-            (read.name(), (options.index > 0).then(|| (read.name(), watched_name(read).to_vec())))
-        }
-        Request::Write(command, _) => (command.name(), None),
-        Request::Operate(operation, _) => (operation.name(), None),
-        Request::Ping => ("Ping", None),
-    };
-    RequestLabel::new(kind.to_owned(), Origin { client: "other agents".to_owned(), watch })
-}
-
-fn watched_name(request: &ReadRequest) -> &[u8] {
-    match request {
-        ReadRequest::KvGet(it) => &it.key,
-        ReadRequest::KvList(it) => &it.prefix,
-        ReadRequest::KvKeys(it) => &it.prefix,
-        ReadRequest::HealthService(it) => &it.service,
-        ReadRequest::HealthChecks(it) => &it.service,
-        ReadRequest::CatalogService(it) => &it.service,
-        ReadRequest::HealthNode(it) => &it.node,
-        ReadRequest::CatalogNode(it) => &it.node,
-        _ => b"",
-    }
-}
 
 /// Returns what the name of a watch refers to. Other names, such as ids of tokens and sessions, are never shown.
 fn resource(kind: &str) -> Option<Resource> {

@@ -16,7 +16,7 @@ use server::Server;
 use tokio::runtime::Handle;
 
 use super::thread_cpu::ThreadCpu;
-use crate::doctor::{Reporter, rpc_label};
+use crate::doctor::Reporter;
 
 /// The sampling period: once per aggregation interval of the registry.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -119,9 +119,6 @@ impl RpcHandler for CountingHandler {
         request: Request,
     ) -> BoxFuture<'static, Result<Response, ServerError>> {
         REQUESTS.increment(1);
-        if scheduler::profile::is_recording() {
-            return Box::pin(rpc_label(&request).attach(self.0.handle(hop, request)));
-        }
         self.0.handle(hop, request)
     }
 

@@ -2,6 +2,7 @@
 
 mod datacenters;
 mod host;
+mod lanes;
 mod leader;
 mod network;
 mod servers;
@@ -28,6 +29,7 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
         findings.extend(host::check(&report.node, &report.host, report.raft.is_some()));
     }
     findings.extend(workload::catalog(&facts.catalog));
+    findings.extend(lanes::check(&facts.lanes));
     findings.extend(workload::load(&facts.load));
     findings.extend(facts.traffic.iter().flat_map(workload::traffic));
     findings.sort_by_key(|it| it.severity);

@@ -38,6 +38,7 @@ fn healthy() -> Agent {
         catalog: Ok(Catalog::default()),
         load: Ok(Load::default()),
         traffic: None,
+        lanes: Ok(Vec::new()),
     }
 }
 
@@ -89,6 +90,11 @@ fn files(facts: &mut Agent, used: u64) {
     });
 }
 
+fn lane(facts: &mut Agent, budget: u64, rate: u64, refused: u64) {
+    let (writers, refused) = (vec![("a".into(), rate)], vec![("a".into(), refused)]);
+    facts.lanes = Ok(vec![Lane { name: "keys", budget, rate, writers, refused }]);
+}
+
 fn assert_first(start: &Agent, cases: &[Case]) {
     for (change, expected) in cases {
         let mut facts = start.clone();
@@ -112,6 +118,8 @@ fn harmless_facts_raise_no_alarm() {
             (|it| disk(it, 512, 99), CALM),
             (|it| certificate(it, 3, 1), CALM),
             (|it| files(it, 79), CALM),
+            (|it| lane(it, 100, 79, 0), CALM),
+            (|it| lane(it, 0, 999, 5), CALM),
         ],
     );
 }
@@ -134,6 +142,8 @@ fn faults_beside_a_leader() {
             (|it| certificate(it, 365, 29), "c expires in 29 d"),
             (|it| files(it, 80), "WARNING   limit: 80 of 100 files"),
             (|it| files(it, 100), "CRITICAL  limit"),
+            (|it| lane(it, 100, 80, 0), "80 of 100 writes a second, most of them from a (80)"),
+            (|it| lane(it, 100, 1, 5), "has refused requests of a (5)"),
             (
                 |it| it.catalog.as_mut().unwrap().failed = vec![("n".into(), vec!["web".into()])],
                 "n has failed, and still has web",

@@ -91,8 +91,13 @@ fn limit(&Limit { resource, setting, used, max }: &Limit) -> Option<Finding> {
 }
 
 fn top(title: &str, counts: &[(String, u64)]) -> Option<Finding> {
-    let mut sorted: Vec<_> = counts.iter().collect();
-    sorted.sort_by_key(|(_, count)| Reverse(*count));
-    let names = list(sorted.iter().take(3).map(|(name, count)| format!("{name} ({count})")));
+    let names = largest(counts);
     (!names.is_empty()).then(|| Info.finding("load", format!("{title}: {names}")))
+}
+
+/// Lists the three largest counts above zero with their names.
+pub(super) fn largest(counts: &[(String, u64)]) -> String {
+    let mut sorted: Vec<_> = counts.iter().filter(|(_, count)| *count > 0).collect();
+    sorted.sort_by_key(|(_, count)| Reverse(*count));
+    list(sorted.iter().take(3).map(|(name, count)| format!("{name} ({count})")))
 }

@@ -48,3 +48,13 @@ fn watches_are_ranked_and_named_as_far_as_the_token_may_read() {
     });
     assert_eq!(server.request("GET", "/v1/agent/profile?sample=1h", b"").status, 400);
 }
+
+#[test]
+fn a_writer_beyond_the_budget_of_its_lane() {
+    let dir = tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    agent.request_ok("PUT", "/v1/operator/limits", br#"{"Keys":1}"#);
+    assert!((0..100).any(|_| agent.request("PUT", "/v1/kv/a", b"").status == 429));
+    let output = wait_for(&[&at(&agent)], 1, "has refused requests of ");
+    assert!(output.contains("consul operator limits -keys"), "{output}");
+}

@@ -1,0 +1,26 @@
+//! Asks the leader for the use of the write lanes, with the caller's token.
+
+use doctor::facts::{Lane, Observed};
+use model::{LaneUsage, Operation, OperationResponse, Text};
+use rpc::{Cluster, OperateOptions};
+
+use super::timeout::bounded;
+
+pub(super) async fn collect(cluster: &Cluster, token: Text) -> Observed<Vec<Lane>> {
+    let options = OperateOptions { token, ..OperateOptions::default() };
+    match bounded(cluster.operate(Operation::Limits, options)).await? {
+        OperationResponse::Limits(lanes) => Ok(lanes.iter().map(to_fact).collect()),
+        _ => Err("unexpected response type".to_owned()),
+    }
+}
+
+fn to_fact(usage: &LaneUsage) -> Lane {
+    let sources = || usage.sources.iter();
+    Lane {
+        name: usage.lane.name(),
+        budget: usage.limit,
+        rate: usage.rate,
+        writers: sources().map(|it| (it.address.clone(), it.rate)).collect(),
+        refused: sources().map(|it| (it.address.clone(), it.refused)).collect(),
+    }
+}
