@@ -52,6 +52,8 @@ pub struct Config {
     pub wait_max: Duration,
     /// The seed of the random numbers that spread the ends of blocking queries and select service instances. Default: 0.
     pub seed: u64,
+    /// Records the spans of requests. Default: none.
+    pub tracer: Option<rpc::trace::Tracer>,
 }
 
 impl fmt::Debug for Config {
@@ -91,6 +93,7 @@ impl Default for Config {
             wait_default: Duration::from_secs(5 * 60),
             wait_max: Duration::from_secs(10 * 60),
             seed: 0,
+            tracer: None,
         }
     }
 }

@@ -75,6 +75,7 @@ mod origin;
 mod query_string;
 mod restrictions;
 mod selection;
+mod trace;
 mod translate;
 mod unsupported;
 
@@ -153,6 +154,7 @@ pub fn decode_request(bytes: &[u8]) {
         return;
     };
     let _ = request.headers().count();
+    let _ = trace::parent(&request);
     let _ = percent::decode(request.path(), percent::Part::Path);
     if let Some(query) = query_string::QueryString::parse(request.query()) {
         let _ = query.sorted();

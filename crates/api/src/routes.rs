@@ -232,6 +232,16 @@ impl Route {
     }
 }
 
+/// Returns the path of the request's route, with `*` for its parameter.
+pub(crate) fn template(request: &Request) -> Option<String> {
+    let path = percent::decode(request.path(), Part::Path)?;
+    let RouteMatch::Route(index, _) = find_route(request.method(), &path) else { return None };
+    Some(match ROUTES[index].path {
+        Exact(path) => path.to_owned(),
+        Prefix(prefix) => format!("{prefix}*"),
+    })
+}
+
 /// The methods that have a latency metric.
 const METHODS: [Method; 5] = [Method::GET, Method::PUT, Method::POST, Method::DELETE, Method::HEAD];
 
@@ -334,7 +344,17 @@ impl Service for Arc<Api> {
             })
     }
 
-    fn call(&self, mut request: Request) -> ServiceResponse {
+    fn call(&self, request: Request) -> ServiceResponse {
+        match &self.config.tracer {
+            None => self.dispatch(request),
+            Some(tracer) => crate::trace::dispatch(self, tracer, request),
+        }
+    }
+}
+
+impl Api {
+    /// Passes a request to the handler of its route.
+    pub(crate) fn dispatch(self: &Arc<Self>, mut request: Request) -> ServiceResponse {
         let restrictions = &self.config.restrictions;
         if let Err(response) = restrictions.check_path(&request) {
             return with_headers(response, &self.headers()).into();
@@ -411,9 +431,7 @@ impl Service for Arc<Api> {
             }
         }
     }
-}
 
-impl Api {
     /// Returns the client that the writes of this request count for.
     fn source(&self, request: &Request) -> Source {
         Source::of_client(&self.agent_name, request.peer().map(|peer| peer.ip()))

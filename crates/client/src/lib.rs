@@ -81,7 +81,7 @@ pub use tls::Tls;
 pub use transport::{Body, Pieces, Request, Response, Transport};
 pub use usage::Usage;
 pub use watch::{Change, Failure, Plan, PlanError, Source, Watch, Watched};
-pub use webhook::{Webhook, WebhookConfig};
+pub use webhook::{Webhook, WebhookConfig, WebhookResponse};
 
 /// The former name of [`Webhook`].
 #[deprecated(note = "use Webhook")]

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::{Method, Url};
 
 use crate::request::verb;
@@ -82,6 +82,17 @@ impl fmt::Display for WebhookConfig {
     }
 }
 
+/// The response of a webhook.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WebhookResponse {
+    /// The status code.
+    pub status: u16,
+    /// The header `Retry-After`.
+    pub retry_after: Option<String>,
+    /// The beginning of the body.
+    pub body: String,
+}
+
 /// Sends notifications to a webhook.
 #[derive(Debug, Clone)]
 pub struct Webhook {
@@ -118,6 +129,21 @@ impl Webhook {
     /// # Errors
     /// If the request fails, or the status is not a success.
     pub async fn send(&self, index: u64, body: String) -> Result<String, Error> {
+        match self.exchange(Some(index), body).await? {
+            WebhookResponse { status: 200..300, body, .. } => Ok(body),
+            WebhookResponse { status, body, .. } => Err(Error::Unexpected { code: status, body }),
+        }
+    }
+
+    /// Sends a body without an index, and returns the response, whatever its status.
+    ///
+    /// # Errors
+    /// If there is no response.
+    pub async fn post(&self, body: String) -> Result<WebhookResponse, Error> {
+        self.exchange(None, body).await
+    }
+
+    async fn exchange(&self, index: Option<u64>, body: String) -> Result<WebhookResponse, Error> {
         let config = &self.config;
         let failed = |why: &reqwest::Error| Error::Request {
             verb: verb(&config.method),
@@ -125,12 +151,11 @@ impl Webhook {
             why: error::reason(why, &dialled(&config.url)),
         };
         let request = self.http.request(config.method.clone(), config.url.clone());
-        let sent = request
-            .headers(config.headers.clone())
-            .header("X-Consul-Index", index)
-            .body(body)
-            .send();
-        let mut response = sent.await.map_err(|why| failed(&why))?;
+        let mut request = request.headers(config.headers.clone());
+        if let Some(index) = index {
+            request = request.header("X-Consul-Index", index);
+        }
+        let mut response = request.body(body).send().await.map_err(|why| failed(&why))?;
         let mut text = Vec::new();
         while text.len() < RESPONSE_BYTES_MAX
             && let Some(piece) = response.chunk().await.map_err(|why| failed(&why))?
@@ -138,12 +163,12 @@ impl Webhook {
             let room = RESPONSE_BYTES_MAX - text.len();
             text.extend_from_slice(&piece[..piece.len().min(room)]);
         }
-        let text = String::from_utf8_lossy(&text).into_owned();
-        if response.status().is_success() {
-            Ok(text)
-        } else {
-            Err(Error::Unexpected { code: response.status().as_u16(), body: text })
-        }
+        let retry_after = response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok());
+        Ok(WebhookResponse {
+            status: response.status().as_u16(),
+            retry_after: retry_after.map(str::to_owned),
+            body: String::from_utf8_lossy(&text).into_owned(),
+        })
     }
 
     /// Sends a new value with its index, and returns the beginning of the response's body.

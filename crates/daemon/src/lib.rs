@@ -14,3 +14,4 @@ pub mod metrics;
 pub mod release;
 pub mod run;
 pub mod signals;
+pub mod traces;

@@ -4,11 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rpc::tls::Tls;
+use rpc::trace::Tracer;
 
 use crate::config::Settings;
 use crate::logging::{self, Log, Syslog};
 use crate::metrics::Registry;
 use crate::signals::Signals;
+use crate::traces::Exporter;
 
 mod banner;
 mod components;
@@ -54,6 +56,7 @@ const EXIT_LEFT: u8 = 0;
 struct Process<'a> {
     log: &'a Log,
     metrics: &'a Registry,
+    tracer: Option<Tracer>,
     signals: Signals,
     notifier: Notifier,
     /// The limit on open file descriptors.
@@ -86,13 +89,19 @@ pub fn agent(
     let open_files = open_files::limit();
     scheduler::enable_threads();
     crate::allocator::start_purging()?;
+    let traces = Exporter::start(&settings)?;
+    let tracer = traces.as_ref().map(|traces| traces.tracer.clone());
     let status = event_loop::run(async {
         // Install the handlers first, so that a signal during startup is not lost.
         let signals = Signals::listen(metrics.clone())?;
         let notifier = Notifier::from_environment();
-        let mut process = Process { log: &log, metrics: &metrics, signals, notifier, open_files };
+        let mut process =
+            Process { log: &log, metrics: &metrics, tracer, signals, notifier, open_files };
         Box::pin(run(settings, reread, &mut process)).await
     })?;
+    if let Some(traces) = traces {
+        traces.finish();
+    }
     metrics.finish();
     log.release();
     log.finish();

@@ -4,7 +4,9 @@
 
 use model::{Error, FeatureLevel};
 
-use crate::{CallError, Envelope, Hop, Request, Response, RpcClient, ServerAddress, ServerError};
+use crate::{
+    CallError, Envelope, Hop, Request, Response, RpcClient, ServerAddress, ServerError, trace,
+};
 
 /// How older releases begin the error for a request that they can't decode.
 const UNDECODABLE: [&str; 2] =
@@ -59,7 +61,7 @@ pub fn call_with_level<'a>(
     };
     let has_envelope = !envelope.is_empty();
     // Outside of the future, which would otherwise hold the request for as long as a blocking query waits.
-    let call = client.call_with_envelope(server, announced, request, envelope);
+    let call = trace::call(client, server, announced, request, envelope);
     async move {
         match call.await {
             Err(error) if announced != hop && is_undecodable(&error) => {}

@@ -126,6 +126,7 @@ async fn commit(core: &Core, mut command: Command, claim: &Claim) -> Result<Appl
     drop(entry);
     let mut permit = core.lanes.enter(claim, bytes.len())?;
     if permit.is_queued() {
+        let _span = rpc::trace::Span::internal("lane.wait");
         let term = core.term();
         permit.ready().await;
         // The entry has a time of that term's log clock.
@@ -138,6 +139,7 @@ async fn commit(core: &Core, mut command: Command, claim: &Claim) -> Result<Appl
         Some(lock) => Some(lock.read().await),
         None => None,
     };
+    let _span = rpc::trace::Span::internal("raft.commit");
     match core.consensus.propose(Bytes::from(bytes)).await {
         Ok(proposed) => match proposed.response.downcast::<ApplyResult>() {
             Ok(result) => Ok(*result),

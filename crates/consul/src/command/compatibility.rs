@@ -32,7 +32,7 @@ fn released_configuration_keys_exist() {
 /// Environment variables have no central list, so their names are collected from the string literals of all crates.
 #[test]
 fn released_environment_variables_exist() {
-    const PREFIXES: [&str; 6] = ["CONSUL_", "AWS_", "AZURE_", "GOOGLE_", "ECS_", "GCE_"];
+    const PREFIXES: [&str; 7] = ["CONSUL_", "AWS_", "AZURE_", "GOOGLE_", "ECS_", "GCE_", "OTEL_"];
     let mut variables = BTreeSet::new();
     for name in released::crates() {
         for (_, code) in released::code(&name) {

@@ -27,5 +27,6 @@ mod services;
 mod signals;
 mod snapshot_agent;
 mod snapshots;
+mod traces;
 mod wan_pool;
 mod watches;

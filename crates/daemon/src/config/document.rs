@@ -139,6 +139,7 @@ impl Document {
             | Shape::DurationMap
             | Shape::Definitions
             | Shape::Definition
+            | Shape::Float
             | Shape::Any => Value::from(text),
         };
         self.values.insert(path, value);
@@ -199,6 +200,7 @@ fn shape_error(shown: &str, shape: Shape, found: &Value) -> String {
     match shape {
         Shape::Bool => type_error(shown, "bool", found),
         Shape::Int => type_error(shown, "int", found),
+        Shape::Float => type_error(shown, "float64", found),
         Shape::Text | Shape::Duration | Shape::Any => type_error(shown, "string", found),
         Shape::List | Shape::Definitions => {
             format!("'{shown}': source data must be an array or slice, got {found}")

@@ -161,6 +161,9 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("telemetry.single_prefix", json!(true)),
         alone("telemetry.dogstatsd_addr", json!("h:8125")),
         alone("telemetry.dogstatsd_tags", json!(["a:b"])),
+        alone("telemetry.otlp_endpoint", json!("http://h:4318")),
+        alone("telemetry.otlp_headers", json!({"a": "b"})),
+        alone("telemetry.trace_sample_ratio", json!(0)),
         alone("statsite_addr", json!("h:8125")),
         alone("statsd_addr", json!("h:8125")),
         alone("statsite_prefix", json!("us")),
@@ -334,6 +337,7 @@ fn any_value(key: &Key) -> Value {
     match key.shape {
         Shape::Text => json!(text),
         Shape::Int => json!(7),
+        Shape::Float => json!(0.5),
         Shape::Bool => json!(true),
         Shape::Duration => json!("9h"),
         Shape::List => json!([text]),
@@ -387,6 +391,7 @@ fn shape_word(shape: Shape) -> &'static str {
     match shape {
         Shape::Text => "text",
         Shape::Int => "number",
+        Shape::Float => "fraction",
         Shape::Bool => "switch",
         Shape::Duration => "duration",
         Shape::List => "list of texts",

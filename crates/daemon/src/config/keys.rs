@@ -8,6 +8,8 @@ pub enum Shape {
     Text,
     /// A JSON number without a fraction.
     Int,
+    /// A JSON number that may have a fraction.
+    Float,
     /// `true` or `false`.
     Bool,
     /// A JSON string in Go's duration syntax.
@@ -300,6 +302,9 @@ pub const KEYS: &[Key] = &[
     key("telemetry.dogstatsd_tags", List, Supported),
     key("telemetry.prefix_filter", List, Supported),
     key("telemetry.filter_default", Bool, Supported),
+    key("telemetry.otlp_endpoint", Text, Supported),
+    key("telemetry.otlp_headers", Map, Supported),
+    key("telemetry.trace_sample_ratio", Shape::Float, Supported),
     key("telemetry.circonus_api_token", Text, Ignored),
     key("telemetry.circonus_api_app", Text, Ignored),
     key("telemetry.circonus_api_url", Text, Ignored),

@@ -45,6 +45,8 @@ fn rule(path: &str) -> Rule {
         ["acl.", "autopilot.", "tls."].iter().any(|group| path.starts_with(group));
     match keys::find(path).map(|key| key.shape) {
         Some(Shape::Bool | Shape::Duration) if is_in_later_group => Rule::Replace,
+        // Zero is a meaningful ratio.
+        Some(Shape::Float) => Rule::Replace,
         Some(Shape::List | Shape::Definitions | Shape::Definition) => Rule::Append,
         Some(Shape::Map | Shape::DurationMap) => Rule::MergeByName,
         Some(Shape::Text | Shape::Int | Shape::Bool | Shape::Duration | Shape::Any) | None => {

@@ -53,6 +53,7 @@ impl Components {
             tls,
             &mut tokens,
             rpc_config(process.open_files),
+            process.tracer.clone(),
         );
         // An interrupted start leaves the same state as a crash, which the node must survive anyway.
         let Some(node) = interruptible(process, Box::pin(starting)).await.transpose()? else {
@@ -89,6 +90,7 @@ impl Components {
             limits: Limits::new(settings, &limits),
         };
         let mut config = describe::api_config(settings, &tokens);
+        config.tracer = process.tracer.clone();
         config.diagnose = Some(examiner.into_endpoint());
         let api = api::service(node.cluster.clone(), agent.clone(), config);
         let http = http::Server::new(Arc::clone(&api), limits);

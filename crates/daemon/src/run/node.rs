@@ -11,6 +11,7 @@ use anyhow::Context as _;
 use consensus::{Disk, MemoryDisk, RealDisk};
 use gossip::Gossip;
 use rpc::tls::Tls;
+use rpc::trace::Tracer;
 use rpc::{Cluster, ListenerConfig, Pool, PoolConfig, RemoteBackend, ServerList};
 use server::{Dependencies, GossipContext, PoolTransport, Server, SystemClock};
 use tokio::sync::watch;
@@ -74,6 +75,7 @@ impl Node {
         tls: &Tls,
         tokens: &mut TokenStore,
         rpc_config: ListenerConfig,
+        tracer: Option<Tracer>,
     ) -> anyhow::Result<Self> {
         if let Some(data_dir) = &settings.node.data_dir {
             for dir in ["serf", "scratch"] {
@@ -102,7 +104,7 @@ impl Node {
             let server = start_server(settings, &gossip, wan.clone(), &pool).await?;
             tokens.attach_server(server.replication_token());
             let reporter = reporter(Some(server.consensus().clone()));
-            let counted = Arc::new(CountingHandler(server.serve(), Arc::clone(&reporter)));
+            let counted = Arc::new(CountingHandler(server.serve(), Arc::clone(&reporter), tracer));
             let serving = listener.serve(counted, Some(tls.clone()), until(&stopped));
             tasks.push(tokio::spawn(serving));
             let server = Arc::new(server);

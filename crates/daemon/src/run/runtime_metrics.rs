@@ -8,6 +8,7 @@ use consensus::Leadership;
 use futures::future::BoxFuture;
 use gossip::Gossip;
 use metrics::Counter;
+use rpc::trace::Tracer;
 use rpc::{
     ByteStream, Hop, Request, Response, RestoreOptions, RestoreSummary, RpcHandler, SaveOptions,
     ServerError, SnapshotStream,
@@ -106,8 +107,12 @@ fn describe_change(before: &Leadership, now: &Leadership) -> Option<String> {
     }
 }
 
-/// An RPC handler that counts requests and passes them on, those of the doctor to the reporter.
-pub(super) struct CountingHandler(pub(super) Arc<dyn RpcHandler>, pub(super) Arc<Reporter>);
+/// An RPC handler that counts and traces requests and passes them on, those of the doctor to the reporter.
+pub(super) struct CountingHandler(
+    pub(super) Arc<dyn RpcHandler>,
+    pub(super) Arc<Reporter>,
+    pub(super) Option<Tracer>,
+);
 
 /// Cached to avoid a registry lookup on each request.
 static REQUESTS: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("consul.rpc.request"));
@@ -119,7 +124,10 @@ impl RpcHandler for CountingHandler {
         request: Request,
     ) -> BoxFuture<'static, Result<Response, ServerError>> {
         REQUESTS.increment(1);
-        self.0.handle(hop, request)
+        match &self.2 {
+            None => self.0.handle(hop, request),
+            Some(tracer) => tracer.handle(&*self.0, hop, request),
+        }
     }
 
     fn save(

@@ -1,13 +1,23 @@
-//! Distributed traces: the context that follows a request from member to member.
+//! Distributed traces: the context that follows a request from member to member, and the spans that members record.
+//!
+//! Only sampled requests have a context. The exporter is in `daemon`.
+
+mod calls;
+mod sampler;
+mod span;
 
 use serde::{Deserialize, Serialize};
+
+pub(crate) use self::calls::call;
+pub use self::sampler::{Sampler, TraceParent};
+pub use self::span::{AttributeValue, Span, SpanData, SpanKind, Tracer};
 
 tokio::task_local! {
     static CURRENT: SpanContext;
 }
 
 /// The identity of a sampled span.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpanContext {
     /// The id of its trace.
     pub trace_id: [u8; 16],

@@ -101,6 +101,7 @@ impl Decoder {
             (Shape::Any, value)
             | (Shape::Text, value @ Value::String(_))
             | (Shape::Bool, value @ Value::Bool(_))
+            | (Shape::Float, value @ Value::Number(_))
             | (Shape::Definition, value @ Value::Object(_)) => value,
             (Shape::Int, Value::Number(number)) => match integer(&number) {
                 Some(integer) => Value::from(integer),

@@ -20,6 +20,7 @@ mod telemetry;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod traces;
 mod values;
 
 use model::Text;
@@ -68,6 +69,8 @@ pub struct Settings {
     pub process: ProcessConfig,
     /// Metric names and sinks.
     pub telemetry: Telemetry,
+    /// The export of traces.
+    pub traces: crate::traces::Config,
     /// Findings to report to the operator.
     pub diagnostics: Diagnostics,
 }
@@ -133,6 +136,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
         watches,
         process,
         telemetry,
+        traces: traces::read(values)?,
         diagnostics,
     })
 }
@@ -150,5 +154,6 @@ pub(super) fn compare(old: &Settings, new: &Settings, changes: &mut Changes) {
     local::compare(&old.local, &new.local, changes);
     process::compare(&old.process, &new.process, changes);
     telemetry::compare(&old.telemetry, &new.telemetry, changes);
+    traces::compare(&old.traces, &new.traces, changes);
     changes.live_if(Live::Watches, old.watches != new.watches);
 }

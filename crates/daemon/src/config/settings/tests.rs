@@ -152,6 +152,7 @@ fn empty_strings_count_as_unset() {
             Shape::List if key.path.starts_with("start_join") => r#"[]"#,
             Shape::List => r#"["", " "]"#,
             Shape::Int
+            | Shape::Float
             | Shape::Bool
             | Shape::Map
             | Shape::DurationMap
