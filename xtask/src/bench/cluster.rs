@@ -43,6 +43,11 @@ pub(super) const BENCHMARKS: &[Benchmark] = &[
         about: "three servers: failed requests and delay after kill -9 of the leader",
         measure: kill,
     },
+    Benchmark {
+        name: "overload",
+        about: "three servers: sessions and locks beside 64 bulk writers",
+        measure: super::overload::overload,
+    },
     Benchmark { name: "cluster-client", about: "memory of a client agent", measure: client },
     Benchmark {
         name: "datacenters",

@@ -1,12 +1,13 @@
 //! Keep-alive HTTP/1.1 connections of the load generator, polled by one epoll instance.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+use rustix::net::{self, AddressFamily, SocketType};
 
 /// After this time a server counts as hung.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -164,9 +165,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    fn open(address: SocketAddr) -> Result<Self> {
-        let stream =
-            TcpStream::connect(address).with_context(|| format!("connecting to {address}"))?;
+    fn new(stream: TcpStream) -> Result<Self> {
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
         let now = Instant::now();
@@ -220,11 +219,30 @@ pub(crate) struct Pool {
 
 impl Pool {
     pub(crate) fn open(address: SocketAddr, count: usize) -> Result<Self> {
+        Self::connect(address, count, || TcpStream::connect(address))
+    }
+
+    /// Like [`Self::open`], with this source address.
+    pub(crate) fn open_from(source: Ipv4Addr, address: SocketAddr, count: usize) -> Result<Self> {
+        Self::connect(address, count, || {
+            let socket = net::socket(AddressFamily::INET, SocketType::STREAM, None)?;
+            net::bind(&socket, &SocketAddr::from((source, 0)))?;
+            net::connect(&socket, &address)?;
+            Ok(socket.into())
+        })
+    }
+
+    fn connect(
+        address: SocketAddr,
+        count: usize,
+        open: impl Fn() -> std::io::Result<TcpStream>,
+    ) -> Result<Self> {
         let epoll = epoll::create(CreateFlags::CLOEXEC).context("creating an epoll")?;
         let mut connections = Vec::with_capacity(count);
         for at in 0..count {
-            let connection =
-                Connection::open(address).with_context(|| format!("connection {at} of {count}"))?;
+            let stream =
+                open().with_context(|| format!("connection {at} of {count} to {address}"))?;
+            let connection = Connection::new(stream)?;
             epoll::add(&epoll, &connection.stream, EventData::new_u64(at as u64), EventFlags::IN)?;
             connections.push(connection);
         }

@@ -23,6 +23,7 @@ mod large_kv;
 mod load;
 mod locks;
 mod million;
+mod overload;
 mod probe;
 pub(crate) mod process;
 mod random;
