@@ -86,7 +86,10 @@ impl Pool {
                 self.handle_alive(now, &alive, generation);
             }
             Some(Item::Suspect(suspect)) => self.handle_suspect(now, suspect),
-            Some(Item::Down(down)) => self.handle_down(now, down),
+            Some(Item::Down(down)) => {
+                self.correct_outdated_down(now, from, down);
+                self.handle_down(now, down);
+            }
             Some(Item::Leave(leave)) => self.handle_leave(now, leave),
             Some(Item::User(event)) => self.handle_user_event(event),
             Some(Item::Nack { number, target }) => self.handle_nack(number, target),

@@ -131,6 +131,31 @@ async fn newer_updates_win_in_any_order() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_that_missed_a_rejoin_learns_of_it_from_the_next_notification() {
+    let now = Instant::now();
+    let (mut a, mut b) = (pool("a", 1, now), pool("b", 2, now));
+    receive_update(&mut a, now, "alive 1 0 1");
+    for pool in [&mut a, &mut b] {
+        receive_update(pool, now, "down 1 0");
+        // A partition drops these packets.
+        pool.outputs();
+    }
+    let later = now + a.timing.gossip_interval;
+    let deliver = |sender: &mut Pool, receiver: &mut Pool| {
+        for output in sender.outputs() {
+            if let Output::Send { to, bytes } = output {
+                assert_eq!(to, receiver.local.identity.address);
+                receiver.handle_datagram(later, sender.local.identity.address, &bytes);
+            }
+        }
+    };
+    a.tick(later);
+    deliver(&mut a, &mut b);
+    deliver(&mut b, &mut a);
+    assert_eq!(seen(&a), "alive 2 0 2, shown alive");
+}
+
+#[tokio::test(start_paused = true)]
 async fn suspicion_bumps_the_incarnation_and_death_the_generation() {
     let now = Instant::now();
     let mut pool = pool("b", 2, now);

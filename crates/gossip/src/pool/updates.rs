@@ -506,6 +506,24 @@ impl Pool {
         }
     }
 
+    /// Introduces this member to one that reports an earlier generation of it as down.
+    ///
+    /// The sender has missed the broadcast of the new generation, and doesn't probe a member that is down.
+    pub(super) fn correct_outdated_down(
+        &mut self,
+        now: Instant,
+        from: std::net::SocketAddr,
+        down: Down,
+    ) {
+        let own = self.local.identity;
+        if down.identity.id == own.id
+            && down.identity.generation < own.generation
+            && self.local.leave_phase <= LeavePhase::SpreadingIntent
+        {
+            self.introduce_self(now, from);
+        }
+    }
+
     /// Handles an update that a member with this member's name is alive.
     fn handle_alive_self(&mut self, now: Instant, alive: &Alive) {
         if self.local.leave_phase > LeavePhase::SpreadingIntent {
