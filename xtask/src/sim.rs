@@ -27,6 +27,8 @@ pub(crate) enum Kind {
     Backups,
     /// Three datacenters that forward requests and replicate tokens and keys.
     Datacenters,
+    /// Clusters with slow disks, bulk writers and 1,000 sessions.
+    Overload,
     /// Large clusters of agents with few faults, in which delays are measured.
     Crowd,
 }
@@ -40,6 +42,7 @@ impl Kind {
             Self::Locks => Some("tests/sim/ledger-locks.txt"),
             Self::Backups => Some("tests/sim/ledger-backups.txt"),
             Self::Datacenters => Some("tests/sim/ledger-datacenters.txt"),
+            Self::Overload => Some("tests/sim/ledger-overload.txt"),
             Self::Crowd => None,
         }
     }
@@ -52,6 +55,7 @@ impl Kind {
             Self::Locks => &["--locks"],
             Self::Backups => &["--backups"],
             Self::Datacenters => &["--datacenters"],
+            Self::Overload => &["--overload"],
             Self::Crowd => &["--crowd", "200"],
         }
     }
@@ -60,7 +64,7 @@ impl Kind {
     fn seeds(self) -> u64 {
         match self {
             Self::Keys | Self::Locks | Self::Datacenters => 200,
-            Self::Agents | Self::Backups => 100,
+            Self::Agents | Self::Backups | Self::Overload => 100,
             Self::Crowd => 2,
         }
     }
@@ -70,6 +74,7 @@ impl Kind {
         match self {
             Self::Keys | Self::Agents | Self::Locks | Self::Datacenters | Self::Crowd => 120,
             Self::Backups => 400,
+            Self::Overload => 30,
         }
     }
 }
@@ -98,6 +103,8 @@ pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
         Kind::Backups
     } else if arguments.switch("--datacenters") {
         Kind::Datacenters
+    } else if arguments.switch("--overload") {
+        Kind::Overload
     } else {
         Kind::Keys
     };
@@ -217,7 +224,7 @@ fn batch(
         println!("  to print its trace: cargo xtask sim SEED {flags}");
     }
     let is_summary = |line: &&str| {
-        ["catalogs ", "crowd: ", "locks: ", "snapshots: ", "datacenters: "]
+        ["catalogs ", "crowd: ", "locks: ", "snapshots: ", "datacenters: ", "overload: "]
             .iter()
             .any(|word| line.starts_with(word))
     };

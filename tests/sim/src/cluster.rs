@@ -90,6 +90,8 @@ pub(crate) struct Cluster {
     /// Log entries between checkpoints; `trailing_entries` are kept behind one.
     checkpoint_entries: u64,
     trailing_entries: u64,
+    /// The bytes per second that each disk writes, if that is limited.
+    disk_bandwidth: Option<u32>,
 }
 
 /// Counts of injected faults.
@@ -152,6 +154,7 @@ impl Cluster {
             checkpoint_entries,
             // With few trailing entries, even a slightly lagging follower needs a checkpoint.
             trailing_entries: rng.random_range(2..=checkpoint_entries / 4),
+            disk_bandwidth: None,
             rng,
         }
     }
@@ -159,6 +162,16 @@ impl Cluster {
     /// Enables gossip, whatever the seed chose.
     pub(crate) fn with_gossip(self) -> Self {
         Self { has_gossip: true, ..self }
+    }
+
+    /// Limits the disks to this many bytes per second, and sizes the log for bulk writes.
+    pub(crate) fn with_disk_bandwidth(self, bytes: u32) -> Self {
+        Self {
+            disk_bandwidth: Some(bytes),
+            checkpoint_entries: self.checkpoint_entries + 1_000,
+            trailing_entries: self.trailing_entries + 100,
+            ..self
+        }
     }
 
     /// Makes the cluster one of several datacenters.
@@ -238,6 +251,7 @@ impl Cluster {
     fn log_config(&mut self, slot: usize) -> consensus::Config {
         let Slot { number, drift, id, .. } = self.slots[slot];
         let rate = drift / f64::from(self.slowdown());
+        let scale: u16 = if self.disk_bandwidth.is_some() { 256 } else { 1 };
         consensus::Config {
             id,
             address: address(number),
@@ -248,8 +262,8 @@ impl Cluster {
             checkpoint_entries: self.checkpoint_entries,
             trailing_entries: self.trailing_entries,
             first_segment_bytes: 8 << 10,
-            segment_bytes: 16 << 10,
-            cache_bytes: 8 << 10,
+            segment_bytes: u64::from(scale) * (16 << 10),
+            cache_bytes: usize::from(scale) * (8 << 10),
             seed: self.rng.random(),
             ..consensus::Config::default()
         }
@@ -288,6 +302,7 @@ impl Cluster {
         self.slots[slot].storage.crash_after(u64::MAX, consensus::sim::Crash::Killed);
         self.slots[slot].storage.set_sync_delay_max(Duration::from_millis(3));
         for _ in 0..2 {
+            self.slots[slot].storage.set_bandwidth(self.disk_bandwidth);
             let log = self.log_config(slot);
             let mut config = self.server_config(slot);
             let gossip = match self.start_gossip(slot).await {

@@ -6,6 +6,7 @@
 pub mod backups;
 pub mod datacenters;
 pub mod locks;
+pub(crate) mod overload;
 
 use std::fmt;
 

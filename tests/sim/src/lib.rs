@@ -10,8 +10,9 @@
 //!
 //! Each scenario has an entry point: [`run`] for the key/value store, [`run_agents`] for
 //! anti-entropy, [`run_crowd`] for a large pool, [`run_locks`] for sessions, locks and semaphores,
-//! [`run_backups`] for snapshot agents, and [`run_datacenters`] for several datacenters. A new fault
-//! goes into `faults.rs`; a new property is a function in [`check`].
+//! [`run_backups`] for snapshot agents, [`run_datacenters`] for several datacenters, and
+//! [`run_overload`] for bulk writes beside sessions.
+//! A new fault goes into `faults.rs`; a new property is a function in [`check`].
 //!
 //! HTTP parsing, sockets, threads and processes are left out on purpose; `crates/consul/tests`
 //! covers them.
@@ -28,6 +29,7 @@ mod datacenters;
 mod faults;
 mod locks;
 mod network;
+mod overload;
 mod scenario;
 mod site;
 mod world;
@@ -37,4 +39,5 @@ pub use backups::{BackupsReport, run_backups};
 pub use cluster::Counts;
 pub use datacenters::{DatacentersReport, run_datacenters};
 pub use locks::{LocksReport, run_locks};
+pub use overload::{OverloadReport, run_overload};
 pub use scenario::{Failure, Plan, Report, RunSummary, run};

@@ -14,9 +14,10 @@ use std::time::{Duration, Instant};
 
 use simulation::{
     Failure, Plan, run, run_agents, run_backups, run_crowd, run_datacenters, run_locks,
+    run_overload,
 };
 
-const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
+const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
 
 /// The scenario to run. Each has independent seeds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,6 +32,8 @@ enum Kind {
     Backups,
     /// Three datacenters forward requests and replicate tokens and keys.
     Datacenters,
+    /// Bulk writers saturate the disks beside sessions.
+    Overload,
     /// A large pool of this many agents, with few faults.
     Crowd(usize),
 }
@@ -66,6 +69,7 @@ fn parse_arguments() -> Option<Arguments> {
             "--locks" => arguments.kind = Kind::Locks,
             "--backups" => arguments.kind = Kind::Backups,
             "--datacenters" => arguments.kind = Kind::Datacenters,
+            "--overload" => arguments.kind = Kind::Overload,
             "--crowd" => arguments.kind = Kind::Crowd(args.next()?.parse().ok()?),
             "--trace" => arguments.trace = true,
             _ => return None,
@@ -93,7 +97,7 @@ fn main() -> ExitCode {
                     let result = run_seed(&arguments, seed);
                     let mut total = total.lock().expect("the mutex is not poisoned");
                     total.simulated += result.simulated;
-                    total.converged = total.converged.max(result.converged);
+                    total.delay = total.delay.max(result.delay);
                     total.locks.add(&result.locks);
                     total.backups.add(&result.backups);
                     total.seeds += 1;
@@ -123,7 +127,7 @@ fn print_summary(kind: Kind, total: &Total) {
         Kind::Agents => {
             println!(
                 "catalogs converged at most {:.1} s after the last fault",
-                total.converged.as_secs_f64()
+                total.delay.as_secs_f64()
             );
         }
         Kind::Locks => {
@@ -141,12 +145,16 @@ fn print_summary(kind: Kind, total: &Total) {
                 backups.removed,
                 backups.acquired,
                 backups.restores,
-                total.converged.as_secs_f64()
+                total.delay.as_secs_f64()
             );
         }
+        Kind::Overload => println!(
+            "overload: on saturated disks, the p99 of lock writes was at most {:?}",
+            total.delay
+        ),
         Kind::Datacenters => println!(
             "datacenters: all servers saw all of them at most {:.1} s after the last fault",
-            total.converged.as_secs_f64()
+            total.delay.as_secs_f64()
         ),
     }
 }
@@ -155,8 +163,8 @@ fn print_summary(kind: Kind, total: &Total) {
 #[derive(Default)]
 struct Total {
     simulated: Duration,
-    /// The longest recovery time after the last fault, in scenarios that measure it.
-    converged: Duration,
+    /// The longest recovery time after the last fault, or under overload the latency of lock writes.
+    delay: Duration,
     locks: Locks,
     backups: Backups,
     seeds: u64,
@@ -210,7 +218,7 @@ struct RunResult {
     simulated: Duration,
     /// The hash of all events.
     hash: u64,
-    converged: Duration,
+    delay: Duration,
     locks: Locks,
     backups: Backups,
 }
@@ -220,7 +228,7 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
         report_text,
         simulated,
         hash,
-        converged: Duration::ZERO,
+        delay: Duration::ZERO,
         locks: Locks::default(),
         backups: Backups::default(),
     };
@@ -232,7 +240,7 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
         Kind::Agents => {
             let report = run_agents(plan)?;
             RunResult {
-                converged: report.converged,
+                delay: report.converged,
                 ..result(format!("{report:?}"), report.summary.simulated, report.summary.hash)
             }
         }
@@ -253,7 +261,7 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
         Kind::Backups => {
             let report = run_backups(plan)?;
             RunResult {
-                converged: report.recovered,
+                delay: report.recovered,
                 backups: Backups {
                     acquired: report.acquired,
                     published: report.published,
@@ -266,8 +274,15 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
         Kind::Datacenters => {
             let report = run_datacenters(plan)?;
             RunResult {
-                converged: report.recovered,
+                delay: report.recovered,
                 ..result(format!("{report:?}"), report.simulated, report.hash)
+            }
+        }
+        Kind::Overload => {
+            let report = run_overload(plan)?;
+            RunResult {
+                delay: report.lock_write,
+                ..result(format!("{report:?}"), report.summary.simulated, report.summary.hash)
             }
         }
         Kind::Crowd(size) => {
@@ -314,7 +329,7 @@ fn run_seed(arguments: &Arguments, seed: u64) -> Total {
             Total {
                 simulated: result.simulated,
                 hash: result.hash.rotate_left((seed % 64) as u32),
-                converged: result.converged,
+                delay: result.delay,
                 locks: result.locks,
                 backups: result.backups,
                 ..Total::default()

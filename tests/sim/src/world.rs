@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 use crate::check::Violation;
 use crate::history::backups::BackupHistory;
 use crate::history::locks::LockHistory;
+use crate::history::overload::Call;
 use crate::history::{Generation, History, Moment, Pause, SessionNumber};
 use crate::network::Network;
 
@@ -83,6 +84,7 @@ pub(crate) struct State {
     pub(crate) history: History,
     pub(crate) locks: LockHistory,
     pub(crate) backups: BackupHistory,
+    pub(crate) overload: Vec<Call>,
     pub(crate) sessions: BTreeMap<Uuid, SessionNumber>,
     pub(crate) generations: Generation,
     pub(crate) values: u64,

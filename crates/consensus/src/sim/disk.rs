@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use tokio::time::Instant;
 
 use super::Trace;
 use crate::checkpoint;
@@ -39,6 +40,8 @@ struct Medium {
     /// Crash that follows after this number of further changes.
     crash_point: Option<(u64, Crash)>,
     sync_delay_max: Duration,
+    /// The bytes per second, and the time at which all writes so far have reached the medium.
+    bandwidth: Option<(u32, Instant)>,
 }
 
 /// How a run of a server ends.
@@ -73,6 +76,8 @@ struct Content {
     current: Vec<u8>,
     /// Changes since the last sync.
     pending: Vec<Pending>,
+    /// Shared with each open handle.
+    handles: Arc<()>,
 }
 
 #[derive(Debug)]
@@ -106,6 +111,7 @@ impl Storage {
             fault: DiskFault::None,
             crash_point: None,
             sync_delay_max: Duration::from_millis(3),
+            bandwidth: None,
         };
         Self { medium: Arc::new(Mutex::new(medium)) }
     }
@@ -165,6 +171,11 @@ impl Storage {
     /// Sets the maximum duration of a sync.
     pub fn set_sync_delay_max(&self, delay: Duration) {
         self.medium().sync_delay_max = delay;
+    }
+
+    /// Sets or removes a limit in bytes per second. A sync then also waits for all earlier writes, to any file.
+    pub fn set_bandwidth(&self, bytes: Option<u32>) {
+        self.medium().bandwidth = bytes.map(|bytes| (bytes.max(1), Instant::now()));
     }
 
     /// Flips the bits of `mask` in one byte of a file. Returns false if the byte doesn't exist.
@@ -274,7 +285,7 @@ impl Storage {
         let file = medium.next_file;
         medium.next_file += 1;
         let content =
-            Content { durable: bytes.to_vec(), current: bytes.to_vec(), pending: Vec::new() };
+            Content { durable: bytes.to_vec(), current: bytes.to_vec(), ..Content::default() };
         medium.files.insert(file, content);
         medium.directory.insert(String::from(name), file);
         medium.durable_directory.insert(String::from(name), file);
@@ -300,7 +311,7 @@ impl Storage {
             for (file, content) in &medium.files {
                 let bytes = content.current.clone();
                 let content =
-                    Content { durable: bytes.clone(), current: bytes, pending: Vec::new() };
+                    Content { durable: bytes.clone(), current: bytes, ..Content::default() };
                 forked.files.insert(*file, content);
             }
         }
@@ -456,7 +467,7 @@ impl Disk for SimDisk {
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
         let file = *self.medium()?.directory.get(name).ok_or_else(|| missing(name))?;
-        Ok(Arc::new(SimFile { disk: self.clone(), file }))
+        Ok(Arc::new(SimFile::new(self, file)))
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
@@ -467,7 +478,7 @@ impl Disk for SimDisk {
         medium.directory.insert(String::from(name), file);
         medium.changes.push(Change::Put(String::from(name), file));
         drop(medium);
-        Ok(Arc::new(SimFile { disk: self.clone(), file }))
+        Ok(Arc::new(SimFile::new(self, file)))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -492,6 +503,10 @@ impl Disk for SimDisk {
             return Err(io::Error::other("the simulated disk fails"));
         }
         let directory = medium.directory.clone();
+        // Frees the files that are removed and closed.
+        medium.files.retain(|file, content| {
+            Arc::strong_count(&content.handles) > 1 || directory.values().any(|named| named == file)
+        });
         medium.durable_directory = directory;
         medium.changes.clear();
         Ok(())
@@ -513,11 +528,9 @@ impl Disk for SimDisk {
     fn sync_delay(&self) -> Duration {
         let mut medium = self.storage.medium();
         let most = u64::try_from(medium.sync_delay_max.as_micros()).unwrap_or(u64::MAX);
-        if most == 0 {
-            Duration::ZERO
-        } else {
-            Duration::from_micros(medium.rng.random_range(0..=most))
-        }
+        let latency = if most == 0 { 0 } else { medium.rng.random_range(0..=most) };
+        let backlog = medium.bandwidth.map(|(_, idle_at)| idle_at - Instant::now());
+        Duration::from_micros(latency) + backlog.unwrap_or_default()
     }
 }
 
@@ -525,9 +538,15 @@ impl Disk for SimDisk {
 struct SimFile {
     disk: SimDisk,
     file: u64,
+    _handle: Option<Arc<()>>,
 }
 
 impl SimFile {
+    fn new(disk: &SimDisk, file: u64) -> Self {
+        let handle = disk.storage.medium().files.get(&file).map(|it| Arc::clone(&it.handles));
+        Self { disk: disk.clone(), file, _handle: handle }
+    }
+
     fn with<T>(&self, access: impl FnOnce(&mut Content) -> T) -> io::Result<T> {
         let mut medium = self.disk.medium()?;
         // A removed file stays readable while it is open, until the next crash.
@@ -560,7 +579,11 @@ impl File for SimFile {
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let offset = checked_offset(offset, bytes.len())?;
-        let medium = self.disk.writable()?;
+        let mut medium = self.disk.writable()?;
+        if let Some((rate, idle_at)) = &mut medium.bandwidth {
+            *idle_at =
+                Instant::now().max(*idle_at) + Duration::from_secs(bytes.len() as u64) / *rate;
+        }
         let position = (offset as u64).to_le_bytes();
         medium.trace.event("write", &[medium.name.as_bytes(), &position, bytes]);
         drop(medium);

@@ -36,6 +36,9 @@ struct TraceState {
 const HASH_START: u64 = 0xcbf2_9ce4_8422_2325;
 const HASH_FACTOR: u64 = 0x0100_0000_01b3;
 
+/// Longer parts enter the hash as their checksum, which is faster to compute.
+const HASHED_BYTES_MAX: usize = 32 << 10;
+
 impl Trace {
     /// Starts a trace. Must be called within a tokio runtime.
     pub fn begin() -> Self {
@@ -49,7 +52,9 @@ impl Trace {
         let time = state.started.elapsed().as_nanos().to_le_bytes();
         let mut hash = state.hash;
         for part in [kind.as_bytes(), &time].iter().chain(parts) {
-            for byte in *part {
+            let checksum =
+                (part.len() > HASHED_BYTES_MAX).then(|| crc32fast::hash(part).to_le_bytes());
+            for byte in checksum.as_ref().map_or(*part, |checksum| &checksum[..]) {
                 hash = (hash ^ u64::from(*byte)).wrapping_mul(HASH_FACTOR);
             }
             hash = (hash ^ part.len() as u64).wrapping_mul(HASH_FACTOR);

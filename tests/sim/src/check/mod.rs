@@ -12,6 +12,7 @@ mod durability;
 mod linear;
 mod locks;
 mod order;
+pub(crate) mod overload;
 mod tokens;
 
 use std::fmt;
