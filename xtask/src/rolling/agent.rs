@@ -12,6 +12,22 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::{RETRY_INTERVAL, TIMEOUT};
+use crate::cargo::output;
+
+/// The major and the minor number of a release.
+pub(super) type Release = [u32; 2];
+
+/// Returns the release that a program reports. Release 0.1.0 reports 0.0.0.
+pub(super) fn release(program: &Path) -> Result<Release> {
+    let text = output(Command::new(program).arg("version"))?;
+    let parse = |line: &str| {
+        let mut numbers = line.strip_prefix("Build ")?.split('.');
+        Some([numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?])
+    };
+    text.lines()
+        .find_map(parse)
+        .with_context(|| format!("`{} version` names no build", program.display()))
+}
 
 /// An agent process that can be stopped and restarted.
 pub(super) struct Agent {
@@ -21,7 +37,7 @@ pub(super) struct Agent {
     folder: PathBuf,
     process: Option<Child>,
     pub(super) is_new: bool,
-    /// Whether the new program starts with the responses of the old one, so that they can be compared.
+    /// Whether it starts with the responses of Consul 0.7.1, which all releases can give, so that they can be compared.
     pub(super) is_legacy: bool,
 }
 
@@ -64,7 +80,10 @@ impl Agent {
             .args(["--pdeathsig", "KILL", "--"])
             .arg(program)
             .arg("agent")
-            .args((is_new && self.is_legacy).then_some("-compatible-version=0.7.1"))
+            .args(
+                (self.is_legacy && release(program)? >= [0, 2])
+                    .then_some("-compatible-version=0.7.1"),
+            )
             .arg("-config-file")
             .arg(self.folder.join(format!("{}.json", self.name)))
             .stdin(Stdio::null())

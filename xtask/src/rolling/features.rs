@@ -5,13 +5,15 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 
-use super::{Agent, Cluster, RETRY_INTERVAL, TIMEOUT, get_json};
+use super::{Agent, Cluster, RETRY_INTERVAL, Release, TIMEOUT, get_json};
 use crate::bench::connection::{once, succeed};
 
-/// A write that the old program can't store.
+/// A write that earlier releases can't store.
 struct Case {
     /// The name of the feature in a refusal.
     feature: &'static str,
+    /// The first release with the feature.
+    since: Release,
     path: &'static str,
     body: &'static str,
     /// A path whose response contains `marker` once the write is stored.
@@ -20,11 +22,13 @@ struct Case {
 }
 
 const REGISTER: &str = "/v1/catalog/register?token=root";
+const LIMITS: &str = "/v1/operator/limits?token=root";
 const INSTANCES: &str = "/v1/health/service/weighted?stale";
 
-const CASES: [Case; 3] = [
+static CASES: [Case; 5] = [
     Case {
         feature: "policies",
+        since: [0, 2],
         path: "/v1/acl/policy?token=root",
         body: r#"{"Name":"rolling","Rules":"key_prefix \"a\" { policy = \"read\" }"}"#,
         read: "/v1/acl/policies?stale&token=root",
@@ -32,6 +36,7 @@ const CASES: [Case; 3] = [
     },
     Case {
         feature: "service weights",
+        since: [0, 2],
         path: REGISTER,
         body: r#"{"Node":"external","Address":"127.0.0.99","Service":{"Service":"weighted","Weights":{"Passing":7,"Warning":2}}}"#,
         read: INSTANCES,
@@ -39,12 +44,34 @@ const CASES: [Case; 3] = [
     },
     Case {
         feature: "check definitions",
+        since: [0, 2],
         path: REGISTER,
         body: r#"{"Node":"external","Address":"127.0.0.99","Check":{"Name":"defined","Definition":{"TCP":"127.0.0.99:1"}}}"#,
         read: INSTANCES,
         marker: "127.0.0.99:1",
     },
+    Case {
+        feature: "unenforced policies",
+        since: [0, 3],
+        path: "/v1/acl/policy?token=root",
+        body: r#"{"Name":"trial","Rules":"key_prefix \"a\" { policy = \"deny\" }","Enforce":false}"#,
+        read: "/v1/acl/policy/name/trial?stale&token=root",
+        marker: r#""Enforce":false"#,
+    },
+    Case {
+        feature: "write limits",
+        since: [0, 3],
+        path: LIMITS,
+        body: r#"{"Keys":54321}"#,
+        read: LIMITS,
+        marker: r#""Limit":54321"#,
+    },
 ];
+
+/// Returns the cases that the old program doesn't have.
+fn new_cases(old: Release) -> impl Iterator<Item = &'static Case> {
+    CASES.iter().filter(move |case| case.since > old)
+}
 
 impl Case {
     /// Returns whether the write was accepted, and the body of the response.
@@ -53,32 +80,41 @@ impl Case {
         Ok((response.status == 200, String::from_utf8_lossy(response.body()).into_owned()))
     }
 
+    /// Returns the start of its refusal. That of limits names the release instead of the feature.
+    fn refusal(&self) -> String {
+        match self.path {
+            LIMITS => "this needs all servers on release 0.3.0; ".to_owned(),
+            _ => format!("{} need all servers on this release; ", self.feature),
+        }
+    }
+
     fn is_stored(&self, agent: &Agent) -> bool {
         get_json(agent, self.read).is_ok_and(|found| found.to_string().contains(self.marker))
     }
 }
 
-/// Writes to the old cluster, which has no policies and drops the other fields.
+/// Writes what the old cluster accepts: its own features, and registrations, whose newer fields it drops.
 pub(super) fn write_before(cluster: &Cluster<'_>) -> Result<()> {
-    println!("writing a policy, weights and a check definition with the old program");
     let agent = &cluster.agents[cluster.leader()?];
-    for case in &CASES {
+    for case in
+        CASES.iter().filter(|case| case.since <= cluster.old_release || case.path == REGISTER)
+    {
+        println!("writing {} with the old program", case.feature);
         let (is_accepted, body) = case.write(agent)?;
-        ensure!(is_accepted == (case.path == REGISTER), "{}: unexpected {body:?}", case.feature);
-        ensure!(!case.is_stored(agent), "the old program has {} already", case.feature);
+        ensure!(is_accepted, "{}: unexpected {body:?}", case.feature);
     }
     Ok(())
 }
 
 /// Checks that every new agent refuses the writes, and names the feature and an older server.
 pub(super) fn expect_refusals(cluster: &Cluster<'_>) -> Result<()> {
-    println!("expecting refusals of a policy, weights and a check definition");
-    for agent in cluster.agents.iter().filter(|agent| agent.is_new) {
-        for case in &CASES {
+    for case in new_cases(cluster.old_release) {
+        println!("expecting refusals of {}", case.feature);
+        for agent in cluster.agents.iter().filter(|agent| agent.is_new) {
             let (is_accepted, body) = case.write(agent)?;
             let mut older = cluster.agents.iter().filter(|it| it.is_server && !it.is_new);
-            let is_explained = older.any(|server| body.contains(&server.name))
-                && body.contains(&format!("{} need all servers on this release; ", case.feature));
+            let is_explained =
+                older.any(|server| body.contains(&server.name)) && body.contains(&case.refusal());
             ensure!(!is_accepted && is_explained, "{} at {}: {body}", case.feature, agent.name);
         }
     }
@@ -89,12 +125,12 @@ pub(super) fn expect_refusals(cluster: &Cluster<'_>) -> Result<()> {
 pub(super) fn use_and_downgrade(cluster: &mut Cluster<'_>, last: usize) -> Result<()> {
     cluster.agents[last].is_legacy = false;
     cluster.replace(last, true)?;
-    for case in &CASES {
+    for case in new_cases(cluster.old_release) {
         ensure!(!case.is_stored(&cluster.agents[last]), "refused {} were stored", case.feature);
     }
-    println!("writing a policy, weights and a check definition with the new program");
     let client = cluster.find(|_, agent| !agent.is_server && agent.is_new)?;
-    for case in &CASES {
+    for case in new_cases(cluster.old_release) {
+        println!("writing {} with the new program", case.feature);
         // The level of the last server arrives by gossip.
         wait_until(&format!("{} are accepted", case.feature), || {
             let (is_accepted, body) = case.write(&cluster.agents[client])?;

@@ -19,7 +19,7 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use self::agent::Agent;
+use self::agent::{Agent, Release, release};
 use self::requests::{Exchange, send_all};
 use crate::arguments::{Arguments, UsageError};
 use crate::bench::connection::{once, succeed};
@@ -66,6 +66,7 @@ pub(crate) fn rolling(mut arguments: Arguments) -> Result<()> {
 /// Three servers and two client agents.
 struct Cluster<'a> {
     old: &'a Path,
+    old_release: Release,
     new: &'a Path,
     agents: Vec<Agent>,
 }
@@ -87,7 +88,7 @@ impl<'a> Cluster<'a> {
             agent.start(old, false)?;
             agents.push(agent);
         }
-        let cluster = Self { old, new, agents };
+        let cluster = Self { old, old_release: release(old)?, new, agents };
         cluster.wait_until_healthy()?;
         // Agents send their coordinates some seconds later.
         let start = Instant::now();
