@@ -1,12 +1,15 @@
 //! `/v1/query`: prepared queries.
 
+mod definition;
+
 use model::{
     Command, Error, ExecuteOptions, ExplainedQuery, PreparedQuery, QueryExecute, QueryExplain,
-    QueryGet, QueryInstances, QueryList, QueryResult, QueryService, QuerySet, QuerySource,
-    QueryTemplate, ResultDetail, Text, Uuid, parse_typed_uuid,
+    QueryGet, QueryInstances, QueryList, QueryResult, QuerySet, QuerySource, ResultDetail, Text,
+    Uuid, parse_typed_uuid,
 };
 use rpc::{Meta, WithMeta};
 
+use self::definition::QueryBody;
 use crate::call::{
     Call, ResponseFuture, collect_json, decode_body, json, json_list, json_rows, mark_filtered,
 };
@@ -14,7 +17,7 @@ use crate::catalog::RowFormat;
 use crate::error::{cluster_error, internal_error, not_found};
 use crate::health::instance_encoder;
 use crate::http::{Response, StatusCode};
-use crate::json::{DecodeError, Encode, Envelope, Object, Reader, decode, object};
+use crate::json::{Encode, Envelope, Object, decode, object};
 use crate::session::CreatedId;
 
 /// Creates a prepared query.
@@ -203,156 +206,6 @@ fn existing_id(call: &Call<'_>) -> Result<Uuid, Response> {
     })
 }
 
-/// The body of a prepared query definition.
-#[derive(Default)]
-struct QueryBody {
-    id: Text,
-    session: Text,
-    query: PreparedQuery,
-}
-
-impl QueryBody {
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let mut definition = Self::default();
-        let query = &mut definition.query;
-        reader.object(|reader, name| {
-            match name {
-                b"id" => definition.id = reader.text()?.unwrap_or_default(),
-                b"name" => query.name = reader.text()?.unwrap_or_default(),
-                b"session" => definition.session = reader.text()?.unwrap_or_default(),
-                b"token" => query.token = reader.text()?.unwrap_or_default(),
-                b"template" => query.template = read_template(reader)?,
-                b"service" => query.service = read_service(reader)?,
-                b"dns" => query.dns_ttl = read_dns(reader)?,
-                _ => reader.skip()?,
-            }
-            Ok(())
-        })?;
-        Ok(definition)
-    }
-
-    fn with_id(self, id: Uuid) -> Result<PreparedQuery, Response> {
-        let session = if self.session.is_empty() {
-            None
-        } else {
-            match parse_id(&self.session) {
-                Some(session) => Some(session),
-                None => return Err(internal_error(format!("invalid session {:?}", self.session))),
-            }
-        };
-        Ok(PreparedQuery { id, session, ..self.query })
-    }
-}
-
-/// Fields of later releases that change the result of a query and aren't supported.
-const UNSUPPORTED_FIELDS: &[&[u8]] = &[
-    b"connect",
-    b"ignorecheckids",
-    b"peer",
-    b"removeemptytags",
-    b"samenessgroup",
-    b"servicemeta",
-    b"targets",
-];
-
-/// Skips an unknown field. An unsupported field that is set is an error.
-fn skip_unknown(reader: &mut Reader<'_>, name: &[u8]) -> Result<(), DecodeError> {
-    if !UNSUPPORTED_FIELDS.contains(&name) {
-        return crate::catalog::skip_or_refuse(reader, name);
-    }
-    if reader.skip_is_set()? {
-        return Err(DecodeError::Value("belongs to later releases and isn't supported".to_owned()));
-    }
-    Ok(())
-}
-
-fn read_template(reader: &mut Reader<'_>) -> Result<QueryTemplate, DecodeError> {
-    let mut template = QueryTemplate::default();
-    reader.object(|reader, name| {
-        match name {
-            b"type" => template.kind = reader.text()?.unwrap_or_default(),
-            b"regexp" => template.regexp = reader.text()?.unwrap_or_default(),
-            _ => skip_unknown(reader, name)?,
-        }
-        Ok(())
-    })?;
-    Ok(template)
-}
-
-fn read_service(reader: &mut Reader<'_>) -> Result<QueryService, DecodeError> {
-    let mut service = QueryService::default();
-    reader.object(|reader, name| {
-        match name {
-            b"service" => service.service = reader.text()?.unwrap_or_default(),
-            b"failover" => {
-                (service.nearest_n, service.datacenters) = (0, None);
-                reader.object(|reader, name| {
-                    match name {
-                        b"nearestn" => service.nearest_n = reader.i64()?.unwrap_or_default(),
-                        b"datacenters" => service.datacenters = reader.texts()?,
-                        _ => skip_unknown(reader, name)?,
-                    }
-                    Ok(())
-                })?;
-            }
-            b"onlypassing" => service.only_passing = reader.bool()?.unwrap_or_default(),
-            b"near" => service.near = reader.text()?.unwrap_or_default(),
-            b"tags" => service.tags = reader.texts()?,
-            b"nodemeta" => service.node_meta = reader.pairs()?.unwrap_or_default(),
-            _ => skip_unknown(reader, name)?,
-        }
-        Ok(())
-    })?;
-    Ok(service)
-}
-
-fn read_dns(reader: &mut Reader<'_>) -> Result<Text, DecodeError> {
-    let mut ttl = Text::default();
-    reader.object(|reader, name| {
-        match name {
-            b"ttl" => ttl = reader.text()?.unwrap_or_default(),
-            _ => reader.skip()?,
-        }
-        Ok(())
-    })?;
-    Ok(ttl)
-}
-
-impl Encode for PreparedQuery {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let Self { template, service, .. } = self;
-        object(out, |o| {
-            o.field("ID", &self.id).field("Name", &self.name);
-            match self.session {
-                Some(session) => o.field("Session", &session),
-                None => o.field("Session", ""),
-            };
-            o.field("Token", &self.token)
-                .object("Template", |o| {
-                    o.field("Type", &template.kind).field("Regexp", &template.regexp);
-                })
-                .object("Service", |o| {
-                    o.field("Service", &service.service)
-                        .object("Failover", |o| {
-                            o.field("NearestN", &service.nearest_n)
-                                .field("Datacenters", &service.datacenters);
-                        })
-                        .field("OnlyPassing", &service.only_passing)
-                        .field("Near", &service.near)
-                        .field("Tags", &service.tags);
-                    if !service.node_meta.is_empty() {
-                        o.field("NodeMeta", &service.node_meta);
-                    }
-                })
-                .object("DNS", |o| {
-                    o.field("TTL", &self.dns_ttl);
-                })
-                .field("CreateIndex", &self.create_index)
-                .field("ModifyIndex", &self.modify_index);
-        });
-    }
-}
-
 /// Returns the response to an execution.
 fn execute_response(
     result: QueryResult,
@@ -403,35 +256,4 @@ pub(crate) fn write_meta(o: &mut Object<'_>, meta: &Meta) {
 pub(crate) fn fuzz(bytes: &[u8]) {
     let _ =
         decode(bytes, QueryBody::read).map(|definition| definition.with_id(Uuid::nil()).is_ok());
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn fields_of_later_releases_are_refused_where_they_matter() {
-        for (fields, refused) in [
-            (r#""Service":{"ServiceMeta":{"v":"2"}}"#, "Service.ServiceMeta"),
-            (r#""Service":{"Connect":true}"#, "Service.Connect"),
-            (r#""Service":{"IgnoreCheckIDs":["a"]}"#, "Service.IgnoreCheckIDs"),
-            (r#""Service":{"Failover":{"Targets":[{"Peer":"a"}]}}"#, "Service.Failover.Targets"),
-            (r#""Template":{"RemoveEmptyTags":true}"#, "Template.RemoveEmptyTags"),
-            // Clients also send unset fields.
-            (
-                r#""Service":{"ServiceMeta":null,"Connect":false,"IgnoreCheckIDs":[],"Failover":{"Targets":null},"Other":1}"#,
-                "",
-            ),
-        ] {
-            let read = decode(format!("{{{fields}}}").as_bytes(), QueryBody::read);
-            let reason = read.err().map(|error| error.to_string()).unwrap_or_default();
-            let expected = match refused {
-                "" => String::new(),
-                field => {
-                    format!("field {field:?}: belongs to later releases and isn't supported")
-                }
-            };
-            assert_eq!(reason, expected, "{fields}");
-        }
-    }
 }

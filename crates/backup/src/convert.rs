@@ -87,9 +87,10 @@ fn rewrite(
             (Record::Register(row), Release::Original) => {
                 Record::Register(original::registration(row, &mut losses)).encode(&mut bytes);
             }
-            (Record::Query(row), Release::Original) if !row.service.node_meta.is_empty() => {
-                let name = if row.name.is_empty() { &row.service.service } else { &row.name };
-                losses.named.add(&format!("prepared query {name:?} is left out: it uses NodeMeta"));
+            (Record::Query(row), Release::Original) => {
+                if let Some(row) = original::query(row, &mut losses) {
+                    Record::Query(row).encode(&mut bytes);
+                }
             }
             (record, _) => record.encode(&mut bytes),
         }

@@ -123,6 +123,9 @@ impl Redactor {
                 row.token = self.redact_token(&row.token);
                 self.redact_tags(row.service.tags.as_deref_mut());
                 self.redact_values(&mut row.service.node_meta);
+                if let Some(details) = &mut row.service.details {
+                    self.redact_values(&mut details.service_meta);
+                }
             }
             Record::Session(_)
             | Record::AclPolicy(_)

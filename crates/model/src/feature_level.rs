@@ -127,13 +127,14 @@ impl<'de> Deserialize<'de> for FeatureLevel {
 // A new variant belongs to a new level. So does a variant with a new field, for values in which the field is set.
 
 impl Command {
-    /// Returns the name, in the plural, of a feature of level 3 that a user has asked for with this command.
+    /// Returns the name, in the plural, of a feature of level 3 or later that a user has asked for with this command.
     pub fn feature(&self) -> Option<&'static str> {
         match self {
             Self::Register(registration) => registration.feature(),
             Self::Txn(ops) if has_new_verb(ops) => {
                 Some("the verbs get-or-empty and check-not-exists")
             }
+            Self::QuerySet(set) => set.query.service.feature(),
             Self::CatalogTxn(_) => Some("transactions on the catalog"),
             Self::Acl(op) => Some(op.feature()),
             Self::AutopilotSet(_) => Some("changes of autopilot"),
@@ -145,6 +146,7 @@ impl Command {
     pub fn level(&self) -> FeatureLevel {
         match self {
             Self::Register(_) | Self::Txn(_) if self.feature().is_some() => FeatureLevel::Three,
+            Self::QuerySet(set) if set.query.service.details.is_some() => FeatureLevel::Four,
             Self::Register(_)
             | Self::Deregister(_)
             | Self::Kv(_)
@@ -193,6 +195,7 @@ impl ReadRequest {
     pub fn level(&self) -> FeatureLevel {
         match self {
             Self::TxnRead(read) if has_new_verb(&read.ops) => FeatureLevel::Three,
+            Self::QueryExecuteRemote(read) if read.service.details.is_some() => FeatureLevel::Four,
             Self::KvGet(_)
             | Self::KvList(_)
             | Self::KvKeys(_)

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    Access, Error, Filter, Index, Instance, Permissions, RecordType, Resource, ServiceEndpoints,
-    Text, TextMap,
+    Access, Error, Filter, Index, Instance, Permissions, QueryDetails, RecordType, Resource,
+    ServiceEndpoints, Text, TextMap,
 };
 
 /// Stands for the node of the agent that received the request, where a node's name is expected.
@@ -76,6 +76,9 @@ pub struct QueryService {
     pub tags: Option<Vec<Text>>,
     /// Required node metadata (since 0.7.3).
     pub node_meta: TextMap,
+    /// The settings of later releases; `None` unless one is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<Box<QueryDetails>>,
 }
 
 /// A request to create or update a prepared query.

@@ -57,6 +57,7 @@ pub enum Hop {
 
 /// A request from one member to another.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "a box would cost each read an allocation")]
 pub enum Request {
     /// Reads state. Answered by [`Response::Read`].
     Read(ReadRequest, ReadOptions),

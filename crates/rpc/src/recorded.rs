@@ -172,6 +172,20 @@ fn query_service() -> QueryService {
         near: "_agent".into(),
         tags: Some(vec!["blue".into(), "!old".into()]),
         node_meta: pairs("rack", "7"),
+        details: None,
+    }
+}
+
+fn query_with_details() -> PreparedQuery {
+    let details = model::QueryDetails {
+        service_meta: pairs("v", "2"),
+        ignore_check_ids: vec!["disk".into()],
+        targets: vec!["dc3".into()],
+        remove_empty_tags: true,
+    };
+    PreparedQuery {
+        service: QueryService { details: details.if_set(), ..query_service() },
+        ..query()
     }
 }
 
@@ -275,6 +289,7 @@ fn commands() -> Vec<Command> {
         Command::AclDelete(TokenId("token".into())),
         Command::AclReplicate(AclReplicate { compared_at: 21, changes: acl_changes() }),
         Command::QuerySet(Box::new(QuerySet { query: query(), create: true })),
+        Command::QuerySet(Box::new(QuerySet { query: query_with_details(), create: true })),
         Command::QueryDelete(id(21)),
         Command::Coordinates(vec![coordinate()]),
         Command::SessionExpire { id: id(3), term: 4 },

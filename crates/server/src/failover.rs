@@ -50,8 +50,7 @@ async fn execute_remotely(
     let explained = (QueryExplain { query }).read(&view, &mut WatchSet::disabled()).response;
     drop(view);
     let ExplainedQuery(query) = explained.ok()?;
-    if query.service.nearest_n <= 0 && query.service.datacenters.as_ref().is_none_or(Vec::is_empty)
-    {
+    if query.service.nearest_n <= 0 && query.service.named_datacenters().next().is_none() {
         return None;
     }
     datacenters::probe_failed(core);
@@ -66,7 +65,7 @@ async fn execute_remotely(
     };
     try_each(datacenters, timeout, executed, |datacenter| {
         let request = QueryExecuteRemote {
-            service: query.service.clone(),
+            service: query.service.for_failover(),
             dns_ttl: query.dns_ttl.clone(),
             options: ExecuteOptions { datacenter: datacenter.clone(), ..execute.options.clone() },
         };
@@ -84,7 +83,7 @@ fn failover_order(nearest: &[Text], service: &QueryService) -> Vec<Text> {
     let mut planned: Vec<Text> = nearest.iter().take(near).cloned().collect();
     let mut seen: BTreeSet<Text> = planned.iter().cloned().collect();
     let known: BTreeSet<&Text> = nearest.iter().collect();
-    for named in service.datacenters.iter().flatten() {
+    for named in service.named_datacenters() {
         if !known.contains(named) {
             tracing::debug!("skipping unknown datacenter {named:?} in prepared query");
         } else if seen.insert(named.clone()) {
@@ -155,7 +154,7 @@ fn remote_result(
 
 #[cfg(test)]
 mod tests {
-    use model::{Error, QueryInstances, ServiceEndpoints};
+    use model::{Error, QueryDetails, QueryInstances, ServiceEndpoints};
 
     use super::*;
 
@@ -185,6 +184,13 @@ mod tests {
             let planned = failover_order(&texts(nearest), &service);
             assert_eq!(planned, texts(expected), "{nearest_n} of {nearest:?}, then {named:?}");
         }
+    }
+
+    #[test]
+    fn targets_are_tried_in_order() {
+        let details = QueryDetails { targets: texts("dc3 dc9 dc2"), ..QueryDetails::default() };
+        let service = QueryService { details: details.if_set(), ..QueryService::default() };
+        assert_eq!(failover_order(&texts("dc2 dc3 dc4"), &service), texts("dc3 dc2"));
     }
 
     proptest::proptest! {

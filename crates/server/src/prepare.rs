@@ -230,6 +230,10 @@ fn check_query(query: &PreparedQuery, enforce_version_8: bool) -> Result<(), Err
     if service.nearest_n < 0 {
         return invalid(format!("Bad NearestN '{}', must be >= 0", service.nearest_n));
     }
+    let has_datacenters = service.datacenters.as_ref().is_some_and(|named| !named.is_empty());
+    if !service.details().targets.is_empty() && (service.nearest_n != 0 || has_datacenters) {
+        return invalid("Targets cannot be populated with NearestN or Datacenters".to_owned());
+    }
     if let Err(cause) = model::node_meta::validate_count(service.node_meta.len()) {
         return invalid(cause);
     }

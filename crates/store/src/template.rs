@@ -132,6 +132,11 @@ impl Template {
             }
             Ok::<_, TemplateError>(())
         })?;
+        if service.details().remove_empty_tags
+            && let Some(tags) = &mut service.tags
+        {
+            tags.retain(|tag| !tag.is_empty());
+        }
         Ok(service)
     }
 }
@@ -169,6 +174,16 @@ fn visit<E>(
     }
     for (name, text) in &mut service.node_meta {
         each(Path::Pair(".NodeMeta", name), text)?;
+    }
+    let Some(details) = &mut service.details else { return Ok(()) };
+    for (name, text) in &mut details.service_meta {
+        each(Path::Pair(".ServiceMeta", name), text)?;
+    }
+    for (place, text) in details.ignore_check_ids.iter_mut().enumerate() {
+        each(Path::Item(".IgnoreCheckIDs", place), text)?;
+    }
+    for (place, text) in details.targets.iter_mut().enumerate() {
+        each(Path::Item(".Failover.Targets", place), text)?;
     }
     Ok(())
 }

@@ -438,6 +438,16 @@ fn query(name: &str) -> Arc<PreparedQuery> {
     };
     Arc::new(match name {
         "plain" => plain,
+        "later" => {
+            let details = model::QueryDetails {
+                service_meta: pairs(&[("v", "2")]),
+                ignore_check_ids: vec![Text::from("disk")],
+                targets: vec![Text::from("dc2")],
+                remove_empty_tags: true,
+            };
+            let service = QueryService { details: details.if_set(), ..plain.service.clone() };
+            PreparedQuery { service, ..plain }
+        }
         _ => PreparedQuery {
             session: Some(Uuid::from_u128(0xaa)),
             token: Text::from("<hidden>"),

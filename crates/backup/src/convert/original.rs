@@ -3,8 +3,8 @@
 use std::mem::take;
 
 use model::{
-    Access, AclPolicy, AclToken, CLIENT, MANAGEMENT, Policy, Registration, Resource, Rule, Text,
-    Weights,
+    Access, AclPolicy, AclToken, CLIENT, MANAGEMENT, Policy, PreparedQuery, Registration, Resource,
+    Rule, Text, Weights,
 };
 use store::View;
 use store::archive::Record;
@@ -108,4 +108,28 @@ pub(super) fn as_prefixes(rules: &[Rule]) -> PrefixRules {
         (is_needed && !is_later).then(|| ((*resource, name.clone()), access))
     });
     converted.collect()
+}
+
+/// Converts a prepared query; `None` if the original would return instances that the query excludes.
+pub(super) fn query(mut row: PreparedQuery, losses: &mut Losses) -> Option<PreparedQuery> {
+    let details = row.service.details.take().unwrap_or_default();
+    let name = if row.name.is_empty() { &row.service.service } else { &row.name };
+    for (field, meta) in
+        [("NodeMeta", &row.service.node_meta), ("ServiceMeta", &details.service_meta)]
+    {
+        if !meta.is_empty() {
+            losses.named.add(&format!("prepared query {name:?} is left out: it uses {field}"));
+            return None;
+        }
+    }
+    if !details.ignore_check_ids.is_empty() {
+        losses.named.add(&format!("prepared query {name:?} loses IgnoreCheckIDs"));
+    }
+    if details.remove_empty_tags {
+        losses.named.add(&format!("prepared query {name:?} loses RemoveEmptyTags"));
+    }
+    if !details.targets.is_empty() {
+        row.service.datacenters = Some(details.targets);
+    }
+    Some(row)
 }

@@ -42,6 +42,7 @@ fn policies_become_legacy_rules() {
         "Definition of checks: 1",
         "policies (their rules are copied into tokens): 2",
         "prepared query \"db\" is left out",
+        "prepared query \"db-v2\" is left out: it uses ServiceMeta",
         "token aaaaaaaa-0000-0000-0000-000000000002 may allow less",
         "token aaaaaaaa-0000-0000-0000-000000000003 is left out: it would never expire",
         "is left out: it would be valid in all datacenters",

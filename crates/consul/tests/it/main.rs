@@ -23,6 +23,7 @@ mod notify;
 mod operator;
 mod process;
 mod programs;
+mod queries;
 mod services;
 mod signals;
 mod snapshot_agent;

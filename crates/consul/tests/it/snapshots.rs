@@ -249,12 +249,12 @@ fn a_restore_lists_what_it_leaves_out() {
     for line in [
         "Skipped 1 records of type ConfigEntry",
         "Warning: service \"web-sidecar-proxy\" of kind \"connect-proxy\" is left out",
-        "Warning: prepared query \"db-v2\" is left out",
         "Warning: token c72d7a97-b05c-e7b8-0869-f86cf1652159 is from auth method \"k8s\"",
     ] {
         assert!(output.contains(line), "{output}");
     }
-    assert_eq!(agent.request("GET", "/v1/query/db-v2/execute", b"").status, 404);
+    agent.request_ok("GET", "/v1/query/db-v2/execute", b"");
+    assert!(agent.request("GET", "/v1/query?token=root", b"").text().contains("ServiceMeta"));
     agent.request_ok("GET", "/v1/query/db/execute", b"");
 }
 

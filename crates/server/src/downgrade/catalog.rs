@@ -42,7 +42,7 @@ async fn strip_read(response: &mut ReadResponse) {
     }
 }
 
-async fn each<T: Send + 'static>(rows: &mut Vec<T>, strip: fn(&mut T)) {
+pub(super) async fn each<T: Send + 'static>(rows: &mut Vec<T>, strip: fn(&mut T)) {
     let is_long = rows.len() > INLINE_ROWS_MAX;
     let mut taken = mem::take(rows);
     let strip_all = move || {

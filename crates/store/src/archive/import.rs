@@ -8,7 +8,7 @@ use model::{Privileges, Text};
 use wire::msgpack::{Decoder, Record as RawRecord};
 
 use super::verify::refused;
-use super::{InvalidRecord, Record, RecordKind, StateError};
+use super::{InvalidRecord, Record, RecordKind, StateError, query};
 use crate::rules::{self, SUPPORTED_TEMPLATES};
 
 /// The most messages that [`Warnings`] lists.
@@ -18,11 +18,7 @@ const WARNINGS_MAX: usize = 1000;
 const WARNING_LEN_MAX: usize = 300;
 
 /// Fields without which a prepared query would return the wrong instances.
-const SELECTING_FIELDS: [&str; 4] = ["Connect", "Peer", "SamenessGroup", "ServiceMeta"];
-
-/// Fields without which a prepared query returns fewer instances.
-const WIDENING_FIELDS: [&str; 3] =
-    ["Service.IgnoreCheckIDs", "Service.Failover.Targets", "Template.RemoveEmptyTags"];
+const SELECTING_FIELDS: [&str; 3] = ["Connect", "Peer", "SamenessGroup"];
 
 /// A bounded set of messages for the operator.
 #[derive(Debug, Default)]
@@ -117,8 +113,12 @@ impl RecordFilter {
             self.warnings.add(&format!("prepared query {name:?} is left out: it uses {field}"));
             return false;
         }
-        for path in WIDENING_FIELDS.iter().filter(|path| is_set(object, path)) {
-            self.warnings.add(&format!("prepared query {name:?} loses {path}"));
+        let targets = field(object, "Service.Failover.Targets")
+            .and_then(|mut value| query::targets(&mut value).ok());
+        if targets.iter().flatten().any(|datacenter| datacenter.is_empty()) {
+            self.warnings.add(&format!(
+                "prepared query {name:?} loses the Targets that are not datacenters"
+            ));
         }
         true
     }

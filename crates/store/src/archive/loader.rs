@@ -6,6 +6,7 @@ use wire::msgpack::Decoder;
 use super::error::{RecordPosition, StateError};
 use super::invalid_record::InvalidRecord;
 use super::validator::{Record, RecordValidator};
+use super::{RecordKind, query};
 use crate::apply::Applier;
 use crate::changes::Changes;
 use crate::state::State;
@@ -88,7 +89,9 @@ impl Loader {
                 return Err(StateError::Invalid { error: refusal, position });
             }
             let (object, rest) = rest.split_at(object.position());
-            self.add(*kind, object)?;
+            let is_query = RecordKind::from_byte(*kind) == Some(RecordKind::Query);
+            let stripped = is_query.then(|| query::strip_unmarked(object)).flatten();
+            self.add(*kind, stripped.as_deref().unwrap_or(object))?;
             records = rest;
         }
         Ok(())

@@ -1,10 +1,10 @@
-//! Selecting and converting the records of a partial restore.
+//! Selecting and converting the records of a restore.
 
 use model::{KvParts, RestorePart, Section};
 
 use super::invalid_record::{InvalidRecord, RowError};
 use super::kind::RecordKind;
-use super::kv;
+use super::{kv, query};
 
 /// Returns the section of a record type. Tombstones belong to none: a partial restore creates its own, and those of the
 /// snapshot don't apply to the current state. Nor do the records of replicated keys.
@@ -21,21 +21,25 @@ fn section(kind: RecordKind) -> Option<Section> {
     }
 }
 
-/// Returns the object of a record, with a changed key prefix if the part has one; `None` if the part doesn't include it.
+/// Returns the object for a chunk, with a changed key prefix if the part has one; `None` if the part doesn't include it.
 ///
 /// A changed object is encoded into `room`.
 pub(super) fn convert_record<'r>(
-    part: &RestorePart,
+    part: Option<&RestorePart>,
     kind: RecordKind,
     object: &'r [u8],
     room: &'r mut Vec<u8>,
 ) -> Result<Option<&'r [u8]>, InvalidRecord> {
-    if !section(kind).is_some_and(|section| part.includes(section)) {
+    if part.is_some_and(|part| !section(kind).is_some_and(|section| part.includes(section))) {
         return Ok(None);
     }
-    if kind != RecordKind::Kvs || part.prefixes().is_empty() {
-        return Ok(Some(object));
+    if kind == RecordKind::Query {
+        return query::to_chunk(object, room).map(Some);
     }
+    let Some(part) = part.filter(|part| kind == RecordKind::Kvs && !part.prefixes().is_empty())
+    else {
+        return Ok(Some(object));
+    };
     let entry = kv::decode(object)?;
     if !part.includes_key(entry.key) {
         return Ok(None);

@@ -50,6 +50,7 @@ impl Record<'_> {
             Self::Acl(token) if token.details.is_some() => Some("tokens with accessors"),
             Self::AclPolicy(policy) => Some(policy.feature()),
             Self::AclRole(_) => Some("roles"),
+            Self::Query(query) => query.service.feature(),
             Self::ReplicatedKey(_) => Some("records of replicated keys"),
             _ => None,
         }

@@ -71,6 +71,7 @@ impl Verified {
         let feature = record.feature().or(of_kind);
         let level = match record {
             super::Record::AclPolicy(policy) => policy.level(),
+            super::Record::Query(_) => FeatureLevel::Four,
             _ => FeatureLevel::Three,
         };
         if feature.is_some() && level > self.level {
@@ -130,11 +131,8 @@ pub fn verify_part(
         }
         let validated = rules.validate(record.kind, record.bytes);
         let validated = validated.map_err(|refusal| refused(&record, refusal))?;
-        let Some(object) = (match part {
-            None => Some(record.bytes),
-            Some(part) => convert_record(part, kind, record.bytes, &mut room)
-                .map_err(|refusal| refused(&record, refusal))?,
-        }) else {
+        let object = convert_record(part, kind, record.bytes, &mut room);
+        let Some(object) = object.map_err(|refusal| refused(&record, refusal))? else {
             continue;
         };
         let len = 1 + object.len();
@@ -179,7 +177,7 @@ pub fn load(
         // Validate records outside of the part, too.
         rules
             .validate(record.kind, record.bytes)
-            .and_then(|_| convert_record(part, kind, record.bytes, &mut room))
+            .and_then(|_| convert_record(Some(part), kind, record.bytes, &mut room))
             .map_err(|refusal| refused(&record, refusal))?
             .map_or(Ok(()), |object| loader.add(record.kind, object))?;
     }
@@ -272,11 +270,8 @@ impl<R: Read> Chunks<R> {
             if !self.filter.keeps(&record)? {
                 continue;
             }
-            let Some(object) = (match &self.part {
-                None => Some(record.bytes),
-                Some(part) => convert_record(part, kind, record.bytes, &mut room)
-                    .map_err(|refusal| refused(&record, refusal))?,
-            }) else {
+            let object = convert_record(self.part.as_ref(), kind, record.bytes, &mut room);
+            let Some(object) = object.map_err(|refusal| refused(&record, refusal))? else {
                 continue;
             };
             let begins = self.splitter.starts_chunk(1 + object.len());

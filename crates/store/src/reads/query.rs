@@ -106,6 +106,11 @@ fn execute(
         wanted.matches(catalog, it) && it.instance.is_visible(cx.permissions)
     };
     let selection = Selection::new(catalog, &service.service, &matches, options.seed, cx.budget);
+    let ignored = &service.details().ignore_check_ids;
+    let healthy = (!ignored.is_empty()).then(|| {
+        catalog.healthy_instances_ignoring(&service.service.to_lowercase(), ignored, cx.budget)
+    });
+    let selection = healthy.as_ref().map_or(selection, |healthy| selection.among(healthy));
     let near = match near {
         near if *near == THIS_AGENT => &options.source.node,
         near => near,
@@ -247,6 +252,9 @@ impl<'a> Criteria<'a> {
         };
         let meta = &self.service.node_meta;
         self.tags.iter().all(|(tag, must)| has(tag) == *must)
+            && (self.service.details.as_ref()).is_none_or(|details| {
+                model::node_meta::has_all(&candidate.instance.service.meta, &details.service_meta)
+            })
             && (meta.is_empty() || {
                 let node = catalog.node_of(candidate);
                 (meta.iter()).all(|(name, value)| node.meta.get(name) == Some(value))

@@ -42,6 +42,11 @@ impl<'a> Selection<'a> {
         }
     }
 
+    /// Selects among these instances instead of those in the catalog's index.
+    pub(super) fn among(self, healthy: &'a HealthyInstances) -> Self {
+        Self { healthy: Some(healthy), ..self }
+    }
+
     /// Returns all instances in random order.
     pub(super) fn shuffled(self) -> impl Iterator<Item = &'a HealthyInstance> {
         self.matching(Shuffle::new(self.healthy.map_or(0, HealthyInstances::len), self.seed))

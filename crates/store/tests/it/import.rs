@@ -1,8 +1,9 @@
 //! Records with the fields of releases for which there is no fixture.
 
+use model::{FeatureLevel, QueryDetails, QueryList};
 use serde_json::{Value, json};
-use store::Store;
-use store::archive::{StateError, UnknownRecords, Verified, Warnings};
+use store::archive::{Loader, StateError, UnknownRecords, Verified, Warnings};
+use store::{Read, Store, View, WatchSet};
 use wire::msgpack::Encoder;
 
 const ID: &str = "aaaaaaaa-0000-0000-0000-000000000001";
@@ -56,6 +57,33 @@ fn what_is_not_supported_is_named() {
         assert_eq!(warnings.len(), usize::from(warning.is_some()), "{record}: {warnings:?}");
         assert!(warning.is_none_or(|text| warnings[0].contains(text)), "{warnings:?}");
     }
+}
+
+#[test]
+fn details_of_queries_are_restored_unless_an_older_leader_wrote_the_chunk() {
+    let failover = json!({"Targets": [{"Peer": "eu"}, {"Peer": "", "Datacenter": "dc2"}]});
+    let service = json!({"ServiceMeta": {"v": "2"}, "IgnoreCheckIDs": ["c"], "Failover": failover});
+    let query = json!({"ID": ID, "Service": service, "Template": {"RemoveEmptyTags": true}});
+    let (mut state, mut record) = (Vec::new(), vec![7]);
+    encode(&mut Encoder::new(&mut state), &json!({"LastIndex": 1}));
+    encode(&mut Encoder::new(&mut record), &query);
+    state.extend(&record);
+    let details = |view: &View| {
+        QueryList.read(view, &mut WatchSet::disabled()).response[0].service.details().clone()
+    };
+    let expected = QueryDetails {
+        service_meta: [("v".into(), "2".into())].into(),
+        ignore_check_ids: vec!["c".into()],
+        targets: vec!["dc2".into()],
+        remove_empty_tags: true,
+    };
+    let saved_again = crate::archive::written(&crate::archive::restored(&state));
+    assert_eq!(details(&crate::archive::restored(&saved_again)), expected);
+    assert_eq!(restore(7, query).unwrap().level, FeatureLevel::Four);
+
+    let mut loader = Loader::new(1);
+    loader.add_records(&record).unwrap();
+    assert_eq!(details(&loader.into_view()), QueryDetails::default());
 }
 
 #[test]

@@ -1,10 +1,12 @@
 //! Service instances: each service joined with its node and checks, kept up to date for reads.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use model::{Check, Index, Instance, Node, Service, Text};
 
 use super::{Catalog, HealthyInstance, HealthyInstances, IndexKey, Key, eq_lowercase};
+use crate::budget::RowBudget;
 
 /// The maximum number of services on a node for which a new modify index of the node alone updates all their instances.
 ///
@@ -31,13 +33,13 @@ impl InstanceRow {
         Self { instance, changed, may_have_stale_node: false, healthy_position: None }
     }
 
-    /// Returns the entry for the list of healthy instances, unless a check is critical.
-    fn healthy_instance(&self) -> Option<HealthyInstance> {
+    /// Returns the entry for the list of healthy instances, unless a check that counts is critical.
+    fn healthy_instance(&self, counts: impl Fn(&Check) -> bool) -> Option<HealthyInstance> {
         let checks = &self.instance.checks;
-        let is_critical = checks.iter().any(|check| check.is_critical());
+        let is_critical = checks.iter().any(|check| check.is_critical() && counts(check));
         (!is_critical).then(|| HealthyInstance {
             instance: Arc::clone(&self.instance),
-            is_passing: checks.iter().all(|check| check.is_passing()),
+            is_passing: checks.iter().all(|check| check.is_passing() || !counts(check)),
             may_have_stale_node: self.may_have_stale_node,
         })
     }
@@ -68,6 +70,24 @@ impl Catalog {
     /// Returns the healthy instances of the service with a lower-case name.
     pub(crate) fn healthy_instances_of(&self, name_lower: &Text) -> Option<&HealthyInstances> {
         self.healthy.get(name_lower)
+    }
+
+    /// Collects the instances of a service that are healthy apart from some checks. No index has them.
+    pub(crate) fn healthy_instances_ignoring(
+        &self,
+        name_lower: &Text,
+        check_ids: &[Text],
+        budget: &RowBudget,
+    ) -> HealthyInstances {
+        let ignored: BTreeSet<&Text> = budget.take(check_ids.iter()).collect();
+        let mut healthy = HealthyInstances::default();
+        for row in budget.take(self.instances_of(name_lower)) {
+            if let Some(instance) = row.healthy_instance(|check| !ignored.contains(&check.check_id))
+            {
+                healthy.put(None, instance);
+            }
+        }
+        healthy
     }
 
     /// Returns the current version of a healthy instance's node.
@@ -165,7 +185,7 @@ impl Catalog {
 
     /// Inserts an instance, and updates the list of healthy instances. `row` has the position of the row that it replaces.
     pub(super) fn insert_instance(&mut self, key: IndexKey, mut row: InstanceRow) {
-        match (row.healthy_position.take(), row.healthy_instance()) {
+        match (row.healthy_position.take(), row.healthy_instance(|_| true)) {
             (position, Some(instance)) => {
                 let healthy = self.healthy.entry(key.0.clone()).or_default();
                 row.healthy_position = Some(healthy.put(position, instance));
