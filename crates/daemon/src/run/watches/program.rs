@@ -91,6 +91,7 @@ fn failure(exit: Exit) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use rustix::process::{Pid, Signal, kill_process};
     use tokio::io::AsyncReadExt as _;
     use tokio::net::unix::pipe;
 
@@ -126,7 +127,10 @@ mod tests {
 
     #[tokio::test]
     async fn does_not_wait_for_background_processes() {
-        assert_eq!(run("sleep 1000 & echo $!", "").await.1, None);
+        let (output, failure) = run("sleep 1000 & echo $!", "").await;
+        // The process outlives the handler on purpose, so the test has to end it.
+        let pid = Pid::from_raw(output.trim().parse().unwrap()).unwrap();
+        assert_eq!((failure, kill_process(pid, Signal::KILL)), (None, Ok(())));
     }
 
     #[tokio::test]
