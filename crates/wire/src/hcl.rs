@@ -109,10 +109,10 @@ impl Reader<'_> {
     }
 
     fn unexpected(&self, expected: &str) -> Malformed {
-        self.malformed(match self.peek() {
-            Some(byte) => format!("expected {expected}, found {:?}", char::from(byte)),
-            None => format!("expected {expected}, found the end"),
-        })
+        self.malformed(format!(
+            "expected {expected}, found {}",
+            crate::text::describe_start(self.rest())
+        ))
     }
 
     fn check_depth(&self, depth: usize) -> Result<(), Malformed> {
@@ -185,6 +185,13 @@ impl Reader<'_> {
                     self.at += 1;
                     let value = Value::Object(self.items(depth + 1, Some(b'}'))?);
                     return Ok(Item { names, value, offset });
+                }
+                _ if names.iter().any(|name| name.starts_with("“".as_bytes())) => {
+                    return Err(malformed(
+                        self.text,
+                        offset,
+                        "a name is in typographic quotes; use \" instead",
+                    ));
                 }
                 _ if names.is_empty() => return Err(self.unexpected("a name")),
                 _ => return Err(self.unexpected("a name or a block")),

@@ -189,6 +189,13 @@ mod tests {
         for (text, expected) in [
             ("\n ttl = 5s", "At 2:2: the value is not a number or boolean; put it in quotes"),
             ("a {", "At 1:4: expected a name, found the end"),
+            ("a = “b”", "At 1:5: expected a value, found the typographic quote “; use \" instead"),
+            ("key “a/” {}", "At 1:1: a name is in typographic quotes; use \" instead"),
+            (
+                "a =\u{a0}1",
+                "At 1:4: expected a value, found a no-break space; use a plain space instead",
+            ),
+            ("a = ü", "At 1:5: expected a value, found 'ü'"),
             ("a b c d e {}", "At 1:1: too many labels before a block"),
             (r#"a = "\xff""#, "At 1:1: an escape sequence yields invalid UTF-8"),
         ] {
