@@ -5,6 +5,7 @@
 //! Values of keys and input for programs are not text files, and keep their bytes.
 
 use std::borrow::Cow;
+use std::io::{self, Read};
 
 /// Error of decoding a text file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -69,6 +70,21 @@ pub fn decode_ascii(bytes: &[u8]) -> Result<Cow<'_, [u8]>, TextError> {
             utf16(bytes, start, unit).map(|text| Cow::Owned(text.into_bytes()))
         }
     }
+}
+
+/// Reads a file to its end and [decodes](decode) it. The caller limits the size.
+///
+/// # Errors
+/// If reading or decoding fails.
+pub fn read(mut file: io::Take<impl Read>) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes)?;
+    Ok(decode(&bytes).map_err(io::Error::other)?.into_owned())
+}
+
+/// Converts the line ends of a text that has only CR to LF. Otherwise its first comment would hide all the rest.
+pub fn with_line_feeds(text: &str) -> String {
+    if text.contains('\n') { text.to_owned() } else { text.replace('\r', "\n") }
 }
 
 /// Describes the first character of `rest` for a syntax error, with advice for those that word processors insert.

@@ -147,7 +147,8 @@ pub fn read_file(path: &Path) -> Result<Vec<u8>, ConfigError> {
 
 /// Parses a file in the given format, or else in that of its name, or else as JSON.
 pub(super) fn parse(path: &Path, format: Option<Format>) -> Result<Parsed, ConfigError> {
-    let format = format.or_else(|| Format::of(path)).unwrap_or(Format::Json);
+    let name = path.as_os_str().to_ascii_lowercase();
+    let format = format.or_else(|| Format::of(Path::new(&name))).unwrap_or(Format::Json);
     Parsed::new(&read_file(path)?, format).map_err(in_file(path))
 }
 

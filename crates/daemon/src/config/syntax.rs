@@ -46,7 +46,9 @@ pub(super) struct Parsed {
 
 impl Parsed {
     pub(super) fn new(bytes: &[u8], format: Format) -> Result<Self, DecodeError> {
-        let text = wire::text::decode(bytes).map_err(syntax_error)?.into_owned();
+        let text = wire::text::decode(bytes).map_err(syntax_error)?;
+        // A script in a heredoc would fail with CRLF.
+        let text = wire::text::with_line_feeds(&text).replace("\r\n", "\n");
         if format == Format::Hcl && !text.trim_start().starts_with('{') {
             let tree = hcl::parse(&text).map_err(syntax_error)?;
             return Ok(Self { root: tree.to_json(), text, hcl: Some(tree) });
@@ -70,4 +72,18 @@ impl Parsed {
 
 fn syntax_error(error: impl ToString) -> DecodeError {
     DecodeError::Syntax(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn line_ends_and_the_case_of_the_extension_do_not_matter() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, end) in [("a.hcl", "\r\n"), ("b.hcl", "\r"), ("C.HCL", "\n")] {
+            let path = dir.path().join(name);
+            std::fs::write(&path, ["# a comment", "a = <<END", "x", "END"].join(end)).unwrap();
+            let parsed = crate::config::sources::parse(&path, None).unwrap();
+            assert_eq!(parsed.root, serde_json::json!({"a": "x\n"}), "{name}");
+        }
+    }
 }

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 const FILE: &str = "node-id";
 
 /// The maximum number of bytes read: enough for an ID and a line break.
-const LENGTH_MAX: u64 = 64;
+const LENGTH_MAX: u64 = 128;
 
 /// Persists and returns the configured ID, or else returns the persisted one.
 ///
@@ -48,9 +48,8 @@ fn write(path: &Path, id: &str) -> io::Result<()> {
 }
 
 fn read(path: &Path) -> anyhow::Result<Option<String>> {
-    let mut stored = String::new();
-    match fs::File::open(path) {
-        Ok(file) => file.take(LENGTH_MAX).read_to_string(&mut stored),
+    let stored = match fs::File::open(path) {
+        Ok(file) => wire::text::read(file.take(LENGTH_MAX)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => Err(error),
     }
@@ -84,6 +83,10 @@ mod tests {
         let id = "40e4a748-2192-161a-0510-9bf59fe950b5";
         assert_eq!(resolve(data_dir, None, false).unwrap(), None);
         assert_eq!(resolve(data_dir, Some(id), false).unwrap().as_deref(), Some(id));
+        assert_eq!(resolve(data_dir, None, false).unwrap().as_deref(), Some(id));
+        let utf16: Vec<u8> =
+            format!("\u{feff}{id}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        fs::write(dir.path().join(FILE), utf16).unwrap();
         assert_eq!(resolve(data_dir, None, false).unwrap().as_deref(), Some(id));
         fs::write(dir.path().join(FILE), "x".repeat(1000)).unwrap();
         let reason = resolve(data_dir, None, false).unwrap_err().to_string();

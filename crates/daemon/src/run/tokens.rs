@@ -121,11 +121,10 @@ fn read(path: &Path) -> anyhow::Result<Tokens> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Tokens::new()),
         file => file?,
     };
-    let mut bytes = Vec::new();
-    file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    let text = wire::text::read(file.take(FILE_BYTES_MAX))?;
     // The decoder's error could quote a token.
     let by_name: BTreeMap<String, String> =
-        serde_json::from_slice(&bytes).ok().context("expected a JSON object of strings")?;
+        serde_json::from_str(&text).ok().context("expected a JSON object of strings")?;
     let set = by_name.into_iter().filter(|(_, token)| !token.is_empty());
     Ok(set.filter_map(|(name, token)| Some((TokenKind::parse(&name)?, token))).collect())
 }

@@ -356,3 +356,8 @@ proptest! {
         let _ = decode_keys(&content);
     }
 }
+
+#[test]
+fn the_file_may_have_a_byte_order_mark() {
+    assert_eq!(decode_keys(b"\xef\xbb\xbf[\"AAAAAAAAAAAAAAAAAAAAAA==\"]\r\n").unwrap(), [[0; 16]]);
+}

@@ -67,7 +67,7 @@ fn consume_reset_file(path: Option<&Path>, reset_index: Index) -> Result<(), Err
 }
 
 fn read_index(path: &Path) -> Option<Index> {
-    let text = File::open(path).and_then(|file| io::read_to_string(file.take(RESET_FILE_MAX)));
+    let text = File::open(path).and_then(|file| wire::text::read(file.take(RESET_FILE_MAX)));
     let index = text.and_then(|text| text.trim().parse::<Index>().map_err(io::Error::other));
     if let Err(error) = &index
         && error.kind() != io::ErrorKind::NotFound

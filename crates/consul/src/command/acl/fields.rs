@@ -92,7 +92,8 @@ fn read_rules(value: &str, console: &mut Console<'_>) -> Result<String> {
     ensure!(!is_bare_path, "{value} is a file; write -rules=@{value} to read it");
     let bytes = read_data(value, FILE_BYTES_MAX, console)
         .map_err(|error| anyhow!("{}", error.trim_start_matches("Error! ")))?;
-    Ok(wire::text::decode(&bytes).with_context(|| format!("reading {value}"))?.into_owned())
+    let text = wire::text::decode(&bytes).with_context(|| format!("reading {value}"))?;
+    Ok(wire::text::with_line_feeds(&text))
 }
 
 async fn privilege(flag: &str, value: &str, lookup: &Lookup<'_>) -> Result<Value> {
