@@ -234,7 +234,7 @@ impl Syntax {
 
     fn unknown(&self, name: &str) -> String {
         let mut text = format!("flag provided but not defined: -{name}");
-        if let Some(near) = nearest(name, self.visible_flags().map(Flag::name)) {
+        if let Some(near) = suggest(name, self.visible_flags().map(Flag::name)) {
             let _ = write!(text, "\ndid you mean -{near}?");
         }
         text
@@ -320,6 +320,19 @@ impl Parsed {
             .expect("the flag is in the command's table")
             .value
     }
+}
+
+/// Returns the command or flag that `word` most likely means, ignoring case: one that it abbreviates, one that is spelled
+/// nearly the same, or one whose last word it is.
+pub(crate) fn suggest<'a>(word: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let word = word.to_lowercase();
+    let mut names: Vec<&str> = names.collect();
+    names.sort_by_key(|name| name.len());
+    let names = || names.iter().copied();
+    let abbreviated = names().find(|name| word.len() >= 3 && name.starts_with(&word));
+    abbreviated
+        .or_else(|| nearest(&word, names()))
+        .or_else(|| names().find(|name| name.rsplit([' ', '-']).next() == Some(word.as_str())))
 }
 
 fn all(groups: &'static [&'static [Flag]]) -> impl Iterator<Item = &'static Flag> {

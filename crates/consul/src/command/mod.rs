@@ -44,6 +44,7 @@ mod snapshot;
 mod supervisor;
 mod table;
 mod token_file;
+mod typos;
 mod version;
 mod watch;
 
@@ -503,7 +504,7 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
             console.eprintln(group_help(group));
             if let Some(word) = rest.first().filter(|word| !word.starts_with('-')) {
                 let names = subcommands(group.name).into_iter().map(|(name, _)| name);
-                unknown_command(&format!("{} ", group.name), word, names, console);
+                console.eprintln(typos::unknown_command(&format!("{} ", group.name), word, names));
             }
         }
         (None, None) => {
@@ -511,7 +512,9 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
             if let Some(word) = words.first() {
                 let names = Command::ALL.iter().map(|command| command.syntax().name);
                 let names = names.chain(GROUPS.iter().map(|group| group.name));
-                unknown_command("", word, names, console);
+                console.eprintln(typos::unknown_command("", word, names));
+            } else if let Some(flag) = flags_before.first().filter(|_| !wants_help) {
+                console.eprintln(typos::flag_without_command(flag));
             }
         }
     }
@@ -527,7 +530,15 @@ fn strip_name<'a>(words: &'a [String], name: &str) -> Option<&'a [String]> {
 fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> u8 {
     let syntax = command.syntax();
     match syntax.parse(arguments) {
-        Ok(parsed) => return command.run(&parsed, console),
+        Ok(parsed) => {
+            let status = command.run(&parsed, console);
+            if status == FAILED
+                && let Some(hint) = typos::flag_among_arguments(command, &parsed)
+            {
+                console.eprintln(hint);
+            }
+            return status;
+        }
         Err(ParseError::Help) => console.println(syntax.help()),
         Err(ParseError::Invalid(message)) => {
             console.eprintln(message);
@@ -544,21 +555,6 @@ fn usage_error(console: &mut Console<'_>, syntax: &Syntax, message: impl Display
     console.println(message);
     console.eprintln(syntax.hint());
     FAILED
-}
-
-/// Reports an unknown command, with the most similar known one. `parent` is empty or ends in a blank.
-fn unknown_command<'a>(
-    parent: &str,
-    word: &str,
-    names: impl Iterator<Item = &'a str>,
-    console: &mut Console<'_>,
-) {
-    match flags::nearest(word, names) {
-        Some(near) => console.eprintln(format_args!(
-            "unknown command 'consul {parent}{word}', did you mean 'consul {parent}{near}'?"
-        )),
-        None => console.eprintln(format_args!("unknown command 'consul {parent}{word}'")),
-    }
 }
 
 /// Returns the list of commands; a group is one entry.

@@ -68,7 +68,7 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Some("list-peers") => Action::List,
         Some("remove-peer") => Action::Remove,
         Some("transfer-leader") => Action::Transfer,
-        Some(other) => return fail(console, format_args!("unknown subcommand {other:?}")),
+        Some(other) => return unknown_subcommand(console, other),
         None if parsed.switch("list-peers") => Action::List,
         None if parsed.switch("remove-peer") => Action::Remove,
         None => {
@@ -88,6 +88,15 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         }
     });
     done.map_or_else(|error| fail(console, error), |()| OK)
+}
+
+fn unknown_subcommand(console: &mut Console<'_>, word: &str) -> u8 {
+    let status = fail(console, format_args!("unknown subcommand {word:?}"));
+    let names = ["list-peers", "remove-peer", "transfer-leader"];
+    if let Some(near) = crate::flags::suggest(word, names.into_iter()) {
+        console.eprintln(format_args!("did you mean 'consul operator raft {near}'?"));
+    }
+    status
 }
 
 async fn list(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Result<(), String> {

@@ -1,0 +1,78 @@
+//! Hints for mistyped command lines. They follow the usual output, so that they stay on the screen.
+
+use super::Command;
+use crate::flags::{self, Parsed};
+
+/// Describes an unknown command, with the most similar known one. `parent` is empty or ends in a blank.
+pub(super) fn unknown_command<'a>(
+    parent: &str,
+    word: &str,
+    names: impl Iterator<Item = &'a str>,
+) -> String {
+    let near = if word == "help" { Some("--help") } else { flags::suggest(word, names) };
+    let hint = near.map(|near| format!(", did you mean 'consul {parent}{near}'?"));
+    format!("unknown command 'consul {parent}{word}'{}", hint.unwrap_or_default())
+}
+
+/// Describes a flag without a command. Its value is omitted, since it may be a secret.
+pub(super) fn flag_without_command(argument: &str) -> String {
+    let name = flag_name(argument).unwrap_or_default();
+    match flags::nearest(name, ["version", "help"].into_iter()) {
+        Some(near) => format!("unknown flag -{name}, did you mean --{near}?"),
+        None => format!("a command must come before the flag -{name}"),
+    }
+}
+
+/// Describes the first argument that looks like one of the command's flags.
+pub(super) fn flag_among_arguments(command: Command, parsed: &Parsed) -> Option<String> {
+    // These pass their arguments to another program, or parse them again.
+    if matches!(command, Command::Exec | Command::Lock | Command::Watch | Command::OperatorRaft) {
+        return None;
+    }
+    parsed.arguments.iter().find_map(|argument| {
+        let name = flag_name(argument)?;
+        command.syntax().visible_flags().find(|flag| flag.name() == name)?;
+        let advice = if argument.starts_with('-') {
+            "put flags before the arguments"
+        } else {
+            "replace its typographic dash with '-'"
+        };
+        Some(format!("-{name} was read as an argument; {advice}"))
+    })
+}
+
+fn flag_name(argument: &str) -> Option<&str> {
+    const DASHES: [char; 3] = ['-', '–', '—'];
+    argument.strip_prefix(DASHES)?.trim_start_matches(DASHES).split('=').next()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::console::tests::consul;
+
+    #[test]
+    fn a_mistake_is_named_with_its_correction() {
+        for (line, hint) in [
+            ("snap save", "did you mean 'consul snapshot'?"),
+            ("KV get", "did you mean 'consul kv'?"),
+            ("kv del", "did you mean 'consul kv delete'?"),
+            ("restore", "did you mean 'consul snapshot restore'?"),
+            ("help", "did you mean 'consul --help'?"),
+            ("operator raft list-peer", "did you mean 'consul operator raft list-peers'?"),
+            ("--verison", "unknown flag -verison, did you mean --version?"),
+            ("-token=secret", "a command must come before the flag -token"),
+            ("members -addr=x", "did you mean -http-addr?"),
+            ("agent -data", "did you mean -data-dir?"),
+            ("kv get a -recurse", "put flags before the arguments"),
+            ("kv get –recurse a", "replace its typographic dash with '-'"),
+        ] {
+            let printed = consul(&Vec::from_iter(line.split(' ')), b"", &[]);
+            assert_eq!(printed.status, 1, "{line}");
+            assert!(
+                printed.stderr.lines().rev().take(3).any(|it| it.ends_with(hint)),
+                "{line}: {}",
+                printed.stderr
+            );
+        }
+    }
+}
