@@ -105,13 +105,8 @@ impl IdleTimeoutClient {
         let url: reqwest::Url = (parts.uri.to_string().parse())
             .map_err(|error| HttpError::new(HttpErrorKind::Unknown, ErrorChain(error)))?;
         let is_object = parts.method == Method::GET && parts.uri.query().is_none();
-        // Completing a multipart upload takes minutes, and not every store sends data in the meantime.
-        let joins_parts = parts.method == Method::POST
-            && (parts.uri.query()).is_some_and(|query| query.contains("uploadId="));
-        let silence = match joins_parts {
-            true => self.timeouts.idle.max(self.timeouts.part),
-            false => self.timeouts.idle,
-        };
+        let silence =
+            silence_max(&parts.method, parts.uri.query().unwrap_or_default(), self.timeouts);
         let chunks_sent = Arc::new(AtomicU64::new(0));
         let mut request = reqwest::Request::new(parts.method, url);
         *request.headers_mut() = parts.headers;
@@ -138,6 +133,20 @@ impl IdleTimeoutClient {
         };
         let body = HttpResponseBody::new(body);
         Ok(HttpResponse::from_parts(parts, body))
+    }
+}
+
+/// Returns how long a store may be silent during a request.
+fn silence_max(method: &Method, query: &str, timeouts: Timeouts) -> Duration {
+    if method == Method::POST && query.contains("uploadId=") {
+        // Completing a multipart upload takes minutes, and not every store sends data in the meantime.
+        timeouts.idle.max(timeouts.part)
+    } else if query.split('&').any(|pair| matches!(pair, "comp=blocklist" | "comp=batch")) {
+        // Azure may work on them for 60 s and 120 s:
+        // <https://learn.microsoft.com/rest/api/storageservices/setting-timeouts-for-blob-service-operations>.
+        timeouts.idle.max(timeouts.request)
+    } else {
+        timeouts.idle
     }
 }
 
@@ -282,6 +291,15 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
+
+    #[test]
+    fn azure_has_more_time_than_its_own_limits() {
+        let seconds =
+            |method: Method, query| silence_max(&method, query, Timeouts::default()).as_secs();
+        assert!(seconds(Method::PUT, "comp=blocklist&sig=x") > 60);
+        assert!(seconds(Method::POST, "restype=container&comp=batch") > 120);
+        assert_eq!(seconds(Method::PUT, "comp=block&blockid=1"), 60);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn idle_peers_time_out_and_slow_peers_do_not() {

@@ -335,7 +335,8 @@ pub(super) async fn with_time_limit<T>(
     }
 }
 
-/// Like [`with_time_limit`], and sends the request again if the store reports that the credentials have expired.
+/// Like [`with_time_limit`], and sends the request again if the store reports that the credentials have expired, or a
+/// server error inside a batch.
 ///
 /// The library signs a request only once, whatever the number of retries, so only a new request has new credentials.
 pub(super) async fn request_with_reauth<T, F>(
@@ -349,7 +350,9 @@ where
     let tries = async {
         for pause in REAUTH_DELAYS {
             match request().await {
-                Err(reason) if is_unauthenticated(&reason) => sleep(pause).await,
+                Err(reason) if is_unauthenticated(&reason) || is_batch_server_error(&reason) => {
+                    sleep(pause).await
+                }
                 done => return done,
             }
         }
@@ -366,6 +369,13 @@ pub(super) const REAUTH_DELAYS: [Duration; 2] =
 fn is_unauthenticated(why: &object_store::Error) -> bool {
     matches!(why, object_store::Error::Unauthenticated { .. })
         || error_chain(why).contains("status code: 401")
+}
+
+/// Returns whether a deletion got a 5xx status inside an Azure batch. The batch itself gets 202, so the library doesn't
+/// retry it, and its error type is private.
+fn is_batch_server_error(why: &object_store::Error) -> bool {
+    let text = error_chain(why);
+    text.contains("Bulk delete request failed") && text.contains("(code: 5")
 }
 
 /// Returns whether the response was cut off, which the library doesn't retry.

@@ -56,10 +56,16 @@ fn azure_at(server: &Server) -> Azure {
 struct Container {
     blobs: BTreeMap<String, Bytes>,
     blocks: BTreeMap<(String, String), Bytes>,
+    /// The status of the next deletion in a batch, which then has no effect.
+    delete_fault: Option<&'static str>,
 }
 
 async fn azure_server() -> Server {
-    let container: Arc<Mutex<Container>> = Arc::default();
+    azure_server_with(Container::default()).await
+}
+
+async fn azure_server_with(container: Container) -> Server {
+    let container = Arc::new(Mutex::new(container));
     Server::start(Arc::new(move |seen, request| {
         let container = Arc::clone(&container);
         Box::pin(async move {
@@ -162,8 +168,9 @@ fn batch(body: &[u8], container: &mut Container) -> Response<Body> {
     });
     let mut text = String::new();
     for (number, blob) in asked.enumerate() {
-        let status = match container.blobs.remove(blob) {
-            Some(_) => "202 Accepted",
+        let status = match container.delete_fault.take() {
+            Some(status) => status,
+            None if container.blobs.remove(blob).is_some() => "202 Accepted",
             None => "404 Not Found",
         };
         text += &format!(
@@ -558,5 +565,18 @@ async fn azurite_passes_the_suite() {
             ..Azure::default()
         };
         test_case(&*open(&StoreSettings::Azure(settings)).unwrap()).await;
+    }
+}
+
+#[tokio::test]
+async fn only_server_errors_inside_an_azure_batch_are_retried() {
+    for (status, is_removed) in [("503 Server Busy", true), ("409 Conflict", false)] {
+        let server =
+            azure_server_with(Container { delete_fault: Some(status), ..Container::default() })
+                .await;
+        let store = open(&StoreSettings::Azure(azure_at(&server))).unwrap();
+        write(&*store, named(1), b"x").await.unwrap();
+        assert_eq!(store.remove(named(1)).await.is_ok(), is_removed, "{status}");
+        assert_eq!(ids(&*store).await.is_empty(), is_removed, "{status}");
     }
 }
