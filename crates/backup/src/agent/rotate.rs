@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::Destination;
 use super::leader_lock::LeaderLock;
-use super::take::{STORE_TIMEOUT, with_timeout};
+use super::take::{LONG_STORE_TIMEOUT, STORE_TIMEOUT, with_timeout};
 use crate::Name;
 
 /// The time after which a rotation leaves the rest to the next one.
@@ -25,7 +25,7 @@ pub(super) async fn rotate(
         return Ok(());
     }
     let store = &place.store;
-    let stored = with_timeout(STORE_TIMEOUT, store, store.list()).await?;
+    let stored = with_timeout(LONG_STORE_TIMEOUT, store, store.list()).await?;
     let names: Vec<Name> = stored.iter().map(|stored| stored.name).collect();
     // Another instance may have saved a newer snapshot; the next id must be greater.
     *newest = (*newest).max(names.iter().map(|name| name.id).max());

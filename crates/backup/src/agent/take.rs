@@ -17,11 +17,14 @@ use crate::seal::{Recipient, encrypt};
 use crate::stores::{Content, Store, StoreError, Upload};
 use crate::{Name, SnapshotDigest, digest};
 
-/// The timeout for starting an upload or writing a chunk; it exceeds the stores' own timeouts and retries.
-pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// The timeout of a small request, and of a write for which other destinations wait.
+///
+/// Agents close a download that isn't read for 5 minutes, which would fail the snapshot at all destinations.
+pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(4 * 60 + 30);
 
-/// The timeout for publishing, when clouds join the parts of an upload.
-const PUBLISH_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// The timeout for publishing, for the listing of a rotation, and for a write to the only destination. It equals the
+/// stores' own timeouts for these.
+pub(super) const LONG_STORE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// How long to wait for a store to abort or publish an upload while the agent is stopping.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -180,7 +183,8 @@ async fn upload_all(
 ) -> Result<u64, String> {
     let mut size = 0;
     loop {
-        if uploads.iter().all(|destination| destination.upload.is_err()) {
+        let remaining = uploads.iter().filter(|destination| destination.upload.is_ok()).count();
+        if remaining == 0 {
             let failures: Vec<_> = uploads.iter().map(DestinationUpload::result).collect();
             return Err(join_errors(&failures));
         }
@@ -192,7 +196,8 @@ async fn upload_all(
             }
         };
         size += piece.len() as u64;
-        let writes = uploads.iter_mut().map(|to| to.write(piece.clone()));
+        let time = if remaining == 1 { LONG_STORE_TIMEOUT } else { STORE_TIMEOUT };
+        let writes = uploads.iter_mut().map(|to| to.write(piece.clone(), time));
         join_all(writes).await;
     }
 }
@@ -202,11 +207,11 @@ impl DestinationUpload {
         self.upload.as_ref().map(drop).map_err(Clone::clone)
     }
 
-    async fn write(&mut self, piece: Bytes) {
+    async fn write(&mut self, piece: Bytes, time: Duration) {
         let Ok(upload) = &mut self.upload else {
             return;
         };
-        let written = with_timeout(STORE_TIMEOUT, &self.store, upload.write(piece)).await;
+        let written = with_timeout(time, &self.store, upload.write(piece)).await;
         if let Err(error) = written
             && let Ok(upload) = std::mem::replace(&mut self.upload, Err(error))
         {
@@ -219,7 +224,7 @@ impl DestinationUpload {
 async fn publish_all(uploads: Vec<DestinationUpload>) -> Vec<Result<(), String>> {
     let publish = |destination: DestinationUpload| async move {
         let upload = destination.upload?;
-        with_timeout(PUBLISH_TIMEOUT, &destination.store, upload.publish()).await
+        with_timeout(LONG_STORE_TIMEOUT, &destination.store, upload.publish()).await
     };
     join_all(uploads.into_iter().map(publish)).await
 }

@@ -379,6 +379,23 @@ async fn only_consecutive_failures_count() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_write_is_awaited_only_if_no_other_destination_waits() {
+    for (destinations, minutes, published) in [(1, 11, (1, 0)), (2, 5, (0, 1))] {
+        let fixture = Fixture::new();
+        let (slow, fast) = (Memory::new("slow"), Memory::new("fast"));
+        slow.fail(Fault::SlowWrite);
+        let agent = fixture.start(
+            fixture.cluster.client("a"),
+            1,
+            settings(&[&slow, &fast][..destinations]),
+        );
+        sleep(minutes * MINUTE).await;
+        assert_eq!((slow.published().len(), fast.published().len()), published);
+        agent.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failed_destination_does_not_affect_the_others() {
     for fault in [Fault::Begin, Fault::Write, Fault::Hang, Fault::Publish] {
         let fixture = Fixture::new();

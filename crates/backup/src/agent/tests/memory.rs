@@ -22,6 +22,8 @@ pub(crate) enum Fault {
     Write,
     /// The write of the second chunk hangs.
     Hang,
+    /// The write of the second chunk takes ten minutes.
+    SlowWrite,
     Publish,
     /// Publishing succeeds but returns an error.
     LostAnswer,
@@ -237,6 +239,9 @@ impl Upload for Writing {
                 if self.store.has(Fault::Hang) {
                     pending::<()>().await;
                 }
+            }
+            if self.pieces == 2 && self.store.has(Fault::SlowWrite) {
+                sleep(Duration::from_secs(600)).await;
             }
             self.content.extend_from_slice(&bytes);
             Ok(())
