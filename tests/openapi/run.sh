@@ -22,8 +22,8 @@ openapi-python-client generate --path openapi.json --config client.json --meta n
 PYTHONPATH=. python3 "$here/use_client.py"
 
 # `agent.hcl` explains most exclusions; the response of `monitor` never ends.
-# A 500 is no failure: as in the original, it is the status of many invalid values.
+export PYTHONPATH="$here" PYTHONDONTWRITEBYTECODE=1 SCHEMATHESIS_HOOKS=server_errors
 schemathesis --config-file "$here/schemathesis.toml" run openapi.json --url $url -H 'X-Consul-Token: root' \
     --exclude-path-regex '^/v1/agent/(leave|join|force-leave|monitor|(check|service)/register)' \
-    --checks status_code_conformance,content_type_conformance,response_headers_conformance,response_schema_conformance \
+    --checks documented_rejection,status_code_conformance,content_type_conformance,response_headers_conformance,response_schema_conformance \
     --phases fuzzing --mode positive --max-examples "${EXAMPLES:-10}" --seed 1 --no-shrink --suppress-health-check all

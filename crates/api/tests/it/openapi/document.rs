@@ -57,6 +57,9 @@ fn operation(endpoint: &Endpoint, components: &Value) -> Value {
     if endpoint.read_options.contains(&"index") {
         operation["responses"]["200"]["headers"] = all("headers");
     }
+    if !endpoint.rejections.is_empty() {
+        operation["x-rejections"] = json!(endpoint.rejections);
+    }
     if endpoint.accepts_any_method() {
         operation["x-any-method"] = true.into();
     }

@@ -72,6 +72,8 @@ pub(super) struct Endpoint {
     pub(super) body: Option<(String, bool)>,
     /// The possible bodies, by status.
     pub(super) responses: BTreeMap<u16, Vec<String>>,
+    /// Parts of the texts with which it answers invalid requests with 500.
+    pub(super) rejections: Vec<String>,
 }
 
 impl Endpoint {
@@ -129,6 +131,15 @@ pub(super) fn endpoints() -> Vec<Endpoint> {
             "{head} needs an operation id, a summary and a response"
         );
         endpoints.push(endpoint);
+    }
+    for (ids, texts) in blocks("openapi/rejections.txt") {
+        for id in ids.split(' ') {
+            let endpoint = endpoints.iter_mut().find(|endpoint| endpoint.id == id);
+            endpoint
+                .unwrap_or_else(|| panic!("no endpoint has the id {id}"))
+                .rejections
+                .extend_from_slice(&texts);
+        }
     }
     endpoints
 }

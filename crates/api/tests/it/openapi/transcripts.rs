@@ -13,6 +13,8 @@ struct Exchange<'a> {
     status: u16,
     media_type: Option<&'a str>,
     body: String,
+    /// Whether the transcript prepares a response of the cluster or agent, which may be any failure.
+    is_prepared: bool,
 }
 
 impl<'a> Exchange<'a> {
@@ -26,6 +28,7 @@ impl<'a> Exchange<'a> {
             status: lines("< ").find_map(|line| line.parse().ok())?,
             media_type: lines("< Content-Type: ").next().map(|value| split(value, ";").0),
             body: Vec::from_iter(lines("< | ")).join("\n"),
+            is_prepared: lines("given ").next().is_some(),
         })
     }
 
@@ -40,6 +43,12 @@ impl<'a> Exchange<'a> {
     }
 
     fn check(&self, document: &Value, endpoint: &Endpoint) -> Result<(), String> {
+        let is_rejection = endpoint.rejections.iter().any(|text| self.body.contains(text));
+        // These belong to no operation. The empty body answers a query string that can't be decoded.
+        let is_general = ["", "the agent is shutting down"].contains(&self.body.as_str());
+        if self.status == 500 && !self.is_prepared && !is_general && !is_rejection {
+            return Err(format!("openapi/rejections.txt lacks {:?}", self.body));
+        }
         let responses =
             &document["paths"][&endpoint.path][endpoint.method.to_lowercase()]["responses"];
         let range = responses.get(format!("{}XX", self.status / 100));
