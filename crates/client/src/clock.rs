@@ -51,27 +51,13 @@ impl BootInstant {
 }
 
 /// Returns how long the machine has been suspended since boot: the difference of the boot-time and the monotonic clock.
-#[cfg(any(target_os = "linux", target_os = "android"))]
 fn suspended() -> Option<Duration> {
-    use rustix::time::{ClockId, clock_gettime};
-
-    let read = |clock| {
-        let time = clock_gettime(clock);
-        let seconds = u64::try_from(time.tv_sec).ok()?;
-        let nanoseconds = u32::try_from(time.tv_nsec).ok()?;
-        Some(Duration::new(seconds, nanoseconds))
-    };
     // A thread that is interrupted between the two reads sees too large a gap, so the smallest of three counts.
     let gap = || {
-        let running = read(ClockId::Monotonic)?;
-        read(ClockId::Boottime)?.checked_sub(running)
+        let running = platform::time_awake();
+        platform::uptime().checked_sub(running)
     };
     (0..3).filter_map(|_| gap()).min()
-}
-
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
-fn suspended() -> Option<Duration> {
-    None
 }
 
 #[cfg(test)]

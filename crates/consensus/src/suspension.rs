@@ -3,7 +3,6 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
 /// Differences up to this come from reading the two clocks one after the other.
@@ -43,14 +42,8 @@ impl Suspension {
 
 /// Returns the total time in suspend since boot.
 fn suspended() -> Duration {
-    let read = |clock| {
-        let time = clock_gettime(clock);
-        let seconds = u64::try_from(time.tv_sec).unwrap_or_default();
-        let nanoseconds = u32::try_from(time.tv_nsec).unwrap_or_default();
-        Duration::new(seconds, nanoseconds)
-    };
     // In this order the difference is never overestimated.
-    let with_sleep = read(ClockId::Boottime);
-    let without = read(ClockId::Monotonic);
+    let with_sleep = platform::uptime();
+    let without = platform::time_awake();
     with_sleep.saturating_sub(without)
 }

@@ -21,8 +21,8 @@ use tokio::net::UdpSocket;
 #[derive(Debug)]
 pub(crate) struct Datagrams {
     socket: UdpSocket,
-    /// Whether it is bound to `0.0.0.0` or `::`.
-    is_wildcard: bool,
+    /// Whether answers need an explicit source address.
+    sets_source: bool,
 }
 
 /// The sender of a datagram.
@@ -36,18 +36,20 @@ pub(crate) struct Client {
 impl Datagrams {
     pub(crate) fn new(socket: UdpSocket) -> io::Result<Self> {
         let address = socket.local_addr()?.ip();
+        // macOS fills in other fields, and treats dual-stack sockets differently. Its kernel chooses the source.
+        let sets_source = address.is_unspecified() && cfg!(target_os = "linux");
         match address {
-            _ if !address.is_unspecified() => {}
+            _ if !sets_source => {}
             IpAddr::V4(_) => setsockopt(&socket, Ipv4PacketInfo, &true)?,
             // It covers IPv4 datagrams on this socket, too.
             IpAddr::V6(_) => setsockopt(&socket, Ipv6RecvPacketInfo, &true)?,
         }
-        Ok(Self { socket, is_wildcard: address.is_unspecified() })
+        Ok(Self { socket, sets_source })
     }
 
     /// Waits for the next datagram.
     pub(crate) async fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, Client)> {
-        if self.is_wildcard {
+        if self.sets_source {
             let receive = || receive_with_local_address(&self.socket, buffer);
             return self.socket.async_io(Interest::READABLE, receive).await;
         }
@@ -57,7 +59,7 @@ impl Datagrams {
 
     /// Returns the next datagram if one is queued, or else [`io::ErrorKind::WouldBlock`].
     pub(crate) fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, Client)> {
-        if self.is_wildcard {
+        if self.sets_source {
             let receive = || receive_with_local_address(&self.socket, buffer);
             return self.socket.try_io(Interest::READABLE, receive);
         }

@@ -99,7 +99,7 @@ impl Listener {
         let tcp = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
         tcp.set_reuse_address(true)?;
         tcp.set_nonblocking(true)?;
-        // On Linux, accepted sockets inherit this option.
+        // Accepted sockets inherit this option.
         tcp.set_tcp_nodelay(true)?;
         tcp.bind(&address.into())?;
         tcp.listen(BACKLOG)?;

@@ -121,8 +121,10 @@ async fn send_chunks(bytes: Vec<u8>, sender: ByteSender, _permit: OwnedSemaphore
 
 /// Lowers the priority of a compression thread, so that requests take precedence.
 fn lower_priority() {
-    // On Linux this affects only the calling thread. On failure, it keeps its normal priority.
-    let _ = rustix::process::setpriority_process(None, 10);
+    // Only Linux applies this to the calling thread alone. On failure, it keeps its normal priority.
+    if cfg!(target_os = "linux") {
+        let _ = rustix::process::setpriority_process(None, 10);
+    }
 }
 
 /// Builds the archive's `meta.json`. The size is filled in later.

@@ -12,7 +12,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use model::Text;
-use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 use super::files;
@@ -51,12 +50,8 @@ struct Uptime {
 
 impl Uptime {
     fn now() -> io::Result<Self> {
-        let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-        let now = clock_gettime(ClockId::Boottime);
-        Ok(Self {
-            boot_id: boot_id.trim().to_owned(),
-            elapsed: Duration::from_secs(u64::try_from(now.tv_sec).unwrap_or(0)),
-        })
+        let elapsed = Duration::from_secs(platform::uptime().as_secs());
+        Ok(Self { boot_id: platform::boot_id()?, elapsed })
     }
 }
 

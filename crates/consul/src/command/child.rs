@@ -72,7 +72,7 @@ impl Child {
         variables: &[(&str, String)],
         input: Stdin,
     ) -> io::Result<Self> {
-        // Without /proc the child runs unsupervised.
+        // Without /proc, as on macOS, the child runs unsupervised.
         if !Path::new(supervisor::PROGRAM).exists() {
             return Self::start(shell, line, variables, input);
         }

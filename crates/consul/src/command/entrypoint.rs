@@ -136,7 +136,7 @@ async fn supervise(mut command: Command) -> Result<u8> {
             .push(stream::poll_fn(move |context| listener.poll_recv(context)).map(move |()| kind));
     }
     // For containers that share their PID namespace, in which this isn't the first process.
-    process::set_child_subreaper(Some(process::getpid()))?;
+    platform::become_subreaper()?;
     let child = command
         .spawn()
         .with_context(|| format!("cannot run {}", command.get_program().display()))?;

@@ -220,9 +220,8 @@ pub(super) async fn until_signal<T>(
 pub(super) fn stop_signal(
     others: &[SignalKind],
 ) -> Result<impl Future<Output = SignalKind> + Send + use<>, String> {
-    let ignored = ignored_signals();
     let others = others.iter().copied();
-    let others = others.filter(|kind| ignored >> (kind.as_raw_value() - 1) & 1 == 0);
+    let others = others.filter(|kind| !platform::is_signal_ignored(kind.as_raw_value()));
     let mut signals = [SignalKind::interrupt(), SignalKind::terminate()]
         .into_iter()
         .chain(others)
@@ -235,13 +234,6 @@ pub(super) fn stop_signal(
             .find_map(|(kind, signal)| signal.poll_recv(context).is_ready().then_some(*kind));
         came.map_or(Poll::Pending, Poll::Ready)
     }))
-}
-
-/// Returns the mask of signals that this process ignores; the lowest bit is signal 1.
-fn ignored_signals() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
 }
 
 /// Prints an error to standard output, as the original does, and returns the exit status.

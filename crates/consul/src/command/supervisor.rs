@@ -73,8 +73,7 @@ pub(super) fn run(mut arguments: impl Iterator<Item = OsString>) -> Option<ExitC
     let parent = arguments.next()?.to_str()?.parse().ok()?;
     let program = arguments.next()?;
     let arguments: Vec<OsString> = arguments.collect();
-    let ended =
-        process::set_parent_process_death_signal(Some(at_parents_end)).map_err(io::Error::from);
+    let ended = platform::set_parent_death_signal(at_parents_end);
     // If the parent died before the call above, there will be no signal.
     if process::getppid().map(Pid::as_raw_pid) != Some(parent) {
         return Some(ExitCode::from(CANNOT_EXECUTE));
@@ -100,7 +99,7 @@ fn supervise(program: &OsString, arguments: &[OsString]) -> io::Result<ExitCode>
     // Blocked instead of handled, so that they keep their default action for `exit_like`.
     let signals = SigSet::from_iter(SIGNALS);
     signals.thread_block()?;
-    process::set_child_subreaper(Some(process::getpid()))?;
+    platform::become_subreaper()?;
     let child = Pid::from_child(&reexec(LAUNCH, program, arguments).spawn()?);
 
     let mut ended = None;

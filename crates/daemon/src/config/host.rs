@@ -1,7 +1,6 @@
 //! Host information that the configuration depends on: host name, addresses and users.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr};
 
 use if_addrs::IfAddr;
@@ -54,7 +53,7 @@ impl Host {
         let entries = nix::ifaddrs::getifaddrs().into_iter().flatten();
         let flags: BTreeMap<_, _> =
             entries.map(|entry| (entry.interface_name, entry.flags)).collect();
-        let default = default_interface();
+        let default = platform::default_interface();
         let describe = |interface: if_addrs::Interface| Interface {
             address: interface.ip(),
             prefix_length: match &interface.addr {
@@ -146,20 +145,6 @@ impl Host {
     }
 }
 
-/// Returns the name of the interface of the IPv4 default route.
-fn default_interface() -> Option<String> {
-    // The kernel lists default routes first, by metric.
-    const SIZE_MAX: u64 = 64 << 10;
-    let routes =
-        std::io::read_to_string(std::fs::File::open("/proc/net/route").ok()?.take(SIZE_MAX))
-            .ok()?;
-    routes.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        // The destination and the mask are zero.
-        [name, "00000000", _, _, _, _, _, "00000000", ..] => Some(name.to_owned()),
-        _ => None,
-    })
-}
-
 /// Whether `ip` is a private IPv4 address other than loopback.
 pub(super) fn is_private_v4(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V4(ip) if is_private(ip) && !ip.is_loopback())
@@ -188,17 +173,7 @@ fn is_public_v6(ip: &std::net::Ipv6Addr) -> bool {
 
 /// The numeric id of a user, given by id or by name.
 pub fn user_id(user: &str) -> Option<u32> {
-    // Bounds the read; real passwd files are far smaller.
-    const SIZE_MAX: u64 = 16 << 20;
-    if let Ok(id) = user.parse() {
-        return Some(id);
-    }
-    let mut accounts = Vec::new();
-    std::fs::File::open("/etc/passwd").ok()?.take(SIZE_MAX).read_to_end(&mut accounts).ok()?;
-    String::from_utf8_lossy(&accounts).lines().find_map(|line| {
-        let mut fields = line.split(':');
-        (fields.next() == Some(user)).then(|| fields.nth(1)?.parse().ok())?
-    })
+    user.parse().ok().or_else(|| platform::user_id(user))
 }
 
 #[cfg(test)]

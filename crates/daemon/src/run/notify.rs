@@ -5,6 +5,7 @@
 
 use std::convert::Infallible;
 use std::io;
+#[cfg(target_os = "linux")]
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
@@ -118,9 +119,10 @@ fn status_line(status: &str) -> String {
 
 fn open(socket_name: &str) -> io::Result<(UnixDatagram, SocketAddr)> {
     let address = match socket_name.strip_prefix('@') {
+        #[cfg(target_os = "linux")]
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None if socket_name.starts_with('/') => SocketAddr::from_pathname(socket_name)?,
-        None => return Err(io::Error::other("NOTIFY_SOCKET must start with '/' or '@'")),
+        _ => return Err(io::Error::other("NOTIFY_SOCKET must start with '/' or '@'")),
     };
     let socket = UnixDatagram::unbound()?;
     socket.set_write_timeout(Some(WRITE_TIMEOUT))?;

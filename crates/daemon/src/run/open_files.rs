@@ -18,12 +18,12 @@ const CEILING_MIN: usize = 64;
 /// The number of entries to which the descriptor table is grown. Each takes 8 bytes of kernel memory.
 const TABLE_SIZE_MAX: i32 = 1 << 16;
 
-/// Raises the soft limit to the hard limit.
+/// Raises the soft limit as far as the system allows.
 ///
 /// Every client connection takes a descriptor, and the usual soft limit is too low for that.
 pub(super) fn raise_limit() -> io::Result<()> {
     let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
+    limit.current = platform::open_files_max();
     Ok(setrlimit(Resource::Nofile, limit)?)
 }
 

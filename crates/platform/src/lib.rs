@@ -1,0 +1,41 @@
+//! Facts and services of the operating system that Linux and macOS provide in different ways.
+//!
+//! Both modules have the same functions. `docs/install.md` lists what macOS lacks.
+
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(target_os = "macos")]
+mod macos;
+#[cfg(any(target_os = "macos", test))]
+mod programs;
+
+#[cfg(target_os = "linux")]
+pub use linux::*;
+#[cfg(target_os = "macos")]
+pub use macos::*;
+
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
+compile_error!("only Linux and macOS are supported");
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn uptime_includes_the_time_awake() {
+        let awake = time_awake();
+        assert!(!awake.is_zero() && awake <= uptime());
+    }
+
+    #[test]
+    fn the_boot_id_is_a_constant_uuid() {
+        let id = boot_id().unwrap();
+        assert_eq!(id.len(), 36);
+        assert_eq!(boot_id().unwrap(), id);
+    }
+
+    #[test]
+    fn users_are_found_by_name() {
+        assert_eq!((user_id("root"), user_id("roo")), (Some(0), None));
+    }
+}

@@ -1,0 +1,71 @@
+//! Linux: system calls and `/proc`.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::time::Duration;
+
+use rustix::process::{self, Resource, Signal};
+use rustix::time::{ClockId, clock_gettime};
+
+/// Returns the time since boot, including suspension.
+pub fn uptime() -> Duration {
+    clock_gettime(ClockId::Boottime).try_into().unwrap_or_default()
+}
+
+/// Returns the time since boot without suspension. Timers use this clock.
+pub fn time_awake() -> Duration {
+    clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default()
+}
+
+/// Returns an ID that changes with each boot.
+pub fn boot_id() -> io::Result<String> {
+    Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
+}
+
+/// Returns the name of the interface of the IPv4 default route.
+pub fn default_interface() -> Option<String> {
+    // The kernel lists default routes first, by metric.
+    const SIZE_MAX: u64 = 64 << 10;
+    let routes = io::read_to_string(File::open("/proc/net/route").ok()?.take(SIZE_MAX)).ok()?;
+    routes.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        // The destination and the mask are zero.
+        [name, "00000000", _, _, _, _, _, "00000000", ..] => Some(name.to_owned()),
+        _ => None,
+    })
+}
+
+/// Returns the ID of the user with this name.
+pub fn user_id(name: &str) -> Option<u32> {
+    // Bounds the read; real passwd files are far smaller.
+    const SIZE_MAX: u64 = 16 << 20;
+    let mut accounts = Vec::new();
+    File::open("/etc/passwd").ok()?.take(SIZE_MAX).read_to_end(&mut accounts).ok()?;
+    String::from_utf8_lossy(&accounts).lines().find_map(|line| {
+        let mut fields = line.split(':');
+        (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok())?
+    })
+}
+
+/// Returns the highest limit on open files that this process can set; `None` means unlimited.
+pub fn open_files_max() -> Option<u64> {
+    process::getrlimit(Resource::Nofile).maximum
+}
+
+/// Returns whether this process ignores the signal with this number.
+pub fn is_signal_ignored(number: i32) -> bool {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+    // The lowest bit is signal 1.
+    (1..=64).contains(&number) && mask >> (number - 1) & 1 == 1
+}
+
+/// Makes this process the parent of its orphaned descendants.
+pub fn become_subreaper() -> io::Result<()> {
+    Ok(process::set_child_subreaper(Some(process::getpid()))?)
+}
+
+/// Requests a signal for when the thread that started this process ends.
+pub fn set_parent_death_signal(signal: Signal) -> io::Result<()> {
+    Ok(process::set_parent_process_death_signal(Some(signal))?)
+}

@@ -1,0 +1,73 @@
+//! macOS: system calls, and system programs where no safe binding exists.
+
+use std::io;
+use std::process::Command;
+use std::time::Duration;
+
+use nix::libc::{CLOCK_MONOTONIC_RAW, CLOCK_UPTIME_RAW, clockid_t};
+use nix::time::ClockId;
+use nix::unistd::User;
+use rustix::process::{Resource, Signal, getrlimit};
+
+use crate::programs;
+
+/// The limit on open files that every release of macOS accepts.
+const OPEN_MAX: u64 = 10_240;
+
+/// Returns the time since boot, including suspension.
+pub fn uptime() -> Duration {
+    // `CLOCK_MONOTONIC` follows frequency adjustments, so it would drift against `time_awake`.
+    read_clock(CLOCK_MONOTONIC_RAW)
+}
+
+/// Returns the time since boot without suspension. Timers use this clock.
+pub fn time_awake() -> Duration {
+    read_clock(CLOCK_UPTIME_RAW)
+}
+
+fn read_clock(id: clockid_t) -> Duration {
+    ClockId::from_raw(id).now().expect("macOS has had this clock since 10.12").into()
+}
+
+/// Returns an ID that changes with each boot.
+pub fn boot_id() -> io::Result<String> {
+    sysctl("kern.bootsessionuuid")
+}
+
+fn sysctl(name: &str) -> io::Result<String> {
+    programs::output(Command::new("/usr/sbin/sysctl").args(["-n", name]))
+}
+
+/// Returns the name of the interface of the IPv4 default route.
+pub fn default_interface() -> Option<String> {
+    let route = programs::output(Command::new("/sbin/route").args(["-n", "get", "default"]));
+    programs::route_interface(&route.ok()?).map(str::to_owned)
+}
+
+/// Returns the ID of the user with this name. `/etc/passwd` has only the system's own accounts.
+pub fn user_id(name: &str) -> Option<u32> {
+    Some(User::from_name(name).ok()??.uid.as_raw())
+}
+
+/// Returns the highest limit on open files that this process can set.
+pub fn open_files_max() -> Option<u64> {
+    // The hard limit is usually infinite, but the kernel enforces one of its own.
+    let kernel = sysctl("kern.maxfilesperproc").ok().and_then(|text| text.parse().ok());
+    let hard = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    Some(hard.min(kernel.unwrap_or(OPEN_MAX)))
+}
+
+/// Returns whether this process ignores the signal with this number.
+pub fn is_signal_ignored(number: i32) -> bool {
+    programs::shell_ignores(&mut Command::new("/bin/sh"), number)
+}
+
+/// Fails, because `launchd` adopts all orphans.
+pub fn become_subreaper() -> io::Result<()> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, "adopting orphaned processes requires Linux"))
+}
+
+/// Fails, because the kernel sends no such signal.
+pub fn set_parent_death_signal(_: Signal) -> io::Result<()> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, "a parent-death signal requires Linux"))
+}
