@@ -46,5 +46,6 @@ reload_units
 /usr/share/bash-completion/completions/consul
 /usr/share/fish/vendor_completions.d/consul.fish
 /usr/share/zsh/site-functions/_consul
+/usr/share/@NAME@
 /usr/share/man/man1/*
 %license /usr/share/doc/@NAME@

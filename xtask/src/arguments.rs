@@ -55,7 +55,8 @@ impl Arguments {
         Ok(self.value(name, "a path")?.map(std::path::absolute).transpose()?)
     }
 
-    fn value(&mut self, name: &str, kind: &str) -> Result<Option<String>> {
+    /// Takes the value of a flag. `kind` describes it in errors.
+    pub(crate) fn value(&mut self, name: &str, kind: &str) -> Result<Option<String>> {
         let Some(at) = self.words.iter().position(|word| {
             word == name || word.strip_prefix(name).is_some_and(|rest| rest.starts_with('='))
         }) else {

@@ -14,7 +14,7 @@ pub(crate) fn check(arguments: Arguments) -> Result<()> {
     let mut steps = Steps::default();
     steps.run("format", || format(&["--check"]));
     steps.run("tidy", tidy_rules);
-    steps.run("licenses", || licenses::third_party().map(drop));
+    steps.run("licenses", licenses::check);
     steps.run("lints", || {
         run(&mut cargo(&[
             "clippy",

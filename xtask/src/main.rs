@@ -1,6 +1,6 @@
 //! The project's developer commands: checks, simulation, fuzzing, crash tests and benchmarks.
 //!
-//! A command is one file and one entry in [`COMMANDS`].
+//! A command is one file and one entry in [`COMMANDS`]. Those that need epoll or `/proc` exist only on Linux.
 #![allow(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -8,6 +8,7 @@
 )]
 
 mod arguments;
+#[cfg(target_os = "linux")]
 mod bench;
 mod cargo;
 mod check;
@@ -15,6 +16,7 @@ mod cluster;
 mod console;
 mod package;
 mod planted;
+#[cfg(target_os = "linux")]
 mod rolling;
 mod rounds;
 mod sim;
@@ -58,8 +60,8 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "package",
-        operands: "[deb | rpm | tar | image]… [--binary PATH] [--output DIRECTORY] [--quick]",
-        about: "make packages and the container image in target/packages; requires Debian's tools and rpmbuild; --quick: compress lightly",
+        operands: "[deb | rpm | tar | image]… [--target TRIPLE] [--binary PATH] [--host-binary PATH] [--output DIRECTORY] [--quick]",
+        about: "make packages and the container image in target/packages; requires Debian's tools and rpmbuild; --host-binary: the same release for this machine, which prints the man pages for another target; --quick: compress lightly",
         run: package::package,
     },
     Command {
@@ -92,6 +94,7 @@ const COMMANDS: &[Command] = &[
         about: "run clusters of real processes under random faults (default 20 rounds), and the whole transcripts of several datacenters",
         run: cluster::cluster,
     },
+    #[cfg(target_os = "linux")]
     Command {
         name: "rolling",
         operands: "OLD_BINARY [--release] [--no-build] [--binary PATH]",
@@ -110,6 +113,7 @@ const COMMANDS: &[Command] = &[
         about: "run the tests against transcripts and snapshot files of Consul 0.7.1",
         run: rounds::compat,
     },
+    #[cfg(target_os = "linux")]
     Command {
         name: "bench",
         operands: "[NAME…] [--cluster] [--runs N] [--quick] [--no-build] [--binary PATH] [--original PATH] [--list]",

@@ -1,12 +1,11 @@
 //! The Debian package, the RPM and the tar archive.
 
-use std::env::consts::ARCH;
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use super::{Contents, NAME, architecture, tool, write};
+use super::{Contents, NAME, tool, write};
 use crate::cargo::{output, run};
 
 pub(super) fn deb(contents: &Contents, work: &Path) -> Result<String> {
@@ -18,9 +17,12 @@ pub(super) fn deb(contents: &Contents, work: &Path) -> Result<String> {
 
     let size = output(tool("du", &tree).args(["-sk", "--apparent-size", "usr"]))?;
     let headers = output(tool("objdump", &tree).args(["-p", "usr/bin/consul"]))?;
+    let [name, email] =
+        ["DEBFULLNAME", "DEBEMAIL"].map(|key| std::env::var(key).unwrap_or_default());
     let control = contents
         .template("debian/control")?
-        .replace("@ARCHITECTURE@", architecture())
+        .replace("@ARCHITECTURE@", contents.target.architecture)
+        .replace("@MAINTAINER@", &maintainer(&name, &email))
         .replace("@SIZE@", size.split('\t').next().unwrap_or_default())
         .replace("@GLIBC@", required_glibc(&headers).context("the program doesn't link glibc")?);
     let metadata = tree.join("DEBIAN");
@@ -31,7 +33,7 @@ pub(super) fn deb(contents: &Contents, work: &Path) -> Result<String> {
     }
     run(tool("chmod", &metadata).args(["755", ".", ".."]).args(scripts))?;
 
-    let file = format!("{NAME}_{}_{}.deb", contents.version, architecture());
+    let file = format!("{NAME}_{}_{}.deb", contents.version, contents.target.architecture);
     output(
         tool("dpkg-deb", work)
             .env("SOURCE_DATE_EPOCH", &contents.timestamp)
@@ -39,6 +41,13 @@ pub(super) fn deb(contents: &Contents, work: &Path) -> Result<String> {
             .args(["-Zgzip", "--root-owner-group", "--build", "tree", &file]),
     )?;
     Ok(file)
+}
+
+/// Returns the `Maintainer` field. As with Debian's tools, `email` may include a name.
+fn maintainer(name: &str, email: &str) -> String {
+    let (included, email) = email.trim_end_matches('>').split_once('<').unwrap_or(("", email));
+    let name = [name, included.trim()].into_iter().find(|name| !name.is_empty()).unwrap_or(NAME);
+    if email.is_empty() { name.to_owned() } else { format!("{name} <{email}>") }
 }
 
 /// Returns the highest glibc version in the output of `objdump -p`.
@@ -53,18 +62,25 @@ pub(super) fn rpm(contents: &Contents, work: &Path) -> Result<String> {
     contents.stage(&work.join("usr"), "/usr")?;
     let spec = contents.template("rpm/package.spec")?;
     write(&work.join("package.spec"), spec.replace("@LEVEL@", &contents.gzip_level.to_string()))?;
-    run(tool("rpmbuild", work)
-        .env("SOURCE_DATE_EPOCH", &contents.timestamp)
-        .args(["--define", &format!("_topdir {}", work.display())])
-        .args(["--quiet", "--nodeps", "-bb", "package.spec"]))?;
-    let file = format!("{NAME}-{}-1.{ARCH}.rpm", contents.version);
-    fs::rename(work.join("RPMS").join(ARCH).join(&file), work.join(&file))
+    let processor = contents.target.processor();
+    output(
+        tool("rpmbuild", work)
+            .env("SOURCE_DATE_EPOCH", &contents.timestamp)
+            .args(["--define", &format!("_topdir {}", work.display())])
+            .args(["--target", &format!("{processor}-linux")])
+            .args(["--quiet", "--nodeps", "-bb", "package.spec"]),
+    )?;
+    let file = format!("{NAME}-{}-1.{processor}.rpm", contents.version);
+    fs::rename(work.join("RPMS").join(processor).join(&file), work.join(&file))
         .with_context(|| format!("moving {file}"))?;
     Ok(file)
 }
 
 pub(super) fn archive(contents: &Contents, work: &Path) -> Result<String> {
-    let name = format!("{NAME}-{}-linux-{}", contents.version, architecture());
+    let name = format!(
+        "{NAME}-{}-{}-{}",
+        contents.version, contents.target.os, contents.target.architecture
+    );
     contents.stage(&work.join(&name), "/usr/local")?;
     let file = format!("{name}.tar");
     run(contents.tar(work, &file, (0, 0)).arg(&name))?;
@@ -74,6 +90,18 @@ pub(super) fn archive(contents: &Contents, work: &Path) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_maintainer_has_an_address_only_if_one_is_given() {
+        for (name, email, expected) in [
+            ("", "", "consul-rs"),
+            ("", "a@example.com", "consul-rs <a@example.com>"),
+            ("", "A B <a@example.com>", "A B <a@example.com>"),
+            ("C", "A B <a@example.com>", "C <a@example.com>"),
+        ] {
+            assert_eq!(maintainer(name, email), expected);
+        }
+    }
 
     #[test]
     fn glibc_versions_are_compared_as_numbers() {

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
-use super::{Contents, NAME, architecture, tool, write};
+use super::{Contents, NAME, tool, write};
 use crate::cargo::{output, root, run};
 
 /// The directory of each layer, with the owner of its files. HashiCorp's image runs as 100:1000 too.
@@ -36,14 +36,14 @@ pub(super) fn image(contents: &Contents, work: &Path) -> Result<String> {
         layers.push(add_blob(work, &contents.gzip(work, "layer")?, "layer.v1.tar+gzip")?);
     }
     let config = json!({
-        "architecture": architecture(),
+        "architecture": contents.target.architecture,
         "os": "linux",
         "config": serde_json::from_str::<Value>(&contents.template("image/config.json")?)?,
         "rootfs": {"type": "layers", "diff_ids": diff_ids},
     });
     write_index(work, &config, &layers, &contents.version)?;
 
-    let file = format!("{NAME}-{}-{}.oci.tar", contents.version, architecture());
+    let file = format!("{NAME}-{}-{}.oci.tar", contents.version, contents.target.architecture);
     run(contents.tar(work, &file, (0, 0)).args([
         "--directory=layout",
         "oci-layout",

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::read;
+use super::target::{TARGETS, Target};
 use crate::cargo::{cargo, output};
 
 const FILE_PREFIXES: [&str; 6] =
@@ -20,13 +21,18 @@ The license texts follow the list.
 
 ";
 
+/// Fails unless the file can be made for every platform.
+pub(crate) fn check() -> Result<()> {
+    TARGETS.into_iter().try_for_each(|target| third_party(target).map(drop))
+}
+
 /// Returns the file's text. Fails if a crate has no license text, or no license that `deny.toml` allows.
-pub(crate) fn third_party() -> Result<String> {
+pub(super) fn third_party(target: Target) -> Result<String> {
     let policy = read("deny.toml")?;
     let allowed = allowed_licenses(&policy);
     let mut document = INTRODUCTION.to_owned();
     let mut users = BTreeMap::<String, BTreeSet<String>>::new();
-    for package in linked_crates()? {
+    for package in linked_crates(target)? {
         let [name, version, license, manifest] = ["name", "version", "license", "manifest_path"]
             .map(|key| package[key].as_str().unwrap_or_default());
         ensure!(
@@ -56,16 +62,18 @@ pub(crate) fn third_party() -> Result<String> {
 }
 
 /// Returns the metadata of the third-party crates in the program.
-fn linked_crates() -> Result<Vec<Value>> {
+fn linked_crates(target: Target) -> Result<Vec<Value>> {
     // `cargo metadata` alone would include what only the features of tests need.
-    let tree = output(
-        cargo(&["tree", "--locked", "--package=consul", "--prefix=none"])
-            .args(["--edges=normal,no-proc-macro", "--color=never"]),
-    )?;
+    let tree = output(cargo(&["tree", "--locked", "--package=consul", "--prefix=none"]).args([
+        "--edges=normal,no-proc-macro",
+        "--color=never",
+        "--target",
+        target.triple,
+    ]))?;
     let linked: BTreeSet<&str> = tree.lines().collect();
     let metadata = output(
         cargo(&["metadata", "--locked", "--format-version=1"])
-            .arg(format!("--filter-platform={}-unknown-linux-gnu", std::env::consts::ARCH)),
+            .args(["--filter-platform", target.triple]),
     )?;
     let mut metadata: Value = serde_json::from_str(&metadata)?;
     let mut packages: Vec<Value> = serde_json::from_value(metadata["packages"].take())?;

@@ -1,57 +1,74 @@
 //! The command `package`: a Debian package, an RPM, a tar archive and a container image.
 //!
 //! The distribution's tools do the packing, from the templates in `packaging/`. Version, completions and man pages come
-//! from running the program, so packages are made on a machine of their architecture.
+//! from running the program, so packages for another platform also need a build for this machine.
 
 mod contents;
 mod formats;
 mod image;
 pub(crate) mod licenses;
 mod man;
+mod target;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::arguments::{Arguments, unknown_name};
 use crate::cargo::{cargo, output, root, run};
 use crate::steps::Steps;
 use contents::Contents;
+use target::Target;
 
 /// The name of all packages. Under the name `consul`, an upgrade would replace them by HashiCorp's higher version.
 const NAME: &str = "consul-rs";
 
-/// Makes a package in an empty directory and returns its file name.
-type Format = fn(&Contents, &Path) -> Result<String>;
+/// A kind of package.
+struct Format {
+    name: &'static str,
+    is_available: fn(Target) -> bool,
+    /// Makes the package in an empty directory and returns its file name.
+    make: fn(&Contents, &Path) -> Result<String>,
+}
 
-const FORMATS: &[(&str, Format)] = &[
-    ("deb", formats::deb),
-    ("rpm", formats::rpm),
-    ("tar", formats::archive),
-    ("image", image::image),
+const FORMATS: &[Format] = &[
+    Format { name: "deb", is_available: Target::is_linux, make: formats::deb },
+    Format { name: "rpm", is_available: Target::is_linux, make: formats::rpm },
+    Format { name: "tar", is_available: |_| true, make: formats::archive },
+    // Its base layer comes from this machine's apt sources.
+    Format { name: "image", is_available: |it| it.is_linux() && it.is_host(), make: image::image },
 ];
 
-/// Makes the named packages, or all.
+/// Makes the named packages, or all that the target has.
 pub(crate) fn package(mut arguments: Arguments) -> Result<()> {
-    let binary = arguments.path("--binary")?;
+    let triple = arguments.value("--target", "a target triple")?;
+    let target = triple.as_deref().map_or_else(Target::host, Target::parse)?;
+    let (binary, host_binary) = (arguments.path("--binary")?, arguments.path("--host-binary")?);
     let destination = arguments.path("--output")?.unwrap_or_else(|| root().join("target/packages"));
     let gzip_level = if arguments.switch("--quick") { 1 } else { 9 };
-    let named = arguments.operands()?;
-    let names: Vec<&str> = FORMATS.iter().map(|(name, _)| *name).collect();
-    if let Some(name) = named.iter().find(|name| !names.contains(&name.as_str())) {
-        return Err(unknown_name(name, &names));
-    }
-    let contents = Contents::collect(binary.map_or_else(build, Ok)?, gzip_level)?;
+    let formats = select_formats(&arguments.operands()?, target)?;
+    // A build of the checkout could have another version than the given program.
+    ensure!(
+        target.is_host() || binary.is_none() || host_binary.is_some(),
+        "this machine cannot run a program for {} to get its version and man pages; \
+         pass --host-binary with a build of the same release for this machine",
+        target.triple
+    );
+    let binary = binary.map_or_else(|| build(target), Ok)?;
+    target.verify(&binary)?;
+    let host_binary = match host_binary {
+        Some(path) => path,
+        None if target.is_host() => binary.clone(),
+        None => build(Target::host()?)?,
+    };
+    let contents = Contents::collect(target, binary, host_binary, gzip_level)?;
     fs::create_dir_all(&destination)
         .with_context(|| format!("creating {}", destination.display()))?;
 
     let mut steps = Steps::default();
-    for (name, make) in FORMATS {
-        if !named.is_empty() && !named.iter().any(|wanted| wanted == name) {
-            continue;
-        }
+    for Format { name, make, .. } in formats {
         steps.run(name, || {
             let work = tempfile::tempdir_in(&destination)?;
             let file = make(&contents, work.path())?;
@@ -63,16 +80,48 @@ pub(crate) fn package(mut arguments: Arguments) -> Result<()> {
     steps.finish()
 }
 
+fn select_formats(named: &[String], target: Target) -> Result<Vec<&'static Format>> {
+    let mut formats: Vec<_> = FORMATS.iter().filter(|it| (it.is_available)(target)).collect();
+    let names: Vec<&str> = formats.iter().map(|format| format.name).collect();
+    if let Some(name) = named.iter().find(|name| !names.contains(&name.as_str())) {
+        ensure!(
+            FORMATS.iter().all(|format| format.name != name),
+            "cannot make {name} for {} on this machine; choose from: {}",
+            target.triple,
+            names.join(", ")
+        );
+        return Err(unknown_name(name, &names));
+    }
+    formats.retain(|format| named.is_empty() || named.iter().any(|name| name == format.name));
+    Ok(formats)
+}
+
 /// Builds the program with its commit in the `Build` line, and returns its path.
-fn build() -> Result<PathBuf> {
-    println!("== building");
+fn build(target: Target) -> Result<PathBuf> {
+    let Target { triple, os, .. } = target;
+    ensure!(
+        os == std::env::consts::OS,
+        "building for {triple} requires the system libraries of {os}; run this command there, or pass --binary"
+    );
+    println!("== building for {triple}");
     let commit = git(&["describe", "--always", "--dirty", "--abbrev=10", "--exclude=*"]);
-    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
-    let target = root().join(target);
-    run(cargo(&["build", "--profile", "dist", "-p", "consul", "--locked", "--target-dir"])
-        .arg(&target)
-        .env("BUILD_COMMIT", commit.unwrap_or_default()))?;
-    Ok(target.join("dist/consul"))
+    let directory = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    let mut directory = root().join(directory);
+    let mut command = cargo(&["build", "--profile", "dist", "-p", "consul", "--locked"]);
+    command.arg("--target-dir").arg(&directory).env("BUILD_COMMIT", commit.unwrap_or_default());
+    if !target.is_host() {
+        command.args(["--target", triple]).envs(cross_linker(target));
+        directory.push(triple);
+    }
+    run(&mut command)?;
+    Ok(directory.join("dist/consul"))
+}
+
+/// Returns the variable that selects Debian's cross compiler as the linker, unless the user has set it.
+fn cross_linker(target: Target) -> Option<(String, String)> {
+    let key = format!("CARGO_TARGET_{}_LINKER", target.triple.to_uppercase().replace('-', "_"));
+    let is_needed = target.is_linux() && !target.is_host() && std::env::var_os(&key).is_none();
+    is_needed.then(|| (key, format!("{}-linux-gnu-gcc", target.processor())))
 }
 
 /// Returns the output of git, or `None` outside of a repository.
@@ -100,11 +149,34 @@ fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<()> {
         .with_context(|| format!("writing {}", path.display()))
 }
 
-/// Returns this machine's architecture as Debian and OCI name it.
-fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_target_gets_the_formats_that_it_has() {
+        for target in target::TARGETS {
+            let formats = select_formats(&[], target).unwrap();
+            let names: Vec<_> = formats.iter().map(|format| format.name).collect();
+            let expected = match (target.os, target.is_host()) {
+                ("linux", true) => "deb rpm tar image",
+                ("linux", false) => "deb rpm tar",
+                _ => "tar",
+            };
+            assert_eq!(names.join(" "), expected);
+        }
+    }
+
+    #[test]
+    fn impossible_requests_are_refused_before_building() {
+        let foreign = target::TARGETS.into_iter().find(|target| !target.is_host()).unwrap().triple;
+        for (words, remedy) in [
+            (["--target", "aarch64-apple-darwin", "deb"], "choose from: tar"),
+            (["--target", "windows", "tar"], "aarch64-unknown-linux-gnu"),
+            (["--target", foreign, "--binary=consul"], "pass --host-binary"),
+        ] {
+            let error = package(Arguments::new(words.into_iter().map(str::to_owned))).unwrap_err();
+            assert!(error.to_string().contains(remedy), "{error}");
+        }
     }
 }
