@@ -10,19 +10,18 @@ use crate::apply::Applier;
 use crate::budget::RowBudget;
 use crate::state::State;
 use crate::tables::Table;
+use crate::tables::rows::Rows;
 
 use reads::read_in_txn;
 pub(crate) use reads::read_only_txn;
-use rows::Rows;
 
 mod part;
 mod reads;
-mod rows;
 
 /// The entries by key, and the locked keys by session.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Kv {
-    rows: Rows,
+    rows: Rows<KvEntry>,
     /// The locked keys, as (session, key).
     locked: OrdSet<(Uuid, Text)>,
 }

@@ -18,6 +18,7 @@ pub(crate) mod kv_replication;
 mod lanes;
 pub(crate) mod lock_delay;
 pub(crate) mod query;
+mod rows;
 pub(crate) mod session;
 pub(crate) mod tombstone;
 

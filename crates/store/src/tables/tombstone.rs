@@ -1,31 +1,35 @@
 //! The tombstones of deleted keys, which keep the index of a prefix from decreasing when a key is deleted.
 
-use std::ops::Bound;
-
-use imbl::OrdMap;
 use model::{Index, Text};
 
 use crate::budget::RowBudget;
+use crate::tables::rows::{Keyed, Rows};
+
+impl Keyed for (Text, Index) {
+    fn key(&self) -> &[u8] {
+        &self.0
+    }
+}
 
 /// The deleted keys with the index of their deletion, until they are reaped.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tombstones {
-    rows: OrdMap<Text, Index>,
+    rows: Rows<(Text, Index)>,
 }
 
 impl Tombstones {
     /// Records a deletion, and replaces an older one of the same key.
     pub(crate) fn insert(&mut self, key: Text, index: Index) {
-        self.rows.insert(key, index);
+        self.rows.insert((key, index));
     }
 
     /// Returns the index of the key's last deletion, unless it was reaped.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Index> {
-        self.rows.get(key).copied()
+        self.rows.get(key).map(|(_, index)| *index)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.rows.len() == 0
     }
 
     /// Returns all tombstones, sorted by key.
@@ -35,8 +39,7 @@ impl Tombstones {
 
     /// Returns the tombstones from this key on, sorted by key.
     pub(crate) fn starting_at(&self, key: &[u8]) -> impl Iterator<Item = (&Text, Index)> {
-        let rows = self.rows.range::<_, [u8]>((Bound::Included(key), Bound::Unbounded));
-        rows.map(|(key, index)| (key, *index))
+        self.rows.from(key).map(|(key, index)| (key, *index))
     }
 
     /// Returns the index of the newest deletion of a key with this prefix; 0 if there is none.
@@ -54,8 +57,10 @@ impl Tombstones {
         let (count, newest) =
             expired().fold((0, 0), |(count, newest), (_, index)| (count + 1, index.max(newest)));
         if count > all.rows.len() / 2 {
-            let kept = all.iter().filter(|(_, index)| *index > upto);
-            self.rows = kept.map(|(key, index)| (key.clone(), index)).collect();
+            self.rows = Rows::default();
+            for (key, index) in all.iter().filter(|(_, index)| *index > upto) {
+                self.insert(key.clone(), index);
+            }
         } else {
             for (key, _) in expired().take(count) {
                 self.rows.remove(key);

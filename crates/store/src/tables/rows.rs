@@ -3,6 +3,7 @@
 //! A plain persistent B-tree of entries would keep clones of some entries as separators in its branches.
 //! These clones keep overwritten values alive (10 % of all, measured), and copying a branch updates reference counts all over the memory.
 //! Here the separators are short keys of their own, one for each leaf.
+//! Keys that are inserted in order also fill the leaves, while they leave those of a B-tree half empty.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -19,28 +20,45 @@ const LEAF_MIN: usize = LEAF_MAX / 4;
 /// A prefix of a real key that separates two leaves. Most are short enough to be stored inline.
 type Separator = Text;
 
+/// An entry that contains its key.
+pub(super) trait Keyed: Clone {
+    fn key(&self) -> &[u8];
+}
+
+impl Keyed for KvEntry {
+    fn key(&self) -> &[u8] {
+        Self::key(self)
+    }
+}
+
 /// The entries, sorted by key.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Rows {
+#[derive(Debug, Clone)]
+pub(super) struct Rows<E> {
     /// The leaves by separator. All keys of a leaf are at least its separator, and all keys of earlier leaves are less. No
     /// leaf is empty.
-    leaves: OrdMap<Separator, Arc<Vec<KvEntry>>>,
+    leaves: OrdMap<Separator, Arc<Vec<E>>>,
     len: usize,
 }
 
-impl Rows {
+impl<E> Default for Rows<E> {
+    fn default() -> Self {
+        Self { leaves: OrdMap::new(), len: 0 }
+    }
+}
+
+impl<E: Keyed> Rows<E> {
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Option<&KvEntry> {
+    pub(super) fn get(&self, key: &[u8]) -> Option<&E> {
         let (_, leaf) = self.leaves.get_prev(key)?;
         let at = search(leaf, key).ok()?;
         Some(&leaf[at])
     }
 
     /// Inserts an entry. Returns the one that it replaces.
-    pub(super) fn insert(&mut self, entry: KvEntry) -> Option<KvEntry> {
+    pub(super) fn insert(&mut self, entry: E) -> Option<E> {
         let Some((_, leaf)) = self.leaves.get_prev_mut(entry.key()) else {
             // The map is empty, or the key is less than all separators.
             self.leaves.insert(Separator::default(), Arc::new(vec![entry]));
@@ -70,7 +88,7 @@ impl Rows {
     }
 
     /// Removes an entry.
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<KvEntry> {
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<E> {
         let (_, leaf) = self.leaves.get_prev(key)?;
         let at = search(leaf, key).ok()?;
         let (separator, leaf) = self.leaves.get_prev_mut(key)?;
@@ -90,8 +108,8 @@ impl Rows {
     }
 
     /// Removes the entries with a key prefix, and passes them to `removed` in order. Whole leaves go in one step.
-    pub(super) fn remove_prefix(&mut self, prefix: &[u8], mut removed: impl FnMut(&KvEntry)) {
-        let has_prefix = |entry: &KvEntry| entry.key().starts_with(prefix);
+    pub(super) fn remove_prefix(&mut self, prefix: &[u8], mut removed: impl FnMut(&E)) {
+        let has_prefix = |entry: &E| entry.key().starts_with(prefix);
         loop {
             let Some(first) = self.from(prefix).next().filter(|entry| has_prefix(entry)).cloned()
             else {
@@ -130,12 +148,12 @@ impl Rows {
         }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &KvEntry> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &E> {
         self.leaves.values().flat_map(|leaf| leaf.iter())
     }
 
     /// Returns the entries whose key is at least `key`.
-    pub(super) fn from<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a KvEntry> {
+    pub(super) fn from(&self, key: &[u8]) -> impl Iterator<Item = &E> {
         let first = self.leaves.get_prev(key).map_or(key, |(separator, _)| separator.as_bytes());
         let skipped =
             self.leaves.get(first).map_or(0, |leaf| search(leaf, key).unwrap_or_else(|at| at));
@@ -147,20 +165,20 @@ impl Rows {
 }
 
 /// Returns the position of a key in a leaf, or the position at which to insert it as an error.
-fn search(leaf: &[KvEntry], key: &[u8]) -> Result<usize, usize> {
+fn search<E: Keyed>(leaf: &[E], key: &[u8]) -> Result<usize, usize> {
     leaf.binary_search_by(|entry| entry.key().cmp(key))
 }
 
 /// Splits a full leaf before an entry is inserted at position `at`.
 ///
 /// Inserting at the end splits there, so that keys inserted in order leave full leaves behind.
-fn split_leaf(leaf: &mut Vec<KvEntry>, at: usize) -> Vec<KvEntry> {
+fn split_leaf<E>(leaf: &mut Vec<E>, at: usize) -> Vec<E> {
     let keep = if at == leaf.len() { at } else { leaf.len() / 2 };
     leaf.split_off(keep)
 }
 
 /// Returns the shortest separator between two leaves.
-fn separator_between(left: &[KvEntry], right: &[KvEntry]) -> Separator {
+fn separator_between<E: Keyed>(left: &[E], right: &[E]) -> Separator {
     let (Some(left), Some(right)) = (left.last(), right.first()) else {
         return Separator::default();
     };
@@ -192,13 +210,23 @@ mod tests {
         })
     }
 
+    #[test]
+    fn keys_in_order_fill_the_leaves() {
+        let mut rows = Rows::default();
+        for number in 0..10 * LEAF_MAX {
+            rows.insert(entry(&number.to_be_bytes(), 1));
+        }
+        let capacities: Vec<usize> = rows.leaves.values().map(|leaf| leaf.capacity()).collect();
+        assert_eq!(capacities, [LEAF_MAX; 10]);
+    }
+
     proptest! {
         #[test]
         fn behaves_like_btree_map(
             steps in proptest::collection::vec((any::<bool>(), key()), 0..600),
             probe in proptest::collection::vec(0u8..4, 0..4),
         ) {
-            let mut rows = Rows::default();
+            let mut rows = Rows::<KvEntry>::default();
             let mut plain = BTreeMap::new();
             let mut versions = Vec::new();
             for (number, (is_insert, key)) in (1u64..).zip(steps) {
