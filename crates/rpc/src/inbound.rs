@@ -460,7 +460,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
     /// Encodes a response if it fits into a frame, and otherwise adds it to the long ones. Called only when there is output capacity.
     fn respond(&mut self, call: Call, reply: Reply) {
         let before = self.queue.len();
-        let encode = |out: &mut Vec<u8>| encoder::write_bounded(out, &reply, PAYLOAD_MAX);
+        let encode = |out: &mut Vec<u8>| encoder::write_bounded(Some(out), &reply, PAYLOAD_MAX);
         if self.queue.push_encoded(Kind::Response, call.id, encode).is_ok() {
             self.responding.charge(self.queue.len() - before);
         } else {

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::msgpack;
 
+mod deserializer;
+
 /// Encoding error. Only types that the format can't express, and failing writers, result in one.
 #[derive(Debug, thiserror::Error)]
 #[error("encoding a value: {0}")]
@@ -25,7 +27,10 @@ pub enum DecodeError {
 
 /// Encodes a value.
 pub fn to_vec<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, EncodeError> {
-    Ok(rmp_serde::to_vec(value)?)
+    // `rmp_serde::to_vec` has its own type of writer, for which each encoder would be compiled again.
+    let mut out = Vec::new();
+    append(&mut out, value)?;
+    Ok(out)
 }
 
 /// Encodes a value, and appends it to `out`.
@@ -48,7 +53,7 @@ pub fn from_slice<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeEr
     let mut structure = msgpack::Decoder::new(bytes);
     structure.skip()?;
     structure.finish()?;
-    Ok(rmp_serde::from_slice(bytes)?)
+    Ok(deserializer::decode(bytes)?)
 }
 
 #[cfg(test)]

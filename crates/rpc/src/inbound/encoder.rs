@@ -16,21 +16,22 @@ pub(super) type Reply = Result<Response, ServerError>;
 /// Bounds the encoded bytes in memory. Each piece waits for a worker thread, so much smaller ones would cost throughput.
 const PIECE_SIZE: usize = 16 * PAYLOAD_MAX;
 
-/// Encodes a reply, and fails as soon as it exceeds `size_max` bytes.
+/// Encodes a reply, and fails as soon as it exceeds `size_max` bytes. Without `out`, it only measures the reply.
 pub(super) fn write_bounded(
-    out: impl io::Write,
+    out: Option<&mut Vec<u8>>,
     reply: &Reply,
     size_max: usize,
 ) -> Result<(), EncodeError> {
     compact::write(&mut BoundedWriter { out, remaining: size_max }, reply)
 }
 
-struct BoundedWriter<W> {
-    out: W,
+/// The only writer of replies, since each type of writer adds a copy of all their encoders to the program.
+struct BoundedWriter<'a> {
+    out: Option<&'a mut Vec<u8>>,
     remaining: usize,
 }
 
-impl<W: io::Write> io::Write for BoundedWriter<W> {
+impl io::Write for BoundedWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.write_all(bytes).map(|()| bytes.len())
     }
@@ -38,11 +39,14 @@ impl<W: io::Write> io::Write for BoundedWriter<W> {
     #[inline]
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.remaining = self.remaining.checked_sub(bytes.len()).ok_or(io::ErrorKind::WriteZero)?;
-        self.out.write_all(bytes)
+        if let Some(out) = &mut self.out {
+            out.extend_from_slice(bytes);
+        }
+        Ok(())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.out.flush()
+        Ok(())
     }
 }
 
@@ -85,12 +89,12 @@ impl Encoder {
     /// Encodes everything but the rows of the reply's list.
     fn start(&mut self, mut reply: Reply) -> Result<(), EncodeError> {
         // Measured first, because the protocol can't replace a response by an error after its first part.
-        if write_bounded(io::sink(), &reply, self.size_max).is_err() {
+        if write_bounded(None, &reply, self.size_max).is_err() {
             let text = format!("the response exceeds the maximum of {} bytes", self.size_max);
             reply = Err(ServerError::Failed(Error::Internal(text)));
         }
         self.rows = list_of(&mut reply).map(|list| list.take_rows(1));
-        self.buffer = compact::to_vec(&reply)?;
+        write_bounded(Some(&mut self.buffer), &reply, usize::MAX)?;
         let Some(count @ 1..) = self.rows.as_ref().map(|rows| rows.remaining()) else {
             return Ok(());
         };
@@ -98,7 +102,8 @@ impl Encoder {
         if let Some(list) = list_of(&mut reply) {
             list.take_rows(0);
         }
-        let mut empty = compact::to_vec(&reply)?;
+        let mut empty = Vec::new();
+        write_bounded(Some(&mut empty), &reply, usize::MAX)?;
         let header = empty.iter().zip(&self.buffer).take_while(|(a, b)| a == b).count();
         self.suffix = empty.split_off(header + 1);
         self.buffer.truncate(header);
