@@ -14,6 +14,7 @@ mod cargo;
 mod check;
 mod cluster;
 mod console;
+mod layout;
 mod package;
 mod planted;
 #[cfg(target_os = "linux")]
@@ -63,6 +64,12 @@ const COMMANDS: &[Command] = &[
         operands: "[deb | rpm | tar | image]… [--target TRIPLE] [--binary PATH] [--host-binary PATH] [--output DIRECTORY] [--quick]",
         about: "make packages and the container image in target/packages; requires Debian's tools and rpmbuild; --host-binary: the same release for this machine, which prints the man pages for another target; --quick: compress lightly",
         run: package::package,
+    },
+    Command {
+        name: "functions",
+        operands: "FILE PROGRAM [ARGUMENT…]",
+        about: "run a program and append the names of the functions that it calls to FILE; package and bench order the code by such lists",
+        run: layout::functions,
     },
     Command {
         name: "sim",

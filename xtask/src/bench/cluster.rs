@@ -195,10 +195,15 @@ impl Cluster {
 
     /// Starts a client agent, and waits until it is idle.
     pub(super) fn client_agent(&self, setup: &Setup) -> Result<Agent> {
+        self.client_agent_with(setup, json!({}))
+    }
+
+    /// Like [`Self::client_agent`], with these further settings.
+    pub(super) fn client_agent_with(&self, setup: &Setup, further: Value) -> Result<Agent> {
         let [ports] = Ports::free()?;
         let all: Vec<Ports> = self.servers.iter().map(|server| server.ports).collect();
         let start = Instant::now();
-        let mut client = Agent::launch(setup, "bench-client", ports, &settings(&all, json!({})))?;
+        let mut client = Agent::launch(setup, "bench-client", ports, &settings(&all, further))?;
         client.wait_until_ready(start)?;
         client.settle()?;
         Ok(client)

@@ -27,6 +27,7 @@ mod overload;
 mod probe;
 pub(crate) mod process;
 mod random;
+pub(crate) mod roles;
 mod s3;
 mod services;
 mod snapshots;
@@ -45,7 +46,8 @@ use self::event_loop::Collector;
 use self::process::Agent;
 use self::table::Measure;
 use crate::arguments::{Arguments, unknown_name};
-use crate::cargo::{cargo, root, run};
+use crate::cargo::root;
+use crate::package::build_for_host;
 
 /// A benchmark, which yields one or more rows of the table.
 struct Benchmark {
@@ -200,11 +202,12 @@ pub(crate) fn bench(mut arguments: Arguments) -> Result<()> {
     if let Some(name) = named.iter().find(|name| !names.contains(&name.as_str())) {
         return Err(unknown_name(name, &names));
     }
-    if !as_built && binary.is_none() {
-        println!("== building");
-        run(&mut cargo(&["build", "--profile", "dist", "-p", "consul", "--locked"]))?;
-    }
-    let setup = Setup::new(binary.unwrap_or_else(|| root().join("target/dist/consul")), quick)?;
+    let program = match binary {
+        Some(path) => path,
+        None if as_built => root().join("target/dist/consul"),
+        None => build_for_host()?,
+    };
+    let setup = Setup::new(program, quick)?;
     let original = original.map(|program| Setup::new(program, quick)).transpose()?;
     raise_open_files()?;
     benchmarks

@@ -324,7 +324,7 @@ pub(crate) fn cpu_of(path: &str) -> Result<Duration> {
 }
 
 /// Finds ports that are free now.
-fn free_ports(count: usize) -> Result<Vec<u16>> {
+pub(super) fn free_ports(count: usize) -> Result<Vec<u16>> {
     // All listeners stay open until the last port is found, so that no two ports are the same.
     let mut held = Vec::with_capacity(count);
     let mut ports = Vec::with_capacity(count);

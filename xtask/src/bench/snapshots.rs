@@ -47,7 +47,12 @@ const FIRST_MAX: Duration = Duration::from_secs(60);
 
 /// Measures the memory of a snapshot agent that has saved and verified its first snapshot and is idle.
 pub(super) fn snapshot_agent(setup: &Setup) -> Result<Vec<Measure>> {
-    let agent = setup.agent()?;
+    let memory = run_snapshot_agent(setup, &setup.agent()?)? / MEGABYTE;
+    Ok(vec![Measure::at_most("idle snapshot agent: memory", "MB", memory, 12.0)])
+}
+
+/// Runs a snapshot agent until it is idle after its first snapshot, and returns its memory in bytes.
+pub(super) fn run_snapshot_agent(setup: &Setup, agent: &Agent) -> Result<f64> {
     let folder = setup.scratch.path().join("kept");
     let mut snapshot_agent = Command::new(&setup.program)
         .args(["snapshot", "agent", "-interval=1h"])
@@ -62,8 +67,7 @@ pub(super) fn snapshot_agent(setup: &Setup) -> Result<Vec<Measure>> {
         .kill()
         .and_then(|()| snapshot_agent.wait())
         .context("stopping the snapshot agent")?;
-    let memory = memory? / MEGABYTE;
-    Ok(vec![Measure::at_most("idle snapshot agent: memory", "MB", memory, 12.0)])
+    memory
 }
 
 fn idle_memory(process: u32, folder: &Path) -> Result<f64> {

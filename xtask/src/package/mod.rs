@@ -18,6 +18,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::arguments::{Arguments, unknown_name};
 use crate::cargo::{cargo, output, root, run};
+use crate::layout;
 use crate::steps::Steps;
 use contents::Contents;
 use target::Target;
@@ -61,7 +62,7 @@ pub(crate) fn package(mut arguments: Arguments) -> Result<()> {
     let host_binary = match host_binary {
         Some(path) => path,
         None if target.is_host() => binary.clone(),
-        None => build(Target::host()?)?,
+        None => build_for_host()?,
     };
     let contents = Contents::collect(target, binary, host_binary, gzip_level)?;
     fs::create_dir_all(&destination)
@@ -106,15 +107,21 @@ fn build(target: Target) -> Result<PathBuf> {
     println!("== building for {triple}");
     let commit = git(&["describe", "--always", "--dirty", "--abbrev=10", "--exclude=*"]);
     let directory = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
-    let mut directory = root().join(directory);
+    let directory = root().join(directory);
     let mut command = cargo(&["build", "--profile", "dist", "-p", "consul", "--locked"]);
     command.arg("--target-dir").arg(&directory).env("BUILD_COMMIT", commit.unwrap_or_default());
-    if !target.is_host() {
-        command.args(["--target", triple]).envs(cross_linker(target));
-        directory.push(triple);
+    if target.is_host() {
+        let program = directory.join("dist/consul");
+        return layout::build(&mut command, &program).map(|()| program);
     }
-    run(&mut command)?;
-    Ok(directory.join("dist/consul"))
+    run(command.args(["--target", triple]).envs(cross_linker(target)))?;
+    println!("the code is not ordered, because this machine cannot run it");
+    Ok(directory.join(triple).join("dist/consul"))
+}
+
+/// Builds the program as it is packaged for this machine, and returns its path.
+pub(crate) fn build_for_host() -> Result<PathBuf> {
+    build(Target::host()?)
 }
 
 /// Returns the variable that selects Debian's cross compiler as the linker, unless the user has set it.
