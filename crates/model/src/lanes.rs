@@ -138,13 +138,18 @@ pub struct SourceUsage {
 impl Error {
     /// Creates the refusal of a write beyond the budget of its lane.
     pub fn over_budget(lane: Lane, limit: u64, retry_seconds: u16) -> Self {
-        Self::Unavailable(format!(
-            "{REFUSAL}{retry_seconds}s: the {} lane has a budget of {limit}/s (see consul operator limits); nothing was changed",
-            lane.name()
-        ))
+        let lane = lane.name();
+        let cause =
+            format!("the {lane} lane has a budget of {limit}/s (see consul operator limits)");
+        Self::overloaded(&cause, retry_seconds)
     }
 
-    /// Returns when to retry, if this is an error of [`over_budget`](Self::over_budget) on any member.
+    /// Creates the refusal of a write that can be repeated after so many seconds.
+    pub fn overloaded(cause: &str, retry_seconds: u16) -> Self {
+        Self::Unavailable(format!("{REFUSAL}{retry_seconds}s: {cause}; nothing was changed"))
+    }
+
+    /// Returns when to retry, if this is an error of [`overloaded`](Self::overloaded) on any member.
     pub fn retry_after(&self) -> Option<Duration> {
         let Self::Unavailable(text) = self.kind() else { return None };
         let (seconds, _) = text.strip_prefix(REFUSAL)?.split_once('s')?;

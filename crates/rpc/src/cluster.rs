@@ -12,6 +12,7 @@ use model::{
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::ByteStream;
+use crate::overload::with_retry_after;
 
 mod max_stale;
 
@@ -252,7 +253,7 @@ impl Cluster {
     ) -> Result<CommandResponse, Error> {
         let feature = command.feature();
         let result = self.0.write(command, options).await;
-        result.map_err(|error| FeatureLevel::name_feature(error, feature))
+        result.map_err(|error| FeatureLevel::name_feature(with_retry_after(error), feature))
     }
 
     /// Takes a snapshot of the whole state.

@@ -34,6 +34,7 @@ use crate::envelope::RequestMessage;
 use crate::frame::{self, Assembler, ByteBudget, FrameError, Kind, PAYLOAD_MAX};
 use crate::frame_io::{BATCH_MAX, FrameIo, SendQueue};
 use crate::limits::Budgets;
+use crate::overload::{TOO_MANY_BYTES, TOO_MANY_REQUESTS};
 use crate::protocol::{PROGRESS_INTERVAL, Protocol, RESPONSE, WRITE_TIMEOUT};
 use crate::turn::{self, Quota, TurnEnd};
 use crate::{Request, Response, RpcHandler, ServerError};
@@ -444,13 +445,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
         let is_full = self.count() >= calls_max(self.protocol)
             || self.shared.requests.load(Ordering::Relaxed) >= self.shared.requests_max;
         if is_full {
-            return Err(Error::Unavailable(
-                "this server has too many concurrent requests".to_owned(),
-            ));
+            return Err(Error::Unavailable(TOO_MANY_REQUESTS.to_owned()));
         }
-        RequestPermit::acquire(&self.shared, &self.running_bytes, size).ok_or_else(|| {
-            Error::Unavailable("the concurrent requests of this server are too large".to_owned())
-        })
+        RequestPermit::acquire(&self.shared, &self.running_bytes, size)
+            .ok_or_else(|| Error::Unavailable(TOO_MANY_BYTES.to_owned()))
     }
 
     fn respond_with_error(&mut self, id: u32, error: Error) {

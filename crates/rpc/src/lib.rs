@@ -31,6 +31,7 @@ mod pool;
 mod dialer;
 
 mod outbound;
+mod overload;
 
 mod listener;
 

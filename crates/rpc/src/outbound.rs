@@ -21,6 +21,7 @@ use crate::CallError;
 use crate::frame::{self, Assembler, FrameError, Kind};
 use crate::frame_io::{FrameIo, SendQueue};
 use crate::message::Message;
+use crate::overload::{BYTES_QUEUED, CALLS_PENDING};
 use crate::protocol::{PING_AFTER, PONG_TIMEOUT, Protocol, REQUEST};
 use crate::turn::{self, Quota, TurnEnd};
 
@@ -124,12 +125,12 @@ impl Connection {
         }
         let calls_max = self.protocol.calls_max();
         if state.calls.len() >= calls_max {
-            let text = format!("{calls_max} calls to this server are already pending");
+            let text = format!("{calls_max} {CALLS_PENDING}");
             return Err(SendError::Full(text));
         }
         let queue_max = self.protocol.queue_max();
         if state.queue.len() + message.len() > queue_max {
-            let text = format!("{queue_max} bytes are already queued for this server");
+            let text = format!("{queue_max} {BYTES_QUEUED}");
             return Err(SendError::Full(text));
         }
         // The ids wrap around after four billion calls, and an old call may still be pending.
