@@ -80,6 +80,7 @@ impl Arguments {
     }
 
     /// Returns the remaining words, including flags that are meant for another program.
+    #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
     pub(crate) fn into_words(self) -> Vec<String> {
         self.words
     }

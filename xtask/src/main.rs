@@ -14,6 +14,7 @@ mod cargo;
 mod check;
 mod cluster;
 mod console;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod layout;
 mod package;
 mod planted;
@@ -65,6 +66,7 @@ const COMMANDS: &[Command] = &[
         about: "make packages and the container image in target/packages; requires Debian's tools and rpmbuild; --host-binary: the same release for this machine, which prints the man pages for another target; --quick: compress lightly",
         run: package::package,
     },
+    #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
     Command {
         name: "functions",
         operands: "FILE PROGRAM [ARGUMENT…]",

@@ -27,6 +27,7 @@ mod overload;
 mod probe;
 pub(crate) mod process;
 mod random;
+#[cfg(target_arch = "x86_64")]
 pub(crate) mod roles;
 mod s3;
 mod services;

@@ -2,11 +2,11 @@
 //!
 //! Linux maps at least 64 KiB around each page of code that runs, so a few thousand scattered functions keep most of the
 //! program resident. The order is recorded for each build, since the names of functions change between builds.
+//! This needs lld, which Rust uses only for Linux on x86_64.
 
 mod link;
-#[cfg(all(test, target_os = "linux", target_arch = "x86_64"))]
+#[cfg(test)]
 mod tests;
-#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod trace;
 
 use std::collections::BTreeMap;
@@ -23,28 +23,13 @@ use crate::arguments::{Arguments, UsageError};
 use crate::bench::roles::{self, Role};
 use crate::cargo::run;
 
-/// Enough time for gossip, anti-entropy and an update of coordinates.
-const IDLE_TIME: Duration = Duration::from_secs(35);
-
-/// Whether the tracer works on this machine. It is also the platform on which Rust links with lld.
-const IS_SUPPORTED: bool = cfg!(all(target_os = "linux", target_arch = "x86_64"));
-
-#[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
-mod trace {
-    use std::path::Path;
-
-    pub(super) fn record(_: &Path, _: &[String], _: &Path) -> anyhow::Result<()> {
-        anyhow::bail!("tracing requires Linux on x86_64")
-    }
-}
+/// Enough time for the tasks that run once a minute.
+const IDLE_TIME: Duration = Duration::from_secs(65);
 
 /// Runs the command that builds `program` for this machine, and then orders the program's code.
 ///
 /// If only the ordering fails, this prints a warning and keeps the program as it was built.
 pub(crate) fn build(command: &mut Command, program: &Path) -> Result<()> {
-    if !IS_SUPPORTED {
-        return run(command);
-    }
     link::save_inputs(command, program);
     run(command)?;
     println!("== ordering the code");

@@ -18,7 +18,6 @@ use anyhow::{Context, Result, ensure};
 
 use crate::arguments::{Arguments, unknown_name};
 use crate::cargo::{cargo, output, root, run};
-use crate::layout;
 use crate::steps::Steps;
 use contents::Contents;
 use target::Target;
@@ -107,16 +106,21 @@ fn build(target: Target) -> Result<PathBuf> {
     println!("== building for {triple}");
     let commit = git(&["describe", "--always", "--dirty", "--abbrev=10", "--exclude=*"]);
     let directory = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
-    let directory = root().join(directory);
+    let mut directory = root().join(directory);
     let mut command = cargo(&["build", "--profile", "dist", "-p", "consul", "--locked"]);
     command.arg("--target-dir").arg(&directory).env("BUILD_COMMIT", commit.unwrap_or_default());
-    if target.is_host() {
-        let program = directory.join("dist/consul");
-        return layout::build(&mut command, &program).map(|()| program);
+    if !target.is_host() {
+        command.args(["--target", triple]).envs(cross_linker(target));
+        directory.push(triple);
     }
-    run(command.args(["--target", triple]).envs(cross_linker(target)))?;
-    println!("the code is not ordered, because this machine cannot run it");
-    Ok(directory.join(triple).join("dist/consul"))
+    let program = directory.join("dist/consul");
+    #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+    if target.is_host() {
+        return crate::layout::build(&mut command, &program).map(|()| program);
+    }
+    run(&mut command)?;
+    println!("the code is not ordered: that requires building on and for Linux on x86_64");
+    Ok(program)
 }
 
 /// Builds the program as it is packaged for this machine, and returns its path.
