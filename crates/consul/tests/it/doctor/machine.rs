@@ -10,6 +10,7 @@ use super::{at, wait_for};
 use crate::process::Agent;
 
 /// Returns the output of a command, or `None` with a message if it does not work on this machine.
+#[expect(clippy::print_stderr, reason = "a skipped test says why")]
 fn try_tool(words: &[&str]) -> Option<String> {
     let output = Command::new(words[0]).args(&words[1..]).output();
     if !output.as_ref().is_ok_and(|it| it.status.success()) {
