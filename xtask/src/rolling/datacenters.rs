@@ -7,15 +7,19 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use serde_json::json;
 
-use super::{Agent, Cluster, RETRY_INTERVAL, TIMEOUT, get_json};
+use super::{Agent, Cluster, RETRY_INTERVAL, Release, TIMEOUT, get_json};
 use crate::bench::connection::succeed;
+
+/// The first release whose agents reach other datacenters.
+const WAN_SINCE: Release = [0, 2];
 
 /// Joins a datacenter of one new server at 127.0.0.`number`, writes and reads in both directions, and lets it leave.
 pub(super) fn federate(cluster: &Cluster<'_>, folder: &Path, number: u8) -> Result<()> {
     let datacenter = format!("dc{number}");
-    println!("writing and reading between the new agents and {datacenter}");
-    let upgraded = || cluster.agents.iter().filter(|agent| agent.is_new);
-    let servers = || upgraded().filter(|agent| agent.is_server);
+    println!("writing and reading between dc1 and {datacenter}");
+    let old_has_wan = cluster.old_release >= WAN_SINCE;
+    let with_wan = || cluster.agents.iter().filter(|agent| agent.is_new || old_has_wan);
+    let servers = || with_wan().filter(|agent| agent.is_server);
     let settings = json!({
         "server": true,
         "bootstrap": true,
@@ -28,7 +32,7 @@ pub(super) fn federate(cluster: &Cluster<'_>, folder: &Path, number: u8) -> Resu
     wait_for_datacenters(&remote, 2)?;
     servers().try_for_each(|server| wait_for_datacenters(server, 2))?;
     write_and_read(&remote, "dc1")?;
-    upgraded().try_for_each(|agent| write_and_read(agent, &datacenter))?;
+    with_wan().try_for_each(|agent| write_and_read(agent, &datacenter))?;
     remote.stop()?;
     servers().try_for_each(|server| wait_for_datacenters(server, 1))
 }
