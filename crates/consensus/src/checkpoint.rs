@@ -101,11 +101,14 @@ pub(crate) fn list(disk: &dyn Disk) -> io::Result<Vec<EntryId>> {
 
 /// Removes all checkpoints that needn't be kept.
 pub(crate) fn remove_old(disk: &dyn Disk) -> io::Result<()> {
-    let found = list(disk)?;
-    for id in found.iter().rev().skip(kept(disk)) {
-        disk.remove(&file_name(*id))?;
+    for id in list(disk)?.iter().rev().skip(kept(disk)) {
+        match disk.retire(&file_name(*id)) {
+            // Making a checkpoint and installing one may end at the same time.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            result => result?,
+        }
     }
-    if found.len() > kept(disk) { disk.sync_dir() } else { Ok(()) }
+    Ok(())
 }
 
 /// Writes a checkpoint. Buffers one block in memory.

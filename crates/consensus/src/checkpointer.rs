@@ -8,7 +8,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use crate::checkpoint;
-use crate::disk::Disk;
+use crate::checkpoint_pacing::PacedWriter;
+use crate::disk::{Disk, Workers};
 use crate::durable;
 use crate::log::Log;
 use crate::metrics;
@@ -134,11 +135,18 @@ impl Checkpointer {
     ) -> io::Result<CheckpointFile> {
         let file_meta = to_file_meta(meta);
         let name = checkpoint::file_name(file_meta.last);
-        let disk = Arc::clone(&self.disk);
+        let (disk, log) = (Arc::clone(&self.disk), self.log.clone());
         let write = move || {
+            let _scope = scheduler::profile::enter("raft;write checkpoint");
             let file = disk.create(TEMPORARY_FILE)?;
             let mut writer = checkpoint::Writer::new(Arc::clone(&file), &file_meta)?;
-            view.write_to(&mut writer)?;
+            let log_bytes = || log.counts().bytes;
+            match disk.workers() {
+                Workers::Threads => {
+                    view.write_to(&mut PacedWriter::new(&mut writer, &*file, &log_bytes))?
+                }
+                Workers::Tasks => view.write_to(&mut writer)?,
+            }
             writer.finish()?;
             Ok(file)
         };

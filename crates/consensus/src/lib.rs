@@ -25,6 +25,7 @@ pub mod disk;
 
 mod barrier;
 mod checkpoint;
+mod checkpoint_pacing;
 mod checkpoint_policy;
 mod checkpointer;
 mod durable;

@@ -5,7 +5,9 @@
 //! All calls block. If [`Disk::workers`] returns [`Workers::Threads`], all but short ones are made on separate threads.
 
 mod memory;
+pub(crate) mod pacing;
 mod real;
+mod reclaim;
 
 use std::fmt;
 use std::io;
@@ -33,6 +35,12 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
 
     /// Removes a file; open handles stay usable.
     fn remove(&self, name: &str) -> io::Result<()>;
+
+    /// Removes a large file durably; open handles stay usable. Its space may be freed later, to keep syncs quick.
+    fn retire(&self, name: &str) -> io::Result<()> {
+        self.remove(name)?;
+        self.sync_dir()
+    }
 
     /// Renames a file atomically, and replaces an existing one.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
@@ -80,6 +88,11 @@ pub trait File: fmt::Debug + Send + Sync {
 
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
+
+    /// Extends an empty file to `len`, and reserves that space if possible, so that other files can't take it.
+    fn reserve(&self, len: u64) -> io::Result<()> {
+        self.set_len(len)
+    }
 
     /// Fills the file with zeros up to `len`, so that later writes don't have to allocate blocks.
     fn write_zeros(&self, len: u64) -> io::Result<()> {

@@ -1,13 +1,15 @@
 //! Files in a directory of the file system.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
-use rustix::fs::FlockOperation;
+use rustix::fs::{FallocateFlags, FlockOperation};
 
+use super::reclaim::Reclaimer;
 use super::{Disk, File, Workers};
 
 /// Lock file of the directory. It is never removed: otherwise two processes could lock different files of this name.
@@ -24,6 +26,8 @@ pub struct RealDisk {
     directory: fs::File,
     /// The locked file; closing it releases the lock.
     lock: Mutex<Option<fs::File>>,
+    files: Mutex<OpenFiles>,
+    reclaimer: Arc<Reclaimer>,
 }
 
 impl RealDisk {
@@ -37,11 +41,45 @@ impl RealDisk {
             fs::File::open(parent)?.sync_all()?;
         }
         let directory = fs::File::open(path)?;
-        Ok(Self { path: path.to_path_buf(), directory, lock: Mutex::new(None) })
+        Ok(Self {
+            path: path.to_path_buf(),
+            directory,
+            lock: Mutex::new(None),
+            files: Mutex::default(),
+            reclaimer: Arc::default(),
+        })
     }
 
     fn path(&self, name: &str) -> PathBuf {
         self.path.join(name)
+    }
+
+    fn files(&self) -> MutexGuard<'_, OpenFiles> {
+        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn open_shared(&self, name: &str) -> io::Result<Arc<RealFile>> {
+        // Locked first, so that the file can't be retired before it is registered.
+        let mut files = self.files();
+        files.register(fs::File::options().read(true).write(true).open(self.path(name))?)
+    }
+}
+
+/// The open files by device and inode. All handles of a file are one value, so that the last of them is known.
+#[derive(Debug, Default)]
+struct OpenFiles(BTreeMap<(u64, u64), Weak<RealFile>>);
+
+impl OpenFiles {
+    /// Returns the handle that the file already has, or a new one.
+    fn register(&mut self, file: fs::File) -> io::Result<Arc<RealFile>> {
+        let metadata = file.metadata()?;
+        self.0.retain(|_, handle| handle.strong_count() > 0);
+        let known = self.0.entry((metadata.dev(), metadata.ino())).or_default();
+        let handle = known
+            .upgrade()
+            .unwrap_or_else(|| Arc::new(RealFile { file, retired: OnceLock::new() }));
+        *known = Arc::downgrade(&handle);
+        Ok(handle)
     }
 }
 
@@ -80,8 +118,7 @@ impl Disk for RealDisk {
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        let file = fs::File::options().read(true).write(true).open(self.path(name))?;
-        Ok(Arc::new(RealFile(file)))
+        Ok(self.open_shared(name)?)
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
@@ -92,11 +129,23 @@ impl Disk for RealDisk {
             .truncate(true)
             .mode(0o600)
             .open(self.path(name))?;
-        Ok(Arc::new(RealFile(file)))
+        Ok(self.files().register(file)?)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         fs::remove_file(self.path(name))
+    }
+
+    fn retire(&self, name: &str) -> io::Result<()> {
+        // Without a free descriptor the file is freed at once.
+        let handle = self.open_shared(name);
+        self.remove(name)?;
+        // Before the first truncation, or a crash could bring back a part of the file.
+        self.sync_dir()?;
+        if let Ok(handle) = handle {
+            handle.retired.get_or_init(|| Arc::clone(&self.reclaimer));
+        }
+        Ok(())
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -117,23 +166,45 @@ impl Disk for RealDisk {
 }
 
 #[derive(Debug)]
-struct RealFile(fs::File);
+struct RealFile {
+    file: fs::File,
+    /// Set when the file has been removed by [`Disk::retire`].
+    retired: OnceLock<Arc<Reclaimer>>,
+}
+
+impl Drop for RealFile {
+    fn drop(&mut self) {
+        if let Some(reclaimer) = self.retired.get()
+            && let Ok(file) = self.file.try_clone()
+        {
+            reclaimer.free(file);
+        }
+    }
+}
 
 impl File for RealFile {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read_exact_at(out, offset)
+        self.file.read_exact_at(out, offset)
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset)
+        self.file.write_all_at(bytes, offset)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.file.set_len(len)
+    }
+
+    fn reserve(&self, len: u64) -> io::Result<()> {
+        if rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, len).is_err() {
+            // A part may have been allocated, with the last space of the disk.
+            self.file.set_len(0)?;
+        }
+        self.file.set_len(len)
     }
 
     fn write_zeros(&self, len: u64) -> io::Result<()> {
@@ -141,13 +212,28 @@ impl File for RealFile {
         let mut offset = 0;
         while offset < len {
             let piece = usize::try_from(len - offset).map_or(ZEROS, |left| left.min(ZEROS));
-            self.0.write_all_at(&zeros[..piece], offset)?;
+            self.file.write_all_at(&zeros[..piece], offset)?;
             offset += piece as u64;
         }
         Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn handles_of_one_file_are_shared_across_renames() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RealDisk::open(directory.path()).unwrap();
+        let created = disk.create("a").unwrap();
+        disk.rename("a", "b").unwrap();
+        assert!(Arc::ptr_eq(&created, &disk.open("b").unwrap()));
+        assert!(!Arc::ptr_eq(&created, &disk.create("a").unwrap()));
     }
 }

@@ -8,6 +8,7 @@
 pub(crate) mod record;
 pub(crate) mod recover;
 pub(crate) mod segment;
+mod spare;
 pub(crate) mod writer;
 
 #[cfg(test)]

@@ -418,16 +418,12 @@ impl File for NearlyFullFile {
         self.file.read_at(offset, out)
     }
 
-    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_at(offset, bytes)
-    }
-
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.file.set_len(len)
     }
 
-    fn write_zeros(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len / 2)?;
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_at(offset, &bytes[..bytes.len() / 2])?;
         if let Some(refusals) = &self.waits_for {
             let count = refusals.0.lock().unwrap();
             drop(refusals.1.wait_while(count, |count| *count == 0).unwrap());

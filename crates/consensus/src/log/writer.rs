@@ -5,8 +5,7 @@
 
 use std::io;
 use std::mem;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -14,6 +13,7 @@ use tokio::time::Instant;
 
 use super::record::{self, Record};
 use super::segment::{self, Header, SEGMENT_HEADER, Segment};
+use super::spare::{self, Spare};
 use super::{Callback, EntryId, Log, Operation, Shared, State};
 use crate::disk::{File, Workers};
 use crate::durable;
@@ -26,9 +26,6 @@ const GROUP_BYTES: usize = 4 << 20;
 
 /// Idle time after which a commit mark is written without entries.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(100);
-
-/// Name of the preallocated next segment.
-const PREALLOCATED_FILE: &str = "spare";
 
 /// Name of a new segment until its header is durable.
 const ROLL_FILE: &str = "roll.tmp";
@@ -47,18 +44,7 @@ pub(crate) struct Writer {
     header: Header,
     file: Arc<dyn File>,
     end: u64,
-    preallocation: Arc<Mutex<Preallocation>>,
-}
-
-/// State of the next segment, which is filled with zeros in the background so that syncs don't have to allocate blocks.
-#[derive(Debug, Default)]
-enum Preallocation {
-    #[default]
-    None,
-    Running(thread::JoinHandle<()>),
-    Ready(u64),
-    /// Not retried before the next segment, so that a full disk isn't filled again and again.
-    Failed,
+    spare: Spare,
 }
 
 /// Starts the writer, on a thread or as a task, as the disk requires it.
@@ -80,7 +66,7 @@ pub(crate) fn start(log: &Log, tasks: &Tasks) -> io::Result<()> {
         header,
         file,
         end,
-        preallocation: Arc::default(),
+        spare: Spare::default(),
     };
     match log.shared.disk.workers() {
         Workers::Threads => tasks.thread("log", move || writer.run_thread()),
@@ -192,7 +178,7 @@ impl Writer {
             return false;
         }
         if closes {
-            self.join_preallocation();
+            self.spare.stop();
         }
         !closes
     }
@@ -303,8 +289,8 @@ impl Writer {
         for done in self.group_callbacks.drain(..) {
             done(Ok(()));
         }
-        if self.end > self.header.capacity / 8 {
-            self.preallocate();
+        if self.spare.is_due_after(bytes, self.header.capacity) {
+            self.spare.prepare(&self.log.shared.disk, self.log.shared.sizes.segment);
         }
         Ok(())
     }
@@ -346,9 +332,8 @@ impl Writer {
         let (name, file, header) = match self.begin_segment(header, smallest) {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                 // The preallocated segment, complete or not, may take the space.
-                self.join_preallocation();
-                if !self.has_preallocated() {
-                    let _ = disk.remove(PREALLOCATED_FILE);
+                if !self.spare.stop() {
+                    let _ = disk.remove(spare::FILE);
                 }
                 self.begin_segment(header, smallest)?
             }
@@ -377,21 +362,23 @@ impl Writer {
 
     /// Creates a segment with this header, from the preallocated one if that is ready and large enough.
     fn begin_segment(
-        &self,
+        &mut self,
         header: Header,
         smallest: u64,
     ) -> io::Result<(&'static str, Arc<dyn File>, Header)> {
         let disk = &self.log.shared.disk;
-        if let Some(capacity) = self.take_preallocated()
-            && capacity >= smallest
-        {
-            let header = Header { capacity, ..header };
-            let file = disk.open(PREALLOCATED_FILE)?;
+        if self.spare.take() && self.log.shared.sizes.segment >= smallest {
+            let file = disk.open(spare::FILE)?;
             file.write_at(0, &header.encode())?;
-            return Ok((PREALLOCATED_FILE, file, header));
+            return Ok((spare::FILE, file, header));
         }
         let file = disk.create(ROLL_FILE)?;
-        file.set_len(header.capacity)?;
+        if smallest > SEGMENT_HEADER as u64 {
+            file.reserve(header.capacity)?;
+        } else {
+            // Repeated truncations leave segments that are nearly empty.
+            file.set_len(header.capacity)?;
+        }
         file.write_at(0, &header.encode())?;
         Ok((ROLL_FILE, file, header))
     }
@@ -422,10 +409,9 @@ impl Writer {
                 state.segments.pop_front()
             };
             let Some(oldest) = oldest else { return Ok(()) };
-            disk.remove(&segment::file_name(oldest.header.sequence))?;
-            // One at a time, since a gap in the numbers would be damage.
             self.pause().await;
-            disk.sync_dir()?;
+            // One at a time, since a gap in the numbers would be damage.
+            disk.retire(&segment::file_name(oldest.header.sequence))?;
         }
     }
 
@@ -439,78 +425,6 @@ impl Writer {
     async fn remove(&mut self, file: &str) -> io::Result<()> {
         self.flush().await?;
         durable::remove(&*self.log.shared.disk, file)
-    }
-
-    /// Starts to preallocate the next segment in the background. Does nothing on disks in memory.
-    fn preallocate(&self) {
-        let disk = Arc::clone(&self.log.shared.disk);
-        if disk.workers() == Workers::Tasks {
-            return;
-        }
-        let mut spare = self.preallocation.lock().unwrap_or_else(PoisonError::into_inner);
-        if !matches!(*spare, Preallocation::None) {
-            return;
-        }
-        let slot = Arc::clone(&self.preallocation);
-        let capacity = self.log.shared.sizes.segment;
-        let make = move || {
-            let made = disk.create(PREALLOCATED_FILE).and_then(|file| {
-                file.write_zeros(capacity)?;
-                file.sync_data()
-            });
-            if made.is_err() {
-                // On a full disk the file takes space that the log needs. If this fails, the next start removes it.
-                let _ = disk.remove(PREALLOCATED_FILE);
-            }
-            // Without preallocation the next segment is created when it is needed, which is only slower.
-            let mut spare = slot.lock().unwrap_or_else(PoisonError::into_inner);
-            *spare = match made {
-                Ok(()) => Preallocation::Ready(capacity),
-                Err(_) => Preallocation::Failed,
-            };
-        };
-        if let Ok(handle) = thread::Builder::new().name(String::from("log-spare")).spawn(make)
-            && matches!(*spare, Preallocation::None)
-        {
-            *spare = Preallocation::Running(handle);
-        }
-    }
-
-    fn take_preallocated(&self) -> Option<u64> {
-        let mut spare = self.preallocation.lock().unwrap_or_else(PoisonError::into_inner);
-        match *spare {
-            Preallocation::Ready(capacity) => {
-                *spare = Preallocation::None;
-                Some(capacity)
-            }
-            Preallocation::Failed => {
-                *spare = Preallocation::None;
-                None
-            }
-            Preallocation::None | Preallocation::Running(_) => None,
-        }
-    }
-
-    fn has_preallocated(&self) -> bool {
-        let spare = self.preallocation.lock().unwrap_or_else(PoisonError::into_inner);
-        matches!(*spare, Preallocation::Ready(_))
-    }
-
-    fn join_preallocation(&self) {
-        let making = {
-            let mut spare = self.preallocation.lock().unwrap_or_else(PoisonError::into_inner);
-            match mem::take(&mut *spare) {
-                Preallocation::Running(handle) => Some(handle),
-                other => {
-                    *spare = other;
-                    None
-                }
-            }
-        };
-        if let Some(handle) = making {
-            // A panic leaves no preallocated segment, which is no error.
-            let _ = handle.join();
-        }
     }
 
     /// Marks the log as failed, and completes all pending and later operations with an error.
@@ -528,7 +442,7 @@ impl Writer {
         for operation in rest.chain(queued) {
             operation.fail(reason);
         }
-        self.join_preallocation();
+        self.spare.stop();
     }
 }
 

@@ -47,6 +47,19 @@ fn suite(disk: &dyn Disk) {
     zeros.write_at(0, b"x").unwrap();
     assert!(disk.list().unwrap().is_empty());
 
+    // Its space is freed only after the last of its handles is closed.
+    let large = disk.create("large").unwrap();
+    large.reserve(4 << 20).unwrap();
+    large.read_at((4 << 20) - 12, &mut bytes).unwrap();
+    assert_eq!((large.len().unwrap(), bytes), (4 << 20, [0; 12]));
+    large.write_at(3 << 20, b"end").unwrap();
+    let reader = disk.open("large").unwrap();
+    disk.retire("large").unwrap();
+    drop(large);
+    assert_eq!(disk.retire("large").unwrap_err().kind(), ErrorKind::NotFound);
+    reader.read_at(3 << 20, &mut bytes[..3]).unwrap();
+    assert_eq!(&bytes[..3], b"end");
+
     let emptied = disk.create("c").unwrap();
     emptied.write_at(0, b"old").unwrap();
     disk.create("c").unwrap();
