@@ -33,7 +33,7 @@ const OPERATION_COST: u64 = 512;
 const WIDE_WINDOW: u64 = 4 << 20;
 
 /// The window for [`NARROW_FOR`] after a write in the lane of sessions.
-const NARROW_WINDOW: u64 = 1 << 20;
+const NARROW_WINDOW: u64 = 256 << 10;
 const NARROW_FOR: Duration = Duration::from_secs(10);
 
 /// The cost that a lane may have in flight when higher lanes fill the window.

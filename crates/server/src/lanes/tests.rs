@@ -38,7 +38,7 @@ async fn lock_writes_narrow_the_window_for_a_while() {
     let bulk = |size| ready(&mut enter(&lanes, &claim(Lane::Keys, 1), 64, size));
     assert_eq!(bulk(LARGE), 8);
     enter(&lanes, &claim(Lane::Sessions, 2), 1, 0);
-    assert_eq!((bulk(LARGE), bulk(1000)), (2, 64));
+    assert_eq!((bulk(LARGE), bulk(62 << 10), bulk(1000)), (1, 4, 64));
     advance(NARROW_FOR).await;
     assert_eq!(bulk(LARGE), 8);
 }

@@ -71,7 +71,7 @@ async fn a_session_write_overtakes_queued_keys_and_the_queue_ends_with_the_leade
     let large = set("k", &"v".repeat(512 << 10));
     let bulk = || join_all((0..12).map(|_| env.write(leader, large.clone())));
     let overtake = async {
-        assert_eq!(waiting(), 10);
+        assert_eq!(waiting(), 11);
         destroy().await.unwrap();
         assert!(waiting() > 0);
     };
