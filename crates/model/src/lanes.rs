@@ -129,7 +129,7 @@ pub struct SourceUsage {
     pub rate: u64,
     /// Its current bytes per second.
     pub bytes: u64,
-    /// The requests that were refused since it was last idle.
+    /// The refused requests since it last had none for ten seconds.
     pub refused: u64,
     /// The requests that are queued.
     pub waiting: u64,

@@ -59,7 +59,9 @@ struct Account {
     paid_until: Instant,
     writes: Meter,
     bytes: Meter,
+    /// The refusals since it last had none for [`IDLE_AFTER`], and the time of the latest.
     refused: u64,
+    refused_at: Instant,
 }
 
 #[derive(Default)]
@@ -106,7 +108,7 @@ impl Accounts {
         let account = self.by_writer.entry(writer).or_insert_with(|| {
             writers += 1;
             let (writes, bytes) = Default::default();
-            Account { paid_until: now, writes, bytes, refused: 0 }
+            Account { paid_until: now, writes, bytes, refused: 0, refused_at: now }
         });
         account.paid_until = account.paid_until.max(now);
         if let Some(price) = (claim.operations * 1_000_000_000).checked_div(claim.limit) {
@@ -114,6 +116,7 @@ impl Accounts {
                 account.paid_until += Duration::from_nanos(price.saturating_mul(writers as u64));
             } else if self.paid_until >= now + BURST {
                 account.refused += 1;
+                account.refused_at = now;
                 self.refused += 1;
                 let debt = account.paid_until.min(self.paid_until) - (now + BURST);
                 let seconds = u16::try_from(debt.as_secs() + 1).unwrap_or(u16::MAX);
@@ -142,6 +145,9 @@ impl Accounts {
         self.by_writer.retain(|_, account| {
             account.writes.end_period(millis);
             account.bytes.end_period(millis);
+            if now >= account.refused_at + IDLE_AFTER {
+                account.refused = 0;
+            }
             now < account.paid_until + IDLE_AFTER
         });
     }

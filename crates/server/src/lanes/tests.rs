@@ -123,3 +123,15 @@ async fn accounts_are_bounded_and_closed_when_idle() {
     advance(Duration::from_secs(10)).await;
     assert_eq!(usage(&lanes, Lane::Keys).sources, []);
 }
+
+#[tokio::test(start_paused = true)]
+async fn refusals_of_a_source_that_keeps_writing_are_forgotten() {
+    let lanes = Lanes::default();
+    assert_eq!([(); 2].map(|()| lanes.enter(&limited(1, 1), 0).is_ok()), [true, false]);
+    for second in 1..=10 {
+        advance(Duration::from_secs(1)).await;
+        enter(&lanes, &limited(1, 1000), 1, 0);
+        let usage = usage(&lanes, Lane::Keys);
+        assert_eq!((usage.refused, usage.sources[0].refused), (1, u64::from(second < 10)));
+    }
+}
