@@ -11,8 +11,8 @@ use serde::de::{self, DeserializeSeed, Error as _, Unexpected, Visitor};
 
 use crate::msgpack::{self, Decoder};
 
-/// The maximum nesting of arrays and maps, as in `rmp_serde`.
-const DEPTH_MAX: u16 = 1023;
+/// The maximum nesting of arrays and maps, which bounds the stack. A variant with fields is a map.
+const DEPTH_MAX: u16 = 128;
 
 const NIL: u8 = 0xc0;
 
@@ -91,19 +91,27 @@ impl<'de> Deserializer<'de> {
     }
 
     fn enter(&mut self, len: u32) -> Result<Items<'_, 'de>, Error> {
+        self.descend()?;
+        Ok(Items { deserializer: self, len, remaining: len })
+    }
+
+    fn descend(&mut self) -> Result<(), Error> {
         if self.depth == DEPTH_MAX {
             return Err(Error::new(Cause::DepthLimitExceeded));
         }
         self.depth += 1;
-        Ok(Items { deserializer: self, len, remaining: len })
+        Ok(())
     }
 
     /// Starts an enum, which is either a name or a map from one name to the variant's fields.
     #[inline(never)]
     fn variant(&mut self) -> Result<Variant<'_, 'de>, Error> {
         let has_fields = matches!(self.input.peek(), Some(0x80..=0x8f | 0xde | 0xdf));
-        if has_fields && let Some(len @ (0 | 2..)) = self.input.map()? {
-            return Err(Error::new(Cause::LengthMismatch(len)));
+        if has_fields {
+            if let Some(len @ (0 | 2..)) = self.input.map()? {
+                return Err(Error::new(Cause::LengthMismatch(len)));
+            }
+            self.descend()?;
         }
         Ok(Variant { deserializer: self, has_fields })
     }
@@ -212,7 +220,10 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        visitor.visit_enum(self.variant()?)
+        let depth = self.depth;
+        let value = visitor.visit_enum(self.variant()?);
+        self.depth = depth;
+        value
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

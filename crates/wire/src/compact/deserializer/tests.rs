@@ -86,3 +86,21 @@ fn nesting_is_limited() {
     assert_eq!(nested(100).unwrap().0.len(), 1);
     assert!(nested(100_000).unwrap_err().to_string().contains("depth limit"));
 }
+
+#[test]
+fn nesting_of_variants_is_limited() {
+    #[derive(Debug, Serialize, Deserialize)]
+    enum Chain {
+        Link(Box<Self>),
+        End,
+    }
+    let nested = |depth| [b"\x81\xa4Link".repeat(depth), b"\xa3End".to_vec()].concat();
+    let deepest: Chain = from_slice(&nested(128)).unwrap();
+    assert_eq!(to_vec(&deepest).unwrap(), nested(128));
+    for depth in [129, 100_000] {
+        let error = from_slice::<Chain>(&nested(depth)).unwrap_err();
+        assert!(error.to_string().contains("depth limit"), "{error}");
+    }
+    let siblings = [vec![0x92], nested(127), nested(127)].concat();
+    assert_eq!(from_slice::<Vec<Chain>>(&siblings).unwrap().len(), 2);
+}
