@@ -15,6 +15,7 @@ use crate::msgpack::{self, Decoder};
 const DEPTH_MAX: u16 = 128;
 
 const NIL: u8 = 0xc0;
+const BIN_8: u8 = 0xc4;
 
 /// Decodes the first value of `bytes`.
 pub(super) fn decode<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Cause> {
@@ -75,6 +76,9 @@ impl<'de> Deserializer<'de> {
 
     /// Decodes an integer of 128 bits, which is written as 16 bytes.
     fn wide(&mut self) -> Result<u128, Error> {
+        if self.input.peek() != Some(BIN_8) {
+            return Err(Error::custom("expected an integer of 128 bits"));
+        }
         self.bytes()?.try_into().map(u128::from_be_bytes).map_err(Error::custom)
     }
 

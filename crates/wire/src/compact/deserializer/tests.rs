@@ -61,6 +61,34 @@ proptest! {
 }
 
 #[test]
+fn every_change_of_one_byte_is_rejected_or_read_as_before() {
+    let map = BTreeMap::from([(1, "a".to_owned())]);
+    for value in [
+        Value::Empty,
+        Value::Scalars((200, 70_000, u64::MAX, 1, -100, i64::MIN, -1, true, 'é', ())),
+        Value::Containers((vec![0, 200], map.clone(), Ok(IpAddr::from([10, 0, 0, 1])))),
+        Value::Containers((Vec::new(), map, Err(Duration::from_millis(1500)))),
+        Value::Tuple(Unit, Wrapper(Some(300))),
+        Value::Struct { bytes: vec![1, 0xff], added: Some(2) },
+    ] {
+        let encoded = to_vec(&value).unwrap();
+        for at in 0..encoded.len() {
+            let mut bytes = encoded.clone();
+            for byte in 0..=u8::MAX {
+                bytes[at] = byte;
+                if let Ok(read) = from_slice::<Value>(&bytes) {
+                    assert_eq!(
+                        rmp_serde::from_slice::<Value>(&bytes).ok(),
+                        Some(read),
+                        "{bytes:x?}"
+                    );
+                }
+            }
+        }
+    }
+}
+
+#[test]
 fn values_of_another_shape_are_rejected() {
     for (bytes, message) in [
         (&b"\xa5Later"[..], "unknown variant `Later`"),
