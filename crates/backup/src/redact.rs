@@ -107,10 +107,10 @@ impl Redactor {
     fn redact_record(&mut self, record: &mut Record<'_>, out: &mut Vec<u8>) {
         match record {
             Record::Register(registration) => {
-                self.redact_values(&mut registration.node.meta);
+                self.redact_values(&mut registration.node.meta, false);
                 if let Some(service) = &mut registration.service {
-                    self.redact_values(&mut service.meta);
-                    self.redact_tags(service.tags.as_deref_mut());
+                    self.redact_values(&mut service.meta, false);
+                    self.redact_tags(service.tags.as_deref_mut(), false);
                 }
                 registration.checks.iter_mut().for_each(|check| self.redact_check(check));
             }
@@ -120,11 +120,12 @@ impl Redactor {
             }
             Record::Acl(row) => self.redact_acl(row),
             Record::Query(row) => {
+                let is_template = !row.template.kind.is_empty();
                 row.token = self.redact_token(&row.token);
-                self.redact_tags(row.service.tags.as_deref_mut());
-                self.redact_values(&mut row.service.node_meta);
+                self.redact_tags(row.service.tags.as_deref_mut(), is_template);
+                self.redact_values(&mut row.service.node_meta, is_template);
                 if let Some(details) = &mut row.service.details {
-                    self.redact_values(&mut details.service_meta);
+                    self.redact_values(&mut details.service_meta, is_template);
                 }
             }
             Record::Session(_)
@@ -175,25 +176,25 @@ impl Redactor {
         Text::from(Uuid::from_bytes(self.hash(b"token", token)).to_string())
     }
 
-    fn redact_values(&self, pairs: &mut TextMap) {
+    fn redact_values(&self, pairs: &mut TextMap, is_template: bool) {
         for value in pairs.values_mut() {
-            *value = self.redact_value(value);
+            *value = self.redact_value(value, is_template);
         }
     }
 
-    fn redact_tags(&self, tags: Option<&mut [Text]>) {
+    fn redact_tags(&self, tags: Option<&mut [Text]>, is_template: bool) {
         for tag in tags.into_iter().flatten() {
             if let Some(at) = tag.iter().position(|byte| *byte == b'=') {
                 let (name, value) = tag.split_at(at + 1);
-                *tag = Text::from([name, &self.redact_value(value)].concat());
+                *tag = Text::from([name, &self.redact_value(value, is_template)].concat());
             }
         }
     }
 
     /// Returns the replacement for a tag or metadata value. Equal values have equal replacements, so filters still match.
-    fn redact_value(&self, value: &[u8]) -> Text {
+    fn redact_value(&self, value: &[u8], is_template: bool) -> Text {
         // Template variables aren't secret, and the query depends on them.
-        if value.is_empty() || value.windows(2).any(|pair| pair == b"${") {
+        if value.is_empty() || (is_template && value.windows(2).any(|pair| pair == b"${")) {
             return Text::from(value);
         }
         let [a, b, c, d, e, f, ..] = self.hash(b"value", value);
@@ -221,7 +222,9 @@ impl Redactor {
 
 #[cfg(test)]
 mod tests {
-    use model::{Node, PreparedQuery, QueryService, Registration, Service};
+    use model::{
+        Node, PreparedQuery, QueryDetails, QueryService, QueryTemplate, Registration, Service,
+    };
 
     use super::*;
     use crate::fixtures::{archive_of, sound};
@@ -400,6 +403,10 @@ mod tests {
                 id: Uuid::from_u128(7),
                 name: Text::from("query"),
                 token: Text::from(token),
+                template: QueryTemplate {
+                    kind: "name_prefix_match".into(),
+                    regexp: Text::default(),
+                },
                 service: QueryService {
                     service: Text::from("web"),
                     tags: texts(&["v1", "auth=user:password", "!old=${name.full}"]),
@@ -441,6 +448,39 @@ mod tests {
             ids.push(tokens.remove(0));
         }
         assert_ne!(ids[0], ids[1]);
+    }
+
+    #[test]
+    fn values_with_variables_are_redacted_outside_of_templates() {
+        let tags = Some(vec![Text::from("url=user:password@${host}")]);
+        let meta = TextMap::from([(Text::from("url"), Text::from("user:password@${host}"))]);
+        let details = QueryDetails { service_meta: meta.clone(), ..QueryDetails::default() };
+        let archive = archive_of(&[
+            Record::Register(Registration {
+                node: Node { name: Text::from("web1"), meta: meta.clone(), ..Node::default() },
+                service: Some(Service {
+                    id: Text::from("web"),
+                    name: Text::from("web"),
+                    tags: tags.clone(),
+                    meta: meta.clone(),
+                    ..Service::default()
+                }),
+                checks: Vec::new(),
+            }),
+            Record::Query(PreparedQuery {
+                id: Uuid::from_u128(7),
+                service: QueryService {
+                    tags,
+                    node_meta: meta,
+                    details: details.if_set(),
+                    ..QueryService::default()
+                },
+                ..PreparedQuery::default()
+            }),
+        ]);
+        let (out, _) = redacted(&archive);
+        let text = String::from_utf8_lossy(&state(&out)).into_owned();
+        assert!(text.contains("ServiceMeta") && !text.contains("password"), "{text}");
     }
 
     #[test]
