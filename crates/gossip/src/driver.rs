@@ -380,8 +380,8 @@ impl Driver {
                 }
                 self.key_reports.insert(caller, keys);
             }
-            // Handled in `run`, where the loop can end.
             DriverRequest::Ping { id, reply } => self.pool.ping(id, reply),
+            // Handled in `run`, where the loop can end.
             DriverRequest::Shutdown { .. } => {}
         }
     }

@@ -156,6 +156,32 @@ async fn a_member_that_missed_a_rejoin_learns_of_it_from_the_next_notification()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_requested_ping_waits_for_the_ack_of_a_known_member() {
+    use tokio::sync::oneshot::{self, error::TryRecvError};
+
+    let now = Instant::now();
+    let mut a = pool("a", 1, now);
+    receive_update(&mut a, now, "alive 1 0 1");
+    let [abandoned, mut known, mut unknown] = ["b", "b", "c"].map(|name| {
+        let (reply, acked) = oneshot::channel();
+        a.ping(Id::of(name), reply);
+        acked
+    });
+    drop(abandoned);
+    assert_eq!(unknown.try_recv(), Err(TryRecvError::Closed));
+    assert_eq!(known.try_recv(), Err(TryRecvError::Empty));
+    let ack = foca::Header {
+        src: alive(1, 0, 1).identity,
+        src_incarnation: 0,
+        dst: a.local.identity,
+        message: foca::Message::Ack(0),
+    };
+    a.core_message(now, address(2), ack, None);
+    assert_eq!(known.try_recv(), Ok(()));
+    assert!(a.pings.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn suspicion_bumps_the_incarnation_and_death_the_generation() {
     let now = Instant::now();
     let mut pool = pool("b", 2, now);
