@@ -106,8 +106,7 @@ impl RpcHandler for MemberHandler {
                 Ok(downgrade::for_level(Response::Read(result), level).await)
             }),
             Request::Write(command, options) => Box::pin(async move {
-                downgrade::acl::check_update(&core, &command, level)
-                    .map_err(ServerError::Failed)?;
+                downgrade::acl::check_update(&core, hop, &command, &options, level).await?;
                 let reply = write::write(&core, hop, command, options).await?;
                 Ok(downgrade::for_level(Response::Write(reply), level).await)
             }),

@@ -4,7 +4,7 @@ mod bootstrap;
 mod prepare;
 mod route;
 
-pub(crate) use self::prepare::{is_unenforced, prepare};
+pub(crate) use self::prepare::prepare;
 pub(crate) use self::route::{forward_read, forward_write, is_global_read, is_global_write};
 
 /// The description of the token that a bootstrap creates.

@@ -195,7 +195,7 @@ async fn prepare_policy(core: &Core, policy: &mut AclPolicy) -> Result<(), Error
 }
 
 /// Returns whether this server has the policy, with `"Enforce": false`.
-pub(crate) fn is_unenforced(core: &Core, id: Uuid) -> bool {
+fn is_unenforced(core: &Core, id: Uuid) -> bool {
     core.state.view().acl_definitions().policy(id).is_some_and(|policy| !policy.is_enforced())
 }
 

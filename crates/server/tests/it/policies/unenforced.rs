@@ -135,3 +135,25 @@ async fn a_management_token_keeps_everything_and_only_real_denials_are_reported(
         assert_eq!(log.lines().len(), lines);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_older_agent_cannot_update_the_policy_from_a_datacenter_without_a_replica() {
+    let env = Box::pin(Federation::start_with(&[1, 1], |config| config.acl = settings())).await;
+    let root = Caller(env.cluster(env.dc(1).leader().await), "root".into());
+    let unenforced = root.policy(trial()).await;
+    let enforced = root.policy(policy("q", WRITE_A)).await;
+    let (client, server) = (env.rpc_network.client(address(20)), server_address(21));
+    for datacenter in ["", "dc1"] {
+        let update = |policy: &AclPolicy, token: &str| {
+            let op = Box::new(AclOp::PolicyUpdate(AclPolicy { enforce: None, ..policy.clone() }));
+            let options = WriteOptions { token: token.into(), datacenter: datacenter.into() };
+            let request = Request::Write(Command::Acl(op), options);
+            client.call(&server, Hop::FirstFrom(FeatureLevel::Three), request)
+        };
+        update(&enforced, "root").await.unwrap();
+        for (token, expected) in [("root", "release 0.3.0"), ("", "management token")] {
+            let error = update(&unenforced, token).await.unwrap_err();
+            assert!(format!("{error:?}").contains(expected), "{error:?}");
+        }
+    }
+}
