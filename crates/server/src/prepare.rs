@@ -11,7 +11,7 @@ use model::{
 
 use store::{View, check_template_size};
 
-use crate::access::{ROOT_IDS, check_new_rules, check_rules};
+use crate::access::{ROOT_IDS, check_new_rules, check_rules, with_line_feeds};
 use crate::coordinates;
 use crate::core::Core;
 
@@ -47,8 +47,15 @@ pub(crate) fn prepare(core: &Core, command: &mut Command) -> Result<(), Error> {
             Ok(())
         }
         Command::AclSet(token) => {
+            let view = core.state.view();
+            // Renaming or cloning a token must not change what it may do.
+            if let Some(rules) = with_line_feeds(&token.rules)
+                && !view.tokens().any(|row| row.rules == token.rules)
+            {
+                token.rules = rules;
+            }
             check_token(token)?;
-            check_new_rules(&token.rules, &core.state.view())?;
+            check_new_rules(&token.rules, &view)?;
             if token.id.is_empty() {
                 token.id = Text::from(core.generate_id().to_string());
             }

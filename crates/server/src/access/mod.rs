@@ -113,6 +113,16 @@ pub(crate) fn log_denial<T>(checked: Result<T, Error>, what: &str) -> Result<T, 
     checked
 }
 
+/// Returns rules whose lines end in CR with LF instead, if a comment could otherwise hide all that follows it.
+///
+/// The parser can't do this: stored rules must mean the same to servers of all releases.
+pub(crate) fn with_line_feeds(rules: &[u8]) -> Option<Text> {
+    let text =
+        std::str::from_utf8(rules).ok().filter(|it| it.contains('#') || it.contains("//"))?;
+    let converted = wire::text::with_line_feeds(text);
+    (converted != text).then(|| Text::from(converted))
+}
+
 /// Validates rules, with the original's error text.
 pub(crate) fn check_rules(text: &[u8]) -> Result<(), Error> {
     match rules::read(text) {

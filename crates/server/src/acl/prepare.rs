@@ -186,6 +186,13 @@ fn check_role(role: &AclRole) -> Result<(), Error> {
 }
 
 async fn prepare_policy(core: &Core, policy: &mut AclPolicy) -> Result<(), Error> {
+    let stored = core.state.view().acl_definitions().policy(policy.id).cloned();
+    // Renaming a policy must not change what it allows.
+    if stored.is_none_or(|it| it.rules != policy.rules)
+        && let Some(rules) = access::with_line_feeds(&policy.rules)
+    {
+        policy.rules = rules;
+    }
     check_policy(policy).await?;
     // A redundant value would keep the servers from being downgraded.
     if policy.is_enforced() && !is_unenforced(core, policy.id) {

@@ -200,3 +200,22 @@ async fn the_tokens_of_consul_1_4_work_after_a_restore() {
         ["Master Token 3 true", "Anonymous Token 0 false", "a token 3 false", "legacy 3 false"]
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_comment_hides_no_rule_whatever_the_line_ends() {
+    let (_server, root) = start(Acl { default_policy: DefaultPolicy::Allow, ..settings() }).await;
+    for (name, comment) in
+        [("p", "# c\r"), ("q", "// c\r"), ("r", "\u{feff}# c\r"), ("s", "# c\r\n")]
+    {
+        let rules = [comment, r#"key "a" { policy = "deny" }"#].concat();
+        root.policy(policy(name, &rules)).await;
+        let linked = root.token(create(linking(&[name]), None)).await;
+        let legacy = AclToken { id: name.into(), rules: rules.into(), ..AclToken::default() };
+        root.write(Command::AclSet(Box::new(legacy))).await.unwrap();
+        for caller in [root.with(&linked), Caller(root.0.clone(), name.into())] {
+            assert!(caller.may_write("b").await && !caller.may_write("a").await, "{comment:?}");
+        }
+    }
+    let plain = "acl = \"read\"\r";
+    assert_eq!(root.policy(policy("plain", plain)).await.rules, plain);
+}
