@@ -36,7 +36,7 @@ pub struct Item {
     pub offset: Offset,
 }
 
-/// A byte offset in the input.
+/// A byte offset in the input, not counting a byte-order mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Offset(pub usize);
 
@@ -57,7 +57,7 @@ pub enum Value {
 
 /// Parses `text`. As in the original, input that starts with a brace is JSON.
 pub fn read(text: &[u8]) -> Result<Vec<Item>, Malformed> {
-    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
+    let text = without_byte_order_mark(text);
     let mut reader = Reader { text, at: 0 };
     if text.trim_ascii_start().starts_with(b"{") {
         reader.skip_spaces();
@@ -73,8 +73,13 @@ pub fn read(text: &[u8]) -> Result<Vec<Item>, Malformed> {
     }
 }
 
+fn without_byte_order_mark(text: &[u8]) -> &[u8] {
+    text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
+}
+
 /// Builds an error with the line and column of `offset`.
 pub fn malformed(text: &[u8], offset: Offset, what: impl Into<String>) -> Malformed {
+    let text = without_byte_order_mark(text);
     let before = &text[..offset.0.min(text.len())];
     let line_start = before.iter().rposition(|byte| *byte == b'\n');
     Malformed {

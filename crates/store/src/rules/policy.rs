@@ -166,6 +166,7 @@ mod tests {
             (r#"namespace_prefix "" { acl = "deny" }"#, true, "Enterprise"),
             (r#"key "a" { policy = "write" sentinel { code = "" } }"#, true, "Enterprise"),
             (r#"acl_prefix = "deny""#, false, "unknown keyword \"acl_prefix\""),
+            ("\u{feff}acl = \"read\"\nacls = \"read\"", false, "At 2:1: unknown keyword"),
             (r#"keys "a" { policy = "deny" }"#, false, "unknown keyword \"keys\""),
         ] {
             let parsed = parse(text.as_bytes());
