@@ -37,7 +37,8 @@ pub(crate) fn decode_limits(body: &[u8]) -> Result<Vec<(Lane, u64)>, DecodeError
     let mut limits = BTreeMap::new();
     let field = |reader: &mut Reader<'_>, name: &[u8]| {
         let lane = Lane::with_budget(name).ok_or_else(unknown)?;
-        limits.extend(reader.u64()?.map(|limit| (lane, limit)));
+        // Truncating 0.5 would remove the budget.
+        limits.extend(reader.limit()?.map(|limit| (lane, limit)));
         Ok(())
     };
     decode(body, |reader| reader.object(field))?;

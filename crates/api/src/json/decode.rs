@@ -208,6 +208,16 @@ impl<'a> Reader<'a> {
         .map(Some)
     }
 
+    /// Like [`u64`](Self::u64), but a fraction that would become 0 is an error.
+    pub(crate) fn limit(&mut self) -> Result<Option<u64>, DecodeError> {
+        let start = self.at;
+        if self.f64()?.is_some_and(|number| number != 0.0 && number.abs() < 1.0) {
+            return Err(DecodeError::Value("expected 0, or at least 1".to_owned()));
+        }
+        self.at = start;
+        self.u64()
+    }
+
     /// Decodes a finite number.
     pub(crate) fn f64(&mut self) -> Result<Option<f64>, DecodeError> {
         let parse = |number: &str| {
