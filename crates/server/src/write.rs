@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use consensus::ProposeError;
 use model::{ApplyResult, Command, CommandResponse, Error, Filter, Lane, LogEntry};
-use rpc::{Hop, Request, Response, ServerError, WriteOptions};
+use rpc::{Consistency, Hop, Request, Response, ServerError, WriteOptions};
 use tokio::time::Instant;
 
 use crate::access::{self, authorize};
@@ -14,6 +14,7 @@ use crate::directory;
 use crate::lanes::Claim;
 use crate::metrics;
 use crate::prepare;
+use crate::read::ensure_consistency;
 use crate::registration;
 use crate::route::{self, ForwardOutcome, LeaderRequest, Target};
 
@@ -77,7 +78,7 @@ async fn write_local(
         command = Box::pin(acl::prepare(core, op, &options.token)).await?;
     }
     prepare::prepare(core, &mut command)?;
-    if registration::is_redundant(core, &command).await? {
+    if registration::is_redundant(core, &command).await? || repeats_budgets(core, &command).await? {
         return Ok(CommandResponse::Nothing);
     }
     let is_catalog_write = matches!(command, Command::Register(_) | Command::Deregister(_));
@@ -99,6 +100,16 @@ async fn write_local(
         }
         result => result,
     }
+}
+
+/// Returns whether the command sets budgets to their current values. Its log entry would prevent a downgrade.
+async fn repeats_budgets(core: &Core, command: &Command) -> Result<bool, Error> {
+    let Command::LimitsSet(limits) = command else { return Ok(false) };
+    directory::require_level(core, command.level())?;
+    // The write may become a read, which a deposed leader must not answer.
+    ensure_consistency(core, Consistency::Default).await?;
+    let view = core.state.view();
+    Ok(limits.iter().all(|(lane, limit)| view.lane_limit(*lane) == *limit))
 }
 
 /// Proposes a prepared command and waits for its result.

@@ -51,6 +51,20 @@ async fn a_client_beyond_its_share_is_refused_through_a_follower() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn unchanged_budgets_write_nothing_that_an_older_server_cannot_read() {
+    let env = TestServers::start(1).await;
+    let writes = || env.servers[&1].lane_usage()[Lane::Consensus as usize].writes;
+    env.write(1, set("k", "v")).await.unwrap();
+    for (command, expected) in
+        [(Command::LimitsSet(Vec::new()), 0), (limit_all(0), 0), (limit_all(1), 1)]
+    {
+        let before = writes();
+        env.write(1, command).await.unwrap();
+        assert_eq!(writes() - before, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn budgets_survive_a_checkpoint_and_a_restart() {
     let mut env = TestServers::start(1).await;
     env.write(1, limit_all(7)).await.unwrap();
