@@ -4,7 +4,7 @@ mod sources;
 mod verdict;
 
 use anyhow::{Context as _, Result, ensure};
-use client::{AclKind, QueryOptions};
+use client::{AclKind, Client, QueryOptions};
 use model::{ANONYMOUS, ANONYMOUS_ACCESSOR, Access, Resource, Text, Uuid};
 use serde::Serialize;
 use serde_json::Value;
@@ -14,6 +14,7 @@ use self::verdict::{Action, Defaults, Verdict};
 use super::lookup::Lookup;
 use crate::command::output::to_json;
 use crate::command::table::Table;
+use crate::console::Console;
 use crate::flags::Parsed;
 
 /// The verdict for one token.
@@ -91,6 +92,17 @@ pub(super) async fn who_can(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<Stri
         table.row([&it.accessor, &daemon::escape::field(&it.description), &reason]);
     }
     Ok(table.to_string())
+}
+
+/// Warns if the agent shows every policy as enforced. Such an agent doesn't know the field in a filter either.
+pub(super) async fn warn_of_older_agent(client: &Client, console: &mut Console<'_>) {
+    let listed = client.document("/v1/acl/policies", &[("filter", "Enforce==false")]).await;
+    if matches!(listed, Err(client::Error::Unexpected { code: 400, .. })) {
+        console.eprintln(
+            "Warning: this agent is older than release 0.3.0 and shows all policies as enforced, so tokens may \
+             allow more; set -http-addr to a newer agent",
+        );
+    }
 }
 
 /// Returns the datacenter in question and the cluster's defaults.
