@@ -16,7 +16,7 @@ const PACKAGING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging");
 const PANELS: [(&str, &str, &str); 28] = [
     ("Leader", "raft.isLeader", "none"),
     ("Last contact with the leader", "raft.lastContact", "ms"),
-    ("Elections won", "raft.state.leader", "ops"),
+    ("Elections won", "raft.state.leader", "none"),
     ("Writes", "raft.apply", "ops"),
     ("Commit time", "raft.commitTime", "ms"),
     ("Log write and sync time", "raft.leader.dispatchLog", "ms"),
@@ -33,7 +33,7 @@ const PANELS: [(&str, &str, &str); 28] = [
     ("Memory", "runtime.sys_bytes", "bytes"),
     ("Event loop delay", "runtime.delay", "ms"),
     ("Gossip health score", "memberlist.health.score", "none"),
-    ("Member failures", "serf.member.failed", "ops"),
+    ("Member failures", "serf.member.failed", "none"),
     ("Probe time", "memberlist.probeNode", "ms"),
     ("Sessions with a TTL", "consul.session_ttl.active", "none"),
     ("Token resolution time", "consul.acl.resolveToken", "ms"),
@@ -43,6 +43,9 @@ const PANELS: [(&str, &str, &str); 28] = [
     ("Requests to other datacenters", "consul.rpc.cross-dc", "ops"),
     ("Key replication lag", "consul.kv_replication.lag", "s"),
 ];
+
+/// Counters of rare events, which are shown as totals. A counter appears with the value 1, so its rate misses the first event.
+const RARE_EVENTS: [&str; 2] = ["raft.state.leader", "serf.member.failed"];
 
 /// Returns the name, kind, labels and meaning of each metric.
 fn table() -> impl Iterator<Item = [&'static str; 4]> {
@@ -68,6 +71,7 @@ fn panel(at: usize, (title, metric, unit): (&str, &str, &str)) -> Value {
     let rate = |suffix: &str| format!("rate({}[$__rate_interval])", series(suffix));
     let (query, statistic) = match kind {
         "gauge" => (series(""), "Current value"),
+        "counter" if RARE_EVENTS.contains(&metric) => (series(""), "Since the agent's start"),
         "counter" => (rate(""), "Per second"),
         _ => (format!("{} / {}", rate("_sum"), rate("_count")), "Mean"),
     };
