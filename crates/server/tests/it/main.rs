@@ -30,4 +30,5 @@ mod simulation;
 mod snapshots;
 mod suite;
 mod summary;
+mod traces;
 mod wan_pool;
