@@ -263,6 +263,7 @@ fn verify(
     archive: impl Read,
     part: Option<RestorePart>,
 ) -> Result<VerifiedArchive, Error> {
+    let _scope = scheduler::profile::enter("server;verify snapshot");
     let failed = |error: io::Error| {
         Error::Internal(format!(
             "cannot keep the snapshot in {} while it is checked: {error}; nothing was changed",

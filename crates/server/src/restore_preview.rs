@@ -31,6 +31,7 @@ pub(crate) async fn preview(
     let compare = move || {
         // The work holds the permit, because it goes on when the request is cancelled.
         let _permit = permit;
+        let _scope = scheduler::profile::enter("server;compare snapshot");
         let (state, limits) =
             (BufReader::with_capacity(READ_SIZE, state), PreviewLimits::default());
         match &part {

@@ -75,7 +75,10 @@ async fn save_local(core: &Core, options: &SaveOptions) -> Result<SnapshotStream
     }
     let compression = archive::Compression {
         workers: core.config.compress_threads,
-        before_work: lower_priority,
+        before_work: || {
+            lower_priority();
+            scheduler::profile::label_thread("server;save snapshot;compress");
+        },
         ..archive::Compression::default()
     };
     // The task ends when the archive is complete or the receiver is dropped.

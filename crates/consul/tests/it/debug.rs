@@ -121,3 +121,25 @@ fn the_archive_has_every_part_and_no_secret() {
     assert!(index["Failures"].as_object().unwrap().keys().eq(["state.snap"]), "{index}");
     assert!(files.contains_key("consul.log") && files.contains_key("profile.txt"));
 }
+
+#[test]
+fn the_profile_names_the_work_on_snapshots() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    // A small state is compressed without further threads.
+    for path in ["/v1/kv/a", "/v1/kv/b"] {
+        agent.request_ok("PUT", path, &vec![7; 300_000]);
+    }
+    std::thread::scope(|scope| {
+        let observer = scope.spawn(|| {
+            for stack in ["save snapshot;compress", "verify snapshot", "compare snapshot"] {
+                let (path, what) = ("/v1/agent/profile?sample=300ms", format!("has {stack}"));
+                agent.wait_for_response(path, &what, |it| it.text().contains(stack));
+            }
+        });
+        while !observer.is_finished() {
+            let snapshot = agent.request_ok("GET", "/v1/snapshot", b"");
+            agent.request_ok("PUT", "/v1/snapshot/compare", &snapshot);
+        }
+    });
+}

@@ -43,7 +43,8 @@ impl Exporter {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let thread = thread::Builder::new().name("traces".to_owned()).spawn(move || {
             let post = async |body| collector.post(body).await.map_err(|error| error.to_string());
-            runtime.block_on(export::run(spans, &resource, post, stopped));
+            let export = export::run(spans, &resource, post, stopped);
+            runtime.block_on(scheduler::profile::label("traces", export));
             // A hanging name lookup must not delay the exit.
             runtime.shutdown_background();
         });

@@ -36,6 +36,15 @@ impl Thread {
     }
 }
 
+impl Drop for Thread {
+    /// Ends the label of [`label_thread`].
+    fn drop(&mut self) {
+        if !self.stack.is_empty() {
+            self.charge();
+        }
+    }
+}
+
 /// Removes its label when it is dropped. It can't be held across an `await`; use [`label`] there.
 #[derive(Debug)]
 pub struct Scope {
@@ -74,6 +83,11 @@ impl Drop for Scope {
 #[must_use]
 pub fn enter(name: impl Display) -> Option<Scope> {
     is_recording().then(|| Scope::new(&name, None))
+}
+
+/// Labels this thread's work until it ends, for short-lived threads that offer only a hook at their start.
+pub fn label_thread(name: &str) {
+    std::mem::forget(enter(name));
 }
 
 /// Labels each poll of a future. A name without a size adds nothing to the size of the future.

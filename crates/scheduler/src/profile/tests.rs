@@ -64,3 +64,15 @@ fn recordings_are_bounded_and_leave_nothing_behind() {
     drop(recordings);
     assert!(enter("idle").is_none() && costs().is_none());
 }
+
+#[test]
+fn the_label_of_a_thread_counts_until_its_end() {
+    let _turn = TURN.lock().unwrap();
+    let recording = Recording::start().unwrap();
+    let work = || {
+        label_thread("compress");
+        spin(5);
+    };
+    std::thread::spawn(work).join().unwrap();
+    assert!(milliseconds(&recording, "compress") >= 5);
+}
