@@ -16,7 +16,7 @@ pub(super) const ORIGINS_MAX: usize = 4096;
 /// The longest watched name that is kept, in bytes.
 const NAME_BYTES_MAX: usize = 256;
 
-/// The stack of the process's time outside of all labels.
+/// The stack of the process's time outside of all labels. Time between two labels has the thread's name below it.
 const OTHER: &str = "other";
 
 /// The number of recordings. It changes only under the lock of [`TOTALS`].
@@ -27,6 +27,15 @@ struct Totals {
     began: Instant,
     stacks: BTreeMap<String, Duration>,
     origins: BTreeMap<Arc<Origin>, Arc<Counters>>,
+}
+
+impl Totals {
+    fn add(&mut self, stack: &str, spent: Duration) {
+        match self.stacks.get_mut(stack) {
+            Some(total) => *total += spent,
+            None => self.stacks.extend([(stack.to_owned(), spent)]),
+        }
+    }
 }
 
 fn totals() -> MutexGuard<'static, Option<Totals>> {
@@ -97,23 +106,28 @@ pub fn costs() -> Option<(Duration, Vec<Cost>)> {
 
 /// The last reading of a thread's CPU clock.
 #[derive(Default)]
-pub(super) struct Reading(Duration);
+pub(super) struct Reading {
+    cpu: Duration,
+    /// The start of the totals that existed at the time.
+    totals_began: Option<Instant>,
+}
 
 impl Reading {
     /// Reads the clock, and adds the time since the last reading to the stack and the origin.
     pub(super) fn advance(&mut self, stack: &str, origin: Option<&Counters>) {
         let now = read(ClockId::ThreadCPUTime);
-        let spent = now.saturating_sub(std::mem::replace(&mut self.0, now));
+        let spent = now.saturating_sub(std::mem::replace(&mut self.cpu, now));
         if let Some(origin) = origin {
             origin.cpu_ns.fetch_add(u64::try_from(spent.as_nanos()).unwrap_or(0), Relaxed);
         }
-        if !stack.is_empty()
-            && let Some(Totals { stacks, .. }) = totals().as_mut()
-        {
-            match stacks.get_mut(stack) {
-                Some(total) => *total += spent,
-                None => stacks.extend([(stack.to_owned(), spent)]),
-            }
+        let mut totals = totals();
+        let Some(totals) = totals.as_mut() else { return };
+        let is_first = self.totals_began.replace(totals.began) != Some(totals.began);
+        if !stack.is_empty() {
+            totals.add(stack, spent);
+        } else if !is_first && let Some(name) = std::thread::current().name() {
+            // A first reading would add time from before the recording.
+            totals.add(&format!("{OTHER};{name}"), spent);
         }
     }
 }

@@ -76,3 +76,19 @@ fn the_label_of_a_thread_counts_until_its_end() {
     std::thread::spawn(work).join().unwrap();
     assert!(milliseconds(&recording, "compress") >= 5);
 }
+
+#[test]
+fn time_between_labels_counts_for_the_thread_but_not_between_recordings() {
+    let _turn = TURN.lock().unwrap();
+    let work = || {
+        for _ in 0..2 {
+            spin(40);
+            let recording = Recording::start().unwrap();
+            drop(enter("first"));
+            spin(2);
+            drop(enter("second"));
+            assert!((2..40).contains(&milliseconds(&recording, "other;loop")));
+        }
+    };
+    std::thread::Builder::new().name("loop".to_owned()).spawn(work).unwrap().join().unwrap();
+}
