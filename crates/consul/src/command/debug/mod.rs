@@ -86,7 +86,9 @@ impl<'a> Plan<'a> {
             return Err(format!("Unknown part {part:?}: expected one of {}", PARTS.join(", ")));
         }
         let name = match parsed.text("output") {
-            "" => jiff::Timestamp::now().strftime("consul-debug-%Y%m%dT%H%M%SZ").to_string(),
+            dir if dir.is_empty() || dir.ends_with('/') => {
+                format!("{dir}consul-debug-{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"))
+            }
             name => name.strip_suffix(".tar.gz").unwrap_or(name).to_owned(),
         };
         Ok(Self { duration, interval, parts, path: name + ".tar.gz" })

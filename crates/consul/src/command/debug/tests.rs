@@ -87,3 +87,14 @@ async fn the_snapshot_of_a_silent_agent_times_out() {
     let (state, _stream) = tokio::join!(super::capture::redacted_state(&client), agent);
     assert_eq!(state.unwrap_err().to_string(), "no response within 15s");
 }
+
+#[test]
+fn an_archive_in_a_directory_gets_the_default_name() {
+    let mock = MockAgent::tcp(|_| MockResponse::status(200, "{}"));
+    let dir = tempfile::tempdir().unwrap();
+    let arguments = format!("-capture=host -output={}/", dir.path().display());
+    let (status, output) = mock.run("debug", &arguments);
+    assert_eq!(status, 0, "{output}");
+    let name = dir.path().read_dir().unwrap().next().unwrap().unwrap().file_name();
+    assert!(name.to_string_lossy().starts_with("consul-debug-2"), "{name:?}");
+}
